@@ -1,22 +1,30 @@
-// The access that an application gives a user, and the check of a request against it. Tokens and the `authorize` hook both give an `Access`.
+// Describes what an application allows a user to do, and checks requests against that. Both tokens and the `authorize`
+// hook produce an `Access`.
 
 export const RIGHTS = ['join', 'send', 'presence', 'mail', 'dht'] as const
 export type Right = (typeof RIGHTS)[number]
 
-/** A list that is left out allows everything. An empty list allows nothing. */
+/**
+ * What a user may do on a closed edge. Omitting a list allows everything, while an empty list allows nothing.
+ *
+ * @example
+ * const access: Access = { userId: 'ada', rooms: ['team-*'], readOnly: ['team-news'] }
+ */
 export interface Access {
-  /** Members of the user's rooms see it as `peer.userId`. */
+  /** Other members of the user's rooms see this as `peer.userId`. */
   readonly userId?: string | undefined
-  /** JSON that those members see as `peer.claims`. */
+  /** JSON data that other members see as `peer.claims`. */
   readonly claims?: Readonly<Record<string, unknown>> | undefined
-  /** Names, or prefixes such as `team-*`. */
+  /** The networks that the user may use, as names or as prefixes such as `team-*`. */
   readonly networks?: readonly string[] | undefined
-  /** Names of rooms and topics, or prefixes such as `team-*`. */
+  /** The rooms and topics that the user may join, as names or as prefixes such as `team-*`. */
   readonly rooms?: readonly string[] | undefined
-  /** Rooms and topics in which the user only listens, as names or prefixes. Default: none. */
+  /**
+   * The rooms and topics in which the user may receive but not send, as names or prefixes. By default there are none.
+   */
   readonly readOnly?: readonly string[] | undefined
   readonly rights?: readonly ('join' | 'send' | 'presence' | 'mail' | 'dht')[] | undefined
-  /** For a token, the default is one hour from now. */
+  /** When the access ends. For a token, the default is one hour from now. */
   readonly expiresAt?: Date | undefined
 }
 
@@ -24,9 +32,9 @@ export interface Access {
 export const TOKEN_AUDIENCE = 'waypost'
 /** HS256 needs a key of 256 bits (RFC 7518, section 3.2). */
 export const TOKEN_SECRET_LENGTH_MIN = 32
-/** A token shares 16 KiB of request headers with a first visitor's request for a pass. */
+/** The token and a new visitor's request for a pass must together fit into 16 KiB of request headers. */
 export const TOKEN_LENGTH_MAX = 4_096
-/** `userId` and `claims` as JSON. A newcomer gets those of up to 1,000 members. */
+/** The size limit for `userId` and `claims` as JSON. A joining peer receives this data for up to 1,000 members. */
 export const USER_BYTES_MAX = 512
 
 const isNames = (value: unknown): value is string[] =>
@@ -50,12 +58,15 @@ const FIELDS = new Map<string, Field>([
   ['expiresAt', ['a Date', (value) => value instanceof Date && !Number.isNaN(value.getTime())]],
 ])
 
-/** Plain objects only. A `Response` or an `Error` has no own fields, and would allow everything. */
+/** Accepts only plain objects. A `Response` or an `Error` has no fields of its own, so it would allow everything. */
 function isObject(value: unknown): value is object {
   return Object.prototype.toString.call(value) === '[object Object]'
 }
 
-/** Says why a value is no `Access`. Unknown fields are errors, because a misspelt list would allow everything. */
+/**
+ * Explains why a value is not a valid `Access`. Unknown fields are errors, because a misspelt list would allow
+ * everything.
+ */
 export function accessProblem(value: unknown): string | undefined {
   if (!isObject(value)) return 'the access must be an object'
   for (const [name, given] of Object.entries(value)) {
@@ -77,7 +88,7 @@ export interface AccessNeed {
   readonly right: Right
 }
 
-/** Says why the access does not cover the need. Returns undefined if it does. */
+/** Returns the reason why the access does not allow the request, or undefined if it does. */
 export function denialOf(
   access: Access,
   { network, room, right }: AccessNeed,
@@ -100,12 +111,12 @@ function matches(patterns: readonly string[] | undefined, name: string): boolean
   )
 }
 
-/** The question that the `authorize` hook answers. */
+/** The request that the `authorize` hook is asked to allow or deny. */
 export interface AccessQuestion {
-  /** The peer's id, proven by its key. Empty for clients of other libraries. */
+  /** The peer's id, which it has proved with its key. It is empty for clients of other libraries. */
   readonly peer: string
   readonly network: string
-  /** Undefined for mail, documents, the DHT and TURN credentials. */
+  /** The room or topic. It is undefined for mail, documents, the DHT and TURN credentials. */
   readonly room?: string | undefined
   /** The result of the client's `token()`. */
   readonly token?: string | undefined

@@ -1,4 +1,5 @@
-// A lease lets a socket of a closed edge stay open for a short time. The Worker grants it after it has checked the user's access.
+// On a closed edge, a socket stays open only as long as its lease, which the client must keep renewing. The Worker
+// grants a lease after checking the user's access.
 
 import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { integer } from '../edge/settings/setting-types.ts'
@@ -14,9 +15,9 @@ export const ACCESS_LEASE_MS = integer(
 export const LEASE_HEADER = 'x-waypost-lease'
 
 export interface Lease {
-  /** Only this peer can renew it. */
+  /** The only peer that can renew the lease. */
   readonly peer: string
-  /** The fields of the `access` frame. */
+  /** `denied` and `user` are passed on in the `access` frame. */
   readonly denied: number
   readonly user: string
   readonly lifetimeMs: number
@@ -25,7 +26,10 @@ export interface Lease {
 /** A token is checked again after this time at the latest, because its key may have been withdrawn from `TOKEN_JWKS_URL`. */
 const TOKEN_LEASE_MAX_MS = 600_000
 
-/** A token says the same until it expires, so its lease can last that long. `validForMs` is 0 if a hook decides, whose answer can change. */
+/**
+ * A token's claims cannot change before it expires, so its lease may last that long. `validForMs` is 0 when a hook
+ * decides, because a hook's answer can change at any time.
+ */
 export function leaseLifetimeMs(validForMs: number, accessLeaseMs: number): number {
   return Math.max(accessLeaseMs, Math.min(validForMs, TOKEN_LEASE_MAX_MS))
 }

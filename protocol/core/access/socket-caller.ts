@@ -1,19 +1,25 @@
 // What the Worker tells a Durable Object about the client of a socket that it has admitted.
 
 export interface SocketCaller {
-  /** The fingerprint of the settings that admitted it (protocol/core/admission/fingerprint.ts). */
+  /** The fingerprint of the settings under which the client was admitted (protocol/core/admission/fingerprint.ts). */
   readonly fingerprint?: string | undefined
-  /** A keyed hash of its address. Absent if addresses are not limited. */
+  /** A keyed hash of the client's address. It is absent if there are no limits per address. */
   readonly address?: string | undefined
-  /** Its id on the blacklist, as base64url. For a client of another library this is a hash of its user, or else of its address. */
+  /**
+   * The id under which the client can be blacklisted, in base64url. For a client of another library, it is a hash of
+   * the user or, failing that, of the address.
+   */
   readonly peer?: string | undefined
-  /** Who pays for what it stores (protocol/core/edge/budget/budget.ts). */
+  /** The account that is charged for the client's writes (protocol/core/edge/budget/budget.ts). */
   readonly payer?: number | undefined
   /** On a closed edge, when the access of another library's client ends. Waypost's own clients have leases instead. */
   readonly untilMs?: number | undefined
 }
 
-/** A query parameter of the object's request, with the caller as JSON. partyserver keeps the URL of a socket, but not its headers. */
+/**
+ * The query parameter that carries the caller as JSON. A header would not work, because partyserver keeps only the URL
+ * of a socket.
+ */
 const PARAMETER = '_waypost'
 
 export function setSocketCaller(url: URL, caller: SocketCaller): void {

@@ -1,44 +1,49 @@
-// The challenge that a request for a pass answers. The edge makes it and remembers nothing.
+// The challenge that a client must answer to get a pass. It is authenticated with a MAC, so the edge does not have to
+// store it.
 //
 //   time 4 ‖ scope 1 ‖ bits 1 ‖ count 1 ‖ 0 ‖ salt 4 ‖ resource tag 4 ‖ HMAC(daily key, these 16 ‖ resource)[0..16)
 //
-// The time is in seconds. It says which day's key made the MAC, so a challenge of before midnight is good after it. The tag is the beginning
-// of the resource. It shows before any hash is computed that a challenge was made for something else.
+// The time is in seconds, and selects the daily key of the MAC, so a challenge issued before midnight stays valid after
+// it. The tag holds the first bytes of the resource, which lets the edge reject a challenge for another resource
+// without computing a hash.
 
 import { equalBytes, Reader, Writer } from '../base/bytes.ts'
 import { equalMacs, type Hash } from '../crypto/suite.ts'
 import { type EdgeKeys, type KeyRing, mac, ringOf } from './keys.ts'
 import { CHALLENGE_LIFETIME_MS, PROOF_OF_WORK_BITS_MAX, PROOF_OF_WORK_PUZZLES } from './limits.ts'
 
-/** The clocks of one edge's machines differ. A challenge from further in the future is `expired` too. */
+/**
+ * Allows for clock skew between the edge's servers. A challenge dated further in the future also counts as `expired`.
+ */
 const CHALLENGE_EARLY_MS = 30_000
 /**
- * A challenge that the client made itself is good for this long before and after its time. Enough for a slow connection and a clock set by
- * hand. Otherwise: `expired`, and the client signs again with a challenge of the edge.
+ * A challenge that the client made itself is accepted if its time is within this distance of the edge's. That allows
+ * for a slow connection or a clock set by hand. Otherwise it is `expired`, and the client signs again with a challenge
+ * from the edge.
  */
 const CLIENT_CHALLENGE_MS = 60_000
 
 export const CHALLENGE_BYTES = 32
 export const PROOF_OF_WORK_BYTES = 4 * PROOF_OF_WORK_PUZZLES
 
-/** Purposes of challenges. Numbers are never reused. */
+/** What a challenge may be used for. Numbers are never reused. */
 export const SCOPE = {
-  pass: 1, // resource: the audience
-  mail: 2, // resource: audience and mailbox; the envelope is the spender
-  client: 3, // made by the client itself, for a pass. No resource, no MAC
+  pass: 1, // the resource is the audience
+  mail: 2, // the resource is the audience and the mailbox; the proof is bound to the envelope
+  client: 3, // made by the client itself to request a pass; it has no resource and no MAC
 } as const
 type Scope = (typeof SCOPE)[keyof typeof SCOPE]
 
 /** The reasons for refusing a client. Each check in this folder returns either the verified value or one of these. */
 export const ADMISSION_REFUSALS = [
-  'malformed', // not of the layout
+  'malformed', // the bytes do not have the expected layout
   'foreign', // made for another use, origin, network or resource
-  'expired', // too old or too new; or this address must work for its next pass
-  'forged', // not made with a key of this edge, or changed since
-  'spent', // this challenge was answered as often as is allowed
-  'wrong-proof-of-work', // the work was not done, or was done for another peer
+  'expired', // too old or too far in the future, or this address must now do work
+  'forged', // not signed by this edge, or modified since
+  'spent', // the challenge has been submitted too often
+  'wrong-proof-of-work', // the proof is invalid, or was made for another peer
   'wrong-key', // the key or the pass belongs to another peer
-  'wrong-signature', // not made by this key over these bytes
+  'wrong-signature', // the signature does not match the key and the request
 ] as const
 
 export type AdmissionRefusal = (typeof ADMISSION_REFUSALS)[number]
@@ -51,13 +56,13 @@ export interface Challenge {
   readonly bytes: Uint8Array
   readonly timeMs: number
   readonly scope: number
-  /** Number of zeros with which the hash of each puzzle must begin. */
+  /** The number of leading zero bits that each puzzle's hash must have. */
   readonly bits: number
 }
 
 export interface ChallengeFor {
   readonly scope: Scope
-  /** A hash of what the proof of work will be spent on, as far as the edge knows it. 32 bytes. */
+  /** A 32-byte hash of what the proof of work will pay for, as far as the edge knows that in advance. */
   readonly resource: Uint8Array
 }
 
@@ -78,7 +83,7 @@ export async function makeChallenge(
   return writer.bytes(await mac(hash, await keys.challenge(timeS * 1_000), prefix, resource)).done()
 }
 
-/** Reads a challenge without checking it. Returns undefined if no edge makes such a challenge. */
+/** Parses a challenge without verifying it. Returns undefined if it is malformed. */
 export function readChallenge(bytes: Uint8Array): Challenge | undefined {
   if (bytes.length !== CHALLENGE_BYTES) return undefined
   const reader = new Reader(bytes)
@@ -87,7 +92,7 @@ export function readChallenge(bytes: Uint8Array): Challenge | undefined {
   return { bytes, timeMs: timeS * 1_000, scope, bits }
 }
 
-/** Checks the form, the scope, the resource and the time, in this order, and only then the MAC. */
+/** Verifies a challenge. The cheap checks of format, scope, resource and time come before the MAC. */
 export async function checkChallenge(
   hash: Hash,
   ring: KeyRing,

@@ -26,7 +26,10 @@ const ADMISSION_SETTINGS = [
 
 let hasAuthorizeHook = false
 
-/** Objects cannot see the `authorize` hook in their environment. They run the same script as the Worker, so they see this call. */
+/**
+ * Records that the Worker has an `authorize` hook. Durable Objects cannot find the hook in their environment, but they
+ * run the same script as the Worker, so this call reaches them too.
+ */
 export function noteAuthorizeHook(): void {
   hasAuthorizeHook = true
 }

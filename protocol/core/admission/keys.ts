@@ -1,4 +1,4 @@
-// Derives the edge's keys from its secret: one for passes, and one for the challenges of each day.
+// Derives the edge's keys from its secret: one key for passes, and one key per day for challenges.
 
 import { DAY_MS } from '../base/units.ts'
 import { BoundedMap } from '../base/bounded-map.ts'
@@ -7,20 +7,23 @@ import { fromBase64url } from '../base/encoding.ts'
 import { CHALLENGE_KEY_LABEL, EDGE_SECRET_LABEL, PASS_KEY_LABEL } from '../crypto/contexts.ts'
 import { type Hash, SIZES } from '../crypto/suite.ts'
 
-/** A shorter secret could be guessed. In base64url these are 43 letters, as `openssl rand 32` gives. */
+/** A shorter secret could be guessed. 32 bytes are 43 characters of base64url. */
 export const SECRET_BYTES_MIN = 32
 export const MAC_BYTES = 16
 
-/** A challenge lives ten minutes, so the keys of two days are in use at most. Tests with other clocks use more. */
+/**
+ * A challenge is valid for ten minutes, so at most two daily keys are in use. The extra entries are for tests that
+ * change the clock.
+ */
 const DAILY_KEYS_MAX = 4
 
 export interface EdgeKeys {
   readonly pass: Uint8Array
-  /** Returns the key for challenges of the day of this time. */
+  /** Returns the challenge key for the day that contains this time. */
   challenge(timeMs: number): Promise<Uint8Array>
 }
 
-/** The current keys sign. The previous ones, of before the last rotation, are still accepted. */
+/** The current keys are used for signing. The keys from before the last rotation are still accepted. */
 export interface KeyRing {
   readonly current: EdgeKeys
   readonly previous?: EdgeKeys | undefined
@@ -36,7 +39,7 @@ export async function edgeKeys(hash: Hash, secret: Uint8Array): Promise<EdgeKeys
   if (secret.length < SECRET_BYTES_MIN)
     throw new RangeError(`the edge's secret must have at least ${SECRET_BYTES_MIN} bytes`)
   const root = await hash.extract(EDGE_SECRET_LABEL, secret)
-  // Values, not promises: in a Worker, a promise that one request made may never resolve for another.
+  // Cache values rather than promises. In a Worker, a promise created by one request may never resolve for another.
   const days = new BoundedMap<number, Uint8Array>(DAILY_KEYS_MAX)
   return {
     pass: await hash.expand(root, PASS_KEY_LABEL, SIZES.hash),
@@ -52,15 +55,21 @@ export async function edgeKeys(hash: Hash, secret: Uint8Array): Promise<EdgeKeys
   }
 }
 
-/** The deployment's secrets, as its settings have them. */
+/** The settings that hold the deployment's secrets. */
 export interface PassSecrets {
-  /** Signs passes and challenges. At least 32 random bytes in base64url. Never in wrangler.toml. */
+  /**
+   * Signs passes and challenges. It must be at least 32 random bytes in base64url, and must never be put in
+   * wrangler.toml.
+   */
   readonly PASS_SECRET?: string
-  /** The secret of before the last rotation. Needed for one lifetime of a pass. */
+  /** The secret from before the last rotation. Keep it until the passes that it signed have expired. */
   readonly PASS_SECRET_PREVIOUS?: string
 }
 
-/** Rejects with a RangeError that names the setting, but not its value, which may be almost right. */
+/**
+ * Rejects with a RangeError if a secret is invalid. The error names the setting but omits its value, which may be
+ * almost correct.
+ */
 export async function keyRing(hash: Hash, settings: PassSecrets): Promise<KeyRing> {
   const current = await edgeKeys(hash, requiredSecret('PASS_SECRET', settings.PASS_SECRET))
   const previous = optionalSecret('PASS_SECRET_PREVIOUS', settings.PASS_SECRET_PREVIOUS)

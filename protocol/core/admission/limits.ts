@@ -1,29 +1,43 @@
 // Limits of admission: how much work a pass costs, and how long challenges and passes last.
 
-/** The time for the work. Enough for a slow phone that sleeps in between. After it: `expired`. */
+/**
+ * How long a client has to solve a challenge. This is enough for a slow phone that sleeps in between. Older challenges
+ * are `expired`.
+ */
 export const CHALLENGE_LIFETIME_MS = 600_000
 
 /**
- * Passes that each isolate gives to one address in an hour without work: a person who reloads a page, or a few people behind one address.
- * Above this: `expired`, with a challenge that asks for work.
+ * How many passes per hour each isolate issues to one address without a proof of work. This covers page reloads, or a
+ * few people behind one address. Further requests are refused as `expired`, with a challenge that requires work.
  */
 export const FREE_PASSES_PER_HOUR = 20
 
-/** Puzzles in one proof of work. The time for one large puzzle varies fivefold, for sixteen small ones by a quarter. */
+/**
+ * The number of puzzles in one proof of work. The solving time of one large puzzle varies fivefold, but that of sixteen
+ * small ones by only a quarter.
+ */
 export const PROOF_OF_WORK_PUZZLES = 16
-/** Zeros at the beginning of each puzzle's hash. 2^20 hashes in total, or about a second in one thread of a browser. */
+/**
+ * The default number of leading zero bits per puzzle. That makes 2^20 hashes in total, or about a second on one browser
+ * thread.
+ */
 export const PROOF_OF_WORK_BITS = 16
-/** Sixty-four times as much, or a minute. More would keep people out, but no native solver. */
+/**
+ * 64 times the default work, or about a minute. Anything harder would lock out people without stopping a native solver.
+ */
 export const PROOF_OF_WORK_BITS_MAX = 22
 
-/** Passes a second of one isolate. Above this, everybody must work. An application that opens everywhere at once stays below. */
+/**
+ * When an isolate issues more passes per second than this, every client must do work. An ordinary traffic spike stays
+ * below it.
+ */
 export const PASSES_PER_SECOND_CALM = 64
 
-/** A blocked peer may keep a pass for this long. */
+/** This is also how long a banned peer may still hold a valid pass. */
 export const PASS_LIFETIME_MS = 3_600_000
 /**
- * A client asks its room for the next pass between this time and half of it before the end. The moment is random, so that clients that came
- * together do not ask together.
+ * A client asks its room for a new pass at a random moment, between this long and half as long before the old one
+ * expires. The jitter keeps clients that joined together from renewing together.
  */
 export const PASS_RENEWAL_MS = 900_000
 

@@ -1,4 +1,4 @@
-// The edge's decision on a request for a pass (pass-request.ts).
+// Decides at the edge whether to issue a pass in response to a client's request (pass-request.ts).
 
 import { Reader } from '../base/bytes.ts'
 import { CONTEXTS } from '../crypto/contexts.ts'
@@ -12,9 +12,15 @@ import { NO_SOCKET } from './pass-request.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from './proof-of-work.ts'
 import { toBase64url } from '../base/encoding.ts'
 
-/** Requests with one challenge: the first, and retries whose answer was lost. Each costs a signature check. Above this: `spent`. */
+/**
+ * How often one challenge may be submitted, which allows retries after a lost response. Each attempt costs a signature
+ * check. Further ones are refused as `spent`.
+ */
 export const CHALLENGE_TRIES_MAX = 4
-/** Answered challenges in each half of an isolate's memory: 2 × 8,192 × about 150 bytes. Above this, the older half is forgotten. */
+/**
+ * The size of each of the replay cache's two generations, at about 150 bytes per entry. When the newer one is full, the
+ * older one is dropped.
+ */
 export const SPENT_REMEMBERED_MAX = 8_192
 
 /**
@@ -26,18 +32,19 @@ export class ReplayCache {
   #older = new Map<string, number>()
   #rotatedAtMs = 0
 
-  /** Returns true if the challenge was answered as often as is allowed. */
+  /** Returns true if the challenge has already been submitted as often as is allowed. */
   isSpent(challenge: Uint8Array, triesMax = CHALLENGE_TRIES_MAX): boolean {
     return this.#count(toBase64url(challenge)) >= triesMax
   }
 
   /**
-   * To be called once its work is found good, or was counted as free: nothing else fills the memory. Returns false if the challenge is
-   * spent, which it may have become while the proof of work was being checked.
+   * Records one use of a challenge. Call it only after the proof of work has been verified or waived, so that invalid
+   * requests cannot fill the cache. Returns false if the challenge is spent, which can happen while the proof is being
+   * verified.
    */
   take(challenge: Uint8Array, nowMs: number, triesMax?: number): boolean {
     if (this.isSpent(challenge, triesMax)) return false
-    // The older half has expired, or the memory is full.
+    // Rotate the generations when the older one has expired or the newer one is full.
     if (nowMs - this.#rotatedAtMs > CHALLENGE_LIFETIME_MS || this.#newer.size >= SPENT_REMEMBERED_MAX) {
       this.#older = this.#newer
       this.#newer = new Map()
@@ -65,25 +72,26 @@ export interface PassIssuer {
 export interface IssuedPass {
   readonly pass: string
   readonly expiresAtMs: number
-  /** The PeerId of its owner. */
+  /** The peer id of the pass's owner. */
   readonly subject: Uint8Array
 }
 
-/** The terms of a request: the network and socket that it is for, and the work that the edge demands. */
+/** The context of a request: the network and socket that it is for, and how much work the edge requires. */
 export interface PassTerms {
   readonly origin: string
   readonly network: string
-  /** Set if the request opens a socket. Then it is good once. */
+  /** Set if the request is part of a socket upgrade, in which case it can be used only once. */
   readonly socket?: Uint8Array | undefined
-  /** A challenge with fewer bits counts as expired. Default: 0. */
+  /** A challenge with fewer bits counts as expired. The default is 0. */
   readonly bitsMin?: number
-  /** Counts a pass that costs no work. Returns false if the address must work for its next one. */
+  /** Counts a pass that was issued without work. Returns false if the address has used up its free passes. */
   takeFree(): boolean
 }
 
 /**
- * Cheapest checks first: the length; the challenge's form, scope, resource and time; its MAC; whether it is spent; the work, or the free
- * passes of the address. The signature comes last, because it costs more than all of these.
+ * Verifies a request and issues the pass. The checks run from cheapest to most expensive: the length, the challenge,
+ * the replay cache, the proof of work (or the address's free passes), and finally the signature, which costs more than
+ * all the others together.
  */
 export async function decidePass(
   { hash, signatures, ring, spent }: PassIssuer,

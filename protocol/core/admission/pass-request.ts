@@ -1,12 +1,14 @@
-// The client's request for a pass. pass-issuer.ts decides on it.
+// The request with which a client asks for a pass. pass-issuer.ts verifies it.
 //
 //   challenge 32 ‖ proof of work 64 ‖ public key 1952 ‖ signature 3309 = 5357 bytes, exactly
 //   signature: of challenge 32 ‖ audience 32 ‖ socket, in the context "waypost/1 pass"
 //
-// The request is the body of POST /v1/passes, or stands in the upgrade request of a room's socket where a pass would. There
-// `socket` names the room and the session, so that the bytes are worthless for any other. In a body it is empty.
-// The audience is signed so that an edge which passes another's challenge on to its own visitors gets signatures that are of no use
-// at the other.
+// The request is either the body of POST /v1/passes, or takes the place of the pass in a room's upgrade request. In the
+// second case, `socket` names the room and the session, so the request cannot be replayed elsewhere. In a body,
+// `socket` is empty.
+//
+// The audience is signed so that a malicious edge cannot forward another edge's challenge to its visitors and use their
+// signatures there.
 
 import { utf8, Writer } from '../base/bytes.ts'
 import { CONTEXTS } from '../crypto/contexts.ts'
@@ -14,7 +16,7 @@ import { concat, type SigningKey } from '../crypto/suite.ts'
 import { type Challenge, CHALLENGE_BYTES, SCOPE } from './challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from './limits.ts'
 
-/** For requests that open no socket. */
+/** The socket binding of a request that does not open a socket. */
 export const NO_SOCKET = /* @__PURE__ */ new Uint8Array()
 
 /** Returns the part of a request that binds it to the socket of one room. */
@@ -23,8 +25,8 @@ export function socketOfRoom(room: string, session: Uint8Array): Uint8Array {
 }
 
 /**
- * Returns the challenge of a client that has none from the edge: the time and random bytes. So a first visitor can sign a request for a
- * pass at once. The edge accepts it for a minute, and only while it asks this address for no work.
+ * Makes a challenge from the current time and random bytes, so that a new visitor can sign a request without first
+ * asking the edge for one. The edge accepts it for a minute, and only while it requires no work from this address.
  */
 export function makeClientChallenge(nowMs: number, random: (length: number) => Uint8Array): Challenge {
   const timeS = Math.floor(nowMs / 1_000)
@@ -33,7 +35,7 @@ export function makeClientChallenge(nowMs: number, random: (length: number) => U
   return { bytes, timeMs: timeS * 1_000, scope: SCOPE.client, bits: 0 }
 }
 
-/** The proof of work may still be in the making, because it is not signed. */
+/** The proof of work is not covered by the signature, so it can be solved while the request is being signed. */
 export async function encodePassRequest(
   challenge: Challenge,
   audience: Uint8Array,

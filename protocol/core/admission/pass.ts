@@ -1,8 +1,9 @@
-// A pass: the edge's word that a peer has the key of its PeerId. Rooms, mailboxes and the DHT check nothing else.
+// A pass is a short-lived ticket in which the edge certifies that a peer holds the key of its peer id. It is the only
+// credential that rooms, mailboxes and the DHT check.
 //
 //   version 1 ‖ subject 32 ‖ network tag 8 ‖ capabilities 2 ‖ expiry 4 ‖ HMAC(pass key, these 47)[0..16)
 //
-// 63 bytes, and so exactly 84 letters of base64url, with one spelling. The expiry is in seconds.
+// These 63 bytes are exactly 84 characters of base64url, so a pass has only one spelling. The expiry is in seconds.
 
 import { equalBytes, Reader, Writer, utf8 } from '../base/bytes.ts'
 import { fromBase64url, toBase64url } from '../base/encoding.ts'
@@ -13,7 +14,10 @@ import { AUDIENCE_LABEL, NETWORK_LABEL } from '../crypto/contexts.ts'
 
 const NETWORK_TAG_BYTES = 8
 
-/** Returns the hash of `label ‖ length 2 ‖ origin ‖ length 2 ‖ network`: the edge and the network that a pass is for. */
+/**
+ * Returns the hash of `label ‖ length 2 ‖ origin ‖ length 2 ‖ network`, which identifies the edge and the network that
+ * a pass is for.
+ */
 export function audienceOf(hash: Hash, origin: string, network: string): Promise<Uint8Array> {
   const [o, n] = [utf8(origin), utf8(network)]
   const named = new Writer(256).bytes(AUDIENCE_LABEL).u16(o.length).bytes(o).u16(n.length).bytes(n)
@@ -21,8 +25,8 @@ export function audienceOf(hash: Hash, origin: string, network: string): Promise
 }
 
 /**
- * Returns the network as it stands in a pass. Eight bytes are enough: to find a second network with the same tag takes 2^64 attempts, and
- * two networks of one's own with the same tag are of no use.
+ * Returns the short hash that identifies the network in a pass. Eight bytes are enough: matching the tag of a given
+ * network takes 2^64 attempts, and a collision between two networks that the attacker chose gains nothing.
  */
 async function networkTag(hash: Hash, network: string): Promise<Uint8Array> {
   if (lastTag?.network !== network) {
@@ -32,7 +36,7 @@ async function networkTag(hash: Hash, network: string): Promise<Uint8Array> {
   return lastTag.tag
 }
 
-/** Most edges serve one network, and need its tag for each request. */
+/** A cache of one entry, because most edges serve a single network and need its tag on every request. */
 let lastTag: { readonly network: string; readonly tag: Uint8Array } | undefined
 
 const VERSION = 1
@@ -46,21 +50,21 @@ export const CAPABILITY = {
   records: 4,
 } as const
 
-/** The network's tag and the capabilities. A room keeps these of a pass, and makes the next one from them. */
+/** A grant is the network tag and the capabilities of a pass. A room stores it in order to issue the next pass. */
 export const GRANT_BYTES = NETWORK_TAG_BYTES + 2
 const GRANT_AT = 1 + SIZES.hash
 
 export const EVERY_CAPABILITY = CAPABILITY.rooms | CAPABILITY.mail | CAPABILITY.records
 
 export interface Pass {
-  /** The PeerId, or the owner's id of a mailbox with a key of its own. */
+  /** The peer id of the owner, or the id of a mailbox that has its own key. */
   readonly subject: Uint8Array
   readonly capabilities: number
   readonly expiresAtMs: number
 }
 
 export interface CheckedPass extends Pass {
-  /** A room or mailbox keeps it, to make the next pass. */
+  /** A room or mailbox stores the grant in order to issue the next pass. */
   readonly grant: Uint8Array
 }
 
@@ -76,7 +80,7 @@ export async function mintPass(
   return mintGranted(hash, keys, subject, grant, expiresAtMs)
 }
 
-/** Makes a pass from the grant of an earlier one, which was checked. */
+/** Issues a pass with the grant of an earlier pass that has been verified. */
 export async function mintGranted(
   hash: Hash,
   keys: EdgeKeys,
@@ -94,11 +98,11 @@ export async function mintGranted(
 
 export interface PassFor {
   readonly network: string
-  /** The peer that shows the pass. Left out if only the pass names it. */
+  /** The peer that presents the pass. Omit it if the pass is the only source of the peer's id. */
   readonly subject?: Uint8Array | undefined
 }
 
-/** Checks the form, the network, the time, the MAC and the subject, in this order. */
+/** Verifies a pass, checking its format, network, expiry, MAC and subject in that order. */
 export async function checkPass(
   hash: Hash,
   ring: KeyRing,

@@ -1,13 +1,13 @@
-// Solves the proof of work of a proof of work with SHA-256 in JavaScript, one block for each try. With
-// WebCrypto the promise of each call would cost more than the hash.
+// Solves a proof of work with a JavaScript implementation of SHA-256 that compresses one block per attempt. With
+// WebCrypto, the promise of each call would cost more than the hash itself.
 //
-// The source text of these two functions also runs in a Web Worker (client/core/edge/proof-of-work.ts). So they use no imports, no
-// constants of this file, and no syntax that a bundler replaces by a helper.
+// The source text of these two functions also runs in a Web Worker (client/core/edge/proof-of-work.ts). They must
+// therefore not use imports, other constants of this file, or syntax that a bundler replaces with a helper.
 
 export interface Sha256Block {
   /** The state before the first block. */
   readonly initial: Int32Array
-  /** The next block to compress, as 16 words. The rest is scratch space. */
+  /** The first 16 words hold the next block to compress. The rest is scratch space. */
   readonly w: Int32Array
   compress(from: Int32Array, to: Int32Array): void
 }
@@ -15,7 +15,7 @@ export interface Sha256Block {
 export function sha256Block(): Sha256Block {
   const initial = new Int32Array(8)
   const constants = new Int32Array(64)
-  // The constants of the standard: fractions of the roots of the first primes.
+  // The standard defines its constants as the fractional parts of the roots of the first primes.
   for (let n = 2, at = 0; at < 64; n++) {
     let prime = true
     for (let d = 2; d * d <= n; d++) if (n % d === 0) prime = false
@@ -68,7 +68,7 @@ export function sha256Block(): Sha256Block {
 }
 
 export interface NonceSearcher {
-  /** Makes this many tries. Returns true when all puzzles are solved. */
+  /** Tries this many nonces. Returns true once all puzzles are solved. */
   step(tries: number): boolean
   solved(): number
   /** Returns the proof of work, with zeros for unsolved puzzles. */
@@ -76,9 +76,8 @@ export interface NonceSearcher {
 }
 
 /**
- * Searches for nonces with which SHA-256(challenge 32 ‖ i 1 ‖ place 32 ‖ nonce 4) begins with
- * `bits` zeros, at most 32. The first 64 of these 69 bytes are the same for all tries of a puzzle,
- * so they are compressed once.
+ * Searches for nonces such that SHA-256(challenge 32 ‖ i 1 ‖ binding 32 ‖ nonce 4) begins with `bits` zero bits (at
+ * most 32). The first 64 of these 69 bytes are the same for every nonce, so they are compressed only once per puzzle.
  */
 export function nonceSearcher(
   { initial, w, compress }: Sha256Block,

@@ -1,16 +1,16 @@
-// A proof of work is a proof of work: sixteen small puzzles over a challenge. It takes a browser about a
-// second, and slows down strangers. A native program needs only 10 ms.
+// The proof of work that slows down anonymous clients: sixteen small hash puzzles over a challenge. A browser needs
+// about a second to solve them, but a native program only 10 ms.
 //
-//   nonce 4 × 16, each so that SHA-256(challenge 32 ‖ i 1 ‖ place 32 ‖ nonce) begins with the challenge's bits as zeros
+// nonce 4 × 16, each such that SHA-256(challenge 32 ‖ i 1 ‖ binding 32 ‖ nonce) has the required leading zero bits
 //
-// proof-of-work-solver.ts makes proofs of work. Checking one stops at the first wrong nonce.
+// This file verifies proofs and sets their difficulty. proof-of-work-solver.ts produces them.
 
 import { PROOF_OF_WORK_LABEL } from '../crypto/contexts.ts'
 import type { Hash } from '../crypto/suite.ts'
 import { type Challenge, PROOF_OF_WORK_BYTES } from './challenge.ts'
 import { PROOF_OF_WORK_PUZZLES, PASSES_PER_SECOND_CALM, PROOF_OF_WORK_BITS, PROOF_OF_WORK_BITS_MAX } from './limits.ts'
 
-/** The load is averaged over this time. */
+/** The half-life of the moving average that measures the load. */
 const LOAD_WINDOW_MS = 10_000
 
 /** Adds one bit of work for each doubling of the load. Only issued passes count as load, because anyone can request challenges. */
@@ -19,7 +19,7 @@ export function difficulty(passesPerSecond: number, base: number = PROOF_OF_WORK
   return Math.min(PROOF_OF_WORK_BITS_MAX, base + doublings)
 }
 
-/** Events per second. The weight of an event halves with each window. */
+/** Estimates how many passes are issued per second, as a moving average with a half-life of `LOAD_WINDOW_MS`. */
 export class PassLoad {
   #weight = 0
   #atMs = 0
@@ -30,7 +30,7 @@ export class PassLoad {
   }
 
   perSecond(nowMs: number): number {
-    // At a steady rate of one event in a window, the weight is 1 / ln 2.
+    // At a steady rate of one event per half-life, the weight settles at 1 / ln 2.
     return (this.#weightAt(nowMs) * Math.LN2 * 1_000) / LOAD_WINDOW_MS
   }
 
@@ -40,8 +40,8 @@ export class PassLoad {
 }
 
 /**
- * Returns the place where a proof of work is valid: the challenge's resource, and the peer that spends it. Without the peer, one proof of work would buy
- * passes for any number of keys.
+ * Returns the hash that binds a proof of work to the challenge's resource and to whoever spends it. Without the
+ * spender, a single proof would buy passes for any number of keys.
  */
 export function proofOfWorkBinding(
   hash: Hash,

@@ -1,10 +1,10 @@
-// Reading and writing of big-endian bytes. A reader never reads past its end, and throws only WireError.
+// Reads and writes big-endian binary data. A Reader never reads past the end of its input, and throws only WireError.
 
 export type WireProblem =
-  | 'empty' // no bytes at all
-  | 'unknown-type' // a frame number the registry does not have
-  | 'truncated' // ends before its layout does
-  | 'trailing' // goes on after its layout ends
+  | 'empty' // the input has no bytes
+  | 'unknown-type' // the frame type is not known
+  | 'truncated' // the input ends before the layout does
+  | 'trailing' // bytes are left after the layout ends
   | 'bad-value' // a field outside its allowed values
   | 'bad-text' // invalid UTF-8, or invalid JSON
 
@@ -19,7 +19,7 @@ export class WireError extends Error {
 }
 
 const encoder = new TextEncoder()
-// ignoreBOM keeps a leading U+FEFF as what it is: text. Otherwise decoding would not be the inverse of encoding.
+// `ignoreBOM` keeps a leading U+FEFF in the text. Without it, decoding would not be the inverse of encoding.
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 export class Reader {
@@ -53,7 +53,7 @@ export class Reader {
     return this.u32() * 2 ** 32 + this.u32()
   }
 
-  /** Returns a view of the next bytes. It keeps the whole message in memory. */
+  /** Returns a view of the next bytes. Holding on to the view keeps the whole input in memory. */
   bytes(length: number): Uint8Array {
     const at = this.#advance(length)
     return this.#bytes.subarray(at, at + length)
@@ -90,7 +90,9 @@ export class Writer {
   #view: DataView
   #length = 0
 
-  /** Writes into new bytes, or into the given ones if they are long enough. */
+  /**
+   * Takes either an initial capacity or an existing buffer to write into. The writer grows when it runs out of space.
+   */
   constructor(room: number | Uint8Array<ArrayBuffer> = 64) {
     this.#bytes = typeof room === 'number' ? new Uint8Array(room) : room
     this.#view = new DataView(this.#bytes.buffer, this.#bytes.byteOffset, this.#bytes.length)

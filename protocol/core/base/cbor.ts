@@ -1,17 +1,21 @@
-// Values of applications as bytes, in CBOR (RFC 8949). A value arrives as it was sent, or is refused.
+// Serializes application values as CBOR (RFC 8949). A value either arrives exactly as it was sent, or is rejected when
+// it is encoded.
 
 import { WireError } from './bytes.ts'
 
-/** Levels of arrays and objects in each other. Enough for any document, and far from the end of the stack. */
+/**
+ * The deepest nesting of arrays and objects. It is enough for any real document, and far too shallow to overflow the
+ * stack.
+ */
 const DEPTH_MAX = 200
 
 const [INTEGER, NEGATIVE, BYTES, TEXT, ARRAY, OBJECT, TAG, OTHER] = [0, 1, 2, 3, 4, 5, 6, 7] as const
-/** The values of OTHER, from 20 on. */
+/** The simple values of major type 7, starting at number 20. */
 const SIMPLE = [false, true, null, undefined]
 const FLOAT64 = 0xfb
 
 const [DATE, BIGINT, NEGATIVE_BIGINT, SET, MAP] = [1, 2, 3, 258, 259] as const
-/** Tags of typed arrays (RFC 8746), little-endian. A Uint8Array needs none, so its tag means an ArrayBuffer. */
+/** The tags of little-endian typed arrays (RFC 8746). A Uint8Array needs no tag, so we use its tag for ArrayBuffer. */
 const BINARY = [
   [64, ArrayBuffer],
   [68, Uint8ClampedArray],
@@ -26,20 +30,24 @@ const BINARY = [
   [86, Float64Array],
 ] as const
 
-/** Characters that are faster to read and write one by one. */
+/** Strings up to this length are faster to read and write one character at a time. */
 const SHORT_TEXT = 15
 const encoder = new TextEncoder()
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 /**
- * Writes values one after another. Takes text, numbers, booleans, null, undefined, bigint, Date, Map, Set, bytes, typed arrays, and plain
- * objects and arrays of them. Throws a TypeError that names the first field which is something else. The path to it begins with `name`.
+ * Encodes a sequence of values. It supports strings, numbers, booleans, null, undefined, bigint, Date, Map, Set, bytes,
+ * typed arrays, and plain objects and arrays of these. Anything else throws a TypeError that gives the path to the
+ * field, starting with `name`.
  */
 export function encodeCbor(values: readonly unknown[], name: string): Uint8Array<ArrayBuffer> {
   return new Encoder(name).encode(values)
 }
 
-/** Returns all values. Bytes and typed arrays are copies. Throws a WireError for bytes that `encodeCbor` does not make. */
+/**
+ * Decodes a sequence of values. Bytes and typed arrays are copied. Throws a WireError for input that `encodeCbor` could
+ * not have produced.
+ */
 export function decodeCbor(bytes: Uint8Array): readonly unknown[] {
   const from = new Decoder(bytes)
   const values: unknown[] = []
@@ -53,7 +61,7 @@ export function decodeCbor(bytes: Uint8Array): readonly unknown[] {
 
 class Encoder {
   readonly #name: string
-  /** The objects around the value that is being written, from the outside in. */
+  /** The ancestors of the value that is being written, outermost first. */
   readonly #parents: object[] = []
   #bytes = new Uint8Array(128)
   #view = new DataView(this.#bytes.buffer)
@@ -80,7 +88,7 @@ class Encoder {
     }
   }
 
-  /** Returns where the next bytes begin. */
+  /** Reserves space, and returns the offset at which it begins. */
   #reserve(bytes: number): number {
     const at = this.#length
     this.#length += bytes
@@ -93,7 +101,7 @@ class Encoder {
     return at
   }
 
-  /** With room for a count up to `most`. */
+  /** Writes a header that is wide enough for any count up to `most`. */
   #writeHead(type: number, count: number, most = count): void {
     const info = most < 24 ? count : most < 2 ** 16 ? 25 : 27
     const at = this.#reserve(most < 24 ? 1 : most < 2 ** 16 ? 3 : 9)
@@ -116,7 +124,7 @@ class Encoder {
     this.#length += written
   }
 
-  /** Returns false if the text is long or not ASCII. For other text this is three times as fast as an encoder. */
+  /** A fast path for short ASCII strings, three times as fast as TextEncoder. Returns false for any other string. */
   #writeShortText(text: string): boolean {
     const { length } = text
     if (length > SHORT_TEXT) return false
@@ -160,7 +168,7 @@ class Encoder {
     const prototype: unknown = Object.getPrototypeOf(value)
     parents.push(value)
     if (Array.isArray(value)) this.#writeItems(ARRAY, value.length, value)
-    // An object literal, also of another window.
+    // This also accepts object literals from another realm, such as an iframe.
     else if (prototype === null || Object.getPrototypeOf(prototype) === null) this.#writeFields(value)
     else if (value instanceof Map) {
       this.#writeHead(TAG, MAP)
@@ -213,7 +221,7 @@ class Encoder {
   }
 }
 
-/** Returns `.name` or `[0]`: how the child is reached. */
+/** Returns the path segment that leads to the child, such as `.name` or `[0]`. */
 function stepTo(parent: object, child: unknown): string {
   const entries =
     parent instanceof Set ? [...parent].entries() : parent instanceof Map ? parent : Object.entries(parent)
@@ -225,7 +233,9 @@ function stepTo(parent: object, child: unknown): string {
   return ''
 }
 
-/** Reading past the end, or anything else that cannot be, throws an error of the platform. `decodeCbor` translates it. */
+/**
+ * Malformed input, including a read past the end, throws a native error, which `decodeCbor` converts to a WireError.
+ */
 class Decoder {
   readonly #bytes: Uint8Array
   readonly #view: DataView
@@ -283,7 +293,7 @@ class Decoder {
     return (count > SHORT_TEXT ? undefined : readAscii(bytes)) ?? decoder.decode(bytes)
   }
 
-  /** A count that is too high ends at the end of the bytes. */
+  /** A false count cannot exhaust memory, because reading fails at the end of the input. */
   #readItems(count: number, depth: number): unknown[] {
     const items: unknown[] = []
     for (let i = 0; i < count; i++) items.push(this.read(depth + 1))

@@ -1,34 +1,34 @@
-// Why the core ignored something that a peer sent. Drops are counted, never thrown. Features have reasons of their own, and count
-// them here too.
+// The reasons for which the core ignores something that a peer sent. Drops are counted, never thrown. Features define
+// their own reasons, and count them with `DropCounts` too.
 
 export type DropReason =
-  | 'malformed' // no frame of the registry, or not of its layout
-  | 'unexpected' // a good frame, but not one the sender may send here
-  | 'too-large' // over a bound
-  | 'rate-limited' // the socket spent its tokens
-  | 'no-such-member' // the addressed member left, or another has its slot
-  | 'slow-receiver' // the receiver has not read what it was sent before
-  | 'duplicate' // already had it
-  | 'stale' // of an attempt or epoch that is over
+  | 'malformed' // not a known frame, or not in that frame's layout
+  | 'unexpected' // a valid frame that the sender may not send here
+  | 'too-large' // exceeds a size limit
+  | 'rate-limited' // the socket has used up its tokens
+  | 'no-such-member' // the recipient has left, or another member now has its slot
+  | 'slow-receiver' // the recipient has not read its earlier messages
+  | 'duplicate' // already received
+  | 'stale' // belongs to an attempt or epoch that has ended
   | 'over-window' // more than the sender was allowed to send
   | 'unknown-peer' // the sender is not in the roster
   | 'not-allowed' // the sender lacks the right to send this
-  | 'stranger' // to the application, from a peer that only a feature is connected to
+  | 'stranger' // an application message from a peer that only a feature is connected to
 
-  // A handshake's (protocol/core/session/handshake/session.ts says more of each)
+  // Handshakes. protocol/core/session/handshake/session.ts explains each reason.
   | 'not-a-key'
   | 'wrong-peer'
   | 'signature'
   | 'mac'
 
-  // A record's (protocol/core/session/records/receiver.ts)
+  // Records. See protocol/core/session/records/receiver.ts.
   | 'unopened'
   | 'replayed'
   | 'closed'
   | 'epoch'
   | 'out-of-order'
 
-  // A sealed broadcast's (protocol/core/group-encryption/frames.ts)
+  // Encrypted broadcasts. See protocol/core/group-encryption/frames.ts.
   | 'wrong-room'
   | 'not-a-member'
   | 'no-key'

@@ -1,22 +1,24 @@
-// The interface of all machines, which make the decisions of Waypost.
+// The interface of the state machines that make all of Waypost's decisions.
 //
-// A machine gets inputs with their time, and returns effects for its host to perform. It uses no timer, socket, clock or `await`. So a
-// Durable Object cannot interleave during a decision, tests control the time, and the simulator runs the code of the edge.
+// A machine receives an input together with the current time, and returns effects for its host to perform. It never
+// uses a timer, a socket, a clock or `await`. As a result, a Durable Object cannot interleave other work with a
+// decision, tests control the time, and the simulator runs the same code as the edge.
 
-/** `Input` and `Effect` are unions with a `kind`. Effects are performed in order. */
+/** `Input` and `Effect` are unions discriminated by `kind`. The host performs the effects in order. */
 export interface Machine<Input, Effect> {
   receive(input: Input, nowMs: number): readonly Effect[]
-  /** When the machine next needs a `wake` input. Undefined: only after another input. */
+  /** When the machine next needs a `wake` input, or undefined if it has no deadline. */
   readonly wakeAtMs: number | undefined
 }
 
 /**
- * Returns the date, in milliseconds since 1970, given the present time of a machine. In a client that time is monotonic, so a machine that
- * also deals with dates takes this port. Without it, the machine's time is the date, as it is in the simulator.
+ * Converts a machine's current time to milliseconds since 1970. A client runs its machines on a monotonic clock, so a
+ * machine that also handles dates needs this function. Without it, the machine's time is taken to be the date, as in
+ * the simulator.
  */
 export type DateOf = (nowMs: number) => number
 
-/** Like Math.random: at least 0 and less than 1. Not for secrets. */
+/** Returns a number in [0, 1), like Math.random. Never use it for secrets. */
 export type Random = () => number
 
 export function randomU32(random: Random): number {

@@ -1,4 +1,5 @@
-// A queue with four priorities. While all have items, it serves them 4 : 2 : 1 : 0.5, so low priority is slow but never blocked.
+// A weighted fair queue with four priorities. When all are backlogged, they are served in the ratio 8 : 4 : 2 : 1, so a
+// low priority is slow but never starved.
 
 import { Queue } from './queue.ts'
 
@@ -16,9 +17,15 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     low: new Queue(),
   }
   readonly #paid: Record<Priority, number> = { critical: 0, high: 0, normal: 0, low: 0 }
-  /** The total cost of the priority that was served last. A priority that was empty starts from it, so it has no advantage. */
+  /**
+   * The total cost of the priority that was served last. An idle priority restarts from this level, so it cannot save
+   * up credit.
+   */
   #level = 0
-  /** The priority that is served next. It is fixed until its item is taken, because the item may be half sent. */
+  /**
+   * The priority that is served next. The choice is fixed until its item is removed, because that item may be partly
+   * sent.
+   */
   #next: Priority | undefined
 
   get length(): number {
@@ -46,7 +53,7 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     return item
   }
 
-  /** Removes the other items, and keeps the order. */
+  /** Keeps only the items that pass the test, in their original order. */
   retain(keep: (item: T) => boolean): void {
     const first = this.first()
     for (const priority of PRIORITIES) this.#lines[priority].retain(keep)
@@ -58,7 +65,7 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     this.#next = undefined
   }
 
-  /** Iterates by priority. */
+  /** Iterates from the highest priority to the lowest. */
   *[Symbol.iterator](): Iterator<T> {
     for (const priority of PRIORITIES) yield* this.#lines[priority]
   }

@@ -1,5 +1,5 @@
-// First in, first out, and cheap at both ends: Array.shift moves everything behind what it takes, which thousands of
-// waiting messages would feel.
+// A FIFO queue with constant-time operations. `Array.shift` moves all remaining items, which is slow with thousands of
+// queued messages.
 
 /** The array is compacted when this many items were taken, and they outnumber the remaining ones. */
 const GAP_MIN = 256
@@ -31,7 +31,7 @@ export class Queue<T> {
     return item
   }
 
-  /** Removes the other items, and keeps the order. */
+  /** Keeps only the items that pass the test, in their original order. */
   retain(keep: (item: T) => boolean): void {
     this.#items = [...this].filter(keep)
     this.#head = 0

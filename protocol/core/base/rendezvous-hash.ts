@@ -1,14 +1,14 @@
-// Rendezvous hashing: clients that know the same servers choose the same one for a key, without asking each other. When a
-// server goes, only its keys move.
+// Rendezvous hashing lets clients that know the same servers choose the same server for a key without coordinating.
+// When a server is removed, only its own keys move.
 
-/** Returns the ids in the order in which this key tries them. */
+/** Returns the server ids in order of preference for this key. */
 export function rendezvousOrder(ids: readonly string[], key: string): readonly string[] {
   const ranked = ids.map((id) => ({ id, rank: hash(`${key}\n${id}`) }))
   ranked.sort((one, other) => other.rank - one.rank || (one.id < other.id ? -1 : 1))
   return ranked.map(({ id }) => id)
 }
 
-/** FNV-1a with the last mixing steps of MurmurHash3. It spreads keys evenly. An attacker can find collisions. */
+/** FNV-1a followed by the MurmurHash3 finalizer. It spreads keys evenly, but is not collision-resistant. */
 export function hash(text: string): number {
   let value = 0x811c9dc5
   for (let i = 0; i < text.length; i++) value = Math.imul(value ^ text.charCodeAt(i), 0x01000193)

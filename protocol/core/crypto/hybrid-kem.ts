@@ -1,4 +1,5 @@
-// X-Wing from parts: X25519 by WebCrypto, which is twenty times as fast as JavaScript, and ML-KEM by WebCrypto or noble.
+// Builds X-Wing from its parts on platforms that lack it. X25519 comes from WebCrypto, which is twenty times faster
+// than JavaScript, and ML-KEM from WebCrypto or noble.
 
 import { fromBase64url } from '../base/encoding.ts'
 import { combineKem, expandKemSeed, lattice } from './noble.ts'
@@ -91,7 +92,7 @@ export function mixedKem(subtle: Subtle, mlkem: Lattice): Kem {
   }
 }
 
-/** The wrapping of a private key by RFC 8410, because WebCrypto does not import raw ones. */
+/** The PKCS #8 header for an X25519 private key (RFC 8410). WebCrypto cannot import raw private keys. */
 const PKCS8_X25519 = Uint8Array.of(0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x6e, 4, 0x22, 4, 0x20)
 
 async function curveKey(subtle: Subtle, secret: Uint8Array): Promise<{ key: object; publicKey: Uint8Array }> {

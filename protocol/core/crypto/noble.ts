@@ -1,4 +1,5 @@
-// All algorithms in JavaScript, by noble. Loaded only if the platform lacks one, or by tests that need fixed randomness.
+// JavaScript implementations of all algorithms, from the noble libraries. They are loaded only if the platform lacks an
+// algorithm, or by tests that need fixed randomness.
 
 import { chacha20poly1305 } from '@noble/ciphers/chacha.js'
 import { expand, extract } from '@noble/hashes/hkdf.js'
@@ -45,7 +46,7 @@ export const pureAead: Aead = {
   },
 }
 
-/** X-Wing by noble, with randomness from outside. */
+/** X-Wing in JavaScript, using the given source of randomness. */
 export function pureKem(random: (length: number) => Uint8Array): Kem {
   return {
     keyPair: async (seed) => {

@@ -5,8 +5,8 @@ import type { Subtle } from './subtle-crypto.ts'
 import { SIZES } from './suite.ts'
 
 /**
- * Derives a key with PBKDF2. A memory-hard function would cost a guesser more, but platforms have none, and in JavaScript it would slow
- * down the owner most.
+ * Derives a key with PBKDF2. A memory-hard function would resist guessing better, but WebCrypto has none, and a
+ * JavaScript one would slow down the owner more than an attacker.
  */
 export async function passphraseKey(
   subtle: Subtle,
@@ -14,7 +14,7 @@ export async function passphraseKey(
   salt: Uint8Array,
   rounds: number,
 ): Promise<Uint8Array> {
-  // Keyboards encode an é in different ways. Another keyboard must not lock the owner out.
+  // Keyboards encode characters such as é in different ways, and changing keyboards must not lock the owner out.
   const secret = utf8(passphrase.normalize('NFKC'))
   const imported = await subtle.importKey('raw', secret, 'PBKDF2', false, ['deriveBits'])
   secret.fill(0)

@@ -1,5 +1,6 @@
-// The suite of the edge: the platform's hash and signatures only. It does not import suite-selector.ts, because a bundler would add lattice
-// code in JavaScript to the Worker. One signature with it takes longer than a free Worker may run.
+// The cryptography of the edge, which needs only hashes and signatures, and takes both from the platform. There is
+// deliberately no JavaScript fallback, because one signature with it would exceed the CPU limit of a Worker on the Free
+// plan.
 
 import { toHex } from '../base/encoding.ts'
 import type { Subtle } from './subtle-crypto.ts'
@@ -24,7 +25,7 @@ async function passesSignatureTest(signatures: Signatures): Promise<boolean> {
   return good && !bad
 }
 
-/** Computed with noble. */
+/** Known answers, computed with noble. They detect a platform that implements a different draft of an algorithm. */
 const KNOWN = {
   hash: 'ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015adf6d2fcc47cb939deafe3853a1e641a27e6924aff7a63d09cb04ccfffbe4776efdda39ae362b1346092d8',
   signature: '48683d91978e31eb0a051e02f2e8444f',

@@ -1,5 +1,5 @@
-// Proofs that a tab knows the password of a room. An eavesdropper can test guesses against a proof,
-// so the key is slow to derive.
+// Lets a client prove that it knows a room's password. An eavesdropper can test guesses against a proof, so the key is
+// deliberately slow to derive.
 
 import { utf8 } from '../base/bytes.ts'
 import { ROOM_PASSWORD_LABEL } from './contexts.ts'
@@ -7,11 +7,14 @@ import { passphraseKey } from './passphrase-key.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import { concat, type Hash } from './suite.ts'
 
-/** First bytes of two signals. A challenge goes on with a nonce, a proof with an HMAC and the nonce that it answers. */
+/**
+ * The type bytes of the two signals. A challenge carries a nonce. A proof carries an HMAC and the nonce that it
+ * answers.
+ */
 export const PASSWORD_SIGNAL = { challenge: 0x44, proof: 0x45 } as const
 export const PASSWORD_NONCE_BYTES = 16
 
-/** Rounds of PBKDF2, as OWASP recommends. Clients with different numbers refuse each other. */
+/** The number of PBKDF2 rounds that OWASP recommends. Clients that use different numbers reject each other's proofs. */
 const ROUNDS = 600_000
 
 interface ProvingEndpoint {
@@ -29,7 +32,7 @@ export function roomPasswordKey(
   return passphraseKey(subtle, password, salt, ROUNDS)
 }
 
-/** Names both tabs and the receiver's nonce, so a proof cannot be copied, reflected or replayed. */
+/** The proof covers both endpoints and the receiver's nonce, so it cannot be copied, reflected or replayed. */
 export function passwordProof(
   hash: Hash,
   key: Uint8Array,

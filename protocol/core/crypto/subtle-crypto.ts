@@ -1,5 +1,6 @@
-// WebCrypto as far as it is used here, as a type: protocol/ knows no platform, hosts pass theirs in. Names of the modern
-// algorithms (WICG webcrypto-modern-algos) are those workerd, Node and Chromium agree on, 2026-11.
+// The type of the part of WebCrypto that we use. protocol/ depends on no platform, so each host passes in its own
+// implementation. The names of the newer algorithms (WICG webcrypto-modern-algos) are those that workerd, Node and
+// Chromium agreed on in November 2026.
 
 export type SubtleKey = object
 
@@ -31,7 +32,7 @@ export interface Subtle {
     extractable: boolean,
     usages: string[],
   ): Promise<{ readonly publicKey: SubtleKey; readonly privateKey: SubtleKey }>
-  // Platforms without ML-KEM have none of these. A call throws a TypeError then, which the selector of implementations catches.
+  // Platforms without ML-KEM lack these methods. Calling one then throws a TypeError, which suite-selector.ts catches.
   encapsulateBits(
     algorithm: string | object,
     key: SubtleKey,

@@ -1,4 +1,4 @@
-// Chooses the implementation of each algorithm: the platform's if it has one, else JavaScript.
+// Chooses an implementation for each algorithm: the platform's own if there is one, and JavaScript otherwise.
 
 import { mixedKem, nativeLattice, nobleLattice, pureKem } from './hybrid-kem.ts'
 import { pureAead, pureHash, pureSignatures } from './noble.ts'
@@ -9,7 +9,7 @@ import { nativeAead, nativeHash, nativeKem, nativeSignatures } from './webcrypto
 export interface SuiteOptions {
   readonly subtle: Subtle | undefined
   readonly random: (length: number) => Uint8Array
-  /** For tests and benchmarks: at most this good. */
+  /** The best backend that may be chosen. Tests and benchmarks use it to force a fallback. */
   readonly prefer?: Backend
 }
 
@@ -18,14 +18,14 @@ interface Chosen<Part> {
   readonly backend: Backend
 }
 
-/** Any 32 bytes make a key of each algorithm. */
+/** Any 32 bytes are a valid key for each algorithm. */
 const PROBE = /* @__PURE__ */ new Uint8Array(32)
 
 export async function chooseSuite(options: SuiteOptions): Promise<Suite> {
   const { random, subtle, prefer = 'native' } = options
   const native = prefer === 'native' ? subtle : undefined
   const withSubtle = prefer === 'pure' ? undefined : subtle
-  // All at once, because a platform answers from several threads.
+  // Probe all algorithms in parallel, because the platform runs them on several threads.
   const [hash, aead, signatures, kem] = await Promise.all([
     choose(withSubtle, nativeHash, async () => {}, pureHash),
     choose(native, nativeAead, (aead) => aead.key(PROBE), pureAead),
@@ -52,7 +52,7 @@ async function choose<Part>(
   return part === undefined ? { part: pure, backend: 'pure' } : { part, backend: 'native' }
 }
 
-/** Makes a key, because a platform that lacks the algorithm throws then. Resolves to undefined if it does. */
+/** Tests whether the platform supports an algorithm by creating a key. Resolves to undefined if it does not. */
 async function tryPlatform<Part>(
   subtle: Subtle | undefined,
   open: (subtle: Subtle) => Part,
@@ -67,7 +67,7 @@ async function tryPlatform<Part>(
   }
 }
 
-/** Many platforms have X25519 and no ML-KEM. JavaScript does the rest. */
+/** Many platforms have X25519 but no ML-KEM, so the two halves of X-Wing may come from different backends. */
 async function chooseKem(
   native: Subtle | undefined,
   withSubtle: Subtle | undefined,

@@ -1,4 +1,4 @@
-// The interface of all cryptography that the protocol uses. It does not say who computes it.
+// The interfaces of all cryptographic primitives that the protocol uses. webcrypto.ts and noble.ts implement them.
 
 
 /** Compares in constant time, as far as JavaScript allows. */
@@ -39,9 +39,9 @@ export interface Hash {
 
 /** ChaCha20-Poly1305 with one key. */
 export interface AeadKey {
-  /** Ciphertext and tag. */
+  /** Returns the ciphertext followed by the tag. */
   seal(nonce: Uint8Array, aad: Uint8Array, plaintext: Uint8Array): Promise<Uint8Array>
-  /** Returns undefined unless `seal` made it with the same key, nonce and data. */
+  /** Returns undefined unless the input was sealed with the same key, nonce and associated data. */
   open(nonce: Uint8Array, aad: Uint8Array, sealed: Uint8Array): Promise<Uint8Array | undefined>
 }
 
@@ -52,8 +52,8 @@ export interface Aead {
 export interface KemKeyPair {
   readonly publicKey: Uint8Array
   /**
-   * Returns undefined if the ciphertext has the wrong length, or its curve point is of small order. Any other ciphertext gives some secret.
-   * Never rejects.
+   * Returns undefined if the ciphertext has the wrong length, or if its curve point has small order. Any other
+   * ciphertext yields some secret, so this never rejects.
    */
   decapsulate(ciphertext: Uint8Array): Promise<Uint8Array | undefined>
 }

@@ -1,20 +1,27 @@
-// All algorithms by WebCrypto. If it lacks one, making a key throws: see suite-selector.ts.
+// Implements all algorithms with WebCrypto. If the platform lacks one, creating a key throws, and suite-selector.ts
+// falls back to JavaScript.
 
 import { BoundedMap } from '../base/bounded-map.ts'
 import { fromBase64url } from '../base/encoding.ts'
 import type { Subtle, SubtleKey } from './subtle-crypto.ts'
 import { type Aead, checkSize, concat, type Hash, type Kem, SIZES, type Signatures, type Suite } from './suite.ts'
 
-/** Rejects if the platform lacks an algorithm. */
+/**
+ * Builds a suite entirely from WebCrypto. Rejects if the platform lacks an algorithm, in which case the client loads
+ * suite-selector.ts.
+ */
 export async function nativeSuite(subtle: Subtle, random: Suite['random']): Promise<Suite> {
   const [aead, kem, signatures] = [nativeAead(subtle), nativeKem(subtle), nativeSignatures(subtle)]
-  const probe = new Uint8Array(32) // Any 32 bytes make a key of each algorithm.
+  const probe = new Uint8Array(32) // Any 32 bytes are a valid key for each algorithm.
   await Promise.all([aead.key(probe), kem.keyPair(probe), signatures.signingKey(probe)])
   const status = { hash: 'native', aead: 'native', kem: 'native', signature: 'native' } as const
   return { hash: nativeHash(subtle), aead, kem, signatures, random, status }
 }
 
-/** Keeps the last `most` keys. */
+/**
+ * Caches the most recently imported HMAC keys. The edge signs with the same few keys all the time, and importing a key
+ * costs as much as signing.
+ */
 export function cachedHmacKeys(subtle: Subtle, sizeMax: number): ImportHmacKey {
   const byBytes = new BoundedMap<string, SubtleKey>(sizeMax)
   const importKey = hmacImport(subtle)
@@ -22,7 +29,8 @@ export function cachedHmacKeys(subtle: Subtle, sizeMax: number): ImportHmacKey {
     const name = String.fromCharCode(...key)
     return (
       byBytes.get(name) ??
-      // A key and not its promise is kept: in a Worker, one made while one request is served may never resolve for another.
+      // Cache the key rather than its promise. In a Worker, a promise created by one request may never resolve for
+      // another.
       importKey(key).then((imported) => {
         byBytes.set(name, imported)
         return imported
@@ -33,7 +41,7 @@ export function cachedHmacKeys(subtle: Subtle, sizeMax: number): ImportHmacKey {
 
 export type ImportHmacKey = (key: Uint8Array) => SubtleKey | Promise<SubtleKey>
 
-/** `importKey` may keep keys: see hmac-keys.ts. */
+/** Pass `cachedHmacKeys` as `importKey` to avoid importing the same key repeatedly. */
 export function nativeHash(subtle: Subtle, importKey: ImportHmacKey = hmacImport(subtle)): Hash {
   const hmac = async (key: Uint8Array, ...parts: readonly Uint8Array[]) =>
     new Uint8Array(await subtle.sign('HMAC', await importKey(key), joined(parts)))
@@ -41,7 +49,7 @@ export function nativeHash(subtle: Subtle, importKey: ImportHmacKey = hmacImport
     sha256: async (...parts) => new Uint8Array(await subtle.digest('SHA-256', joined(parts))),
     hmac,
     extract: (salt, secret) => hmac(salt, secret),
-    // Uses HMAC, because WebCrypto's HKDF cannot expand a key without extracting it first.
+    // Built on HMAC, because WebCrypto's HKDF cannot expand a key without extracting it first.
     expand: async (key, info, length) => {
       const blocks: Uint8Array[] = []
       for (let i = 1; (i - 1) * SIZES.hash < length; i++) {
@@ -54,7 +62,7 @@ export function nativeHash(subtle: Subtle, importKey: ImportHmacKey = hmacImport
 
 export function hmacImport(subtle: Subtle): (key: Uint8Array) => Promise<SubtleKey> {
   const how = { name: 'HMAC', hash: 'SHA-256' }
-  // WebCrypto refuses an empty key. HMAC pads keys with zeros, so one zero is the same key.
+  // WebCrypto refuses an empty key. HMAC pads keys with zeros, so a single zero byte is equivalent.
   return (key) => subtle.importKey('raw', key.length === 0 ? new Uint8Array(1) : key, how, false, ['sign'])
 }
 
@@ -120,7 +128,7 @@ export function nativeKem(subtle: Subtle): Kem {
   }
 }
 
-/** Chromium 150 exports the public key raw only, and Node 24 as a JWK only. */
+/** Chromium 150 can export the public key only as raw bytes, and Node 24 only as a JWK. */
 async function xwingPublicKey(subtle: Subtle, key: object): Promise<Uint8Array> {
   const bytes = await rawPublicKey(subtle, key, 'encapsulateBits').catch(async () => {
     const jwk = (await subtle.exportKey('jwk', key)) as { readonly pub: string }

@@ -1,13 +1,13 @@
-// Parts of the answers to GET /v1/bootstrap and GET /v1/turn. The Worker writes them, and clients read them.
+// Parts of the responses to GET /v1/bootstrap and GET /v1/turn, which the Worker writes and clients read.
 
 import type { RoomConfig } from '../room/server/config.ts'
 import { PATH_CENTS_MAX } from '../webrtc/paths/limits.ts'
 import type { Region } from './regions.ts'
 
-/** An edge that peers named. It is used when no other answers. */
+/** An edge that peers have recommended. It is used when no other edge answers. */
 export interface ReferredEdge {
   readonly url: string
-  /** Some of the peers that named it, oldest first. */
+  /** Some of the peers that recommended it, oldest first. */
   readonly referrers: readonly string[]
   readonly referredAtMs: number
 }
@@ -34,7 +34,7 @@ export interface PathInfo {
 
 export const DEFAULT_PATH_INFO: PathInfo = { centsMax: PATH_CENTS_MAX, turnCents: 0 }
 
-/** Given by an edge that learns from direct attempts. */
+/** Present if the edge collects statistics about direct connection attempts. */
 export interface AttemptInfo {
   readonly ticket: string
   /** Kinds of attempts that have rarely worked for the caller's provider. */
@@ -52,11 +52,11 @@ export interface TurnServer {
 export interface TurnCredentials {
   /** All ICE servers, including those of the bootstrap. */
   readonly iceServers: readonly IceServer[]
-  /** Absent unless there are several to choose from. */
+  /** Present only if there are several servers to choose from. */
   readonly turnServers?: readonly TurnServer[]
-  /** By the edge's clock. Null if there is no TURN server. */
+  /** When the credentials expire, by the edge's clock. It is null if there is no TURN server. */
   readonly expiresAtMs: number | null
-  /** The same as a duration, for clients whose clock differs. */
+  /** The remaining lifetime of the credentials, for clients whose clock is wrong. */
   readonly lifetimeMs: number | null
 }
 
@@ -81,7 +81,7 @@ export function parseIceServers(value: unknown): readonly IceServer[] | undefine
   return value.every(isIceServer) ? value : undefined
 }
 
-/** Leaves out invalid entries. */
+/** Invalid entries are omitted. */
 export function parseTurnServers(value: unknown): readonly TurnServer[] {
   return (Array.isArray(value) ? value : []).filter(
     (each) => typeof each?.host === 'string' && Number.isFinite(each.score) && isIceServer(each.server),

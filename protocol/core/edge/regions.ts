@@ -1,16 +1,16 @@
-// Regions of the world, by the location hints of Durable Objects.
+// The regions of the world, named after the location hints of Durable Objects.
 
 export const REGIONS = ['wnam', 'enam', 'sam', 'weur', 'eeur', 'apac', 'oc', 'afr', 'me'] as const
 export type Region = (typeof REGIONS)[number]
 
-/** Letters in the name of a region. The longest in use has ten. A longer one is malformed. */
+/** The longest region name that we accept. The longest in use has ten characters. */
 export const REGION_LENGTH_MAX = 16
 
 export function isRegion(text: string): text is Region {
   return (REGIONS as readonly string[]).includes(text)
 }
 
-/** Degrees north and east, of a place where much of a region's traffic comes together. */
+/** For each region, the latitude and longitude of a major internet hub. */
 const PLACES: Readonly<Record<Region, readonly [north: number, east: number]>> = {
   wnam: [37, -122],
   enam: [39, -77],

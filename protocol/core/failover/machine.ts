@@ -1,87 +1,91 @@
-// Chooses the edge that a client uses: the first healthy one, in the order in which they were named. Each has a circuit breaker: closed while
-// the edge answers, open after three failures, half open while it is tested. See README.md beside this file.
+// Chooses the edge that a client uses: the first healthy one in the order that the application listed them. Each edge
+// has a circuit breaker, which is closed while the edge answers, opens after three failures, and is half open while the
+// edge is being tested. Edges that the client learnt about from other edges or from peers are a last resort. See
+// README.md.
 //
 // Invariants
-// 1. One edge is in use at any time. `use` always names another one than before.
-// 2. An edge has at most one test under way, and the next one has its time.
-// 3. The client returns to a failed edge after several answers over some time, and at once if no other edge answers.
-// 4. A learnt edge that is not in use is tested only while all named edges have failed. A test reveals the client's IP address.
+// 1. Exactly one edge is in use at any time, and `use` always names a different one than before.
+// 2. An edge has at most one test in progress, and the next test has a scheduled time.
+// 3. The client returns to a failed edge only after several answers over some time, or immediately if no other edge
+//    answers.
+// 4. A learnt edge that is not in use is tested only while all listed edges have failed, because a test reveals the
+//    client's IP address.
 
 import { backoffMs } from '../base/backoff.ts'
 import { NEVER } from '../base/units.ts'
 import type { DateOf, Machine, Random } from '../base/machine-interface.ts'
 import { EDGE_RETURN_MS } from './limits.ts'
 
-/** An edge has failed after this many failures in a row. One may be a lost packet, two a restart. */
+/** An edge counts as failed after this many consecutive failures. One could be a lost packet, and two a restart. */
 export const EDGE_FAILURES_MAX = 3
-/** Time between two tests of an edge in doubt. A restart takes about three of them. */
+/** The interval between health checks of a suspect edge. A restart takes about three of these intervals. */
 export const EDGE_DOUBT_MS = 400
-/** Time between two tests of a failed edge. It doubles from the first to the second value. */
+/** The bounds of the backoff between health checks of a failed edge. */
 export const EDGE_PAUSE_MIN_MS = 1_000
 export const EDGE_PAUSE_MAX_MS = 20_000
-/** The client returns to an edge after this many answers in a row, over at least this time. */
+/** The client returns to an edge after this many consecutive successful checks, spread over at least this time. */
 const EDGE_SUCCESSES = 3
 export const EDGE_STEADY_MS = 5_000
 /** If an edge fails again within this time of a return, the next return needs four times as long, up to the maximum. */
 const EDGE_RELAPSE_MS = 600_000
 const EDGE_STEADY_MAX_MS = 600_000
 /**
- * Returns are spread over this time, to spare the edge. A client that just missed a period returns in the next one: still within the grace
- * period of rooms (`RECONNECT_GRACE_MS`).
+ * Returns are spread over this time to avoid a thundering herd. A client that just misses a period returns in the next
+ * one, which is still within the grace period of rooms (`RECONNECT_GRACE_MS`).
  */
 export const EDGE_RETURN_SPREAD_MS = 10_000
 
 /**
- * `untried`: never asked. `doubted`: something failed, and it is being tested. `failed`: given up. `recovering`: it answers again, and is
- * not trusted yet.
+ * An edge is `untried` until we first contact it, and `doubted` while we test it after a failure. A `failed` edge that
+ * answers again is `recovering` until it has been stable for long enough.
  */
 export type EdgeState = 'untried' | 'healthy' | 'doubted' | 'failed' | 'recovering'
 
 export type FailoverInput =
   /** The result of `test`. */
   | { readonly kind: 'tested'; readonly edge: number; readonly answered: boolean }
-  /** The edge accepted a socket; lost one that it had accepted; did not accept one. */
+  /** The edge accepted a socket, dropped one that it had accepted, or failed to accept one. */
   | { readonly kind: 'accepted' | 'lost' | 'refused'; readonly edge: number }
-  /** The edge stopped answering the pings of a socket; asks its clients to leave. */
+  /** The edge stopped answering a socket's pings, or has asked its clients to leave. */
   | { readonly kind: 'silent' | 'drained'; readonly edge: number }
-  /** The network of the device changed, so all states may be wrong. */
+  /** The device's network has changed, so what we know about the edges may be out of date. */
   | { readonly kind: 'networkChanged' }
   /**
-   * Adds an edge that the client learnt of, in a new place or in that of an edge that is not in use. Or changes the rank of one: the least
-   * is tried first, and NEVER not at all.
+   * Adds a learnt edge, either at a new index or replacing one that is not in use, or changes the rank of an existing
+   * one. The lowest rank is tried first, and a rank of NEVER is not tried at all.
    */
   | { readonly kind: 'learnt'; readonly edge: number; readonly rank: number; readonly isNew: boolean }
   | { readonly kind: 'wake' }
 
 export type FailoverEffect =
-  /** Test whether the edge answers. `tested` is the result. */
+  /** `test` asks the host to check whether the edge answers, and to report the result as `tested`. */
   { readonly kind: 'test'; readonly edge: number } | { readonly kind: 'use'; readonly edge: number }
 
 export interface FailoverConfig {
-  /** True for each edge that the application did not name. They are used when no other one works. */
+  /** For each edge, true if the application did not list it. Such edges are used only when no other works. */
   readonly learnt: readonly boolean[]
   readonly random: Random
-  /** Depends on the network, so that networks return at different times. */
+  /** An offset derived from the network's name, so that different networks return at different times. */
   readonly phaseMs: number
-  /** Peers that share a room return to an edge together, by the date. */
+  /** Provides the wall clock, by which peers that share a room return to an edge together. */
   readonly dateOf?: DateOf
 }
 
 interface EdgeHealth {
   readonly learnt: boolean
-  /** Among the learnt edges, or among the others. */
+  /** The order of preference. Learnt and listed edges are ranked separately. */
   rank: number
   state: EdgeState
-  /** It answered, or accepted a socket, since this client started. */
+  /** True if the edge has answered a test or accepted a socket since this client started. */
   isKnown: boolean
-  /** Tests without an answer, and refused sockets, since the last success. */
+  /** The number of unanswered tests and of refused sockets since the last success. */
   silences: number
   refusals: number
   refusedAtMs: number
   /** When a socket last ended because its pings were unanswered. NEVER if the edge has answered since. */
   silentAtMs: number
   answeredAtMs: number
-  /** Answers in a row, and when the first one came. */
+  /** The number of consecutive answers, and when the first of them arrived. */
   answers: number
   sinceMs: number
   isTesting: boolean
@@ -117,7 +121,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     return this.#at(edge).state
   }
 
-  /** The edge in use, then the other usable ones, the best first. */
+  /** The edge in use, followed by the other usable ones in order of preference. */
   get order(): readonly number[] {
     const others = this.#edges.flatMap((edge, index) =>
       index !== this.#current && isUsable(edge) && !edge.learnt ? [index] : [],
@@ -171,7 +175,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     return watched
   }
 
-  // ---- what happened ------------------------------------------------------------------------------------------
+  // ---- inputs ---------------------------------------------------------------------------------------------
 
   #learnt(index: number, rank: number, isNew: boolean, nowMs: number): void {
     if (!isNew) {
@@ -183,7 +187,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     const edge = watched(true, rank)
     this.#edges[index] = edge
     if (isUsable(this.#at(this.#current))) return
-    // No edge works. This one is used as soon as it answers.
+    // No other edge works, so use this one as soon as it answers.
     edge.state = 'failed'
     edge.testAtMs = nowMs
   }
@@ -206,7 +210,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       edge.sinceMs = nowMs
     }
     if (edge.state !== 'recovering') {
-      // An edge that answers and refuses sockets stays in doubt.
+      // An edge that answers tests but refuses sockets remains suspect.
       if (edge.refusals === 0) edge.state = 'healthy'
       return
     }
@@ -223,9 +227,9 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
   #silent(edge: EdgeHealth, nowMs: number): void {
     edge.silences++
-    // One failure is enough if the edge never answered, or is being tested again.
+    // One failure is enough if the edge has never answered, or had already failed.
     if (!edge.isKnown || !isUsable(edge) || edge.silences >= EDGE_FAILURES_MAX) return this.#fail(edge, nowMs)
-    // It is also enough after unanswered pings, if another edge shows that our own network works.
+    // One failure is also enough after unanswered pings, provided that another edge shows that our own network works.
     if (this.#edges.some(({ answeredAtMs }) => answeredAtMs >= edge.silentAtMs))
       return this.#fail(edge, nowMs)
     edge.state = 'doubted'
@@ -257,7 +261,10 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     if (next !== undefined && index === this.#current) next.testAtMs = nowMs
   }
 
-  /** Tests the edge at once, and also the next one, to know in time whether that works. */
+  /**
+   * Tests the edge immediately, along with the next best one, so that we know in time whether that is a usable
+   * fallback.
+   */
   #doubt(index: number, nowMs: number): void {
     const edge = this.#at(index)
     if (edge.state === 'failed') return
@@ -268,10 +275,10 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     if (next !== undefined && next.state === 'untried') next.testAtMs = nowMs
   }
 
-  // ---- what follows -------------------------------------------------------------------------------------------
+  // ---- decisions ------------------------------------------------------------------------------------------
 
   #fail(edge: EdgeHealth, nowMs: number): void {
-    // The edge failed soon after the client returned. So the next return is later.
+    // If the edge failed soon after we returned to it, wait longer before the next return.
     if (isUsable(edge) && nowMs - edge.returnedAtMs < EDGE_RELAPSE_MS)
       edge.steadyMs = Math.min(EDGE_STEADY_MAX_MS, edge.steadyMs * 4)
     edge.state = 'failed'
@@ -283,7 +290,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     const next = this.#best(this.#current)
     if (next !== undefined) this.#use(next, nowMs)
     else {
-      // No edge works. The first that answers is used.
+      // No edge works, so test them all and use the first that answers.
       for (const other of this.#edges)
         if (other !== edge && other.rank !== NEVER) other.testAtMs = Math.min(other.testAtMs, nowMs)
     }

@@ -1,5 +1,5 @@
-// The layouts of sealed frames, which go through the room, and of service messages, which go over
-// links. Other lengths and sizes are invalid.
+// The formats and effects of encrypted broadcasts. Sealed frames travel through the room, and service messages, which
+// carry keys, travel over the pairwise links. Both are padded to a few fixed sizes.
 
 import { utf8 } from '../base/bytes.ts'
 import { concat, type Hash, SIZES } from '../crypto/suite.ts'
@@ -11,21 +11,21 @@ const BROADCAST_DROPS = [
   'wrong-room', // a service message for another room
   'not-a-member', // the room does not list the sender, and did not in time
   'no-key', // the key did not arrive in time
-  'too-much-held', // too many frames wait for keys, or for their sender to join
+  'too-much-held', // too many frames are waiting for keys, or for their sender to join
   'overloaded', // frames arrive faster than they are decrypted
-  'earlier', // sent before our key begins, probably before we joined
-  'passed', // received before, or a later one was
-  'too-far', // too many broadcasts were lost before it, or it is forged
-  'unopened', // cannot be decrypted: changed, or from another sender
+  'earlier', // sent before the point where our key starts, probably before we joined
+  'passed', // this frame or a later one has already been received
+  'too-far', // too many broadcasts before it were lost, or it is forged
+  'unopened', // decryption failed, because it was modified or is from another sender
   'key-erased', // its key was replaced and erased
-  'key-known', // a key that we have already
+  'key-known', // a key that we already have
   'unwanted', // a key request from a former member, while we have no key, or too soon after the last one
 ] as const
 
 export type BroadcastDrop = (typeof BROADCAST_DROPS)[number]
 
 export type BroadcastEffect =
-  /** Send this over the encrypted link to the member, when it is open. */
+  /** Send these bytes to the member over its encrypted link, once that is open. */
   | { readonly kind: 'toMember'; readonly member: string; readonly bytes: Uint8Array }
   /** Send this as a broadcast frame of the room. */
   | { readonly kind: 'toRoom'; readonly payload: Uint8Array }
@@ -33,7 +33,10 @@ export type BroadcastEffect =
   /** A frame or a service message of this sender was discarded. */
   | { readonly kind: 'drop'; readonly from: string; readonly reason: BroadcastDrop }
 
-/** The smallest one holds a line of chat, or a chain key with its length. */
+/**
+ * Broadcasts are padded to one of these sizes, because an exact length reveals a lot about a message. Padding at most
+ * doubles a message. The smallest size holds a line of chat or a chain key.
+ */
 export const CLASSES: readonly number[] = [
   64,
   128,
@@ -67,7 +70,7 @@ export function unpad(padded: Uint8Array): Uint8Array | undefined {
   return padded.subarray(end).every((byte) => byte === 0) ? padded.slice(LENGTH_BYTES, end) : undefined
 }
 
-/** Numbers are never reused, and differ from those of unencrypted data. */
+/** Type numbers are never reused, and differ from those of unencrypted data. */
 export const SEALED_FRAME = 0xb1 // 8 key id + 4 counter + ciphertext + 16 tag
 export const SERVICE = {
   key: 0xb3, // 32 room tag + 8 key id + 4 counter + the padded chain key
@@ -81,7 +84,7 @@ const TAG_AT = 1
 const POSITION_AT = TAG_AT + SIZES.hash
 export const SERVICE_HEADER_BYTES = POSITION_AT + KEY_ID_BYTES + COUNTER_BYTES
 
-/** A chain's id, and its counter. */
+/** A position in a key chain: the chain's id and a message counter. */
 export interface Position {
   readonly id: Uint8Array
   readonly counter: number
@@ -96,7 +99,7 @@ export interface ServiceMessage extends Position {
   readonly body: Uint8Array
 }
 
-/** Identifies a room in service messages. It tells nothing to a peer that does not know the room. */
+/** Returns the hash that identifies a room in service messages without revealing its name. */
 export function roomTag(hash: Hash, network: string, room: string): Promise<Uint8Array> {
   const name = utf8(network)
   return hash.sha256(BROADCAST_ROOM, Uint8Array.of(name.length >>> 8, name.length), name, utf8(room))
@@ -133,7 +136,7 @@ export function readService(bytes: Uint8Array): ServiceMessage | undefined {
   return { kind, ...readPosition(bytes, POSITION_AT), body }
 }
 
-/** Returns the room tag of a service message. Undefined if it is no message of broadcasts. */
+/** Returns the room tag of a service message, or undefined if the message is not about broadcasts. */
 export function serviceTag(bytes: Uint8Array): Uint8Array | undefined {
   const short = bytes.length < SERVICE_HEADER_BYTES
   return short || kindOf(bytes) === undefined ? undefined : bytes.subarray(TAG_AT, POSITION_AT)
@@ -150,7 +153,7 @@ function writePosition({ id, counter }: Position): Uint8Array {
   return bytes
 }
 
-/** Copies the id, because positions are kept longer than their message. */
+/** Copies the id, because a position outlives the message that it came in. */
 function readPosition(bytes: Uint8Array, at: number): Position {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   return { id: bytes.slice(at, at + KEY_ID_BYTES), counter: view.getUint32(at + KEY_ID_BYTES) }

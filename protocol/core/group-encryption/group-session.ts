@@ -1,5 +1,10 @@
-// The encrypted broadcasts of one room. Delivery is best effort: a frame that cannot be decrypted is reported with a `drop` effect, and
-// recovering it is up to the host. Calls are queued and resolve in the order in which they were made. Perform their effects in that order.
+// Encrypts and decrypts the broadcasts of one room, using sender keys. Each member encrypts with its own hash ratchet,
+// and sends the current key to every other member over their pairwise link. The edge can then fan out a single
+// ciphertext to the whole room. A sender starts a new chain when a member that had its key leaves.
+//
+// Delivery is best effort. A frame that cannot be decrypted is reported with a `drop` effect, and the host is
+// responsible for recovering it. Calls are queued and resolve in order, and their effects must be performed in that
+// order.
 
 import { equalBytes, utf8 } from '../base/bytes.ts'
 import { toBase64url } from '../base/encoding.ts'
@@ -12,7 +17,10 @@ import { BROADCAST_BYTES_MAX } from './limits.ts'
 import { BroadcastSender, type RoomContext } from './sender.ts'
 import { MIB } from '../base/units.ts'
 
-/** Frames that wait for decryption: a second of one socket at its full rate. Above: `overloaded`. */
+/**
+ * How many bytes may wait for decryption, which is one second of a socket at its full rate. Further frames are dropped
+ * as `overloaded`.
+ */
 export const BROADCAST_OPENING_BYTES_MAX = 4 * MIB
 
 type Effects = readonly BroadcastEffect[]
@@ -20,19 +28,19 @@ type Effects = readonly BroadcastEffect[]
 export interface GroupSessionOptions {
   readonly network: string
   readonly room: string
-  /** Our connection id. Members are identified by theirs. */
+  /** Our own connection id. All members are identified by their connection ids. */
   readonly self: string
 }
 
 export class GroupSession {
-  /** Identifies the room in service messages. `roomOfService` returns the same text. */
+  /** Identifies the room in service messages, and matches the result of `roomOfService`. */
   readonly tag: string
   readonly #context: RoomContext
   readonly #self: string
   readonly #sender: BroadcastSender
   readonly #budget = new BufferBudget()
   readonly #members = new Map<string, BroadcastReceiver>()
-  /** The few members that need a wake. */
+  /** The receivers that have a deadline. Tracking them avoids a scan of all members. */
   readonly #waking = new Set<BroadcastReceiver>()
   #calls: Promise<unknown> = Promise.resolve()
   #openingBytes = 0
@@ -49,7 +57,7 @@ export class GroupSession {
     return new GroupSession({ suite, tag: await roomTag(suite.hash, network, room) }, self)
   }
 
-  /** Counts only calls that have finished. */
+  /** Reflects only the calls that have finished. */
   get wakeAtMs(): number | undefined {
     let next: number | undefined
     for (const { wakeAtMs } of this.#waking)
@@ -77,7 +85,10 @@ export class GroupSession {
     })
   }
 
-  /** Sends to all members that have arrived and not departed by the earlier calls. Throws WaypostError `too-large`. */
+  /**
+   * Encrypts a broadcast for everyone who is a member once the earlier calls have run. Throws a `too-large`
+   * WaypostError.
+   */
   broadcast(data: Uint8Array, nowMs: number): Promise<Effects> {
     if (data.length > BROADCAST_BYTES_MAX)
       throw new WaypostError('too-large', `a broadcast holds at most ${BROADCAST_BYTES_MAX} bytes`)
@@ -85,7 +96,10 @@ export class GroupSession {
     return this.#queue(() => this.#sender.broadcast(ours, nowMs))
   }
 
-  /** Receives a service message of a member's link. Never rejects. The link may acknowledge the message when this resolves. */
+  /**
+   * Handles a service message from a member's link. It never rejects, and the link may acknowledge the message once it
+   * resolves.
+   */
   receiveService(from: string, bytes: Uint8Array, nowMs: number): Promise<Effects> {
     const ours = bytes.slice()
     return this.#queue(async () => {
@@ -103,7 +117,7 @@ export class GroupSession {
     })
   }
 
-  /** Receives the payload of a broadcast frame, and the sender that the room names. Never rejects. */
+  /** Handles a broadcast frame that the room attributes to `from`. It never rejects. */
   receiveFrame(from: string, bytes: Uint8Array, nowMs: number): Promise<Effects> {
     if (this.#openingBytes + bytes.length > BROADCAST_OPENING_BYTES_MAX)
       return Promise.resolve([drop(from, 'overloaded')])
@@ -119,7 +133,7 @@ export class GroupSession {
     })
   }
 
-  /** Erases old keys, and ends expired waits. Call this at `wakeAtMs`. */
+  /** Erases old keys and drops frames that have waited too long. Call it at `wakeAtMs`. */
   wake(nowMs: number): Promise<Effects> {
     return this.#queue(async () => {
       const effects: BroadcastEffect[] = []
@@ -133,7 +147,7 @@ export class GroupSession {
     })
   }
 
-  /** Later calls have no effects. Keys are erased after the calls in progress. */
+  /** Later calls produce no effects. The keys are erased once the calls in progress have finished. */
   close(): void {
     this.#closed = true
     this.#calls = this.#calls.then(() => {
@@ -170,7 +184,7 @@ export class GroupSession {
   }
 }
 
-/** Returns the `tag` of the room that a service message is for. Undefined if it is no message of broadcasts. */
+/** Returns the `tag` of the room that a service message is for, or undefined if the message is not about broadcasts. */
 export function roomOfService(bytes: Uint8Array): string | undefined {
   const tag = serviceTag(bytes)
   return tag === undefined ? undefined : toBase64url(tag)

@@ -1,5 +1,5 @@
-// One step of a key chain: derives the key of a message, and the key of the next step. A chain key
-// gives all later keys, and no earlier ones.
+// The hash ratchet behind encrypted broadcasts, as its sender and its receivers hold it. Each step derives the key of
+// one message and the next chain key. A chain key reveals all later keys, but no earlier ones.
 
 import { NO_BYTES } from '../base/units.ts'
 import { type AeadKey, type Hash, SIZES, type Suite } from '../crypto/suite.ts'
@@ -8,18 +8,18 @@ import { type BroadcastDrop, type Position, type SealedFrame, KEY_ID_BYTES } fro
 import { utf8 } from '../base/bytes.ts'
 
 /**
- * Lost broadcasts in a row that a receiver can skip. Each takes a hash: together 8 ms in JavaScript, or 40 ms with a slow WebCrypto. Above:
- * `too-far`, and the receiver asks for a newer key. Each frame that cannot be decrypted halves the number, so forged frames cost little
- * more than real ones.
+ * How many consecutive lost broadcasts a receiver can skip. Each costs a hash, which adds up to 8 ms in JavaScript or
+ * 40 ms with a slow WebCrypto. Beyond that, the frame is dropped as `too-far` and the receiver asks for a newer key.
+ * Every frame that fails to decrypt halves the limit, so forged frames cost little more than real ones.
  */
 export const BROADCAST_STEPS_MAX = 256
 export const BROADCAST_STEPS_MIN = 8
 
-/** With the network and the room, so that nothing is valid in another room. */
+/** Hashed with the network and the room, so that nothing is valid in another room. */
 export const BROADCAST_ROOM = utf8('waypost/1 broadcast room')
-/** From a chain key: the key of one message. */
+/** Derives the key of one message from a chain key. */
 const BROADCAST_MESSAGE = utf8('waypost/1 broadcast message')
-/** From a chain key: the next chain key. */
+/** Derives the next chain key from the current one. */
 const BROADCAST_STEP = utf8('waypost/1 broadcast step')
 
 export class SenderChain {
@@ -47,7 +47,7 @@ export class SenderChain {
     return this.#key.slice()
   }
 
-  /** Call this for one broadcast at a time. Moves on first, so that no key is used twice, even after a failure. */
+  /** Calls must not overlap. The chain advances before encrypting, so a key is never reused, even after a failure. */
   async seal(aad: Uint8Array, padded: Uint8Array): Promise<Uint8Array> {
     this.#check()
     const { key, nonce } = await messageKey(this.#suite, this.#key)
@@ -63,7 +63,7 @@ export class SenderChain {
     wipe(this.#key)
   }
 
-  /** Throws if the key is erased, because keys made of zeros are public. */
+  /** Throws if the key has been erased, because anyone could compute keys that are derived from zeros. */
   #check(): void {
     if (this.#erased) throw new TypeError('this chain is erased')
   }
@@ -80,11 +80,11 @@ export class ReceiverChain {
   #counter: number
   #key: Uint8Array
   #lost = false
-  /** How many frames can be skipped. Halved by each frame that cannot be decrypted. */
+  /** How many frames may be skipped. Each frame that fails to decrypt halves this. */
   #skipMax = BROADCAST_STEPS_MAX
   #erased = false
 
-  /** Takes over the key, and erases it later. */
+  /** Takes ownership of the key, and erases it later. */
   constructor(suite: Suite, { id, counter }: Position, key: Uint8Array) {
     this.#suite = suite
     this.id = id
@@ -98,12 +98,12 @@ export class ReceiverChain {
     return this.#counter
   }
 
-  /** True if too many frames were lost. Then only a newer key helps. */
+  /** True if too many frames were lost, so that we need a newer key from the sender. */
   get lost(): boolean {
     return this.#lost
   }
 
-  /** Call this for one frame at a time. Never rejects, whatever the bytes are. */
+  /** Calls must not overlap. Invalid input returns a drop reason, and never rejects. */
   async open(aad: Uint8Array, { counter, sealed }: SealedFrame): Promise<Uint8Array | BroadcastDrop> {
     if (this.#erased) return 'key-erased'
     if (counter < this.#first) return 'earlier'
@@ -121,7 +121,10 @@ export class ReceiverChain {
     return padded ?? 'unopened'
   }
 
-  /** Continues with a newer key after too many frames were lost. Takes over the key. Returns false if it is of no use. */
+  /**
+   * Resumes with a newer key after too many frames were lost, and takes ownership of that key. Returns false if the key
+   * is not needed.
+   */
   skipTo(counter: number, key: Uint8Array): boolean {
     if (!this.#lost || this.#erased || counter <= this.#counter) return false
     this.#moveTo(key, counter)
@@ -159,7 +162,7 @@ export interface MessageKey {
   readonly nonce: Uint8Array
 }
 
-/** The key of exactly one message, so its nonce is never used twice. */
+/** Derives a key that encrypts exactly one message, so its nonce is never reused. */
 export async function messageKey(suite: Suite, chain: Uint8Array): Promise<MessageKey> {
   const both = await expand(suite.hash, chain, BROADCAST_MESSAGE, NO_BYTES, SIZES.aeadKey + SIZES.nonce)
   const made = {

@@ -1,4 +1,4 @@
-// Limits of encrypted broadcasts: how long keys are used, and what can wait for them.
+// Size limits of encrypted broadcasts, and limits that several of their modules share.
 
 import { MIB } from '../base/units.ts'
 import { SIZES } from '../crypto/suite.ts'
@@ -8,11 +8,11 @@ import { MESSAGE_BYTES_MAX } from '../wire/batch.ts'
 
 /** The header of a sealed frame: type, key id and counter. */
 export const SEALED_HEADER_BYTES = 13
-/** The space in the largest frame of a room. */
+/** The largest padded payload that fits into one frame of a room. */
 export const PADDED_BYTES_MAX = MESSAGE_BYTES_MAX - PAYLOAD_AT - SEALED_HEADER_BYTES - SIZES.tag
-/** The length in front of the padded bytes. */
+/** The size of the length prefix inside the padding. */
 export const LENGTH_BYTES = 2
-/** The largest broadcast. Above this: links carry it to each member. */
+/** The largest broadcast. Larger messages are sent to each member over its link. */
 export const BROADCAST_BYTES_MAX = PADDED_BYTES_MAX - LENGTH_BYTES
 
 /**

@@ -1,5 +1,5 @@
-// Receives the broadcasts of one member: finds the key of each frame, lets frames wait for missing keys, and asks for them.
-// Every frame ends in exactly one `deliver` or `drop` effect, at the latest after `BROADCAST_HELD_MS`.
+// Receives the broadcasts of one member. It finds the key for each frame, buffers frames whose key is missing, and
+// requests that key. Every frame results in exactly one `deliver` or `drop` effect within `BROADCAST_HELD_MS`.
 
 import { equalBytes, utf8 } from '../base/bytes.ts'
 import { wipe } from '../session/handshake/key-schedule.ts'
@@ -11,20 +11,24 @@ import { Queue } from '../base/queue.ts'
 import { LINK_OVERHEAD_BYTES, DEPARTED_GRACE_MS } from '../link/limits.ts'
 import { MIB } from '../base/units.ts'
 
-/** Keys of one sender that are kept for late frames, and ids of erased ones. Above: the oldest is erased. */
+/** How many of a sender's keys we retain for late frames, and how many ids of erased keys we remember. */
 export const BROADCAST_GENERATIONS_MAX = 8
 /**
  * How long a receiver keeps a key after its replacement arrived. Frames that use it may still be in transit, because clients hold
  * broadcasts for 3 s after a reconnect. Later frames are dropped as `key-erased`.
  */
 export const BROADCAST_REPLACED_MS = 5_000
-/** How long a service message waits for the room to announce its sender. After that: `not-a-member`. */
+/** How long a service message waits for the room to announce its sender before it is dropped as `not-a-member`. */
 export const BROADCAST_EARLY_MS = 30_000
-/** Frames of one sender that wait for keys: the burst of a busy sender while a link is made. */
+/**
+ * How many of a sender's frames may wait for a key. This covers a busy sender's burst while its link is being set up.
+ */
 export const BROADCAST_HELD_MAX = 128
-/** All waiting bytes in one room: half of what one socket can send at once. */
+/** How many bytes may wait in one room. This is half of what one socket can send in a burst. */
 export const BROADCAST_HELD_BYTES_MAX = 4 * MIB
-/** The shortest time between two key requests to the same sender. The answer can take as long as the key itself. */
+/**
+ * The minimum interval between key requests to the same sender, because the answer can be as slow as the original key.
+ */
 export const BROADCAST_ASK_AGAIN_MS = 10_000
 /** Messages of a member that left are accepted for this long, because its link may still deliver some. */
 export const BROADCAST_DEPARTED_MS = DEPARTED_GRACE_MS
@@ -91,7 +95,7 @@ export class BufferBudget {
     return this.#bytes
   }
 
-  /** Returns false if the limit is reached. Even an empty item counts some bytes. */
+  /** Reserves space, or returns false if the limit is reached. Every item counts some overhead, even an empty one. */
   take(bytes: number): boolean {
     if (this.#bytes + bytes + LINK_OVERHEAD_BYTES > BROADCAST_HELD_BYTES_MAX) return false
     this.#bytes += bytes + LINK_OVERHEAD_BYTES
@@ -108,7 +112,7 @@ interface Held {
   readonly untilMs: number
 }
 
-/** The waiting frames of one sender, in the order of arrival. */
+/** Holds one sender's frames, in order of arrival, until their key arrives. */
 export class FrameBuffer {
   readonly #budget: BufferBudget
   readonly #held = new Queue<Held>()
@@ -121,14 +125,14 @@ export class FrameBuffer {
     return this.#held.at(0)?.untilMs
   }
 
-  /** Returns false if too much is waiting. */
+  /** Returns false if the buffer is full. */
   hold(frame: SealedFrame, nowMs: number): boolean {
     if (this.#held.length >= BROADCAST_HELD_MAX || !this.#budget.take(frame.sealed.length)) return false
     this.#held.push({ frame, untilMs: nowMs + BROADCAST_HELD_MS })
     return true
   }
 
-  /** Removes and returns the frames with this key, sorted by their numbers. */
+  /** Removes and returns the frames for this key, sorted by counter. */
   release(id: Uint8Array): readonly SealedFrame[] {
     const frames = [...this.#held].map(({ frame }) => frame).filter((frame) => equalBytes(frame.id, id))
     this.#held.retain(({ frame }) => !equalBytes(frame.id, id))
@@ -159,8 +163,8 @@ export class FrameBuffer {
 type Effects = readonly BroadcastEffect[]
 
 /**
- * `early`: messages arrive over the link before the room shows the member. `gone`: the member left,
- * and its link may still deliver messages.
+ * `early` means that messages have arrived over the link before the room announced the member. `gone` means that the
+ * member has left, but its link may still deliver messages.
  */
 type Presence =
   | { readonly is: 'here' }
@@ -183,7 +187,7 @@ export class BroadcastReceiver {
   #asking: Asking | undefined
   #askedAtMs = Number.NEGATIVE_INFINITY
 
-  /** Messages wait until the member arrives. */
+  /** The receiver starts out `early`, and holds messages until `arrived` is called. */
   constructor(context: RoomContext, from: string, budget: BufferBudget, nowMs: number) {
     this.#context = context
     this.from = from
@@ -204,7 +208,7 @@ export class BroadcastReceiver {
     return set.length === 0 ? undefined : Math.min(...set)
   }
 
-  /** Returns the messages that waited. */
+  /** Returns the service messages that were held until now. */
   arrived(): readonly ServiceMessage[] {
     const waited = this.#waited()
     this.#presence = { is: 'here' }
@@ -215,7 +219,7 @@ export class BroadcastReceiver {
     if (this.#presence.is === 'here') this.#presence = { is: 'gone', untilMs: nowMs + BROADCAST_DEPARTED_MS }
   }
 
-  /** Keeps a message until the room shows the member. */
+  /** Holds a service message until the room announces the member. */
   wait(message: ServiceMessage): Effects {
     if (this.#presence.is !== 'early') return []
     const { service } = this.#presence
@@ -225,7 +229,7 @@ export class BroadcastReceiver {
     return []
   }
 
-  /** Takes over the key. */
+  /** Installs a key from the sender, taking ownership of it, and decrypts the frames that were waiting for it. */
   async key({ id, counter, body }: ServiceMessage, nowMs: number): Promise<Effects> {
     const known = this.#generations.chain(id)
     if (known?.skipTo(counter, body)) return []
@@ -278,7 +282,7 @@ export class BroadcastReceiver {
     return this.#held.hold(frame, nowMs) ? [] : [this.#drop('too-much-held')]
   }
 
-  /** Remembers the newest missing key, because the sender gives only that one. */
+  /** Schedules a request for the newest missing key, because the sender only hands out its current one. */
   #askFor({ id, counter }: Position, nowMs: number): void {
     const soonest = Math.max(nowMs + BROADCAST_HELD_MS, this.#askedAtMs + BROADCAST_ASK_AGAIN_MS)
     this.#asking = { position: { id, counter }, atMs: this.#asking?.atMs ?? soonest }

@@ -1,4 +1,4 @@
-// Sends our broadcasts: encrypts them, replaces keys, and remembers which members have them.
+// Encrypts our broadcasts, rotates our key, and tracks which members have received it.
 
 import type { Suite } from '../crypto/suite.ts'
 import { wipe } from '../session/handshake/key-schedule.ts'
@@ -7,8 +7,8 @@ import { BROADCAST_HELD_MS } from './limits.ts'
 import { SenderChain } from './key-chain.ts'
 
 /**
- * A sender's key is replaced after this time, or after this many broadcasts: three minutes of the busiest sender. After that, a stolen key
- * is useless. The new key costs a message to each member.
+ * A sender replaces its key after this time, or after this many broadcasts (three minutes at the highest rate). That
+ * limits how long a stolen key is useful. Each new key costs one message to every member.
  */
 export const BROADCAST_GENERATION_MS = 3_600_000
 export const BROADCAST_GENERATION_MAX = 2 ** 14
@@ -29,7 +29,7 @@ export class BroadcastSender {
   /** For each member, the earliest time at which we answer its next key request. */
   readonly #members = new Map<string, number>()
   #chain: SenderChain | undefined
-  /** The members to which we gave the key of the current generation. */
+  /** The members that have been sent the current key. */
   readonly #keyHolders = new Set<string>()
 
   constructor(context: RoomContext, self: Uint8Array) {

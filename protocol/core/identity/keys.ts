@@ -1,4 +1,4 @@
-// The identity of a peer. Its id is the hash of its signing key.
+// The keys of a peer's identity. The peer id is the hash of the public signing key.
 
 import { equalBytes } from '../base/bytes.ts'
 import { SESSION_LABEL, IDENTITY_LABEL } from '../crypto/contexts.ts'
@@ -22,7 +22,10 @@ export async function identityFromRoot(
   return identity
 }
 
-/** The multicodec `mldsa-65-pub` (0x1211) as a varint. So a key of another scheme never has the same id. */
+/**
+ * The multicodec `mldsa-65-pub` (0x1211) as a varint. Hashing it with the key ensures that a key of another scheme
+ * never gets the same id.
+ */
 const KEY_CODEC = Uint8Array.of(0x91, 0x24)
 
 export async function peerIdOf(hash: Hash, publicKey: Uint8Array): Promise<Uint8Array> {
@@ -30,14 +33,14 @@ export async function peerIdOf(hash: Hash, publicKey: Uint8Array): Promise<Uint8
   return hash.sha256(KEY_CODEC, publicKey)
 }
 
-/** Returns true if the key belongs to the id. Check this before any signature of the key. */
+/** Returns true if the key belongs to the id. Check this before trusting any signature made with the key. */
 export async function isKeyOf(hash: Hash, id: Uint8Array, publicKey: Uint8Array): Promise<boolean> {
   return publicKey.length === SIZES.signaturePublicKey && equalBytes(await peerIdOf(hash, publicKey), id)
 }
 
 /**
- * Returns the session of a tab: a hash of the peer's id and of the tab's secret. All members of a room see the session. Only the tab with
- * the secret can use it again, and no other peer can have the same one.
+ * Derives an endpoint's session from its peer id and a secret. All members of a room see the session, but only the
+ * endpoint that holds the secret can resume it, and no other peer can obtain the same one.
  */
 export async function sessionOf(hash: Hash, peer: Uint8Array, secret: Uint8Array): Promise<Uint8Array> {
   checkSize(secret, SESSION_BYTES)

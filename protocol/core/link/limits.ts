@@ -1,42 +1,45 @@
-// Limits of a link: its messages and windows, its timeouts, and when it changes its path.
+// Limits of a link: message and window sizes, timeouts, and when it switches paths.
 
 import { KIB, MIB } from '../base/units.ts'
 
-/** Message bytes in one link frame. With all headers it fills one WebSocket message, because each message has a fixed cost. */
+/**
+ * The payload of one link frame. Together with all headers it fills one WebSocket message, because each message has a
+ * fixed cost.
+ */
 export const FRAGMENT_BYTES_MAX = 64 * KIB - 128
-/** Bytes of an application message. Both peers hold it whole in memory; larger data needs a stream. Above: `too-large`. */
+/**
+ * The largest application message. Both peers hold it in memory in full, so larger data needs a stream. Sending more
+ * fails with `too-large`.
+ */
 export const LINK_MESSAGE_BYTES_MAX = 16 * MIB
-/** Unacknowledged bytes on a lane. Enough for 200 Mbit/s at 80 ms. */
+/** How many bytes may be unacknowledged on a lane. This is enough for 200 Mbit/s at a round trip of 80 ms. */
 export const LINK_WINDOW_BYTES = 2 * MIB
 /**
- * Bytes that each fragment and each unread message adds to its own in a window, for the memory of its record. So a window holds at most
- * 32,768 of them.
+ * Each fragment and each unread message counts this many extra bytes against the window, to cover its bookkeeping. A
+ * window therefore holds at most 32,768 of them.
  */
 export const LINK_OVERHEAD_BYTES = 64
-/** Messages that wait on one link. Above: `queue-full`. */
+/** How many messages may be queued on one link. Further sends fail with `queue-full`. */
 export const LINK_QUEUE_MESSAGES_MAX = 10_000
-/** How long a message that no caller waits for can wait for its acknowledgement. After that it is given up. */
+/** How long a message that has no caller waiting for it may remain unacknowledged before it is abandoned. */
 export const LINK_TTL_MS = 300_000
-/** Fragments are sent again after twice the round trip without an acknowledgement, within these limits. */
+/** The bounds of the retransmission timeout, which is twice the round-trip time. */
 export const RESEND_MIN_MS = 500
 export const RESEND_MAX_MS = 8_000
 /**
- * Messages to a peer that left every room wait this long, because it may be reloading its page. Longer than it takes us to notice a dead
- * socket (14 s) and to see the peer again.
+ * How long messages wait for a peer that has left every room, since it may be reloading its page. This is longer than
+ * it takes to notice a dead socket (14 s) and see the peer again.
  */
 export const DEPARTED_GRACE_MS = 20_000
-/**
- * A message from a peer that the application has not met waits this long for the room's roster to show the peer. Then it is
- * rejected.
- */
+/** How long a message from an unknown peer waits for the roster to show that peer, before it is rejected. */
 export const STRANGER_WAITS_MS = 5_000
-/** An unused link is deleted this long after its peer left, which is longer than any message waits. */
+/** An unused link is deleted this long after its peer has left, by which time all its messages have expired. */
 export const LINK_LINGER_MS = LINK_TTL_MS + 60_000
 
 /**
- * A path is silent if an answer is missing for four round trips and four times their jitter, from the first to the second of these times.
- * A very slow path gets two round trips, up to the third. So a cut is noticed within a second while there is traffic. A busy page may need
- * the shortest time to answer.
+ * A path counts as silent when an answer is overdue by four times the round trip plus jitter, clamped between the first
+ * two values. A very slow path gets two round trips instead, up to the third value. A broken path is therefore noticed
+ * within a second while there is traffic. The minimum leaves a busy page time to answer.
  */
 export const PATH_SILENCE_MIN_MS = 500
 export const PATH_SILENCE_USUAL_MAX_MS = 900

@@ -1,12 +1,17 @@
-// A link joins two tabs. It delivers each message once and in order, over any path between them. See README.md beside this.
+// A link connects two endpoints. It delivers each message exactly once and in order, over whichever path works: a
+// direct connection or the relay.
+//
+// Each lane is a small reliable transport of its own. sender.ts splits messages into numbered fragments and keeps them
+// until they are acknowledged, and receiver.ts reorders and reassembles them. Because this happens above the paths, the
+// link can switch paths at any time and simply resend what is unacknowledged. path-health.ts decides which path to use.
+// README.md has the details.
 //
 // Invariants
-// 1. A message is delivered at most once in an epoch, and in the order of its lane.
-// 2. Unacknowledged fragments are kept. They are sent again when the path changes, and after a
-// timeout.
-// 3. Each message is settled exactly once: acknowledged, rejected, timed out, or abandoned.
-// 4. Memory is limited by the window, the largest message, and the host's queue limit.
-// 5. Each wake at `wakeAtMs` changes the state. An idle machine needs no wake.
+// 1. A message is delivered at most once per epoch, in the order of its lane.
+// 2. Unacknowledged fragments are retained, and are resent when the path changes or after a timeout.
+// 3. Each message is settled exactly once, as acknowledged, rejected, timed out or abandoned.
+// 4. Memory is bounded by the window, the largest message, and the host's queue limit.
+// 5. Every wake at `wakeAtMs` changes the state, and an idle machine needs no wake.
 
 import type { DropReason } from '../base/drops.ts'
 import type { Machine } from '../base/machine-interface.ts'
@@ -20,11 +25,17 @@ import { type Acknowledgement, ReceivingLane, type UnreadBytes } from './receive
 import { smoothed } from './round-trip.ts'
 import { SendingLane } from './sender.ts'
 
-/** Shortest time between two acknowledgements of a lane. The first one is sent at once. */
+/** The minimum interval between acknowledgements on a lane. The first one is sent immediately. */
 const ACK_SPACING_MS = 10
-/** The same for streams, which do not wait for single acknowledgements. Each costs both pages as much as a small message. */
+/**
+ * Streams are acknowledged less often, because they do not wait for individual acknowledgements, and each one costs as
+ * much as a small message.
+ */
 const STREAMS_ACK_SPACING_MS = 40
-/** This many bytes are acknowledged at once. Otherwise a fast sender would wait with a full window. */
+/**
+ * Once this many bytes have arrived, they are acknowledged immediately, so that a fast sender does not stall on a full
+ * window.
+ */
 const ACK_AFTER_BYTES = LINK_WINDOW_BYTES / 2
 
 /** The channels of a direct path: two ordered ones, so that large data does not delay small messages, and one for datagrams. */
@@ -45,10 +56,13 @@ export type LinkInput =
   | { readonly kind: 'datagram'; readonly data: Uint8Array }
   | { readonly kind: 'frame'; readonly path: PathName; readonly bytes: Uint8Array }
   | { readonly kind: 'pathUp'; readonly path: 'relay' }
-  /** `health` judges the direct path. It comes with the path, because most links of a page have none when they begin. */
+  /**
+   * `health` monitors the direct path. The host supplies it here because most links start without a direct path, and
+   * its code loads later.
+   */
   | { readonly kind: 'pathUp'; readonly path: 'webrtc'; readonly health: PathHealth }
   | { readonly kind: 'pathDown'; readonly path: PathName }
-  /** The host will deliver this message, unless it gives a rejection. */
+  /** The host's decision on a received message: it will be delivered unless `rejection` is set. */
   | { readonly kind: 'verdict'; readonly ticket: Ticket; readonly rejection?: Rejection | undefined }
   /** The application has consumed a message of this size. */
   | { readonly kind: 'consumed'; readonly lane: Lane; readonly bytes: number }
@@ -79,14 +93,14 @@ export type LinkEffect =
     }
   | { readonly kind: 'settled'; readonly token: number; readonly outcome: 'timeout' | 'abandoned' }
   | { readonly kind: 'rejected'; readonly token: number; readonly reason: Rejection }
-  /** `isDirectAlive` has changed. */
+  /** The value of `isDirectAlive` has changed. */
   | { readonly kind: 'directChanged' }
   | { readonly kind: 'pathChanged'; readonly path: PathName | undefined }
-  /** The direct path is open but silent, and may need a repair. */
+  /** The direct path is open but unresponsive, and may need an ICE restart. */
   | { readonly kind: 'directSilent' }
-  /** The relay's messages have not been acknowledged for long. The peer may be unable to decrypt them. */
+  /** Messages on the relay have been unacknowledged for a long time, so the peer may be unable to decrypt them. */
   | { readonly kind: 'unanswered' }
-  /** The direct path works, for the first time or again. */
+  /** The direct path has started or resumed working. */
   | { readonly kind: 'directResponsive' }
   | { readonly kind: 'drop'; readonly reason: DropReason }
 
@@ -97,13 +111,16 @@ export interface Ticket {
   readonly seq: number
 }
 
-/** How far a link had read the lane `control`. With it, a later link to the same tab recognizes what the peer repeats. */
+/**
+ * How far a link had read the `control` lane. A later link to the same endpoint uses this to recognize messages that
+ * the peer resends.
+ */
 export interface ReadPosition extends Acknowledgement {
   readonly epoch: number
 }
 
 export interface LinkOptions {
-  /** Messages of the lanes `control` and `replies` are acknowledged only after the host's `verdict`. */
+  /** If true, messages on the `control` and `replies` lanes are acknowledged only after the host's `verdict`. */
   readonly needsVerdicts?: boolean
   readonly resumeAt?: ReadPosition | undefined
 }
@@ -118,7 +135,10 @@ interface Receiving {
 export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   readonly #epoch: number
   readonly #needsVerdicts: boolean
-  /** True if this input delivered a message whose verdict usually follows at once. The acknowledgement waits for that. */
+  /**
+   * True if the current input delivered a message whose verdict is likely to follow immediately, so the acknowledgement
+   * should wait for it.
+   */
   #expectsVerdict = false
   #isDirectAlive = false
   readonly #sending = perLane((lane) => new SendingLane(lane))
@@ -129,10 +149,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   #relayUp = false
   #relayRoundTripMs: number | undefined
   #path: PathName | undefined
-  /** Lanes that must send an acknowledgement, and the path for it. */
+  /** The lanes that owe an acknowledgement, and the path on which to send it. */
   readonly #owed = new Map<Lane, PathName>()
   readonly #acknowledgedAtMs = perLane(() => 0)
-  /** The windows that the peer knows. */
+  /** The window that we last advertised to the peer for each lane. */
   readonly #advertised = perLane(() => LINK_WINDOW_BYTES)
   #effects: LinkEffect[] = []
 
@@ -163,7 +183,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     return path === 'webrtc' ? this.#direct?.roundTripMs : this.#relayRoundTripMs
   }
 
-  /** The jitter of the direct path, and the share of unanswered pings. */
+  /** The jitter of the direct path, and the fraction of its pings that went unanswered. */
   get directQuality(): { readonly jitterMs: number | undefined; readonly loss: number | undefined } {
     return { jitterMs: this.#direct?.jitterMs, loss: this.#direct?.loss }
   }
@@ -176,7 +196,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     return LANES.reduce((sum, lane) => sum + this.#sending[lane].flyingBytes, 0)
   }
 
-  /** True if no message and no acknowledgement waits. Then the host may delete the link. */
+  /** True if no message is queued or unacknowledged, in which case the host may delete the link. */
   get idle(): boolean {
     return this.waitingMessages === 0 && this.flyingBytes === 0
   }
@@ -243,7 +263,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
   }
 
-  /** Runs after every input. */
+  /** Runs after every input to choose the path, expire messages, and send whatever is due. */
   #settle(nowMs: number): void {
     if (this.#direct?.check(nowMs)) this.#emit({ kind: 'directSilent' })
     for (const [path, token] of this.#direct?.pingsDue(this.#relayUp, nowMs) ?? [])
@@ -326,12 +346,12 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       })
   }
 
-  /** A higher epoch means that the peer forgot the link and began again. A lower one is late. */
+  /** A higher epoch means that the peer has restarted the link. A frame with a lower epoch is stale. */
   #receivingFor(epoch: number): Receiving | undefined {
     if (this.#receiving !== undefined && epoch < this.#receiving.epoch) return undefined
     if (this.#receiving?.epoch !== epoch) {
       this.#receiving = { epoch, lanes: {} }
-      this.#owed.clear() // They belong to the old epoch.
+      this.#owed.clear() // These acknowledgements were for the old epoch.
     }
     return this.#receiving
   }
@@ -342,7 +362,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     const { settled, roundTrip, drop } = sending.acknowledge(frame.next, frame.windowBytes, nowMs)
     if (drop === undefined) this.#direct?.answered(path, nowMs, this.flyingBytes > 0)
     else this.#emit({ kind: 'drop', reason: drop })
-    // Streams measure their own queue, not the path.
+    // A round trip on the streams lane mostly measures its own queue, so it is ignored.
     if (roundTrip !== undefined && CHANNEL_OF[frame.lane] === 'control')
       this.#measured(roundTrip.via, roundTrip.ms)
     const rejections = new Map(frame.rejected.map(({ seq, reason }) => [seq, reason]))
@@ -358,7 +378,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
   }
 
-  /** Tells the peer at once only if its window had become small. Otherwise the next acknowledgement does. */
+  /**
+   * Advertises the larger window immediately only if the peer's view of it has become small. Otherwise the next
+   * acknowledgement carries it.
+   */
   #consumed(lane: Lane, bytes: number): void {
     const held = this.#held[lane]
     held.bytes = Math.max(0, held.bytes - bytes - LINK_OVERHEAD_BYTES)

@@ -1,6 +1,6 @@
-// Decides whether a direct path is used: it must be open and not silent. The peer answers data with
-// acknowledgements, and pings with pongs. While the relay works too, `PathChoice` compares the two.
-// See README.md beside this file.
+// Monitors a direct path and decides whether to use it. The path must be open and responsive, meaning that the peer
+// answers data with acknowledgements and pings with pongs. While the relay also works, `PathChoice` compares the two.
+// See README.md.
 
 import { backoffMs } from '../base/backoff.ts'
 import type { PathName } from '../base/traffic.ts'
@@ -13,25 +13,28 @@ import { smoothed, silentAfterMs } from './round-trip.ts'
 /** A direct path is pinged after this time of silence. */
 export const PATH_PING_MS = 2_000
 /**
- * Streams leave a silent path only after this time without an answer. A full line also looks silent: one fragment takes 2 s
- * at 250 kbit/s. Moving would send a whole window twice on that line.
+ * Streams leave a silent path only after this much time without an answer. A saturated connection also looks silent,
+ * since one fragment takes 2 s at 250 kbit/s, and switching would send a whole window over it again.
  */
 export const STREAMS_SILENCE_MS = 6_000
-/** A direct path that works again is used after this time. It doubles with each failure, up to the maximum. */
+/**
+ * A direct path that has recovered must keep working for this long before it is used again. The time doubles with each
+ * failure, up to the maximum.
+ */
 export const PATH_PROVING_MS = 500
 const PATH_PROVING_MAX_MS = 16_000
-/** After working for this long, a direct path starts again with the shortest time. */
+/** Once a direct path has worked for this long, its probation time is reset to the minimum. */
 const PATH_STEADY_MS = 60_000
 
 type State =
   | { readonly kind: 'down' }
-  /** Open, but nothing has arrived yet, or not for long. Only pings are sent, if there is a relay. */
+  /** The path is open, but nothing has arrived recently. If the relay is available, only pings are sent here. */
   | { readonly kind: 'silent' }
-  /** Works again after a silence. Used from then on. */
+  /** The path has recovered from a silence, and is on probation until `untilMs`. */
   | { readonly kind: 'proving'; readonly untilMs: number }
   | { readonly kind: 'alive'; readonly sinceMs: number }
 
-/** The loss is an average over about this many pings. */
+/** The loss rate is a moving average over about this many pings. */
 const LOSS_PINGS = 8
 
 export class PathHealth {
@@ -39,16 +42,16 @@ export class PathHealth {
   #heardAtMs = 0
   #pingedAtMs = 0
   #token = 0
-  /** When something was sent that has no answer yet. */
+  /** When we sent the oldest data or ping that is still unanswered. */
   #owedSinceMs: number | undefined
-  /** The same, but only an answer clears it, not a change of state. */
+  /** Like `#owedSinceMs`, but cleared only by an answer, not by a change of state. */
   #unansweredSinceMs: number | undefined
-  /** Number of silences in short succession. Each doubles the time before the path is used again. */
+  /** How often the path has gone silent in quick succession. Each time doubles its probation. */
   #relapses = 0
   #everAlive = false
   #roundTripMs: number | undefined
   #jitterMs = 0
-  /** The token of the last ping until its answer. */
+  /** The token of the last ping, until it is answered. */
   #pendingPing: number | undefined
   #loss = 0
   readonly #choice: PathChoice
@@ -66,12 +69,12 @@ export class PathHealth {
     return this.#state.kind === 'alive' || this.#state.kind === 'proving'
   }
 
-  /** Undefined while the path is down. */
+  /** When something last arrived on this path. Undefined while the path is down. */
   get heardAtMs(): number | undefined {
     return this.up ? this.#heardAtMs : undefined
   }
 
-  /** True if the direct path works, and the relay has measured better. */
+  /** True if the direct path works, but the relay has performed better. */
   get isOutdone(): boolean {
     return this.#state.kind === 'alive' && this.#choice.path === 'relay'
   }
@@ -82,7 +85,7 @@ export class PathHealth {
     return relay ?? (this.up ? 'webrtc' : undefined)
   }
 
-  /** True if streams stay on the direct path, even if messages have left it. */
+  /** True if streams should stay on the direct path, even though messages may have moved to the relay. */
   keepsStreams(nowMs: number): boolean {
     const isPatient = nowMs < (this.#unansweredSinceMs ?? nowMs) + STREAMS_SILENCE_MS
     return this.#everAlive && this.#choice.path === 'webrtc' && isPatient
@@ -97,7 +100,7 @@ export class PathHealth {
     return this.#roundTripMs === undefined ? undefined : this.#jitterMs
   }
 
-  /** The share of recent pings that were not answered before the next one. */
+  /** The fraction of recent pings that were not answered before the next one was sent. */
   get loss(): number | undefined {
     return this.#roundTripMs === undefined ? undefined : this.#loss
   }
@@ -122,7 +125,7 @@ export class PathHealth {
     this.#owedSinceMs = undefined
   }
 
-  /** Something arrived. Returns true if that ended a silence of the direct path. */
+  /** Records an incoming frame. Returns true if it ended a silence on the direct path. */
   heard(path: PathName, frame: Frame | undefined, nowMs: number): boolean {
     this.#count(frame, nowMs)
     if (path === 'relay' || this.#state.kind === 'down') return false
@@ -146,14 +149,15 @@ export class PathHealth {
 
   #count(frame: Frame | undefined, nowMs: number): void {
     if (frame?.kind === 'linkData') {
-      // A stream with large fragments has more data waiting, however slow its line is.
+      // Large fragments mean that a stream has more data waiting, so it counts as bulk traffic however slow the
+      // connection is.
       const isBulk = frame.lane === 'streams' && frame.fragment.length > FRAGMENT_BYTES_MAX / 2
       this.#choice.carried(isBulk ? Number.POSITIVE_INFINITY : frame.fragment.length, nowMs)
     }
     if (frame?.kind === 'linkDatagram') this.#choice.carried(frame.data.length, nowMs)
   }
 
-  /** An answer arrived. `moreOwed`: others are still missing. */
+  /** Records an acknowledgement. `moreOwed` is true if other data is still unacknowledged. */
   answered(path: PathName, nowMs: number, moreOwed: boolean): void {
     if (path === 'relay') this.#choice.answeredOnRelay(nowMs, moreOwed)
     else this.#owedSinceMs = moreOwed && this.#choice.path === 'webrtc' ? nowMs : undefined
@@ -194,7 +198,7 @@ export class PathHealth {
 
   /** Returns the pings to send now. */
   pingsDue(isRelayUp: boolean, nowMs: number): readonly (readonly [PathName, token: number])[] {
-    // Jitter hints at loss, which only comparisons can measure.
+    // Jitter is added because it hints at packet loss, which only a comparison can measure.
     const directMs = this.#state.kind === 'alive' ? (this.#roundTripMs ?? 0) + 2 * this.#jitterMs : undefined
     const token = this.#choice.check(directMs, isRelayUp, nowMs)
     if (token !== undefined) {
@@ -218,7 +222,10 @@ export class PathHealth {
     return Math.min(...times)
   }
 
-  /** The path is silent after several round trips without anything, or three times as long if only answers are missing. */
+  /**
+   * Returns when the path will count as silent: after a few round trips with no traffic at all, or later if only the
+   * answers are missing.
+   */
   #suspectAtMs(): number {
     if (this.#owedSinceMs === undefined || this.#state.kind === 'silent') return Number.POSITIVE_INFINITY
     const patienceMs = silentAfterMs(this.#roundTripMs ?? PATH_SILENCE_MS, this.#jitterMs)

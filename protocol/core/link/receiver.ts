@@ -1,7 +1,7 @@
-// Receives one lane: puts fragments in order, joins them to messages, and drops repeated ones.
+// The receiving side of one lane. It reorders fragments, reassembles them into messages, and drops duplicates.
 //
-// On a lane that needs verdicts, an acknowledgement means more than "it arrived". It does not pass a message until the host has said
-// whether the application will get it, and it lists the messages that were rejected.
+// On a lane that needs verdicts, an acknowledgement means more than "it arrived". It does not advance past a message
+// until the host has said whether the application will get that message, and it lists the messages that were rejected.
 
 import { concat } from '../crypto/suite.ts'
 import type { DropReason } from '../base/drops.ts'
@@ -14,22 +14,30 @@ import {
   LINK_WINDOW_BYTES,
 } from './limits.ts'
 
-/** How far ahead a fragment can be. A window cannot hold more. */
+/** How far ahead of the next expected fragment another may be. A window cannot hold more than this. */
 const AHEAD_MAX = Math.ceil(LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES)
-/** Fragments of one message: four times as many as needed, to limit empty ones. */
+/**
+ * The most fragments in one message. It is four times what the largest message needs, and stops floods of empty
+ * fragments.
+ */
 const PIECES_MAX = 4 * Math.ceil(LINK_MESSAGE_BYTES_MAX / FRAGMENT_BYTES_MAX)
 
-/** Bytes that the application has not consumed. They count over all epochs, or each new one would bring a new window. */
+/**
+ * The bytes that the application has not consumed yet. The count spans epochs, because otherwise a peer could get a
+ * fresh window by starting a new one.
+ */
 export interface UnreadBytes {
   bytes: number
 }
 
-/** Rejections in one acknowledgement. Above this, the acknowledgement stops before the next one. */
+/**
+ * The most rejections in one acknowledgement. If there are more, the acknowledgement stops just before the next one.
+ */
 const REJECTIONS_MAX = 1_024
 
 export interface ReceivedMessage {
   readonly data: Uint8Array
-  /** The number of its last fragment. */
+  /** The seq of the message's last fragment. */
   readonly seq: number
 }
 
@@ -51,9 +59,9 @@ export class ReceivingLane {
   #piecesBytes = 0
 
   readonly #needsVerdicts: boolean
-  /** The messages without a verdict, oldest first. */
+  /** The messages that are waiting for a verdict, oldest first. */
   readonly #undecided = new Set<number>()
-  /** Kept until the sender's `base` shows that it has seen them. */
+  /** Rejections are repeated until the sender's `base` shows that it has seen them. */
   #rejected: RejectedMessage[]
 
   constructor({ next, rejected }: Acknowledgement, held: UnreadBytes, needsVerdicts: boolean) {
@@ -84,7 +92,7 @@ export class ReceivingLane {
     this.#forgetBefore(frame.base)
     if (frame.base > this.#next) this.#skipTo(frame.base)
     if (frame.seq < this.#next || this.#early.has(frame.seq)) return { messages: [], drop: 'duplicate' }
-    const ahead = frame.seq - this.#next // The missing fragment is always accepted.
+    const ahead = frame.seq - this.#next // The next expected fragment is exempt from the reorder limit.
     const full = this.#held.bytes >= LINK_WINDOW_BYTES || (ahead > 0 && this.#earlyBytes > LINK_WINDOW_BYTES)
     // A sender that ignores our rejections must not make the list grow.
     if (full || ahead > AHEAD_MAX || this.#rejected.length > AHEAD_MAX)
@@ -111,7 +119,7 @@ export class ReceivingLane {
     }
   }
 
-  /** The sender gave up all fragments before `base`. */
+  /** Skips ahead, because the sender has abandoned all fragments before `base`. */
   #skipTo(base: number): void {
     for (const [seq, { fragment }] of this.#early) {
       if (seq >= base) continue
@@ -137,7 +145,7 @@ export class ReceivingLane {
       this.#pieces = []
       this.#piecesBytes = 0
     } else if (this.#pieces.length === 0) {
-      this.#discard(frame) // The rest of a message that was too large, or began before this epoch was known.
+      this.#discard(frame) // This continues a message that was too large, or whose start we never saw.
       return true
     }
     this.#pieces.push(frame.fragment)

@@ -10,7 +10,10 @@ export function silentAfterMs(roundTripMs: number, jitterMs: number): number {
   return Math.min(PATH_SILENCE_MS, Math.max(PATH_SILENCE_MIN_MS, usualMs, 2 * roundTripMs + 4 * jitterMs))
 }
 
-/** Averages round trips. A new one counts a quarter, so a slow beginning is forgotten after a few. */
+/**
+ * An exponential moving average of round-trip times. Each sample has a weight of one quarter, so a slow start is soon
+ * forgotten.
+ */
 export function smoothed(known: number | undefined, sample: number): number {
   return known === undefined ? sample : known + (sample - known) / 4
 }

@@ -1,4 +1,4 @@
-// Sends one lane: splits messages into fragments, and keeps those until they are acknowledged.
+// The sending side of one lane. It splits messages into fragments, and retains them until they are acknowledged.
 
 import { RESEND_MAX_MS } from './limits.ts'
 import type { DropReason } from '../base/drops.ts'
@@ -15,9 +15,9 @@ export interface Message {
   readonly data: Uint8Array
   readonly deadlineMs: number
   readonly priority: Priority
-  /** Number of bytes that are in fragments already. */
+  /** How many bytes of the message have been put into fragments so far. */
   cut: number
-  /** True if the message timed out. Its sent fragments are still completed. */
+  /** True if the message has timed out. A partly sent message is still sent to its end. */
   expired: boolean
 }
 
@@ -29,25 +29,28 @@ interface Fragment {
   readonly last: boolean
   sentAtMs: number
   via: PathName
-  /** True if it was sent more than once. Then its acknowledgement does not measure a round trip. */
+  /**
+   * True if the fragment was resent, in which case its acknowledgement is no valid round-trip sample (Karn's
+   * algorithm).
+   */
   repeated: boolean
 }
 
-/** Repeats lost fragments, twice as many each time the last ones arrived. */
+/** The state of loss recovery. Each time the resent fragments are acknowledged, twice as many are resent next. */
 interface Recovery {
-  /** All fragments before this one were sent again. */
+  /** All fragments before this seq have been resent. */
   sentTo: number
   fragments: number
-  /** The repeated fragments arrived, and the next ones are missing, too. */
+  /** True if the resent fragments have arrived and the following ones are missing too. */
   due: boolean
 }
 
-/** Fragments sent again after a timeout. A few, to spare a bad path. */
+/** How many fragments are resent after a timeout. The number is small so as not to overload a bad path. */
 const RESEND_FRAGMENTS = 8
 
 export interface Settled {
   readonly message: Message
-  /** The number of its last fragment. */
+  /** The seq of the message's last fragment. */
   readonly seq: number
   readonly via: PathName
 }
@@ -71,7 +74,9 @@ export class SendingLane {
   #resendAtMs: number | undefined
   #recovery: Recovery | undefined
   #unanswered = false
-  /** No message times out before this. It may be too early, because that message may be acknowledged. */
+  /**
+   * A lower bound for the next message timeout. It can be early, because that message may have been acknowledged since.
+   */
   #soonestMs = Number.POSITIVE_INFINITY
 
   constructor(lane: Lane) {
@@ -94,7 +99,7 @@ export class SendingLane {
     return this.#resendAtMs
   }
 
-  /** Returns true once after each series of repeats without an answer. */
+  /** Returns true once each time that a retransmission at the maximum timeout goes unanswered. */
   takeUnanswered(): boolean {
     const unanswered = this.#unanswered
     this.#unanswered = false
@@ -107,8 +112,8 @@ export class SendingLane {
   }
 
   /**
-   * Returns the next fragment that the window allows. If none is on its way, one is always allowed: it asks whether the window is open
-   * again.
+   * Returns the next fragment that fits into the window. If nothing is in flight, one fragment is always allowed, as a
+   * probe for whether the window has reopened.
    */
   next(epoch: number, via: PathName, nowMs: number): LinkDataFrame | undefined {
     const message = this.#waiting.first()
@@ -148,7 +153,7 @@ export class SendingLane {
     return roundTrip === undefined ? { settled } : { settled, roundTrip }
   }
 
-  /** Returns the fragments to send again now, after a timeout or a loss. */
+  /** Returns the fragments to resend now, after a timeout or during loss recovery. */
   resend(epoch: number, via: PathName, roundTripMs: number, nowMs: number): LinkDataFrame[] {
     if (this.#resendAtMs !== undefined && nowMs >= this.#resendAtMs) {
       this.#resendMs = Math.min(RESEND_MAX_MS, Math.max(this.#resendMs * 2, roundTripMs * 2))
@@ -169,7 +174,7 @@ export class SendingLane {
     return frames
   }
 
-  /** Returns all unacknowledged fragments if the path is a new one. Without a path, nothing is sent again. */
+  /** Switches to a path. If it differs from the previous one, returns all unacknowledged fragments for resending. */
   moveTo(epoch: number, via: PathName | undefined, nowMs: number): LinkDataFrame[] {
     if (via && via === this.#via) return []
     this.#via = via
@@ -182,8 +187,8 @@ export class SendingLane {
   }
 
   /**
-   * Gives up all messages that are not settled, and returns them. Their numbers are never reused.
-   * `base` tells the receiver.
+   * Abandons all unsettled messages and returns them. Their sequence numbers are never reused, and the receiver learns
+   * of the gap from `base`.
    */
   abandon(): Message[] {
     const messages = this.#unsettled()
@@ -191,7 +196,10 @@ export class SendingLane {
     return messages
   }
 
-  /** Returns messages that timed out, each once. Those without a sent fragment are removed. The others are completed. */
+  /**
+   * Returns the messages that have just timed out. Those that were not started are removed, and partly sent ones are
+   * still completed.
+   */
   expire(nowMs: number): Message[] {
     if (nowMs < this.#soonestMs) return []
     const overdue: Message[] = []
@@ -212,21 +220,24 @@ export class SendingLane {
     return overdue
   }
 
-  /** The caller gave up the message. Treats it as timed out. */
+  /** Treats the message as timed out, because its caller has cancelled it. */
   cancel(token: number): void {
     for (const { message } of this.#inFlight) if (message.token === token) message.expired = true
     for (const message of this.#waiting) if (message.token === token) message.expired = true
     this.#dropExpired()
   }
 
-  /** Returns when to call `expire`. It may be too early, never too late. */
+  /** Returns when to call `expire`. The time may be early, but is never late. */
   nextDeadlineMs(): number | undefined {
     return this.#inFlight.length + this.#waiting.length > 0 && Number.isFinite(this.#soonestMs)
       ? this.#soonestMs
       : undefined
   }
 
-  /** A data channel loses nothing, so late stream data is almost always in a queue. A copy would only lengthen that queue. */
+  /**
+   * A data channel is reliable, so late stream data is almost always stuck in a queue, and resending it would only make
+   * that queue longer.
+   */
   get #timeoutMs(): number {
     return this.lane === 'streams' && this.#via === 'webrtc' ? RESEND_MAX_MS : this.#resendMs
   }
@@ -236,7 +247,7 @@ export class SendingLane {
     const recovery = this.#recovery
     if (recovery === undefined || next < recovery.sentTo) return
     if (next > recovery.sentTo || this.#inFlight.length === 0) {
-      this.#recovery = undefined // The following fragments had arrived before.
+      this.#recovery = undefined // The receiver already had the following fragments.
     } else {
       recovery.fragments *= 2
       recovery.due = true
@@ -247,7 +258,7 @@ export class SendingLane {
     this.#waiting.retain((message) => !message.expired || message.cut > 0)
   }
 
-  /** In the order in which they were sent. A message can be both partly sent and partly waiting. */
+  /** Returns the unsettled messages in sending order. One message can be both partly in flight and partly queued. */
   #unsettled(): Message[] {
     const messages = new Set<Message>()
     for (const { message } of this.#inFlight) messages.add(message)
@@ -277,7 +288,9 @@ export class SendingLane {
   }
 }
 
-/** Only a measured round trip shortens the wait. On a slower path, everything would be sent twice forever. */
+/**
+ * Only a measured round trip may shorten the timeout. Otherwise everything on a slow path would be sent twice forever.
+ */
 function resendTimeoutFor(roundTripMs: number): number {
   return Math.min(RESEND_MAX_MS, Math.max(RESEND_MIN_MS, 2 * roundTripMs))
 }

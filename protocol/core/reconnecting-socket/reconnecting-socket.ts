@@ -1,8 +1,8 @@
-// Keeps a socket to the edge open: gets a pass, connects, pings, and reconnects. Members of rooms and owners of mailboxes share it. The
-// frames on the socket are theirs.
+// Keeps a socket to the edge open. It obtains a pass, connects, pings, and reconnects with backoff. Rooms, mailboxes
+// and other features all use it, and each owner handles the frames on its socket itself.
 //
-// Only the newest socket counts. Events of older ones are ignored. Each wake at `wakeAtMs` changes the state, whatever the edge said, so the
-// machine cannot spin.
+// Only the newest socket counts, and events from older ones are ignored. Every wake at `wakeAtMs` changes the state,
+// whatever the edge has sent, so the machine cannot spin.
 
 import { backoffMs } from '../base/backoff.ts'
 import { NEVER } from '../base/units.ts'
@@ -12,69 +12,90 @@ import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { CLOSE_CODE_BASE, KEEP_ALIVE_PING, REFUSAL, type RefusalCode } from '../wire/frame-registry.ts'
 import { LATE_ATTEMPT_MS, PONG_TIMEOUT_MS, RECONNECT_BASE_MS, RECONNECT_MAX_MS } from './limits.ts'
 
-/** An attempt ends if the edge has not accepted the socket by then. Twice a slow mobile handshake. */
+/**
+ * An attempt fails if the edge has not accepted the socket within this time, which is twice that of a slow mobile
+ * handshake.
+ */
 export const JOIN_TIMEOUT_MS = 10_000
-/** The client pings early if the edge has said nothing for this long after a message. So a sender soon notices a dead edge. */
+/**
+ * If the edge has been silent for this long after we sent a message, we ping early, so that a sender soon notices a
+ * dead edge.
+ */
 const UNANSWERED_MS = 1_000
-/** The same after the network changed, or after a direct path fell silent. A slow mobile round trip. */
+/**
+ * The shorter timeout that applies after a network change, or after a direct path has gone silent. It equals a slow
+ * mobile round trip.
+ */
 export const PONG_SUSPECT_MS = 1_200
-/** The maximum during the grace period. With longer waits, a client would often be dropped although its network had come back in time. */
+/**
+ * The maximum backoff during the grace period. With longer waits, peers would often drop a client whose network had
+ * come back in time.
+ */
 const RECONNECT_EAGER_MAX_MS = 4_000
-/** The doubling ends after the socket lived this long. So an edge that accepts and drops sockets is not flooded. */
+/**
+ * The backoff is reset only after a socket has lived this long, so that we do not flood an edge that accepts sockets
+ * and then drops them.
+ */
 const STEADY_MS = 5_000
-/** The edge may choose a ping period between these. */
+/** The bounds of the ping interval that the edge may choose. */
 const KEEP_ALIVE_MIN_MS = 100
 const KEEP_ALIVE_MAX_MS = 60_000
 
-/** Time between two requests to the same room. */
+/** How long a client waits before asking the same room for a new pass again. */
 export const PASS_RENEWAL_RETRY_MS = 60_000
-/** The client gives up when more passes in a row are refused. A new secret reaches one machine of the edge before another. */
+/**
+ * The client gives up after more than this many passes in a row are refused. A few refusals are normal while a new
+ * secret propagates through the edge.
+ */
 export const PASS_REFUSALS_MAX = 2
 
 export type SocketState =
   | 'idle'
-  /** Waits for a pass. The edge may want work for it. */
+  /** Waiting for a pass, which may require a proof of work. */
   | 'admitting'
   | 'connecting'
   /** The edge accepted the socket. */
   | 'joined'
-  /** Waits before the next attempt. */
+  /** Backing off before the next attempt. */
   | 'waiting'
   | 'ended'
 
-/** Inputs of every machine that keeps a socket open. */
+/** The inputs that all machines with a socket to the edge have in common. */
 export type SocketInput =
   | { readonly kind: 'start' }
   /** The pass for the next socket, and when to ask for the next pass. */
   | { readonly kind: 'pass'; readonly pass: string; readonly renewAtMs: number }
-  /** There is no pass now. `forGood`: there will never be one. */
+  /** No pass could be obtained. If `forGood` is set, retrying will not help. */
   | { readonly kind: 'noPass'; readonly forGood: boolean }
   | { readonly kind: 'socketText'; readonly socket: number; readonly text: string }
   | {
       readonly kind: 'socketClosed'
       readonly socket: number
       readonly code: number
-      /** The name of the code. A challenge may follow it. */
+      /** The name of the refusal, optionally followed by a challenge. */
       readonly reason?: string
     }
-  /** This client has just given up another socket to the same place, whose last attempt may still replace ours. */
+  /**
+   * This client has just abandoned another socket to the same object, whose last attempt may still arrive and replace
+   * ours.
+   */
   | { readonly kind: 'preceded' }
-  /** The device has another network, or woke up. */
+  /** The device has changed networks, or has woken from sleep. */
   | { readonly kind: 'networkChanged' }
-  /** The client uses another edge. So this socket ends, even if it works. */
+  /** The client has switched to another edge, so this socket must be replaced even if it works. */
   | { readonly kind: 'moved' }
-  /** Something else on the same network fell silent. The socket may be dead. */
+  /** Another connection on the same network has gone silent, so this socket may be dead too. */
   | { readonly kind: 'suspected' }
 
 export type SocketEffect =
-  /** The answer is `pass` or `noPass`, at any time. */
+  /** The host answers with `pass` or `noPass`, however long that takes. */
   | { readonly kind: 'obtainPass' }
-  /** The edge does not accept this pass. `challenge` is for the next request for one, if the edge gave any. */
+  /** The edge has refused this pass. If it sent a `challenge`, use that to request the next one. */
   | { readonly kind: 'passRefused'; readonly pass: string; readonly challenge: string | undefined }
-  /** `isLeaving` is false if we only replace the socket. */
+  /** `isLeaving` is false if we are only replacing the socket. */
   | { readonly kind: 'closeSocket'; readonly socket: number; readonly isLeaving: boolean }
   | { readonly kind: 'sendText'; readonly socket: number; readonly text: string }
-  /** The socket is lost. The next attempt is at that time. */
+  /** The socket was lost, and the next attempt is at `retryAtMs`. */
   | { readonly kind: 'interrupted'; readonly retryAtMs: number }
 
 export type SocketEnd =
@@ -87,7 +108,7 @@ export type SocketEnd =
   | 'not-allowed'
   | 'bad-request'
   | 'too-large'
-  /** The edge gives no pass; refuses those that it gives; says that ours belongs to another peer; or cannot read it. */
+  /** The edge issued no pass, refused its own passes, said that ours belongs to another peer, or could not parse it. */
   | 'no-pass'
   | 'pass-refused'
   | 'pass-foreign'
@@ -96,17 +117,19 @@ export type SocketEnd =
 export interface SocketOwner {
   do(effect: SocketEffect): void
   connect(socket: number, pass: string): void
-  /** May send something that the edge answers at once, in place of a ping. Returns true if it did. */
+  /**
+   * Lets the owner send, in place of a ping, something else that the edge answers immediately. Returns true if it did.
+   */
   replacePing?(socket: number): boolean
   /** Asks for the next pass over the socket. */
   wantPass(): void
-  /** Called before the effect of that name. */
+  /** Called just before the `interrupted` effect. */
   interrupted(nowMs: number): void
-  /** The last call. */
+  /** Called last, when the machine gives up. */
   ended(reason: SocketEnd): void
 }
 
-/** Refusals that another attempt would not change. */
+/** Refusals for which retrying is pointless. */
 const FINAL: readonly (RefusalCode | undefined)[] = [
   'superseded',
   'room-full',
@@ -130,10 +153,10 @@ export class ReconnectingSocket {
   #socket = 0
   #pass = ''
   #attempts = 0
-  /** Until then, our peers are still waiting for us. */
+  /** Until this time our peers are still waiting for us, so we reconnect with a shorter backoff. */
   #eagerUntilMs = 0
   #giveUpAtMs = NEVER
-  /** When the attempt has failed, or the wait is over. */
+  /** When the current attempt times out, or the current backoff ends. */
   #overAtMs = NEVER
   #keepAliveMs = 0
   #wasAccepted = false
@@ -142,12 +165,18 @@ export class ReconnectingSocket {
   #earlyPingAtMs = NEVER
   #pongByMs = NEVER
   #renewAtMs = NEVER
-  /** Refused passes in a row. An attempt that is lost on the way starts the count again, because it has used up the edge's challenge. */
+  /**
+   * The number of consecutive refused passes. An attempt that is lost in transit resets it, because that attempt has
+   * used up the edge's challenge.
+   */
   #passRefusals = 0
   /** Until then, an attempt that we abandoned can still reach the edge and replace our newer socket. */
   #lateAttemptUntilMs = 0
 
-  /** Gives up if the edge accepts no socket within this time. After the first one, it never gives up. */
+  /**
+   * The machine gives up if the edge accepts no socket within `firstWithinMs`. Once one has been accepted, it retries
+   * forever.
+   */
   constructor(random: Random, firstWithinMs: number, owner: SocketOwner) {
     this.#random = random
     this.#firstWithinMs = firstWithinMs
@@ -158,12 +187,12 @@ export class ReconnectingSocket {
     return this.#state
   }
 
-  /** The socket that the edge accepted. */
+  /** The number of the current socket, if the edge has accepted it. */
   get socket(): number | undefined {
     return this.#state === 'joined' ? this.#socket : undefined
   }
 
-  /** Infinity: only an input changes anything. */
+  /** Infinity if there is no deadline. */
   get wakeAtMs(): number {
     if (this.#state === 'joined')
       return Math.min(this.#pingAtMs, this.#earlyPingAtMs, this.#pongByMs, this.#renewAtMs)
@@ -194,7 +223,7 @@ export class ReconnectingSocket {
       case 'networkChanged':
       case 'moved':
         if (state === 'waiting' || input.kind === 'moved') this.#attempts = 0
-        // A pass that is under way is of the edge that we leave.
+        // A pass that is still being obtained would be for the edge that we are leaving.
         if (state === 'waiting' || (state === 'admitting' && input.kind === 'moved')) this.#obtainPass()
         else if (input.kind === 'moved') return this.#matters(this.#socket) ? this.renew(nowMs) : undefined
         return this.#suspected(nowMs)
@@ -203,37 +232,39 @@ export class ReconnectingSocket {
     }
   }
 
-  /** Notes that something came from that socket. Returns false if the socket does not count any more. */
+  /** Records that something arrived on a socket. Returns false if that socket is obsolete. */
   hears(socket: number): boolean {
     // Any message proves that the socket is alive.
     if (socket === this.#socket) this.#pongByMs = this.#earlyPingAtMs = NEVER
     return this.#matters(socket)
   }
 
-  /** The owner sent a message. */
+  /** Records that the owner has sent a message. */
   sent(nowMs: number): void {
     this.#earlyPingAtMs = Math.min(this.#earlyPingAtMs, nowMs + UNANSWERED_MS)
   }
 
-  /** True in the second half of a ping period. A ping that can share another message is then worth sending early. */
+  /**
+   * True in the second half of the ping interval, when it is worth sending the ping early along with another message.
+   */
   isPingNear(nowMs: number): boolean {
     return this.#pingAtMs - nowMs <= this.#keepAliveMs / 2
   }
 
-  /** The owner sent something that the edge answers at once, which counts as a ping. */
+  /** Records that the owner has sent something that the edge answers immediately, which counts as a ping. */
   pinged(nowMs: number): void {
     this.#pingAtMs = nowMs + this.#keepAliveMs
     this.#earlyPingAtMs = NEVER
     this.#pongByMs = Math.min(this.#pongByMs, nowMs + PONG_TIMEOUT_MS)
   }
 
-  /** The edge accepted the socket, and wants a ping this often. */
+  /** Records that the edge has accepted the socket, and how often it wants a ping. */
   joined(keepAliveMs: number, nowMs: number): void {
     this.#state = 'joined'
     this.#keepAliveMs = Math.min(KEEP_ALIVE_MAX_MS, Math.max(KEEP_ALIVE_MIN_MS, keepAliveMs))
     this.#wasAccepted = true
     this.#joinedAtMs = nowMs
-    // Pings are spread over their period, so that an edge that restarted is not pinged by all at once.
+    // Jitter the first ping, so that an edge that has restarted is not pinged by all clients at once.
     this.#pingAtMs = nowMs + this.#keepAliveMs * this.#random()
     this.#pongByMs = NEVER
     this.#giveUpAtMs = NEVER
@@ -262,7 +293,7 @@ export class ReconnectingSocket {
     this.#interrupted(nowMs)
   }
 
-  /** Ends the machine without a call to `ended`. */
+  /** Stops the machine without calling `ended`. */
   close(): void {
     if (this.#matters(this.#socket)) this.#closeSocket(true)
     this.#state = 'ended'
@@ -297,15 +328,16 @@ export class ReconnectingSocket {
     if (FINAL.includes(refusal) && !isLateAttempt) return this.#end(refusal as SocketEnd)
     if (refusal === 'pass-expired' || refusal === 'pass-forged') {
       this.#owner.do({ kind: 'passRefused', pass: this.#pass, challenge: reason.split(' ')[1] })
-      // An edge that accepted us before is changing its secret, which takes a while to reach all of its machines.
+      // If the edge has accepted us before, it is probably rotating its secret, which takes a while to reach all its
+      // servers.
       if (++this.#passRefusals > PASS_REFUSALS_MAX && !this.#wasAccepted) return this.#end('pass-refused')
-      // Another pass usually helps, so the first one is tried at once.
+      // A new pass usually helps, so the first retry is immediate.
       if (this.#passRefusals === 1) return this.#obtainPass()
     } else this.#passRefusals = 0
     this.#interrupted(nowMs)
   }
 
-  /** Waits, then connects again. */
+  /** Schedules the next attempt with backoff. */
   #interrupted(nowMs: number): void {
     if (nowMs >= this.#giveUpAtMs) return this.#end('unreachable')
     if (this.#state === 'joined' && nowMs - this.#joinedAtMs >= STEADY_MS) this.#attempts = 0
@@ -318,7 +350,7 @@ export class ReconnectingSocket {
     this.#owner.do({ kind: 'interrupted', retryAtMs: this.#overAtMs })
   }
 
-  /** Pings at once, and waits less long for the answer. */
+  /** Pings immediately, with a shorter timeout than usual. */
   #suspected(nowMs: number): void {
     if (this.#state !== 'joined') return
     if (this.#pongByMs === NEVER) this.#ping(nowMs)

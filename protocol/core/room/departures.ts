@@ -1,20 +1,20 @@
 // The recent departures from a room. They tell a member that reconnects whether a visitor came and went while it was cut off, in which case
 // it may have missed messages from a sender that it will never see.
 //
-// The room counts its `left` frames, and remembers whom the last few were about. It stores nothing: the record travels in the members'
-// attachments. A room that has lost the record, because it was empty or restarted, starts counting from the current time. That does not match
-// any earlier count, so members assume the worst.
+// The room counts its `left` frames, and remembers who the last few were about. The record is kept in the members'
+// socket attachments rather than in storage. A room that has lost the record, because it was empty or restarted, starts
+// counting from the current time. That matches no earlier count, so members assume the worst.
 
 import { equalBytes } from '../base/bytes.ts'
 
-/** A departed member is named by the first bytes of its session. */
+/** A departed member is identified by the first bytes of its session. */
 const TAG_BYTES = 4
 /** After more departures than this, a member cannot tell who they were, and assumes that one was a visitor. */
 const REMEMBERED = 16
 export const DEPARTED_BYTES = REMEMBERED * TAG_BYTES
 
 export interface Departures {
-  /** The count, modulo 2^32. */
+  /** The number of departures, modulo 2^32. */
   readonly departures: number
   /** The tags of the departed members, newest first. */
   readonly departed: Uint8Array

@@ -1,13 +1,13 @@
-// What the edge states about each member of a group: its place, its network and when it joined.
-// A group is a hidden room in which peers choose neighbours. The edge writes these bytes before
-// the member's metadata, so a member cannot claim them.
+// A member's origin is its approximate location, its network provider and its join time, as observed by the edge.
+// Origins are used in groups, the hidden rooms in which peers choose neighbours. The edge writes the origin in front of
+// the member's metadata, so a member cannot forge it.
 
 import { Reader, Writer } from '../base/bytes.ts'
 import { SESSION_BYTES } from '../wire/frame-registry.ts'
 import type { RosterMember } from '../wire/frames.ts'
 
 export interface Origin {
-  /** A square of about 600 km. 0 if unknown. */
+  /** A grid square about 600 km wide, or 0 if the location is unknown. */
   readonly place: number
   /** Three bytes of a keyed hash of the autonomous system (ASN). 0 if unknown. */
   readonly network: number
@@ -38,7 +38,9 @@ export function readOrigin(metadata: Uint8Array): Origin | undefined {
   return { place: from.u16(), network: (from.u8() << 16) | from.u16(), joinedAtSeconds: from.u32() }
 }
 
-/** A group shows each member its own origin too. The entry has a session of zeros, which no tab has. */
+/**
+ * A group also tells each member its own origin, in a roster entry with an all-zero session that no endpoint can have.
+ */
 export function ownEntry(member: RosterMember): RosterMember {
   return { ...member, session: new Uint8Array(SESSION_BYTES) }
 }
@@ -54,7 +56,7 @@ export function placeOf(latitude: number, longitude: number): number {
   return 1 + row * COLUMNS + Math.floor((longitude + 180) / SQUARE_DEGREES)
 }
 
-/** Returns the distance on the globe. An unknown place counts as a quarter of the way around it. */
+/** Returns the great-circle distance. An unknown place counts as a quarter of the way around the globe. */
 export function distanceKm(one: number, other: number): number {
   if (one === other) return 0
   if (one === 0 || other === 0) return (EARTH_RADIUS_KM * Math.PI) / 2

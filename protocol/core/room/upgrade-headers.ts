@@ -1,8 +1,8 @@
-// How a join travels in an upgrade request, from the client to the Worker and from there to the room.
+// Defines how a join travels in the WebSocket upgrade request, from the client to the Worker and on to the room.
 //
-// A client offers its `join` frame and its pass as subprotocols. A client without a pass offers a signed request for one. The Worker checks
-// that the pass belongs to the peer in the frame. Then it sends the frame and the pass's grant to the room, in headers that only the Worker
-// sets. So the room trusts the Worker, never the client.
+// A client offers its `join` frame and its pass as subprotocols, or a signed request for a pass if it has none. The
+// Worker checks that the pass belongs to the peer in the frame. It then forwards the frame and the pass's grant to the
+// room, in headers that only the Worker can set, so the room never has to trust the client.
 
 import { fromBase64url, toBase64url } from '../base/encoding.ts'
 import { tryDecode, type JoinFrame, encode } from '../wire/frames.ts'
@@ -17,7 +17,7 @@ export function joinSubprotocols(join: JoinFrame, pass: string): string[] {
 export const JOIN_HEADER = 'x-waypost-join'
 /** The capabilities of the peer's pass. */
 export const GRANT_HEADER = 'x-waypost-grant'
-/** The pass that the Worker has just made for the peer. The room sends it with the welcome. */
+/** A pass that the Worker has just issued to the peer, which the room sends along with the welcome. */
 export const NEW_PASS_HEADER = 'x-waypost-new-pass'
 
 /** The peer's region (protocol/core/edge/regions.ts). Empty if the platform does not know it. */

@@ -1,12 +1,12 @@
-// The frames of streams. Many share one message of the lane, so each has a length, unlike the
-// frames of a socket. This code loads only with streams.
+// The frames of streams. Many frames share one message of the lane, so each carries its own length, unlike the frames
+// of a socket. This code is loaded only when streams are used.
 
 import * as t from '../base/codec.ts'
 import { nameOf, Reader, utf8, WireError, type Writer } from '../base/bytes.ts'
 
 /**
- * Numbers and layouts. A message of the lane begins with 4 sender's instance + 4 receiver's instance (0: not known). No other frame has
- * these numbers. README.md shows each.
+ * The type numbers and layouts. These numbers are distinct from those of all other frames. README.md has an example of
+ * each.
  */
 export const STREAM_FRAME = {
   open: 0x50, //          4 stream + 1 length + label
@@ -16,7 +16,7 @@ export const STREAM_FRAME = {
   stop: 0x54, // 4 stream + 4 code. The reader of the half wants no more
   refuse: 0x55, // 4 stream + 1 reason. The stream is not accepted
   window: 0x56, // 4 stream + 4 bytes. This many more bytes may be sent
-  over: 0x57, // 4 receiver's instance + 4 + 4: streams with smaller numbers have ended, of the sender and of the receiver
+  over: 0x57, // 4 receiver's instance + 4 + 4. The sender's and the receiver's streams below these numbers have ended
   accept: 0x58, // 4 stream. The receiver will hand the stream to its application
   confirm: 0x59, // 4 stream. The reader of the half has all of it, including its end
 } as const

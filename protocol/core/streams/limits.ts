@@ -1,9 +1,15 @@
-// Limits of the streams of a link: their number, and their unread bytes.
+// Limits that several modules of streams share.
 
 import { KIB, MIB } from '../base/units.ts'
 import { FRAGMENT_BYTES_MAX, LINK_WINDOW_BYTES } from '../link/limits.ts'
 
-/** A message of the lane is one fragment, so that no stream waits for the rest of it. Above: dropped as `too-large`. */
+/**
+ * A message of the lane fits into one fragment, so no stream has to wait for reassembly. Larger messages are dropped as
+ * `too-large`.
+ */
 export const STREAMS_MESSAGE_BYTES_MAX = FRAGMENT_BYTES_MAX
-/** Bytes of a stream that wait before a write must wait. One message, so that messages are full. */
+/**
+ * How many bytes a stream queues before it applies backpressure. This is one message's worth, so that messages can be
+ * filled.
+ */
 export const STREAM_PENDING_BYTES_MAX = 64 * KIB

@@ -1,14 +1,18 @@
-// The streams of one link: decides how much each can send, and which is next. See README.md.
+// Multiplexes the byte streams of one link over its `streams` lane. The lane provides reliability and order, and this
+// machine adds flow control per stream and fair scheduling between streams, much as QUIC does.
+//
+// Each side has a random instance number, which lets the other side notice when it has restarted and lost its streams.
+// stream.ts holds the state of one stream, and message-builder.ts decides what goes into each message. See README.md.
 //
 // Invariants
 // 1. The bytes of a stream are sent once and in order.
 // 2. A stream never has more unread bytes than its window.
-// 3. A stream that waits does not slow the others.
-// 4. Each stream has at most one waiting control frame of each kind, so their number is limited.
-// 5. A stream that one side gave up also ends at the other: by its own frame, by `over`, or by a
-// new instance.
-// 6. A half is `acknowledged` only if the peer has accepted the stream, has all bytes, and had not stopped reading. The link's own
-// acknowledgement proves none of that.
+// 3. A blocked stream does not slow down the others.
+// 4. Each stream has at most one pending control frame of each kind, so their number is bounded.
+// 5. A stream that one side abandons also ends on the other side, through its own frame, an `over` frame, or a new
+//    instance.
+// 6. A half is `acknowledged` only if the peer has accepted the stream, has received all its bytes, and had not stopped
+//    reading. The link's own acknowledgement proves none of that.
 
 import { unlessMalformed } from '../base/codec.ts'
 import { WireError } from '../base/bytes.ts'
@@ -22,18 +26,27 @@ import { MIB, KIB } from '../base/units.ts'
 import { LINK_WINDOW_BYTES } from '../link/limits.ts'
 
 /**
- * Streams that a peer can have open on a link. Each may hold its first window, so a hostile peer
- * can fill 64 MiB if the application accepts all streams and reads none. Above: refused as
- * `too-many`. On our own side `open` throws `queue-full`.
+ * How many streams a peer may have open on a link. Each can fill its initial window, so a hostile peer can occupy 64
+ * MiB if the application accepts every stream and reads none. Further streams are refused as `too-many`, and our own
+ * `open` throws `queue-full`.
  */
 export const STREAMS_MAX = 8_192
-/** How much all windows of a link can grow together. Above: windows keep their size. */
+/** How much all windows of a link may grow in total. After that, they keep their size. */
 export const STREAMS_GROWTH_BYTES_MAX = 16 * MIB
-/** Unacknowledged bytes in the lane. Enough to keep it busy. Other data waits in its stream. */
+/**
+ * How many bytes may be unacknowledged in the lane. This is enough to keep the lane busy, and further data waits in its
+ * stream.
+ */
 export const STREAMS_UNSETTLED_BYTES_MAX = LINK_WINDOW_BYTES + 256 * KIB
-/** Unacknowledged messages in the lane. Small writes are sent at once up to this number, and share messages above it. */
+/**
+ * How many messages may be unacknowledged in the lane. Small writes are sent immediately up to this number, and are
+ * coalesced beyond it.
+ */
 export const STREAMS_UNSETTLED_MESSAGES_MAX = 64
-/** Refusals that wait. Only a peer that opens streams and acknowledges nothing reaches this. Above: not sent. */
+/**
+ * How many refusals may be queued before further ones are discarded. Only a peer that opens streams and acknowledges
+ * nothing reaches this.
+ */
 export const STREAM_REFUSALS_MAX = 1_024
 
 export type StreamsInput =
@@ -47,7 +60,7 @@ export type StreamsInput =
   | { readonly kind: 'reset'; readonly stream: number; readonly code: number }
   /** The application does not want to read more. */
   | { readonly kind: 'stop'; readonly stream: number; readonly code: number }
-  /** The answer to `opened`, unless it is `refuse`. The peer's `end` is not confirmed before this. */
+  /** Every `opened` effect is answered with `accept` or `refuse`. The peer's `end` is not confirmed until then. */
   | { readonly kind: 'accept'; readonly stream: number }
   | { readonly kind: 'refuse'; readonly stream: number; readonly reason: StreamRefusal }
   /** The application has read this many bytes. */
@@ -55,11 +68,11 @@ export type StreamsInput =
   | { readonly kind: 'message'; readonly message: Uint8Array }
   /** The peer acknowledged a message of the lane. */
   | { readonly kind: 'settled'; readonly token: number }
-  /** The link gave up its unacknowledged messages. */
+  /** The link has abandoned its unacknowledged messages. */
   | { readonly kind: 'abandoned' }
   | { readonly kind: 'wake' }
 
-/** `lost`: the peer is gone, or does not know the stream. */
+/** `lost` means that the peer is gone, or no longer knows the stream. */
 export type Failure =
   | { readonly why: 'reset' | 'stop'; readonly code: number }
   | { readonly why: 'refused'; readonly reason: StreamRefusal }
@@ -70,13 +83,13 @@ export type StreamsEffect =
   | { readonly kind: 'opened'; readonly stream: number; readonly label: string }
   /** The peer has accepted a stream that we opened. */
   | { readonly kind: 'accepted'; readonly stream: number }
-  /** A copy, which the receiver may keep. */
+  /** The bytes are a copy, which the host may keep. */
   | { readonly kind: 'data'; readonly stream: number; readonly bytes: Uint8Array<ArrayBuffer> }
   /** The peer has sent everything. */
   | { readonly kind: 'ended'; readonly stream: number }
   /** Most written data was sent, so more can be written. */
   | { readonly kind: 'drained'; readonly stream: number }
-  /** The peer has our whole half, with its end, and keeps it for its application. */
+  /** The peer has received our whole half, including its end, and will deliver it to its application. */
   | { readonly kind: 'acknowledged'; readonly stream: number }
   | {
       readonly kind: 'failed'
@@ -87,7 +100,7 @@ export type StreamsEffect =
   | { readonly kind: 'drop'; readonly reason: DropReason }
 
 export interface StreamsOptions {
-  /** A number other than 0 that no other machine of the link ever has. */
+  /** A non-zero number that no other machine on this link has ever used. */
   readonly instance: number
   /** True for exactly one of the two peers, which opens streams with even numbers. */
   readonly even: boolean
@@ -102,8 +115,8 @@ const IDS_END = 2 ** 32
 
 export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   /**
-   * Set after a full message. The rest of a write waits until then for the next write. Otherwise
-   * each write of 64 KiB would need two messages.
+   * Set after a full message has been sent. The remainder of that write waits until then, so that it can share a
+   * message with the next write. Otherwise every write of 64 KiB would need two messages.
    */
   wakeAtMs: number | undefined
   readonly #instance: number
@@ -119,12 +132,12 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   #peerBusyAtMs = Number.NEGATIVE_INFINITY
   #tokens = 0
   #peer: number | undefined
-  /** True if the peer has sent something since we last gave up all streams. */
+  /** True if the peer has sent anything since we last abandoned all streams. */
   #isPeerActive = false
-  /** True if the peer must learn our instance, even without data. */
+  /** True if we must tell the peer our instance, even when there is no data to send. */
   #helloDue = false
   #nextOfMine: number
-  /** Streams of the peer with smaller numbers were opened already, or never will be. */
+  /** The peer's streams with lower numbers have either been opened already or never will be. */
   #nextOfPeer: number
   #mine = 0
   #effects: StreamsEffect[] = []
@@ -140,7 +153,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     return this.#streams.size
   }
 
-  /** Returns the number for a new stream. Undefined if too many are open. */
+  /** Allocates the number of a new stream, or returns undefined if too many are open. */
   reserve(): number | undefined {
     if (this.#mine >= STREAMS_MAX || this.#nextOfMine >= IDS_END) return undefined
     const id = this.#nextOfMine
@@ -264,7 +277,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     for (const frame of message.frames) this.#frame(frame)
   }
 
-  /** Learns the peer's instance. A new one knows none of the old streams, but those that we opened since we gave up. */
+  /**
+   * Handles a new instance of the peer. It knows none of our old streams, except those that we opened after abandoning
+   * the rest.
+   */
   #peerInstanceChanged(peer: number): void {
     if (this.#peer !== undefined && this.#isPeerActive) this.#loseAll()
     this.#peer = peer
@@ -333,7 +349,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   #data(stream: Stream, view: Uint8Array): void {
     if (stream.receiving === 'done') return this.#drop('stale')
     if (!stream.received(view.length)) {
-      // The peer ignores the window, so this stream ends. Other streams are not affected.
+      // The peer has exceeded the window, so we end this stream. Other streams are not affected.
       this.#drop('over-window')
       this.#breakOff(stream, stream.sending === 'done' ? undefined : 0)
       stream.breakOffReceiving()
@@ -344,7 +360,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     if (view.length > 0) this.#emit({ kind: 'data', stream: stream.id, bytes: view.slice() })
   }
 
-  /** Returns true if the stream has ended. Late frames may still arrive. */
+  /** Returns true if a stream with this number has already ended. Late frames for it may still arrive. */
   #isPast(id: number): boolean {
     return id < (id % 2 === this.#firstOfPeer ? this.#nextOfPeer : this.#nextOfMine)
   }
@@ -357,14 +373,14 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   // ---- ending many streams -------------------------------------------------------------------
 
   #over({ instance, mineBelow, yoursBelow }: Extract<StreamFrame, { kind: 'over' }>): void {
-    const mineToo = instance === this.#instance // Numbers of another instance do not concern our streams.
+    const mineToo = instance === this.#instance // Stream numbers that refer to another instance do not apply to our streams.
     for (const stream of this.#streams.values()) {
       if (stream.mine ? mineToo && stream.id < yoursBelow : stream.id < mineBelow) this.#lose(stream)
     }
     if (mineBelow % 2 === this.#firstOfPeer) this.#nextOfPeer = Math.max(this.#nextOfPeer, mineBelow)
   }
 
-  /** The link gave up its messages, so all streams are lost. The peer must learn it when it is back. */
+  /** The link has abandoned its messages, so all streams are lost. An `over` frame tells the peer when it is back. */
   #abandoned(): void {
     this.#forgetUnsettled()
     this.#loseAll()
@@ -409,9 +425,9 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       this.#unsettled.size < STREAMS_UNSETTLED_MESSAGES_MAX &&
       this.#unsettledBytes < STREAMS_UNSETTLED_BYTES_MAX
     ) {
-      // While the lane is busy, small amounts wait for more data.
+      // While the lane is busy, small writes wait so that they can be coalesced.
       const patient = this.wakeAtMs !== undefined || this.#unsettledBytes >= STREAMS_UNSETTLED_BYTES_MAX / 2
-      // After giving up, messages are for any instance of the peer.
+      // After abandoning all streams, we address messages to any instance of the peer.
       const to = this.#isPeerActive ? (this.#peer ?? 0) : 0
       const made = this.#builder.next(this.#instance, to, { patient, evenEmpty: this.#helloDue })
       if (made === undefined) return

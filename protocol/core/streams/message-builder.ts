@@ -1,5 +1,5 @@
-// Builds the messages of the lane: control frames first, then data of the streams in turn. A turn is one message's worth of bytes, so
-// streams share by bytes. Streams without anything to send cost nothing.
+// Builds the messages of the streams lane. Control frames come first, followed by data from the streams in round-robin
+// order. Each turn is one message's worth of bytes, so bandwidth is shared equally. Idle streams cost nothing.
 
 import { Writer } from '../base/bytes.ts'
 import { Queue } from '../base/queue.ts'
@@ -7,22 +7,22 @@ import { type StreamRefusal, DATA_HEADER_BYTES, END_BYTES, type StreamFrame, wri
 import { STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 import type { Stream } from './stream.ts'
 
-/** Bytes of a stream's label in UTF-8. Its length has one byte. */
+/** The longest label of a stream in UTF-8, limited by its one-byte length field. */
 const STREAM_LABEL_BYTES_MAX = 255
 
 const HEADER_BYTES = 8
 const REFUSE_BYTES = 6
-/** The longest control frames of one stream: its opening, three frames of nine bytes, and two of five. */
+/** The most control bytes that one stream can need: its `open` frame, three frames of nine bytes, and two of five. */
 const CONTROL_BYTES_MAX = 6 + STREAM_LABEL_BYTES_MAX + 27 + 10
 const TURN_BYTES = STREAMS_MESSAGE_BYTES_MAX - HEADER_BYTES - DATA_HEADER_BYTES
-/** Ended streams that can stay in a queue before it is cleaned up. */
+/** How many ended streams may remain in the queues before they are purged. */
 const GONE_MAX = 1_024
-/** First buffer size of a message without data. It grows if needed. */
+/** The initial buffer size for a message with little data. The buffer grows if needed. */
 const SMALL_BYTES = 256
 
 export interface BuiltMessage {
   readonly message: Uint8Array
-  /** Streams whose opening, data or end is in the message. */
+  /** The streams that have an `open`, `data` or `end` frame in this message. */
   readonly senders: readonly Stream[]
   /** Streams that were full and can be written to again. */
   readonly drained: readonly number[]
@@ -44,21 +44,21 @@ export class MessageBuilder {
   readonly #ring = new Queue<Stream>()
   #gone = 0
 
-  /** The stream has a control frame to send. */
+  /** Schedules the stream's pending control frames. */
   queueControl(stream: Stream): void {
     if (stream.urgent || !stream.owes) return
     stream.urgent = true
     this.#urgent.push(stream)
   }
 
-  /** The stream may have data to send. */
+  /** Schedules the stream for a turn, if it has data to send. */
   offer(stream: Stream): void {
     if (stream.isScheduled || !stream.ready) return
     stream.isScheduled = true
     this.#ring.push(stream)
   }
 
-  /** The stream has ended. Its entries are skipped, and removed when there are many. */
+  /** Marks an ended stream. Its queue entries are skipped, and purged once there are many of them. */
   forget(stream: Stream): void {
     stream.gone = true
     if (!stream.urgent && !stream.isScheduled) return
@@ -76,8 +76,8 @@ export class MessageBuilder {
   }
 
   /**
-   * Returns the next message, if there is anything to send. `patient`: less than a message of one stream may wait for more. `evenEmpty`:
-   * sends the header alone if needed.
+   * Returns the next message, if there is anything to send. With `patient`, a lone stream that cannot fill a message
+   * waits for more data. With `evenEmpty`, the header is sent even if there are no frames.
    */
   next(from: number, to: number, how: { patient: boolean; evenEmpty: boolean }): BuiltMessage | undefined {
     const head = this.#ring.at(0)
@@ -102,7 +102,10 @@ export class MessageBuilder {
     }
   }
 
-  /** Returns false if a frame did not fit. Then no data follows, because the opening of a stream must come first. */
+  /**
+   * Returns false if a control frame did not fit. No data may follow in that case, because a stream's `open` frame must
+   * come first.
+   */
   #writeControlFrames({ writer, senders, maybeEnded }: Draft): boolean {
     for (let stream = this.#urgent.at(0); stream !== undefined; stream = this.#urgent.at(0)) {
       if (STREAMS_MESSAGE_BYTES_MAX - writer.length < CONTROL_BYTES_MAX) return false
@@ -147,7 +150,7 @@ export class MessageBuilder {
     }
   }
 
-  /** Returns false if the message is full. The turn goes on in the next one. */
+  /** Returns false if the message is full, in which case the turn continues in the next message. */
   #writeTurn(stream: Stream, { writer, senders, drained }: Draft): boolean {
     if (stream.turnBytes === 0) stream.turnBytes = TURN_BYTES
     const space = STREAMS_MESSAGE_BYTES_MAX - writer.length - DATA_HEADER_BYTES

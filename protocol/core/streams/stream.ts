@@ -1,4 +1,4 @@
-// The state of one stream on one side: data to send, the windows, and control frames to send.
+// One side's state of a single stream: its queued data, its flow-control windows, and its pending control frames.
 
 import type { Writer } from '../base/bytes.ts'
 import { Queue } from '../base/queue.ts'
@@ -6,14 +6,16 @@ import { STREAM_PENDING_BYTES_MAX } from './limits.ts'
 import { KIB } from '../base/units.ts'
 import { LINK_WINDOW_BYTES } from '../link/limits.ts'
 
-/** The first window of a stream. Enough for a request without a round trip. */
+/** The initial window of a stream. It lets a small request be sent without waiting for a round trip. */
 export const STREAM_WINDOW_BYTES_MIN = 8 * KIB
 /** The largest window of a stream: as large as the lane's, so that one stream can use the whole lane. */
 export const STREAM_WINDOW_BYTES_MAX = LINK_WINDOW_BYTES
-/** The window grows eightfold: 8 KiB, 64 KiB, 512 KiB, 2 MiB. A stream has its full speed after three round trips. */
+/**
+ * The window grows by this factor: 8 KiB, 64 KiB, 512 KiB, 2 MiB. A stream reaches full speed after three round trips.
+ */
 const STREAM_WINDOW_GROWTH = 8
 
-/** Bytes that each piece counts more than it has, so that a million tiny writes do not fit either. */
+/** The overhead that is counted for each write, so that a million tiny writes cannot exhaust memory. */
 const PIECE_BYTES = 64
 const CREDIT_BYTES_MAX = 2 ** 32 - 1
 
@@ -33,7 +35,7 @@ export class Stream {
   receiving: 'open' | 'done' = 'open'
   /** True once the side that did not open the stream has accepted it. */
   isAccepted = false
-  /** Messages with this stream's opening, data or end that the link has not acknowledged yet. */
+  /** How many unacknowledged messages contain this stream's `open`, `data` or `end` frames. */
   unsettledMessages = 0
   /** When the link last acknowledged such a message. */
   settledAtMs = Number.NEGATIVE_INFINITY
@@ -44,20 +46,20 @@ export class Stream {
   stopDue: number | undefined
   windowDue = false
   acceptDue = false
-  /** Waits until the stream is accepted. */
+  /** The `confirm` frame is held back until the stream has been accepted. */
   confirmDue = false
 
-  /** Queued to send control frames. */
+  /** True while the stream is queued to send control frames. */
   urgent = false
-  /** Queued to send data. */
+  /** True while the stream is queued to send data. */
   isScheduled = false
   /** True if the stream has ended. Queues skip it. */
   gone = false
-  /** Bytes that it may still send before the next stream continues. */
+  /** How many bytes are left in the stream's current turn. */
   turnBytes = 0
 
   readonly #pending = new Queue<Uint8Array>()
-  /** Bytes of the first piece that were sent already. */
+  /** How many bytes of the first queued write have been sent. */
   #taken = 0
   #pendingBytes = 0
   #creditBytes = STREAM_WINDOW_BYTES_MIN
@@ -120,7 +122,7 @@ export class Stream {
     }
   }
 
-  /** Stops sending, without waiting data and without `end`. */
+  /** Stops sending and discards the queued data, without an `end` frame. */
   breakOff(): void {
     this.sending = 'done'
     this.#pending.clear()
@@ -141,8 +143,9 @@ export class Stream {
   }
 
   /**
-   * Returns true if it is time to give the peer more window: before it must wait, but not for every byte. A peer that already waits learns
-   * of every read, because otherwise it could not tell a slow reader from one that has stopped.
+   * Records a read, and returns true if it is time to grant the peer more window. Normally that is when half the window
+   * is free. A peer that is already blocked is told of every read, so that it can distinguish a slow reader from one
+   * that has stopped.
    */
   read(bytes: number): boolean {
     this.#unreadBytes = Math.max(0, this.#unreadBytes - bytes)
@@ -172,7 +175,7 @@ export class Stream {
     this.confirmDue = false
   }
 
-  /** Returns what its window had grown by to the other streams. */
+  /** Returns the window's growth to the pool that all streams share. */
   release(): void {
     this.#pool.bytes += this.#windowBytes - STREAM_WINDOW_BYTES_MIN
     this.#windowBytes = STREAM_WINDOW_BYTES_MIN

@@ -1,17 +1,18 @@
-// A message of a socket contains one frame, or a batch of them. Batches save money, because the platform charges by the message.
+// A WebSocket message contains either one frame or a batch of frames. Batching saves money, because Cloudflare charges
+// per message.
 
 import { unlessMalformed } from '../base/codec.ts'
 import { Reader, WireError, Writer } from '../base/bytes.ts'
 import { FRAME } from './frame-registry.ts'
 
 /**
- * Bytes of a message: one less than 64 KiB, so that the length of a frame in a batch fits into 16 bits. A message costs the object about 50
- * µs whatever its length, so it should not be small. It must not be so large that one member blocks the object. Above: refused as
- * `too-large`, and dropped.
+ * The largest WebSocket message. It is one byte below 64 KiB, so that the length of a batched frame fits into 16 bits.
+ * Each message costs the Durable Object about 50 µs regardless of its size, which favours large messages, but no single
+ * message may block the object for long. Larger messages are refused as `too-large`.
  */
 export const MESSAGE_BYTES_MAX = 65_535
 
-/** Frames in one batch. A busy sender makes 64 small frames in 5 ms. Above: the batch is malformed. */
+/** The most frames in one batch. A busy sender produces 64 small frames in 5 ms. A larger batch is malformed. */
 export const BATCH_FRAMES_MAX = 64
 
 const LENGTH_BYTES = 2
@@ -38,7 +39,7 @@ export function tryFramesOf(message: Uint8Array): readonly Uint8Array[] | undefi
   return unlessMalformed(() => framesOf(message))
 }
 
-/** The bytes of a frame, which need not be joined yet. */
+/** A frame as a list of byte arrays that have not been concatenated yet. */
 export type Pieces = readonly Uint8Array[]
 type Frame = Uint8Array | Pieces
 
@@ -55,7 +56,8 @@ export function messagesOf(frames: readonly Uint8Array[]): Uint8Array[] {
 }
 
 /**
- * Packs the first frames into one message: as many as fit into `bytesMax`, and at least one. `allocate` returns the memory for the message.
+ * Packs as many of the leading frames as fit into `bytesMax`, but at least one, into a single message. `allocate`
+ * provides the message's buffer.
  */
 export function packMessage(
   frames: readonly Pieces[],
@@ -66,7 +68,10 @@ export function packMessage(
   return { message: join(frames, 0, to, allocate(bytes)), count: to }
 }
 
-/** Returns where a message ends that begins with the frame at `from`, and its length. */
+/**
+ * Finds the frames that fit into one message, starting at `from`. Returns the index after the last one, and the
+ * message's length.
+ */
 function fitting(frames: readonly Frame[], from: number, bytesMax: number) {
   let to = from
   let bytes = 1

@@ -1,4 +1,5 @@
-// A message from a feature to the same feature of another peer. It carries the feature's name, so no list of features is needed.
+// A message from a feature to the same feature on another peer. It carries the feature's name, so the core needs no
+// registry of features.
 
 import { utf8 } from '../base/bytes.ts'
 import { concat } from '../crypto/suite.ts'
@@ -16,7 +17,7 @@ export function encodeFeatureMessage({ feature, bytes }: FeatureMessage): Uint8A
   return concat([Uint8Array.of(SERVICE_FEATURE, name.length), name, bytes])
 }
 
-/** Returns undefined if the message is for no feature. The bytes are a view of the message. */
+/** Returns undefined if this is not a feature message. The returned bytes are a view of the input. */
 export function tryDecodeFeatureMessage(message: Uint8Array): FeatureMessage | undefined {
   const [type, nameLength = 0] = message
   const bytesAt = NAME_AT + nameLength

@@ -1,4 +1,4 @@
-// The difficulty of the proof of work follows the load. The replay cache remembers spent
+// Tests that the difficulty of the proof of work follows the load, and that the replay cache remembers spent
 // challenges.
 
 import fc from 'fast-check'
@@ -17,9 +17,9 @@ describe('difficulty', () => {
     [1_024, 20],
     [4_096, 22],
     [1e9, 22],
-  ])('difficulty: %i passes/s cost %i bits', (perSecond, bits) => expect(difficulty(perSecond)).toBe(bits))
+  ])('requires, at %i passes/s, %i bits', (perSecond, bits) => expect(difficulty(perSecond)).toBe(bits))
 
-  it('difficulty: never falls as the load rises, and stays within its bounds', () => {
+  it('never falls as the load rises, and stays within its bounds', () => {
     fc.assert(
       fc.property(
         fc.double({ min: 0, noNaN: true }),
@@ -35,7 +35,7 @@ describe('difficulty', () => {
 })
 
 describe('load', () => {
-  it('load: follows the rate of issued passes, and decays when they stop', () => {
+  it('follows the rate of issued passes, and decays when they stop', () => {
     const load = new PassLoad()
     for (let ms = 0; ms < 120_000; ms += 10) load.note(ms)
     expect(load.perSecond(120_000)).toBeGreaterThan(95)
@@ -44,7 +44,7 @@ describe('load', () => {
     expect(load.perSecond(300_000)).toBeLessThan(0.01)
   })
 
-  it('load: does not change when the clock goes back', () => {
+  it('does not change when the clock goes back', () => {
     const load = new PassLoad()
     load.note(50_000)
     load.note(40_000)
@@ -55,7 +55,7 @@ describe('load', () => {
 describe('replay cache', () => {
   const challenge = (i: number) => Uint8Array.from({ length: 32 }, (_, at) => (i >> (8 * (at & 3))) & 255)
 
-  it('replay cache: remembers a spent challenge for its lifetime', () => {
+  it('remembers a spent challenge for its lifetime', () => {
     const spent = new ReplayCache()
     for (let i = 0; i < CHALLENGE_TRIES_MAX; i++) {
       expect(spent.isSpent(challenge(1))).toBe(false)
@@ -68,7 +68,7 @@ describe('replay cache', () => {
     expect(spent.isSpent(challenge(2))).toBe(false)
   })
 
-  it('replay cache: forgets a challenge after two lifetimes, or when it is full', () => {
+  it('forgets a challenge after two lifetimes, or when it is full', () => {
     const late = new ReplayCache()
     const full = new ReplayCache()
     for (let i = 0; i < CHALLENGE_TRIES_MAX; i++)

@@ -1,4 +1,4 @@
-// Shared by the admission tests: an edge with a secret, a peer with a key, and proofs of work.
+// Fixtures for the admission tests: an edge with a secret, a peer with a key, and proofs of work.
 
 import { audienceOf } from '../../../protocol/core/admission/pass.ts'
 import { type Challenge, makeChallenge, readChallenge, SCOPE } from '../../../protocol/core/admission/challenge.ts'
@@ -38,7 +38,7 @@ export interface Asked {
   readonly key: SigningKey
   readonly nowMs?: number
   readonly bits?: number
-  /** The origin and the network that the client makes its request for. Default: those of the edge. */
+  /** The origin and the network that the request is for. They default to those of the edge. */
   readonly origin?: string
   readonly network?: string
 }

@@ -1,4 +1,4 @@
-// The golden bytes of admission. Node’s crypto computes each a second time, from the layouts in
+// Checks the golden bytes of admission against an independent computation with Node’s crypto, based on the layouts in
 // README.md.
 
 import { createHash, createHmac } from 'node:crypto'
@@ -40,19 +40,19 @@ const id = sha256(Uint8Array.of(0x91, 0x24), key.publicKey)
 const made = () =>
   makeChallenge(hash, keys, { scope: SCOPE.pass, resource: audience }, 6, NOW_MS + 999, (n) => counting(n, 7))
 
-it('peer id: is the hash of the public key under its codec', async () => {
+it('a peer id is the hash of the multicodec prefix and the public key', async () => {
   expect(hex(await peerIdOf(hash, key.publicKey))).toBe(hex(id))
   expect(hex(id)).toBe(GOLDEN.id)
 })
 
-it('identity: comes from the root secret by HKDF-Expand', async () => {
+it('an identity is derived from the root seed with HKDF-Expand', async () => {
   const seed = new Uint8Array(expand(SECRET, 'waypost/1 identity'))
   expect(hex(seed)).toBe(GOLDEN.identity)
   const { id } = await identityFromRoot({ hash, signatures }, SECRET)
   expect(hex(id)).toBe(hex(await peerIdOf(hash, (await signatures.signingKey(seed)).publicKey)))
 })
 
-it('challenge: has the bytes of its layout', async () => {
+it('a challenge matches its documented layout', async () => {
   expect(hex(await audienceOf(hash, ORIGIN, NETWORK))).toBe(hex(audience))
   const timeS = NOW_MS / 1_000
   const prefix = Buffer.concat([
@@ -70,7 +70,7 @@ it('challenge: has the bytes of its layout', async () => {
   expect(hex(await made())).toBe(GOLDEN.challenge)
 })
 
-it('proof of work: has the first valid nonce of each puzzle', async () => {
+it('a proof of work consists of the first valid nonce of each puzzle', async () => {
   const bytes = await made()
   const challenge = readChallenge(bytes)!
   const { place } = await bidForPass(hash, ORIGIN, NETWORK, key.publicKey)
@@ -84,7 +84,7 @@ it('proof of work: has the first valid nonce of each puzzle', async () => {
   expect(hex(proofOfWorkOf(challenge, place))).toBe(GOLDEN.proofOfWork)
 })
 
-it('pass request: is signed over the challenge and the audience', async () => {
+it('a pass request is signed over the challenge and the audience', async () => {
   const bytes = await made()
   const challenge = readChallenge(bytes)!
   const bid = await bidForPass(hash, ORIGIN, NETWORK, key.publicKey)
@@ -98,7 +98,7 @@ it('pass request: is signed over the challenge and the audience', async () => {
   expect(await signatures.verify(key.publicKey, CONTEXTS.pass, signed, request.subarray(-3309))).toBe(true)
 })
 
-it('pass: has the bytes of its layout', async () => {
+it('a pass matches its documented layout', async () => {
   const expiresAtMs = NOW_MS + 3_600_000
   const claims = Buffer.concat([
     Uint8Array.of(1),
@@ -118,7 +118,7 @@ it('pass: has the bytes of its layout', async () => {
   expect(pass.length).toBe(84)
 })
 
-it('signature contexts: have one text for each use', () => {
+it('every use of a signature has its own context string', () => {
   const texts = Object.values(CONTEXTS).map((context) => Buffer.from(context).toString())
   expect(texts).toEqual(['waypost/1 pass', 'waypost/1 handshake responder', 'waypost/1 handshake initiator'])
 })

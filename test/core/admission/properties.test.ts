@@ -1,4 +1,4 @@
-// Random input causes no exception and gets no pass. SHA-256 in JavaScript equals the platform’s.
+// Tests that random input neither throws nor obtains a pass, and that the solver’s SHA-256 agrees with the platform’s.
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
@@ -16,7 +16,7 @@ const key = await signatures.signingKey(counting(32))
 const desk = await deskWith(keys)
 const bytes = (length: number) => fc.uint8Array({ minLength: length, maxLength: length })
 
-it('pass request: random bytes are refused with a known reason', async () => {
+it('refuses a pass request of random bytes with a known reason', async () => {
   const any = fc.oneof(fc.uint8Array({ maxLength: 200 }), bytes(PASS_REQUEST_BYTES))
   await fc.assert(
     fc.asyncProperty(any, async (body) => {
@@ -25,7 +25,7 @@ it('pass request: random bytes are refused with a known reason', async () => {
   )
 })
 
-it('pass request: random bytes after a valid challenge are refused', async () => {
+it('refuses a pass request that has random bytes after a valid challenge', async () => {
   const good = await requestOf({ keys, key, bits: 0 })
   await fc.assert(
     fc.asyncProperty(bytes(PASS_REQUEST_BYTES - 32), async (rest) => {
@@ -37,7 +37,7 @@ it('pass request: random bytes after a valid challenge are refused', async () =>
   )
 })
 
-it('pass: random text is refused with a known reason', async () => {
+it('refuses random text as a pass, with a known reason', async () => {
   const letters = fc.string({
     unit: fc.constantFrom(...'ABCxyz019-_'),
     minLength: PASS_LENGTH,
@@ -52,7 +52,7 @@ it('pass: random text is refused with a known reason', async () => {
   )
 })
 
-it('challenge: decodes to its fields, and random bytes decode to a valid challenge or to undefined', async () => {
+it('a challenge round-trips, and random bytes parse to a valid challenge or to undefined', async () => {
   const resource = await audienceOf(hash, ORIGIN, NETWORK)
   await fc.assert(
     fc.asyncProperty(fc.integer({ min: 0, max: 22 }), fc.nat(4_000_000_000), async (bits, timeS) => {
@@ -75,7 +75,7 @@ it('challenge: decodes to its fields, and random bytes decode to a valid challen
   )
 })
 
-it('proof of work: the platform’s SHA-256 accepts the nonces that the searcher finds', async () => {
+it('the platform’s SHA-256 accepts the nonces that our solver finds', async () => {
   await fc.assert(
     fc.asyncProperty(
       bytes(32),
@@ -94,7 +94,7 @@ it('proof of work: the platform’s SHA-256 accepts the nonces that the searcher
   )
 })
 
-it('proof of work: is the same for small and large search steps', () => {
+it('the solver finds the same proof of work regardless of its step size', () => {
   const searcher = () => nonceSearcher(sha256Block(), counting(32), counting(32, 9), 5, PROOF_OF_WORK_PUZZLES)
   const [slow, fast] = [searcher(), searcher()]
   let solved = 0

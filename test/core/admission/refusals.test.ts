@@ -1,4 +1,4 @@
-// Each refusal of admission, and the reason that it gives.
+// Tests every way in which admission can fail, and the reason that each one gives.
 
 import { describe, expect, it } from 'vitest'
 import { audienceOf, CAPABILITY, checkPass, mintPass, readPass } from '../../../protocol/core/admission/pass.ts'
@@ -32,7 +32,7 @@ describe('challenge', () => {
   const check = (bytes: Uint8Array, nowMs = NOW_MS, ring = { current: keys }) =>
     checkChallenge(hash, ring, bytes, terms, nowMs)
 
-  it('challenge: is valid from 30 seconds before its time to ten minutes after it', async () => {
+  it('is valid from 30 seconds before its timestamp until ten minutes after it', async () => {
     const bytes = await challengeAt(NOW_MS)
     for (const laterMs of [-30_000, 0, 600_000])
       expect(await check(bytes, NOW_MS + laterMs)).toMatchObject({ bits: 4, timeMs: NOW_MS })
@@ -40,7 +40,7 @@ describe('challenge', () => {
       expect(await check(bytes, NOW_MS + laterMs)).toBe('expired')
   })
 
-  it('challenge: stays valid after midnight, when the key of the day changes', async () => {
+  it('stays valid after midnight, when the daily key changes', async () => {
     const midnight = Date.UTC(2026, 10, 22)
     const bytes = await challengeAt(midnight - 1_000)
     expect(await check(bytes, midnight + 300_000)).toMatchObject({ timeMs: midnight - 1_000 })
@@ -48,7 +48,7 @@ describe('challenge', () => {
     expect(await check(await challengeAt(midnight), midnight - 5_000)).toMatchObject({ timeMs: midnight })
   })
 
-  it('challenge: is foreign for another use, origin or network', async () => {
+  it('is refused as foreign for another purpose, origin or network', async () => {
     const bytes = await challengeAt(NOW_MS)
     expect(
       await checkChallenge(hash, { current: keys }, bytes, { ...terms, scope: SCOPE.mail }, NOW_MS),
@@ -65,7 +65,7 @@ describe('challenge', () => {
     }
   })
 
-  it('challenge: is forged under another secret, but valid under the previous one', async () => {
+  it('is refused as forged under another secret, but accepted under the previous one', async () => {
     const bytes = await challengeAt(NOW_MS)
     const others = await keysOf(2)
     expect(await check(bytes, NOW_MS, { current: others })).toBe('forged')
@@ -74,7 +74,7 @@ describe('challenge', () => {
     ).toMatchObject({ bits: 4 })
   })
 
-  it('challenge: is refused if any bit changed', async () => {
+  it('is refused if any bit changed', async () => {
     const bytes = await challengeAt(NOW_MS)
     const refusals = new Set<unknown>()
     for (let bit = 0; bit < 256; bit++) {
@@ -85,7 +85,7 @@ describe('challenge', () => {
     expect(refusals).toEqual(new Set(['malformed', 'foreign', 'expired', 'forged']))
   })
 
-  it('challenge: is malformed with a wrong length, count or difficulty', async () => {
+  it('is malformed with a wrong length, count or difficulty', async () => {
     const bytes = await challengeAt(NOW_MS)
     for (const wrong of [new Uint8Array(), bytes.subarray(1), Uint8Array.of(...bytes, 0)])
       expect(await check(wrong)).toBe('malformed')
@@ -108,7 +108,7 @@ describe('pass', () => {
     asked: { network: string; subject?: Uint8Array } = { network: NETWORK },
   ) => checkPass(hash, { current: keys }, text, asked, nowMs)
 
-  it('pass: states its subject, rights and expiry, and is valid until it expires', async () => {
+  it('carries its subject, rights and expiry, and is valid until it expires', async () => {
     const said = { subject, capabilities: 1, expiresAtMs }
     expect(await check(await mint())).toMatchObject(said)
     expect(await check(await mint(), expiresAtMs - 1)).toMatchObject(said)
@@ -116,7 +116,7 @@ describe('pass', () => {
     expect(readPass(await mint())).toEqual(said)
   })
 
-  it('pass: is foreign in another network, and has the wrong key for another peer', async () => {
+  it('is refused in another network and for another peer', async () => {
     expect(await check(await mint(), NOW_MS, { network: 'other' })).toBe('foreign')
     expect(await check(await mint(), NOW_MS, { network: NETWORK, subject })).toMatchObject({ subject })
     expect(await check(await mint(), NOW_MS, { network: NETWORK, subject: counting(32, 1) })).toBe(
@@ -124,7 +124,7 @@ describe('pass', () => {
     )
   })
 
-  it('pass: stays valid after one rotation of the secret, but not after two', async () => {
+  it('stays valid after one rotation of the secret, but not after two', async () => {
     const [second, third] = [await keysOf(2), await keysOf(3)]
     const pass = await mint()
     const asked = { network: NETWORK }
@@ -134,7 +134,7 @@ describe('pass', () => {
     expect(await checkPass(hash, { current: third, previous: second }, pass, asked, NOW_MS)).toBe('forged')
   })
 
-  it('pass: is refused if any character changed, and has only one valid spelling', async () => {
+  it('is refused if any character changed, and has only one valid spelling', async () => {
     const pass = await mint()
     const refusals = new Set<unknown>()
     for (let i = 0; i < pass.length; i++) {
@@ -164,7 +164,7 @@ describe('pass request', () => {
   const refusal = async (body: Uint8Array, wanted: AdmissionRefusal, nowMs = NOW_MS) =>
     expect(await decide(await deskWith(keys), body, nowMs)).toBe(wanted)
 
-  it('pass request: with a valid proof of work and signature gets a pass for its key', async () => {
+  it('yields a pass for its key if the proof of work and the signature are valid', async () => {
     const given = await decide(await deskWith(keys), await requestOf({ keys, key }))
     const subject = await peerIdOf(hash, key.publicKey)
     expect(given).toEqual({ pass: expect.any(String), expiresAtMs: NOW_MS + 3_600_000, subject })
@@ -173,13 +173,13 @@ describe('pass request', () => {
     expect(await checkPass(hash, { current: keys }, pass, asked, NOW_MS)).toMatchObject({ capabilities: 7 })
   })
 
-  it('pass request: is malformed with a wrong length', async () => {
+  it('is malformed with a wrong length', async () => {
     const body = await requestOf({ keys, key })
     for (const wrong of [new Uint8Array(), body.subarray(1), Uint8Array.of(...body, 0)])
       await refusal(wrong, 'malformed')
   })
 
-  it('pass request: is refused by the cheapest check that finds a changed part', async () => {
+  it('is refused by the cheapest check that can detect the modification', async () => {
     const body = await requestOf({ keys, key, bits: 8 })
     await refusal(changed(body, 3), 'forged') // time, by a second
     await refusal(changed(body, 5), 'forged') // bits
@@ -192,17 +192,17 @@ describe('pass request', () => {
     await refusal(body, 'expired', NOW_MS + 600_001)
   })
 
-  it('pass request: is refused if it was made for another origin or network', async () => {
+  it('is refused if it was made for another origin or network', async () => {
     await refusal(await requestOf({ keys, key, origin: 'https://evil.example' }), 'wrong-proof-of-work')
     await refusal(await requestOf({ keys, key, network: 'other' }), 'wrong-proof-of-work')
-    // At 0 bits any proof of work is valid. The signature still fails.
+    // At 0 bits any proof of work is valid, so it is the signature that fails.
     await refusal(await requestOf({ keys, key, bits: 0, origin: 'https://evil.example' }), 'wrong-signature')
     const body = await requestOf({ keys, key })
     expect(await decide(await deskWith(keys), body, NOW_MS, 'https://evil.example')).toBe('foreign')
     expect(await decide(await deskWith(keys), body, NOW_MS, ORIGIN, 'other')).toBe('foreign')
   })
 
-  it('pass request: is refused with the public key of another peer, even at 0 bits', async () => {
+  it('is refused with the public key of another peer, even at 0 bits', async () => {
     const other = await signatures.signingKey(counting(32, 50))
     const mine = await requestOf({ keys, key, bits: 0 })
     const stolen = Uint8Array.from(mine)
@@ -210,7 +210,7 @@ describe('pass request', () => {
     await refusal(stolen, 'wrong-signature')
   })
 
-  it('pass request: can be repeated for the same peer, up to CHALLENGE_TRIES_MAX times', async () => {
+  it('can be repeated for the same peer, up to CHALLENGE_TRIES_MAX times', async () => {
     const desk = await deskWith(keys)
     const body = await requestOf({ keys, key })
     const subject = await peerIdOf(hash, key.publicKey)
@@ -234,14 +234,14 @@ describe('pass request', () => {
     expect(answers.at(-1)).toBe('spent')
   })
 
-  it('pass request: a challenge from before a rotation of the secret is valid after it', async () => {
+  it('a challenge from before a rotation of the secret is valid after it', async () => {
     const rotated = await deskWith(await keysOf(2), keys)
     expect(await decide(rotated, await requestOf({ keys, key }))).toMatchObject({ pass: expect.any(String) })
   })
 })
 
 describe('public key', () => {
-  it('public key: belongs only to the peer id that it hashes to', async () => {
+  it('belongs only to the peer id that it hashes to', async () => {
     const id = await peerIdOf(hash, key.publicKey)
     expect(await isKeyOf(hash, id, key.publicKey)).toBe(true)
     expect(await isKeyOf(hash, changed(id, 0), key.publicKey)).toBe(false)
@@ -251,7 +251,7 @@ describe('public key', () => {
 })
 
 describe('secret', () => {
-  it('secret: has at least 32 bytes', async () => {
+  it('has at least 32 bytes', async () => {
     expect(parseSecret('A'.repeat(43))).toHaveLength(32)
     for (const wrong of [
       '',

@@ -15,7 +15,7 @@ class Player {
   name = 'Ada'
 }
 
-describe('value that arrives as it was sent', () => {
+describe('a supported value', () => {
   it.each([
     [
       'numbers',
@@ -62,17 +62,17 @@ describe('value that arrives as it was sent', () => {
         new BigUint64Array([5n]),
       ],
     ],
-  ])('CBOR: values arrive unchanged (%s)', (_, values) => {
+  ])('arrives unchanged (%s)', (_, values) => {
     expect(arriving(values)).toStrictEqual(values)
   })
 
-  it('typed array: a part of a buffer brings only that part', () => {
+  it('a typed array that views part of a buffer sends only that part', () => {
     const samples = new Float32Array([1, 2, 3, 4]).subarray(1, 3)
     expect(arriving(samples)).toStrictEqual(new Float32Array([2, 3]))
     expect((arriving(samples) as Float32Array).buffer.byteLength).toBe(8)
   })
 
-  it('values: arrive unchanged, whatever their shape', () => {
+  it('values arrive unchanged, whatever their shape', () => {
     const value = fc.anything({
       key,
       withBigInt: true,
@@ -88,7 +88,7 @@ describe('value that arrives as it was sent', () => {
     )
   })
 
-  it('CBOR: has the bytes of the specification', () => {
+  it('CBOR has the bytes of the specification', () => {
     expect(hex({ a: 1, b: [2, 3] })).toBe('a26161016162820203') // RFC 8949, appendix A
     expect(hex([false, true, null, undefined])).toBe('84f4f5f6f7')
     expect(hex(1.1)).toBe('fb3ff199999999999a')
@@ -96,7 +96,7 @@ describe('value that arrives as it was sent', () => {
   })
 })
 
-describe('value that would arrive changed is refused', () => {
+describe('an unsupported value', () => {
   const loop: Record<string, unknown> = { list: [] }
   loop.list = [{ back: loop }]
 
@@ -111,17 +111,17 @@ describe('value that would arrive changed is refused', () => {
     [new DataView(new ArrayBuffer(1)), 'message is an instance of DataView'],
     [loop, 'message.list[0].back contains itself'],
     [{ a: JSON.parse('{"__proto__": {"isAdmin": true}}') }, 'message.a.__proto__ is not allowed'],
-  ])('CBOR: the encoder refuses a value that would change (%#: %s)', (value, problem) => {
+  ])('is refused by the encoder (%#: %s)', (value, problem) => {
     expect(() => encodeCbor([value], 'message')).toThrow(TypeError)
     expect(() => encodeCbor([value], 'message')).toThrow(problem)
   })
 
-  it('shared object: in two places is not a cycle', () => {
+  it('an object that appears in two places is not treated as a cycle', () => {
     const shared = { x: 1 }
     expect(arriving([shared, { shared }])).toEqual([shared, { shared }])
   })
 
-  it('nesting: has the same limit at both ends', () => {
+  it('the nesting limit is the same at both ends', () => {
     const nested = (depth: number, wrap: (inner: unknown) => unknown) => {
       let value: unknown = 1
       for (let i = 0; i < depth; i++) value = wrap(value)
@@ -156,11 +156,11 @@ describe('bytes of a hostile peer', () => {
     ['ten thousand levels of lists', '81'.repeat(10_000)],
     ['ten thousand tags', 'c1'.repeat(10_000)],
     ['ten thousand levels of maps', 'd90103a101'.repeat(10_000)],
-  ])('CBOR: the decoder refuses %s', (_, text) => {
+  ])('the decoder refuses %s', (_, text) => {
     expect(() => decodeCbor(bytes(text))).toThrow(WireError)
   })
 
-  it('random bytes: give a value or a WireError, and change no prototype', () => {
+  it('random bytes give a value or a WireError, and change no prototype', () => {
     const anyBytes = fc.uint8Array({ maxLength: 60 })
     const flipped = fc
       .tuple(

@@ -16,14 +16,14 @@ function filled(each: number): PriorityQueue<Item> {
 }
 
 describe('priority queue', () => {
-  it('priority queue: serves the priorities 4 : 2 : 1 : 0.5 while all wait', () => {
+  it('serves backlogged priorities in the ratio 8 : 4 : 2 : 1', () => {
     const queue = filled(1_000)
     const served: Record<Priority, number> = { critical: 0, high: 0, normal: 0, low: 0 }
     for (let i = 0; i < 150; i++) served[queue.shift()?.priority as Priority]++
     expect(served).toEqual({ critical: 80, high: 40, normal: 20, low: 10 })
   })
 
-  it('priority queue: keeps the order within each priority, and serves everything', () => {
+  it('keeps the order within each priority, and serves everything', () => {
     const queue = filled(50)
     const seen = new Map<Priority, number[]>()
     for (let item = queue.shift(); item !== undefined; item = queue.shift()) {
@@ -34,7 +34,7 @@ describe('priority queue', () => {
     expect(queue.length).toBe(0)
   })
 
-  it('priority queue: an empty priority does not save up its share', () => {
+  it('an empty priority does not save up its share', () => {
     const queue = new PriorityQueue<Item>()
     for (let n = 0; n < 1_000; n++) queue.push({ priority: 'critical', n })
     for (let n = 0; n < 500; n++) queue.shift()
@@ -43,7 +43,7 @@ describe('priority queue', () => {
     expect(next.filter((priority) => priority === 'low').length).toBeLessThanOrEqual(3)
   })
 
-  it('priority queue: the item that first() returned stays first', () => {
+  it('the item that first() returned stays first', () => {
     const queue = new PriorityQueue<Item>()
     queue.push({ priority: 'low', n: 0 })
     expect(queue.first()).toEqual({ priority: 'low', n: 0 })
@@ -52,7 +52,7 @@ describe('priority queue', () => {
     expect(queue.shift()).toEqual({ priority: 'critical', n: 1 })
   })
 
-  it('priority queue: retain() removes exactly the items that do not match', () => {
+  it('retain() removes exactly the items that do not match', () => {
     const queue = filled(3)
     queue.first()
     queue.retain(({ n }) => n !== 0)

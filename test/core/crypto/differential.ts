@@ -104,7 +104,7 @@ async function compareSignatures(one: Suite, other: Suite, findings: Findings): 
   await findings.refuses('a seed of 33 bytes is refused', other.signatures.signingKey(new Uint8Array(33)))
 }
 
-/** The first four compare one algorithm each, the last one all together. */
+/** The first four comparisons cover one algorithm each, and the last covers all of them together. */
 export const COMPARISONS = {
   hash: compareHashes,
   aead: compareAead,
@@ -119,8 +119,8 @@ export interface Report {
   /** The implementation of each algorithm, by the name of the suite. */
   readonly status: Readonly<Record<string, Suite['status']>>
   /**
-   * The kinds of implementation that were compared, by algorithm. A single kind was compared only
-   * with itself.
+   * The kinds of implementation that were compared, for each algorithm. If there is only one, it was compared with
+   * itself.
    */
   readonly compared: Readonly<Record<Algorithm, readonly Backend[]>>
   readonly checks: number

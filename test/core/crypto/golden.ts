@@ -1,5 +1,5 @@
-// A suite with fixed randomness, and a short form for long messages: length, SHA-256, and the first
-// and last bytes, which help to explain a difference.
+// Provides a suite with fixed randomness, and a summary of long messages for golden tests. The summary has the length,
+// the SHA-256, and the first and last bytes, which help to explain a difference.
 
 import { createHash } from 'node:crypto'
 import { pureAead, pureHash, pureKem, pureSignatures } from '../../../protocol/core/crypto/noble.ts'

@@ -33,14 +33,14 @@ it.each([
   ['imports each time when none are kept', 0, 3 * KEYS.length],
   ['imports each time when more take turns than are kept', 2, 3 * KEYS.length],
   ['imports each key once when all are kept', KEYS.length, KEYS.length],
-])('HMAC key cache: %s', async (_, kept, imports) => {
+])('the HMAC key cache %s', async (_, kept, imports) => {
   const { count, subtle } = counted()
   const hash = nativeHash(subtle, kept === 0 ? undefined : cachedHmacKeys(subtle, kept))
   for (let turn = 0; turn < 3; turn++) await macsAreRight(hash)
   expect(count.imports).toBe(imports)
 })
 
-it('HMAC key cache: a key whose bytes have changed is another key', async () => {
+it('the HMAC key cache treats a modified buffer as a different key', async () => {
   const { subtle } = counted()
   const hash = nativeHash(subtle, cachedHmacKeys(subtle, 4))
   const key = new Uint8Array(32).fill(7)

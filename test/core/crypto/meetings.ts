@@ -9,7 +9,7 @@ import { RecordLayer } from '../../../protocol/core/session/records/record-layer
 import { DTLS, dial, identityNo, listen, meet, NOW } from '../session/handshake/peer-pair.ts'
 import type { Findings } from './findings.ts'
 
-/** Connects two peers. `one` dials. */
+/** Connects two peers, with `one` as the initiator. */
 async function introduced(one: Suite, other: Suite) {
   const [alice, bob] = [await identityNo(one, 1), await identityNo(other, 2)]
   const initiator = await dial(one, alice, bob, { binding: DTLS })

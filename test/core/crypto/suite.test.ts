@@ -14,7 +14,7 @@ beforeAll(async () => {
 })
 
 describe('choice of implementations', () => {
-  it('suite: uses the platform for each algorithm that it has, and reports which', () => {
+  it('uses the platform for every algorithm that it supports, and reports which those are', () => {
     expect(suites.native.status).toMatchObject({ hash: 'native', aead: 'native', signature: 'native' })
     expect(['native', 'mixed']).toContain(suites.native.status.kem)
     const mixed = { hash: 'native', aead: 'pure', kem: 'mixed', signature: 'pure' }
@@ -25,7 +25,7 @@ describe('choice of implementations', () => {
 })
 
 describe.each(SUITE_PAIRS)('%s with %s', (one, other) => {
-  it.each(Object.entries(COMPARISONS))('agrees: %s', async (_, compare) => {
+  it.each(Object.entries(COMPARISONS))('gives the same results for %s', async (_, compare) => {
     const findings = new Findings()
     await compare(suites[one], suites[other], findings)
     expect(findings.wrong).toEqual([])
@@ -69,8 +69,8 @@ const MISTAKES: Readonly<Record<string, (right: Suite) => Suite>> = {
   }),
 }
 
-describe('the comparison finds a mistake', () => {
-  it.each(Object.keys(MISTAKES))('comparison: finds a faulty %s', async (algorithm) => {
+describe('the comparison of implementations', () => {
+  it.each(Object.keys(MISTAKES))('detects a faulty %s', async (algorithm) => {
     const wrong = MISTAKES[algorithm]?.(suites.native) as Suite
     const report = await differential({ right: suites.native, wrong })
     expect(report.wrong.filter((what) => what.startsWith(`${algorithm}, right with wrong`))).not.toEqual([])

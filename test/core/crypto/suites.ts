@@ -27,7 +27,7 @@ export function platformWith(own: Readonly<Record<string, unknown>>): Subtle {
 
 export const SUITE_NAMES = [...BACKENDS, 'no lattice'] as const
 export type SuiteName = (typeof SUITE_NAMES)[number]
-/** Each suite with the next. If all pairs agree, all suites agree. */
+/** Pairs each suite with the next. If all these pairs agree, then all suites agree. */
 export const SUITE_PAIRS = SUITE_NAMES.map(
   (one, i) => [one, SUITE_NAMES[(i + 1) % SUITE_NAMES.length] as SuiteName] as const,
 )

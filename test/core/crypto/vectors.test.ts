@@ -1,5 +1,5 @@
-// Public test vectors (Wycheproof) for each primitive, from the folder beside the project. Without
-// the folder these tests are skipped. suite.test.ts compares the implementations with each other.
+// Runs the public Wycheproof test vectors for each primitive. They are read from a folder beside the project, and the
+// tests are skipped if it is missing. suite.test.ts compares the implementations with each other.
 
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -32,7 +32,7 @@ describe.skipIf(!present)(
       for (const backend of BACKENDS) suites[backend] = await suiteOf(backend)
     })
 
-    it.each(BACKENDS)('ML-DSA-65: %s verifies the signatures of the vectors', async (backend) => {
+    it.each(BACKENDS)('ML-DSA-65 (%s) verifies the signatures of the test vectors', async (backend) => {
       for (const { group, test } of cases('mldsa_65_verify_test')) {
         const { verify } = suites[backend].signatures
         const good = await verify(hex(group.publicKey), hex(test.ctx), hex(test.msg), hex(test.sig))
@@ -40,7 +40,7 @@ describe.skipIf(!present)(
       }
     })
 
-    it('ML-DSA-65: signs deterministically from a seed', () => {
+    it('ML-DSA-65 signs deterministically from a seed', () => {
       let signed = 0
       for (const { group, test } of cases('mldsa_65_sign_seed_test')) {
         const seed = hex(group.privateSeed)
@@ -58,7 +58,7 @@ describe.skipIf(!present)(
       expect(signed).toBeGreaterThan(30)
     })
 
-    it('ML-KEM-768: generates keys and decapsulates', () => {
+    it('ML-KEM-768 generates keys and decapsulates', () => {
       for (const { test } of cases('mlkem_768_keygen_seed_test')) {
         expect(lattice.keyPair(hex(test.seed)).publicKey).toEqual(hex(test.ek))
       }
@@ -72,7 +72,7 @@ describe.skipIf(!present)(
       }
     })
 
-    it('ML-KEM-768: encapsulates, and refuses invalid keys', () => {
+    it('ML-KEM-768 encapsulates, and refuses invalid keys', () => {
       for (const { test } of cases('mlkem_768_encaps_test')) {
         const encapsulated = () => lattice.encapsulate(hex(test.ek), hex(test.m))
         if (test.result === 'valid') {
@@ -81,7 +81,7 @@ describe.skipIf(!present)(
       }
     })
 
-    it.each(BACKENDS)('ChaCha20-Poly1305: %s encrypts and decrypts', async (backend) => {
+    it.each(BACKENDS)('ChaCha20-Poly1305 (%s) encrypts and decrypts the test vectors', async (backend) => {
       for (const { test } of cases('chacha20_poly1305_test')) {
         if (hex(test.iv).length !== 12) continue
         const key = await suites[backend].aead.key(hex(test.key))
@@ -96,7 +96,7 @@ describe.skipIf(!present)(
       }
     })
 
-    it.each(BACKENDS)('HKDF-SHA-256: %s derives the keys of the vectors', async (backend) => {
+    it.each(BACKENDS)('HKDF-SHA-256 (%s) derives the keys of the test vectors', async (backend) => {
       const { hash } = suites[backend]
       for (const { test } of cases('hkdf_sha256_test')) {
         if (test.result !== 'valid') continue
@@ -105,7 +105,7 @@ describe.skipIf(!present)(
       }
     })
 
-    it('folder of vectors: has a README', async () => {
+    it('the folder of test vectors has a README', async () => {
       expect(await pureHash.sha256(readFileSync(join(folder, 'README.md')))).toHaveLength(32)
     })
   },

@@ -1,4 +1,5 @@
-// Clients with two edges, in rooms of four and of twelve. They write to their rooms, and count what arrives.
+// Runs clients that know two edges, in rooms of four and of twelve. They keep sending to their rooms and count what
+// arrives.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Room, Waypost } from '../../../client/index.ts'
@@ -6,7 +7,7 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { type EdgeVars, LocalEdge } from '../../support/local-edge.ts'
 import { connect } from '../../support/relay-client.ts'
 
-/** These sizes repeat. Messages in a room of twelve are broadcasts. */
+/** Room sizes cycle through this list. A room of twelve is large enough to use broadcasts. */
 const ROOM_SIZES = [4, 12, 4]
 const MESSAGE_PERIOD_MS = 2_000
 const ARRIVAL_MAX_MS = 30_000
@@ -94,7 +95,7 @@ export class Crowd {
     }
   }
 
-  /** Stops all, and reports whether each message reached each other member once. */
+  /** Stops all clients, and reports whether every message reached every other member exactly once. */
   async finish() {
     await this.pause()
     const count = (of: (heard: number[]) => number) =>

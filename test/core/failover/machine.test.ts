@@ -1,12 +1,11 @@
-// The failover machine chooses one of several edges. In virtual time, edges fail, are tested, and
-// are used again.
+// Tests the failover machine in virtual time, as edges fail, are tested, and come back into use.
 
 import { describe, expect, it } from 'vitest'
 import { EDGE_PAUSE_MAX_MS, EDGE_RETURN_SPREAD_MS, EDGE_STEADY_MS, FailoverMachine, NEVER } from '../../../protocol/core/failover/machine.ts'
 import { EDGE_RETURN_MS } from '../../../protocol/core/failover/limits.ts'
 import { seeded } from '../../support/seeded-random.ts'
 
-/** Edges that are reachable or not. The virtual time jumps from one timer to the next. */
+/** Simulates edges that can be switched on and off. Virtual time jumps from one timer to the next. */
 class Scene {
   readonly machine: FailoverMachine
   readonly there: boolean[]
@@ -63,12 +62,12 @@ class Scene {
 const two = (seed?: number, phaseMs?: number) => new Scene([false, false], seed, phaseMs).start()
 
 describe('several edges', () => {
-  it('edges: are not tested while the first one works', () => {
+  it('runs no health checks while the first edge works', () => {
     const scene = two().pass(3_600_000)
     expect([scene.looks, scene.uses, scene.states]).toEqual([[], [], ['healthy', 'untried']])
   })
 
-  it('edge: is tested when its socket breaks, and kept if it answers', () => {
+  it('tests an edge when its socket breaks, and stays with it if it answers', () => {
     const scene = two()
     scene.give({ kind: 'lost', edge: 0 })
     scene.pass(60_000)
@@ -76,7 +75,7 @@ describe('several edges', () => {
     expect(scene.looks.map(({ edge }) => edge)).toEqual([0, 1])
   })
 
-  it('edge: is replaced after three failures, within seconds', () => {
+  it('switches to the next edge within seconds, after three failures', () => {
     const scene = two()
     scene.there[0] = false
     scene.give({ kind: 'lost', edge: 0 })
@@ -87,7 +86,7 @@ describe('several edges', () => {
     expect(scene.machine.order).toEqual([1])
   })
 
-  it('edge: is replaced if it refuses sockets, even if it answers tests', () => {
+  it('leaves an edge that refuses sockets, even if it answers health checks', () => {
     const scene = two()
     for (let i = 0; i < 3; i++) {
       // Simultaneous refusals of ten rooms count as one.
@@ -98,7 +97,7 @@ describe('several edges', () => {
     expect(scene.machine.current).toBe(1)
   })
 
-  it('edge: is used again after it worked for a while, at the end of a period', () => {
+  it('returns to a recovered edge once it has been stable, at the end of a period', () => {
     for (let seed = 1; seed <= 50; seed++) {
       const scene = two(seed, 7_000)
       scene.there[0] = false
@@ -115,7 +114,7 @@ describe('several edges', () => {
     }
   })
 
-  it('edge: must work longer after each failure before it is used again', () => {
+  it('waits longer before returning each time that an edge fails again', () => {
     const scene = two()
     const returns: number[] = []
     for (let round = 0; round < 3; round++) {
@@ -133,7 +132,7 @@ describe('several edges', () => {
     expect(returns[2]).toBeGreaterThan(80_000)
   })
 
-  it('edge: is tested rarely after it failed for long', () => {
+  it('rarely tests an edge that has been down for a long time', () => {
     const scene = two()
     scene.there[0] = false
     scene.give({ kind: 'lost', edge: 0 })
@@ -143,7 +142,7 @@ describe('several edges', () => {
     expect(looks).toBeGreaterThan(3_600_000 / (EDGE_PAUSE_MAX_MS * 1.2))
   })
 
-  it('edges: any edge is used if no other works', () => {
+  it('uses any edge that answers if no other works', () => {
     const scene = two()
     scene.there.fill(false)
     scene.give({ kind: 'lost', edge: 0 })
@@ -157,7 +156,7 @@ describe('several edges', () => {
     expect(scene.machine.current).toBe(0)
   })
 
-  it('edges: are tested at once when the network changes', () => {
+  it('tests the edges immediately when the network changes', () => {
     const scene = two()
     scene.there.fill(false)
     scene.give({ kind: 'lost', edge: 0 })
@@ -168,7 +167,7 @@ describe('several edges', () => {
     expect(scene.states.includes('healthy')).toBe(true)
   })
 
-  it('learned edges: are tried by rank, until their last mention expires', () => {
+  it('tries learned edges in order of rank, until their last recommendation expires', () => {
     const scene = new Scene([false]).start()
     const learns = (edge: number, rank: number, isNew = true, isThere = true) => {
       scene.there[edge] = isThere
@@ -202,7 +201,7 @@ describe('several edges', () => {
     expect(() => learns(9, 1)).toThrow(RangeError)
   })
 
-  it('learned edges: are not contacted after a broken socket, but after the named edge has failed', () => {
+  it('contacts learned edges only after the configured edge has failed, not after one broken socket', () => {
     const scene = new Scene([false, true]).start()
     const contacts = () => scene.looks.filter(({ edge }) => edge === 1).length
     const breaks = (isThere: boolean) => {
@@ -216,7 +215,7 @@ describe('several edges', () => {
     expect([contacts(), scene.machine.current]).toEqual([1, 1])
   })
 
-  it('learned edges: are used only while no other works', () => {
+  it('learned edges are used only while no other works', () => {
     const scene = new Scene([false, false, true]).start()
     scene.there[0] = false
     scene.there[1] = false
@@ -229,7 +228,7 @@ describe('several edges', () => {
     expect(scene.machine.order).toEqual([1])
   })
 
-  it('edges: random events break no invariant', () => {
+  it('random events break no invariant', () => {
     for (let seed = 1; seed <= 300; seed++) {
       const random = seeded(seed)
       const scene = new Scene([false, false, true], seed, 3_000).start()

@@ -1,5 +1,4 @@
-// The failover machine, one input at a time: what it remembers about each edge, and when it forgets
-// it.
+// Tests the failover machine one input at a time, to check what it remembers about each edge and when it forgets.
 
 import { describe, expect, it } from 'vitest'
 import { EDGE_DOUBT_MS, EDGE_FAILURES_MAX, EDGE_PAUSE_MIN_MS, EDGE_STEADY_MS, type FailoverInput, FailoverMachine, NEVER } from '../../../protocol/core/failover/machine.ts'
@@ -42,11 +41,11 @@ class Alone {
 }
 
 describe('start', () => {
-  it('start: no edge is tested while the first accepts sockets', () => {
+  it('no edge is tested while the first accepts sockets', () => {
     expect(new Alone([false, false]).machine.wakeAtMs).toBe(undefined)
   })
 
-  it('start: an edge that never answered is replaced after one failure', () => {
+  it('an edge that never answered is replaced after one failure', () => {
     const machine = new FailoverMachine({ learnt: [false, false, true], random: () => 0.5, phaseMs: 0 })
     const give = (input: FailoverInput) =>
       machine.receive(input, 1_000_000).map(({ kind, edge }) => `${kind} ${edge}`)
@@ -55,7 +54,7 @@ describe('start', () => {
     expect(give({ kind: 'tested', edge: 1, answered: false })).toEqual(['use 2', 'test 2'])
   })
 
-  it('start: the order contains only usable edges that the application named', () => {
+  it('the failover order contains only usable edges that the application listed', () => {
     const one = new Alone([false, false, true])
     expect(one.machine.order).toEqual([0, 1])
     one.give({ kind: 'accepted', edge: 1 })
@@ -64,7 +63,7 @@ describe('start', () => {
 })
 
 describe('edge', () => {
-  it('edge: has one test at a time, and is doubted until it answers', () => {
+  it('has at most one test in progress, and is suspect until it answers', () => {
     const one = new Alone([false, false, true])
     expect(one.give({ kind: 'lost', edge: 1 })).toEqual(['test 1'])
     expect(one.give({ kind: 'lost', edge: 1 })).toEqual([])
@@ -77,7 +76,7 @@ describe('edge', () => {
     expect(one.states[0]).toBe('healthy')
   })
 
-  it('edge: fails after EDGE_FAILURES_MAX unanswered tests in a row, and any answer resets the count', () => {
+  it('fails after EDGE_FAILURES_MAX unanswered tests in a row, and any answer resets the count', () => {
     for (const kind of ['tested', 'accepted'] as const) {
       const one = new Alone([false, false])
       one.give({ kind: 'lost', edge: 0 })
@@ -89,7 +88,7 @@ describe('edge', () => {
     }
   })
 
-  it('edge: fails after several refused sockets, and an accepted socket resets the count', () => {
+  it('fails after several refused sockets, and an accepted socket resets the count', () => {
     const one = new Alone([false, false])
     const shut = () => {
       one.nowMs += EDGE_DOUBT_MS
@@ -97,7 +96,7 @@ describe('edge', () => {
     }
     expect(shut()).toEqual(['test 0', 'test 1'])
     expect(one.states[0]).toBe('doubted')
-    // An answered test does not end the doubt.
+    // The edge stays suspect even though it answers a test.
     one.give({ kind: 'tested', edge: 0, answered: true })
     expect(one.states[0]).toBe('doubted')
     shut()
@@ -107,7 +106,7 @@ describe('edge', () => {
     expect([shut(), one.states[0]]).toEqual([[], 'failed'])
   })
 
-  it('failed edge: is tested less and less often, and at once when the network changes', () => {
+  it('a failed edge is tested less and less often, and at once when the network changes', () => {
     const one = new Alone([false, false])
     one.give({ kind: 'lost', edge: 0 })
     one.give({ kind: 'tested', edge: 1, answered: true })
@@ -126,7 +125,7 @@ describe('edge', () => {
 })
 
 describe('failed edge', () => {
-  it('failed edge: is used again after several answers in a row, and a failed test resets the count', () => {
+  it('is used again after several answers in a row, and a failed test resets the count', () => {
     const one = new Alone([false, false])
     one.give({ kind: 'lost', edge: 0 })
     one.give({ kind: 'tested', edge: 1, answered: true })
@@ -143,7 +142,7 @@ describe('failed edge', () => {
 })
 
 describe('no working edge', () => {
-  it('no working edge: all named edges are tested, and the first that answers is used', () => {
+  it('all listed edges are tested, and the first that answers is used', () => {
     const one = new Alone([false, false])
     one.give({ kind: 'learnt', edge: 2, rank: NEVER, isNew: true })
     one.give({ kind: 'lost', edge: 0 })
@@ -160,7 +159,7 @@ describe('no working edge', () => {
     expect([one.machine.current, one.states[1]]).toEqual([1, 'healthy'])
   })
 
-  it('learned edges: are used after the edges that the application named', () => {
+  it('learned edges are used after the edges that the application named', () => {
     const one = new Alone([false, true, false])
     one.give({ kind: 'lost', edge: 0 })
     expect(one.fails(0)).toContain('use 2')
@@ -169,7 +168,7 @@ describe('no working edge', () => {
 })
 
 describe('unanswered pings', () => {
-  it('unanswered pings: one failed test is enough if the next edge answers', () => {
+  it('one failed test is enough if the next edge answers', () => {
     const client = new Alone([false, false])
     client.give({ kind: 'tested', edge: 1, answered: true })
     client.nowMs++
@@ -178,7 +177,7 @@ describe('unanswered pings', () => {
     expect(client.give({ kind: 'tested', edge: 0, answered: false })).toEqual(['use 1'])
   })
 
-  it('unanswered pings: one failed test is not enough while no edge answers', () => {
+  it('one failed test is not enough while no edge answers', () => {
     const client = new Alone([false, false])
     client.give({ kind: 'tested', edge: 1, answered: true })
     client.nowMs++

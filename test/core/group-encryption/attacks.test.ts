@@ -1,5 +1,5 @@
-// Attacks on broadcasts by the edge, by members, and by new or former members: reading, forging,
-// changing, repeating and withholding. Random bytes cause no exception.
+// Tests attacks on encrypted broadcasts by the edge and by current, new and former members, who try to read, forge,
+// modify, replay and withhold them.
 
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -44,7 +44,7 @@ async function sealedHello(): Promise<{ readonly members: Six; readonly frame: U
 }
 
 describe('new member', () => {
-  it('broadcast: a new member cannot decrypt earlier broadcasts, even with all frames and the keys it gets', async () => {
+  it('a new member cannot decrypt earlier broadcasts, even with all frames and the keys it gets', async () => {
     const members = await six()
     const [alice, bob] = members
     const saw: Uint8Array[] = []
@@ -64,7 +64,7 @@ describe('new member', () => {
     expect(bob.said).toEqual(['1', '2', '3', '4'])
   })
 
-  it('broadcast: a new member that asks for a key gets the current one, not an earlier one', async () => {
+  it('a new member that asks for a key gets the current one, not an earlier one', async () => {
     const members = await six()
     const [alice] = members
     await alice.says('before')
@@ -81,7 +81,7 @@ describe('new member', () => {
 })
 
 describe('former member', () => {
-  it('broadcast: a former member cannot decrypt later broadcasts, even with all frames', async () => {
+  it('a former member cannot decrypt later broadcasts, even with all frames', async () => {
     const members = (await company(suite, 8)) as Six
     const [alice, bob, , , , frank] = members
     await alice.says('1')
@@ -97,7 +97,7 @@ describe('former member', () => {
     expect(alice.drops).toEqual(['unwanted'])
   })
 
-  it('broadcast: a former member that got its key only by asking cannot decrypt later broadcasts', async () => {
+  it('a former member that got its key only by asking cannot decrypt later broadcasts', async () => {
     const members = await six()
     const [alice] = members
     await alice.says('before')
@@ -113,7 +113,7 @@ describe('former member', () => {
     expect(grace.said).toEqual([])
   })
 
-  it('broadcast: a member that returns decrypts broadcasts from then on', async () => {
+  it('a member that returns decrypts broadcasts from then on', async () => {
     const members = (await company(suite, 8)) as Six
     const [alice, , , , , frank] = members
     await alice.says('1')
@@ -129,8 +129,8 @@ describe('former member', () => {
   })
 })
 
-describe('the edge', () => {
-  it('broadcast: is dropped if the edge changes any bit', async () => {
+describe('a malicious edge', () => {
+  it('cannot change any bit of a broadcast without it being dropped', async () => {
     const { members, frame } = await sealedHello()
     const [alice, bob] = members
     for (let bit = 0; bit < frame.length * 8; bit++) await bob.hears(alice.id, flipped(frame, bit))
@@ -144,7 +144,7 @@ describe('the edge', () => {
     expect(bob.said).toEqual(['hello'])
   })
 
-  it('broadcast: is dropped if the edge shortens or extends it', async () => {
+  it('cannot truncate or extend a broadcast', async () => {
     const { members, frame } = await sealedHello()
     const [alice, bob] = members
     for (let length = 0; length < frame.length; length++) await bob.hears(alice.id, frame.subarray(0, length))
@@ -155,14 +155,14 @@ describe('the edge', () => {
     expect(bob.said).toEqual(['hello'])
   })
 
-  it('broadcast: is delivered once, even if the edge repeats it', async () => {
+  it('cannot get a broadcast delivered twice by replaying it', async () => {
     const { members, frame } = await sealedHello()
     const [alice, bob] = members
     for (let time = 0; time < 3; time++) await bob.hears(alice.id, frame)
     expect([bob.said, bob.drops]).toEqual([['hello'], ['passed', 'passed']])
   })
 
-  it('broadcast: is dropped if the edge names another sender', async () => {
+  it('cannot attribute a broadcast to another sender', async () => {
     const { members, frame } = await sealedHello()
     const [alice, bob, carol] = members
     await carol.says('mine')
@@ -178,7 +178,7 @@ describe('the edge', () => {
     { ...PLACE, room: 'other' },
     { ...PLACE, network: 'other' },
     { network: 'demol', room: 'obby' },
-  ])('broadcast: cannot be moved to $network/$room, even if its key is known there', async (place) => {
+  ])('cannot move a broadcast to $network/$room, even if its key is known there', async (place) => {
     const members = await six()
     const [alice] = members
     await alice.says('hello')
@@ -197,7 +197,7 @@ describe('the edge', () => {
     expect(here.said).toEqual(['hello'])
   })
 
-  it('broadcast: forged counters cost the receiver a limited number of hashes', async () => {
+  it('forged counters cost the receiver a limited number of hashes', async () => {
     let hashes = 0
     const expand: Suite['hash']['expand'] = (key, info, length) => {
       hashes++
@@ -221,7 +221,7 @@ describe('the edge', () => {
     expect(hashes).toBe(45) // 0 to 8 steps, and one message key each time
   })
 
-  it('broadcast: a valid frame restores the step limit that forgeries lowered', async () => {
+  it('a valid frame restores the step limit that forgeries lowered', async () => {
     const { members, frame } = await sealedHello()
     const [alice, bob] = members
     for (let time = 0; time < 8; time++) await bob.hears(alice.id, flipped(frame, 300))
@@ -232,7 +232,7 @@ describe('the edge', () => {
     expect(bob.said).toEqual(['hello', 'heard'])
   })
 
-  it('broadcast: its length shows only a size class', async () => {
+  it('learns only the size class of a broadcast from its length', async () => {
     const sizes = [0, 1, 62, 63, 126, 127, 500, 1_022, 4_000, 40_000]
     const [alice] = await six()
     for (const size of sizes) await alice.says(new Uint8Array(size))
@@ -241,7 +241,7 @@ describe('the edge', () => {
     expect(alice.service.map(({ bytes }) => bytes.length - 45)).toEqual([64, 64, 64, 64, 64])
   })
 
-  it('broadcast: equal messages have different ciphertexts', async () => {
+  it('equal messages have different ciphertexts', async () => {
     const [alice] = await six()
     for (let time = 0; time < 20; time++) await alice.says('the same')
     const bodies = alice.frames.map((frame) => String(frame.subarray(SEALED_HEADER_BYTES)))
@@ -249,8 +249,8 @@ describe('the edge', () => {
   })
 })
 
-describe('member', () => {
-  it('broadcast: a member cannot send the broadcast of another member as its own', async () => {
+describe('a malicious member', () => {
+  it('a member cannot send the broadcast of another member as its own', async () => {
     const members = await six()
     const [alice, bob, mallory] = members
     await alice.says('hello')
@@ -262,7 +262,7 @@ describe('member', () => {
     expect(bob.said).toEqual(['hello'])
   })
 
-  it('broadcast: a known key cannot be replaced, by its owner or by another member', async () => {
+  it('a known key cannot be replaced, by its owner or by another member', async () => {
     const { members, frame } = await sealedHello()
     const [alice, bob, mallory] = members
     const tag = fromBase64url(bob.sealed.tag) as Uint8Array
@@ -275,7 +275,7 @@ describe('member', () => {
   })
 
   // README.md documents this limit of the protocol. Change both together.
-  it('broadcast: a member that has the key can forge broadcasts with the help of the edge', async () => {
+  it('a member that has the key can forge broadcasts if the edge colludes', async () => {
     const members = await six()
     const [alice, bob] = members
     await alice.says('hello')
@@ -290,7 +290,7 @@ describe('member', () => {
     expect(bob.said).toEqual(['forged'])
   })
 
-  it('broadcast: is dropped if its padding is invalid', async () => {
+  it('a broadcast is dropped if its padding is invalid', async () => {
     const [alice, bob] = await six()
     const tag = fromBase64url(bob.sealed.tag) as Uint8Array
     for (const spoil of [
@@ -309,7 +309,7 @@ describe('member', () => {
     expect([bob.said, bob.drops]).toEqual([[], ['malformed', 'malformed', 'malformed']])
   })
 
-  it('broadcast: a member that floods the sender with key requests gets one answer a second', async () => {
+  it('a member that floods the sender with key requests gets one answer a second', async () => {
     const { members, frame } = await sealedHello()
     const [alice, bob, mallory] = members
     const tag = fromBase64url(bob.sealed.tag) as Uint8Array
@@ -325,7 +325,7 @@ describe('member', () => {
 })
 
 describe('random bytes', () => {
-  it('broadcast: random bytes from any sender cause no exception', async () => {
+  it('random bytes from any sender cause no exception', async () => {
     const { members, frame } = await sealedHello()
     const [alice, bob] = members
     const tag = fromBase64url(bob.sealed.tag) as Uint8Array

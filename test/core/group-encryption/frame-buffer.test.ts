@@ -1,5 +1,5 @@
-// Limits for frames that wait for their key, and for messages that wait until the room announces
-// their sender. Also requests for missing keys.
+// Tests the buffering of frames whose key is missing and of messages whose sender is not yet known, and the requests
+// for missing keys.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -23,7 +23,7 @@ describe('buffer budget', () => {
   const frame = { id, counter: 0, sealed: new Uint8Array(80) }
   const key = { kind: 'key', id, counter: 9, body: new Uint8Array(32) } as const
 
-  it('buffer budget: frames free their bytes when their key arrives or they expire', () => {
+  it('is released when the key of the buffered frames arrives, or when they expire', () => {
     const budget = new BufferBudget()
     const held = new FrameBuffer(budget)
     for (let i = 0; i < 2; i++) held.hold(frame, 0)
@@ -35,7 +35,7 @@ describe('buffer budget', () => {
     expect(budget.bytes).toBe(0)
   })
 
-  it('buffer budget: messages of an unknown sender free their bytes when it joins or they expire', () => {
+  it('is released when an unknown sender joins, or when its messages expire', () => {
     for (const comes of [true, false]) {
       const budget = new BufferBudget()
       const receiver = new BroadcastReceiver({ suite, tag: new Uint8Array(32) }, idOf(1), budget, 0)
@@ -49,7 +49,7 @@ describe('buffer budget', () => {
 })
 
 describe('erased chain', () => {
-  it('erased chain: decrypts nothing, because keys derived from zeros are public', async () => {
+  it('decrypts nothing, because keys derived from zeros are public', async () => {
     const id = new Uint8Array(8)
     const chain = new ReceiverChain(suite, { id, counter: 0 }, new Uint8Array(32).fill(1))
     chain.erase()
@@ -58,7 +58,7 @@ describe('erased chain', () => {
 })
 
 describe('waiting frames', () => {
-  it('waiting frame: is dropped after two seconds without a key', async () => {
+  it('are dropped after two seconds without a key', async () => {
     const members = await six()
     const [alice, bob, carol] = members
     await alice.says('hello')
@@ -74,7 +74,7 @@ describe('waiting frames', () => {
     expect([bob.said, carol.said]).toEqual([['hello', 'again'], ['again']])
   })
 
-  it('waiting frames: are limited in number', async () => {
+  it('are limited in number', async () => {
     const members = await six()
     const [alice, bob] = members
     for (let i = 0; i <= BROADCAST_HELD_MAX; i++) await alice.says(`${i}`)
@@ -84,7 +84,7 @@ describe('waiting frames', () => {
     expect(bob.said.length).toBe(BROADCAST_HELD_MAX)
   })
 
-  it('waiting frames: are limited in bytes over all senders, and delivery frees the bytes', async () => {
+  it('are limited in bytes over all senders, and delivery frees the bytes', async () => {
     const members = (await company(suite, 7)) as Six
     const [alice, bob, carol, , , frank] = members
     const large = new Uint8Array(BROADCAST_BYTES_MAX)
@@ -106,7 +106,7 @@ describe('waiting frames', () => {
     expect(bob.drops.length).toBe(2 * dropped)
   })
 
-  it('frames being decrypted: are limited in bytes', async () => {
+  it('the bytes that wait for decryption are limited', async () => {
     const [alice, bob] = await six()
     const frame = new Uint8Array(BROADCAST_OPENING_BYTES_MAX / 64).fill(0xb1)
     await Promise.all(Array.from({ length: 65 }, () => bob.hears(alice.id, frame)))
@@ -115,7 +115,7 @@ describe('waiting frames', () => {
     expect(bob.drops.at(-1)).toBe('malformed')
   })
 
-  it('key of an unknown sender: is accepted when the room announces the sender, or dropped', async () => {
+  it('a key from an unknown sender is accepted once the room announces that sender, and dropped otherwise', async () => {
     const [alice, bob, carol] = [
       await Member.of(suite, 1),
       await Member.of(suite, 2),
@@ -132,7 +132,7 @@ describe('waiting frames', () => {
     expect([carol.drops, carol.sealed.wakeAtMs]).toEqual([['not-a-member'], undefined])
   })
 
-  it('keys of an unknown sender: are limited in number', async () => {
+  it('the number of keys held for an unknown sender is limited', async () => {
     const [alice, bob] = [await Member.of(suite, 1), await Member.of(suite, 2)]
     await alice.sees(bob.id)
     await alice.says('hello')
@@ -141,7 +141,7 @@ describe('waiting frames', () => {
     expect(bob.drops).toEqual(['too-much-held'])
   })
 
-  it('frame of a former member: is delivered for a limited time after it left', async () => {
+  it('frames from a former member are delivered for a limited time after it left', async () => {
     const [alice, bob] = await six()
     await alice.says('goodbye')
     await bob.misses(alice.id)
@@ -186,7 +186,7 @@ describe('member that departs and arrives again', () => {
 })
 
 describe('key request', () => {
-  it('key request: gets the current key, which opens later broadcasts', async () => {
+  it('is answered with the current key, which decrypts later broadcasts', async () => {
     const members = await six()
     const [alice, bob] = members
     await alice.says('unheard')
@@ -204,7 +204,7 @@ describe('key request', () => {
     expect(bob.said).toEqual(['heard'])
   })
 
-  it('key request: is repeated rarely, and two requests get one answer', async () => {
+  it('is rate-limited, and two requests in a row get only one answer', async () => {
     const members = await six()
     const [alice, bob] = members
     await alice.says('1')
@@ -221,7 +221,7 @@ describe('key request', () => {
     expect([alice.service.length, alice.drops]).toEqual([1, ['unwanted']])
   })
 
-  it('key request: loses no further broadcast if it crosses the key', async () => {
+  it('does not cause further losses if the key is already on its way', async () => {
     const [alice, bob] = await six()
     await alice.says('1')
     await carryFrames(alice, [bob])
@@ -233,7 +233,7 @@ describe('key request', () => {
     expect(alice.sealed.wakeAtMs).toBeUndefined()
   })
 
-  it('key request: is answered each time the receiver loses its state, even without a broadcast in between', async () => {
+  it('is answered each time the receiver loses its state, even without a broadcast in between', async () => {
     const [alice] = await six()
     await alice.says('old')
     const [old] = alice.frames.splice(0) as [Uint8Array]
@@ -252,7 +252,7 @@ describe('key request', () => {
     expect([restarted.said, alice.drops]).toEqual([['new'], []])
   })
 
-  it('key request: gets the current key if it names a generation that has ended', async () => {
+  it('gets the current key if it names a generation that has ended', async () => {
     const members = await six()
     const [alice, bob, , , , frank] = members
     await alice.says('1')
@@ -267,7 +267,7 @@ describe('key request', () => {
     expect([bob.said, bob.drops]).toEqual([['3'], ['no-key', 'earlier']])
   })
 
-  it('key request: is sent even if other senders have filled the buffer', async () => {
+  it('is sent even if other senders have filled the buffer', async () => {
     const [dave, bob, carol] = await six()
     for (let i = 0; i < BROADCAST_HELD_BYTES_MAX / BROADCAST_BYTES_MAX; i++)
       await carol.says(new Uint8Array(BROADCAST_BYTES_MAX))
@@ -279,7 +279,7 @@ describe('key request', () => {
     expect(bob.service.map(({ to }) => to)).toEqual([carol.id, dave.id])
   })
 
-  it('key request: recovers after more lost frames than BROADCAST_STEPS_MAX', async () => {
+  it('recovers after more lost frames than BROADCAST_STEPS_MAX', async () => {
     const members = await six()
     const [alice, bob, carol] = members
     await alice.says('first')
@@ -298,7 +298,7 @@ describe('key request', () => {
     expect([bob.said, bob.drops]).toEqual([['first', 'back'], ['too-far']])
   })
 
-  it('key request: is ignored from a former member, and while the sender has no key', async () => {
+  it('is ignored from a former member, and while the sender has no key', async () => {
     const members = (await company(suite, 7)) as Six
     const [alice, bob, , , , frank] = members
     await alice.says('1')

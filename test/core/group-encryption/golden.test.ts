@@ -1,5 +1,4 @@
-// Golden bytes of the broadcast messages, with fixed randomness. A change here is a change of the
-// protocol.
+// Checks the golden bytes of broadcast messages, using fixed randomness. Changing them changes the protocol.
 
 import { createDecipheriv, createHash, createHmac } from 'node:crypto'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -29,7 +28,7 @@ function expand(key: Uint8Array, label: string, length: number): Buffer {
 }
 
 describe('golden bytes', () => {
-  it('golden bytes: match for the room tag and the associated data of a frame', async () => {
+  it('match for the room tag and the associated data of a frame', async () => {
     const tag = await roomTag(suite.hash, PLACE.network, PLACE.room)
     expect(hex(tag)).toMatchInlineSnapshot(
       `"ba1ccf80d3ff28ef5a3394c88f77406f69b92100081d7b4f3170be8b7b363a0d"`,
@@ -41,7 +40,7 @@ describe('golden bytes', () => {
     )
   })
 
-  it('golden bytes: match for each step of a key chain', async () => {
+  it('match for each step of a key chain', async () => {
     const chain = new SenderChain(fixedSuite('golden chain'), 0)
     const keys: string[] = []
     for (let step = 0; step < 3; step++) {
@@ -57,7 +56,7 @@ describe('golden bytes', () => {
     `)
   })
 
-  it('golden bytes: match for frames', () => {
+  it('match for frames', () => {
     expect(alice.frames.map(hex)).toMatchInlineSnapshot(`
       [
         "b109015cf4d055572900000000f147042a22756bf371bc6e90758cedf3bdc02700592904dd23bc6282b625338d6045e8240f52ba42e795892d4c333d011ab84bcdd4ac432fd3c95476f3cb18edb7a0809d6de33fab95579d253f0c063b",
@@ -66,7 +65,7 @@ describe('golden bytes', () => {
     `)
   })
 
-  it('golden bytes: match for service messages with a key and a key request', () => {
+  it('match for service messages with a key and a key request', () => {
     const [key] = alice.service
     expect([key, bob.service[0]].map((sent) => hex(sent?.bytes ?? new Uint8Array()))).toMatchInlineSnapshot(`
       [
@@ -85,7 +84,7 @@ describe('golden bytes', () => {
     `)
   })
 
-  it('frame: decrypts with Node’s crypto, as README.md describes', () => {
+  it('a frame decrypts with Node’s crypto, as README.md describes', () => {
     const given = alice.service[0]?.bytes as Uint8Array
     const frame = alice.frames[1] as Uint8Array
     const tag = createHash('sha256')

@@ -1,4 +1,4 @@
-// Broadcasts from one member to the others: frames and keys, their order, and how keys are replaced.
+// Tests broadcasts from one member to the others: the frames and keys that are sent, their order, and key rotation.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -25,7 +25,7 @@ type Six = [Member, Member, Member, Member, Member, Member]
 const six = async () => (await company(suite, 6)) as Six
 
 describe.each(BACKENDS)('with %s cryptography', (backend) => {
-  it.each([2, 11])('broadcast: to a room of %i members is one frame, and one key for each', async (size) => {
+  it.each([2, 11])('a broadcast to a room of %i members takes one frame, plus one key per member', async (size) => {
     const members = await company(suites[backend], size)
     const [alice] = members as Six
     await alice.says('hello')
@@ -41,13 +41,13 @@ describe.each(BACKENDS)('with %s cryptography', (backend) => {
 })
 
 describe('broadcast', () => {
-  it('broadcast: is not sent if there is no other member', async () => {
+  it('is not sent if there is no other member', async () => {
     const alice = await Member.of(suite, 1)
     await alice.says('anybody?')
     expect([alice.frames, alice.service]).toEqual([[], []])
   })
 
-  it('broadcast: can be empty or BROADCAST_BYTES_MAX long', async () => {
+  it('can be empty or BROADCAST_BYTES_MAX long', async () => {
     const [alice, bob] = await six()
     await alice.says('')
     await alice.says(new Uint8Array(BROADCAST_BYTES_MAX).fill(0x61))
@@ -56,7 +56,7 @@ describe('broadcast', () => {
     expect(bob.said).toEqual(['', 'a'.repeat(BROADCAST_BYTES_MAX)])
   })
 
-  it('broadcast: is refused above BROADCAST_BYTES_MAX, and nothing is sent', async () => {
+  it('is refused above BROADCAST_BYTES_MAX, and nothing is sent', async () => {
     const [alice] = await six()
     const refuse = () => alice.sealed.broadcast(new Uint8Array(BROADCAST_BYTES_MAX + 1), 0)
     expect(refuse).toThrow(WaypostError)
@@ -64,7 +64,7 @@ describe('broadcast', () => {
     expect(alice.frames).toEqual([])
   })
 
-  it('broadcast: sends the bytes as they were at the call, even if they change later', async () => {
+  it('sends the bytes as they were at the call, even if they change later', async () => {
     const members = await six()
     const [alice, bob] = members
     const bytes = utf8('as it was')
@@ -75,7 +75,7 @@ describe('broadcast', () => {
     expect(bob.said).toEqual(['as it was'])
   })
 
-  it('broadcasts: keep the order of the calls, even if the caller does not wait', async () => {
+  it('preserves the order of calls, even if the caller does not await them', async () => {
     const members = (await company(suites.native, 6)) as Six
     const [alice, bob] = members
     const numbers = Array.from({ length: 40 }, (_, i) => `${i}`)
@@ -85,7 +85,7 @@ describe('broadcast', () => {
     expect(bob.said).toEqual(numbers)
   })
 
-  it('service message: names its room, so another room drops it', async () => {
+  it('a service message names its room, so another room drops it', async () => {
     const [alice, bob] = (await company(suite, 2)) as Six
     const elsewhere = await Member.of(suite, 2, { network: 'demo', room: 'other' })
     await alice.says('hello')
@@ -98,7 +98,7 @@ describe('broadcast', () => {
     expect([elsewhere.said, elsewhere.drops]).toEqual([[], ['wrong-room']])
   })
 
-  it('group session: sends and receives nothing after close()', async () => {
+  it('a session sends and receives nothing after close()', async () => {
     const members = await six()
     const [alice, bob] = members
     await alice.says('hello')
@@ -111,7 +111,7 @@ describe('broadcast', () => {
 })
 
 describe('effects', () => {
-  it('effects: send the keys before the frame that needs them', async () => {
+  it('send the keys before the frame that needs them', async () => {
     const [alice] = await six()
     const effects = await alice.sealed.broadcast(utf8('hello'), 0)
     expect(effects.map(({ kind }) => kind)).toEqual([...Array(5).fill('toMember'), 'toRoom'])
@@ -119,7 +119,7 @@ describe('effects', () => {
 })
 
 describe('order', () => {
-  it('order: is kept across generations, whether the keys or the frames arrive first', async () => {
+  it('is preserved across key generations, whether the keys or the frames arrive first', async () => {
     const members = await six()
     const [alice, bob, carol, , , frank] = members
     await alice.says('1')
@@ -131,7 +131,7 @@ describe('order', () => {
     for (const member of [bob, carol]) expect([member.said, member.drops]).toEqual([['1', '2'], []])
   })
 
-  it('order: repeated frames, and frames older than the last one, are dropped', async () => {
+  it('repeated frames, and frames older than the last one, are dropped', async () => {
     const members = await six()
     const [alice, bob] = members
     for (const number of ['1', '2', '3']) await alice.says(number)
@@ -144,7 +144,7 @@ describe('order', () => {
     ])
   })
 
-  it('order: frames that waited for their key are delivered by counter', async () => {
+  it('frames that waited for their key are delivered in counter order', async () => {
     const members = await six()
     const [alice, bob] = members
     for (const number of ['1', '2', '3']) await alice.says(number)
@@ -153,7 +153,7 @@ describe('order', () => {
     expect(bob.said).toEqual(['1', '2', '3'])
   })
 
-  it('order: does not delay a sender that restarted', async () => {
+  it('a sender that has restarted is not delayed', async () => {
     const members = await six()
     const [alice, bob] = members
     await alice.says('before')
@@ -173,7 +173,7 @@ describe('key generations', () => {
   const idOfFrame = (frame: Uint8Array | undefined) =>
     Buffer.from(frame?.subarray(1, 9) ?? []).toString('hex')
 
-  it('key generation: ends when members that have its key leave, once for several', async () => {
+  it('a generation ends when members that have its key leave, but only once if several leave together', async () => {
     const members = (await company(suite, 9)) as Six
     const [alice, , , , , frank] = members
     await alice.says('1')
@@ -185,7 +185,7 @@ describe('key generations', () => {
     expect(idOfFrame(alice.frames[0])).not.toBe(idOfFrame(alice.frames[1]))
   })
 
-  it('key generation: does not end when a member joins, or when a member without its key leaves', async () => {
+  it('a generation continues when a member joins, or when a member without its key leaves', async () => {
     const members = (await company(suite, 7)) as Six
     const [alice] = members
     await alice.says('1')
@@ -197,7 +197,7 @@ describe('key generations', () => {
     expect(alice.service.length).toBe(6)
   })
 
-  it('key generation: ends after an hour', async () => {
+  it('a generation ends after an hour', async () => {
     const [alice] = await six()
     await alice.says('1')
     alice.nowMs = BROADCAST_GENERATION_MS - 1
@@ -209,7 +209,7 @@ describe('key generations', () => {
     expect(three).not.toBe(one)
   })
 
-  it('key generation: ends after BROADCAST_GENERATION_MAX broadcasts', async () => {
+  it('a generation ends after BROADCAST_GENERATION_MAX broadcasts', async () => {
     // Replaces the cryptography. Real encryption of this many messages takes seconds.
     const expand: Suite['hash']['expand'] = async (_key, _info, length) => new Uint8Array(length).fill(1)
     const key = { seal: async () => new Uint8Array(80), open: async () => undefined }
@@ -222,7 +222,7 @@ describe('key generations', () => {
     expect(idOfFrame(alice.frames[0])).not.toBe(before[0])
   })
 
-  it('key generation: a receiver erases it soon after the next one arrives, and at once when that is used', async () => {
+  it('a receiver erases a key soon after its successor arrives, and immediately once the successor is used', async () => {
     const members = (await company(suite, 7)) as Six
     const [alice, bob, carol, , , frank] = members
     await alice.says('1')
@@ -239,7 +239,7 @@ describe('key generations', () => {
     expect([carol.said, carol.drops]).toEqual([['1', '2'], ['key-erased']])
   })
 
-  it('key generations: a receiver keeps at most BROADCAST_GENERATIONS_MAX', async () => {
+  it('a receiver retains at most BROADCAST_GENERATIONS_MAX keys per sender', async () => {
     const members = (await company(suite, 6 + BROADCAST_GENERATIONS_MAX)) as Six
     const [alice, bob] = members
     for (let i = 0; i <= BROADCAST_GENERATIONS_MAX; i++) {

@@ -1,4 +1,4 @@
-// Layouts and padding. Each message has exactly one valid form.
+// Tests the formats and the padding of broadcasts. Each message must have exactly one valid encoding.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -13,7 +13,7 @@ const counters = fc.nat(0xffff_ffff)
 const tag = new Uint8Array(32).fill(7)
 
 describe('padding', () => {
-  it('padding: is reversible, and uses the smallest class that fits', () => {
+  it('is reversible, and uses the smallest class that fits', () => {
     fc.assert(
       fc.property(lengths, (length) => {
         const bytes = new Uint8Array(length).fill(0xff)
@@ -24,19 +24,19 @@ describe('padding', () => {
     )
   })
 
-  it('padding: at most doubles the length, with a minimum of 64 bytes', () => {
+  it('at most doubles the length, with a minimum of 64 bytes', () => {
     for (let length = 0; length <= BROADCAST_BYTES_MAX; length += 61)
       expect(pad(new Uint8Array(length)).length).toBeLessThanOrEqual(Math.max(64, 2 * (length + 2)))
   })
 
-  it('padding: the largest broadcast fills a frame of the room exactly', () => {
+  it('the largest broadcast fills a frame of the room exactly', () => {
     const largest = pad(new Uint8Array(BROADCAST_BYTES_MAX))
     const frame = writeFrame({ id: new Uint8Array(8), counter: 0 }, new Uint8Array(largest.length + 16))
     expect(frame.length).toBe(MESSAGE_BYTES_MAX - PAYLOAD_AT)
     expect(() => pad(new Uint8Array(BROADCAST_BYTES_MAX + 1))).toThrow(RangeError)
   })
 
-  it('padding: is invalid with nonzero bytes, a wrong length or a wrong class', () => {
+  it('is invalid with nonzero bytes, a wrong length or a wrong class', () => {
     const good = pad(new Uint8Array(10))
     const changed = (at: number, to: number) => good.map((byte, index) => (index === at ? to : byte))
     expect(unpad(changed(63, 1))).toBeUndefined()
@@ -51,7 +51,7 @@ describe('padding', () => {
 })
 
 describe('frame', () => {
-  it('frame: decodes to what was encoded', () => {
+  it('decodes to what was encoded', () => {
     fc.assert(
       fc.property(ids, counters, fc.constantFrom(...CLASSES), (id, counter, size) => {
         const sealed = new Uint8Array(size + 16).fill(3)
@@ -61,7 +61,7 @@ describe('frame', () => {
     )
   })
 
-  it('frame: is invalid with another type or size', () => {
+  it('is invalid with another type or size', () => {
     const frame = writeFrame({ id: new Uint8Array(8), counter: 1 }, new Uint8Array(80))
     expect(readFrame(frame)).toBeDefined()
     expect(readFrame(frame.subarray(0, -1))).toBeUndefined()
@@ -78,7 +78,7 @@ describe('service message', () => {
   }
   const kinds = Object.keys(SERVICE) as ServiceKind[]
 
-  it.each(kinds)('service message: kind %s decodes to what was encoded', (kind) => {
+  it.each(kinds)('of kind %s decodes to what was encoded', (kind) => {
     fc.assert(
       fc.property(ids, counters, (id, counter) => {
         const bytes = writeService(tag, kind, { id, counter }, bodies[kind])
@@ -89,7 +89,7 @@ describe('service message', () => {
     )
   })
 
-  it.each(kinds)('service message: kind %s is invalid if cut, extended or with a wrong body', (kind) => {
+  it.each(kinds)('of kind %s is invalid if it is truncated, extended, or has the wrong body', (kind) => {
     const position = { id: new Uint8Array(8), counter: 1 }
     const bytes = writeService(tag, kind, position, bodies[kind])
     for (let length = 0; length < bytes.length; length++)
@@ -98,7 +98,7 @@ describe('service message', () => {
     expect(readService(writeService(tag, kind, position, new Uint8Array(31)))).toBeUndefined()
   })
 
-  it('random bytes: decode to a message or to undefined, without an exception', () => {
+  it('random bytes decode to a message or to undefined, without an exception', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: SERVICE_HEADER_BYTES + 130 }), (bytes) => {
         readService(bytes)

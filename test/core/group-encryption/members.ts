@@ -1,5 +1,5 @@
-// Members of a room, the room that relays their frames, and their links. Shared by the broadcast
-// tests. Sent messages wait in queues until a test delivers them.
+// Simulates the members of a room, their links, and the room that relays their frames. Sent messages are queued until a
+// test delivers them.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -21,7 +21,7 @@ export class Member {
   /** The delivered messages as text. */
   readonly heard: { readonly from: string; readonly said: string }[] = []
   readonly drops: BroadcastDrop[] = []
-  /** The sender that each drop names. */
+  /** The sender that each drop was attributed to. */
   readonly droppedFrom: string[] = []
   /** Sent messages that no test has delivered yet. */
   readonly service: { readonly to: string; readonly bytes: Uint8Array }[] = []

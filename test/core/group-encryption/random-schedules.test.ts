@@ -27,11 +27,11 @@ interface Said {
   readonly readers: readonly Participant[]
 }
 
-/** One stay of a peer in the room. */
+/** One period during which a peer is in the room. */
 interface Participant {
   readonly member: Member
   readonly number: number
-  /** The participants that it sees. */
+  /** The other participants that this one can see. */
   readonly sees: Map<string, Participant>
   /** Events from the room that it has not received yet, and messages on its links by sender. */
   readonly inbox: Told[]
@@ -140,7 +140,7 @@ class Course {
       if (other !== participant) other.inbox.push({ kind: 'frame', from: participant, bytes, said })
   }
 
-  /** A link connects two stays. Messages to a peer that left are lost. */
+  /** A link belongs to two particular stays, so messages to a peer that has left are lost. */
   #collect(participant: Participant): void {
     for (const { to, bytes } of participant.member.service.splice(0)) {
       const other = [...this.here.values()].find(({ member }) => member.id === to)
@@ -200,7 +200,7 @@ const HAPPENS = [
   weighted(10, 'link'),
 ]
 const wait = fc.record({ kind: fc.constant('wait' as const), ms: fc.constantFrom(100, 1_500, 4_000, 12_000) })
-// Long schedules. In short ones members rarely send.
+// Schedules are long, because members rarely get to send in short ones.
 const LENGTH = { minLength: 60, maxLength: 250, size: 'max' } as const
 const timeless = fc.array(fc.oneof(...HAPPENS), LENGTH)
 const timely = fc.array(fc.oneof(...HAPPENS, { weight: 2, arbitrary: wait }), LENGTH)
@@ -277,7 +277,7 @@ async function expectNothingForNewcomers(course: Course): Promise<void> {
 }
 
 describe('random schedules', () => {
-  it('broadcasts: each one that arrives is delivered once, in order, and only to its readers', async () => {
+  it('every broadcast that arrives is delivered once, in order, and only to its intended readers', async () => {
     let delivered = 0
     let runs = 0
     await fc.assert(
@@ -297,7 +297,7 @@ describe('random schedules', () => {
     expect(delivered / runs).toBeGreaterThan(5)
   })
 
-  it('broadcasts: while keys expire, each is delivered at most once, in order, and only to its readers', async () => {
+  it('while keys expire, every broadcast is delivered at most once, in order, and only to its intended readers', async () => {
     let heard = 0
     let runs = 0
     await fc.assert(

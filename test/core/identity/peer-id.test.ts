@@ -1,4 +1,4 @@
-// A PeerId as text. Each id has one spelling, and invalid text throws.
+// Tests the text form of peer ids. Each id has exactly one spelling, and invalid text throws.
 
 import { createHash } from 'node:crypto'
 import fc from 'fast-check'
@@ -8,14 +8,14 @@ import { isPeerId, PEER_ID_BYTES, parsePeerId, peerIdText } from '../../../proto
 const ids = fc.uint8Array({ minLength: PEER_ID_BYTES, maxLength: PEER_ID_BYTES })
 
 describe('peer id', () => {
-  it('peer id: is written like a SHA-256 multihash in IPFS tools', () => {
+  it('is written like a SHA-256 multihash in IPFS tools', () => {
     // The multibase prefix b, then the lowercase base32 (RFC 4648) of 0x12 0x20 and the hash of an
     // empty input.
     const id = new Uint8Array(createHash('sha256').digest())
     expect(peerIdText(id)).toBe('bciqohmgeikmpyhautl57jsezn64sij5oihsgjg4tjssjlgi3pbjlqvi')
   })
 
-  it('peer id: decodes to the same bytes', () => {
+  it('decodes to the same bytes', () => {
     fc.assert(
       fc.property(ids, (id) => {
         const text = peerIdText(id)
@@ -25,7 +25,7 @@ describe('peer id', () => {
     )
   })
 
-  it('peer id: with one character changed is another id, or invalid', () => {
+  it('becomes a different id or invalid if one character changes', () => {
     const text = peerIdText(new Uint8Array(PEER_ID_BYTES).fill(7))
     for (let at = 0; at < text.length; at++) {
       const other = text.slice(0, at) + (text[at] === 'c' ? 'd' : 'c') + text.slice(at + 1)
@@ -33,7 +33,7 @@ describe('peer id', () => {
     }
   })
 
-  it('peer id: has exactly 32 bytes', () => {
+  it('has exactly 32 bytes', () => {
     for (const length of [0, 31, 33]) expect(() => peerIdText(new Uint8Array(length))).toThrow(RangeError)
   })
 
@@ -49,12 +49,12 @@ describe('peer id', () => {
     ['a space', ` ${good.slice(1)}`],
     ['another hash', `b${'a'.repeat(good.length - 1)}`],
     ['left-over bits that are not zero', good.slice(0, -1) + nextLetter(good.at(-1) as string)],
-  ])('peer id: is invalid (%s)', (_, text) => {
+  ])('is invalid (%s)', (_, text) => {
     expect(isPeerId(text)).toBe(false)
     expect(() => parsePeerId(text)).toThrow(RangeError)
   })
 
-  it('peer id: must be a string', () => {
+  it('must be a string', () => {
     expect(() => parsePeerId(7 as never)).toThrow(TypeError)
     expect(isPeerId(undefined as never)).toBe(false)
   })

@@ -13,16 +13,16 @@ const AGAIN = KINDS.flatMap((kind) => FAILED[kind].map((seed) => [kind, seed] as
 const SCHEDULES = 120
 
 describe('schedules that once failed', () => {
-  it.each(AGAIN)('schedule that once failed: kind %s passes (seed %i)', async (kind, seed) => {
+  it.each(AGAIN)('pass with kind %s and seed %i', async (kind, seed) => {
     await playSchedule(kind, seed)
   })
 })
 
 describe('encrypted links', () => {
-  it(`encrypted links: deliver all messages in ${SCHEDULES} schedules`, { timeout: 120_000 }, async () => {
+  it(`deliver all messages in ${SCHEDULES} schedules`, { timeout: 120_000 }, async () => {
     const told: Told[] = []
     for (let seed = 1; seed <= SCHEDULES; seed++) told.push(await schedule(seed))
-    // Checks that the schedules contained the events that they are about.
+    // Check that the schedules actually exercised the events that they are meant to cover.
     const sum = (of: (one: Told) => number) => told.reduce((all, one) => all + of(one), 0)
     expect(sum(({ words }) => words)).toBeGreaterThan(20 * SCHEDULES)
     expect(sum(({ direct }) => direct)).toBeGreaterThan(SCHEDULES / 2)
@@ -34,7 +34,7 @@ describe('encrypted links', () => {
       ).toBeGreaterThan(0)
   })
 
-  it(`encrypted links: pass ${SCHEDULES} schedules with several rooms, some of which lie or relay nothing`, {
+  it(`pass ${SCHEDULES} schedules with several rooms, some of which lie or relay nothing`, {
     timeout: 120_000,
   }, async () => {
     let words = 0
@@ -42,7 +42,7 @@ describe('encrypted links', () => {
     expect(words).toBeGreaterThan(15 * SCHEDULES)
   })
 
-  it('schedules: are reproducible from their seed', async () => {
+  it('schedules are reproducible from their seed', async () => {
     const hashes = [await schedule('told twice'), await schedule('told twice'), await schedule('told once')]
     const [first, second, other] = hashes.map(({ hash }) => hash)
     expect((await roomsSchedule('twice')).hash).toBe((await roomsSchedule('twice')).hash)

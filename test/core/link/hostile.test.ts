@@ -1,5 +1,5 @@
-// A hostile peer. It can lose the data that it sends or receives. It cannot make a link exceed its
-// limits, loop, throw, or count unsent messages as delivered.
+// Tests a link against a hostile peer. The peer may lose its own data, but must not be able to make the link exceed its
+// limits, loop, throw, or report unsent messages as delivered.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -64,7 +64,7 @@ const transmitted = (effects: readonly LinkEffect[]) =>
   effects.filter(({ kind }) => kind === 'transmit').length
 
 describe('forged acknowledgement', () => {
-  it('forged acknowledgement: settles no message if it covers unsent fragments', () => {
+  it('settles no message if it covers unsent fragments', () => {
     const victim = new Victim()
     victim.sends(10 * MIB)
     const effects = victim.hears({ ...ACK, next: 5_000 })
@@ -72,14 +72,14 @@ describe('forged acknowledgement', () => {
     expect(effects.some(({ kind }) => kind === 'settled')).toBe(false)
   })
 
-  it('forged acknowledgement: a huge window does not release more than LINK_WINDOW_BYTES', () => {
+  it('cannot release more than LINK_WINDOW_BYTES by advertising a huge window', () => {
     const victim = new Victim()
     victim.sends(10 * MIB)
     victim.hears({ ...ACK, next: 1, windowBytes: 0xffff_ffff })
     expect(victim.machine.flyingBytes).toBeLessThanOrEqual(LINK_WINDOW_BYTES)
   })
 
-  it('forged acknowledgement: repeating it does not cause endless resending', () => {
+  it('does not cause endless resending when it is repeated', () => {
     const victim = new Victim()
     victim.sends(10 * MIB)
     let sent = 0
@@ -89,7 +89,7 @@ describe('forged acknowledgement', () => {
 })
 
 describe('forged data', () => {
-  it('forged data: endless fragments are dropped at the size limit of a message, and counted once', () => {
+  it('endless fragments are dropped at the size limit of a message, and counted once', () => {
     for (const size of [FRAGMENT_BYTES_MAX, 1, 0]) {
       const lane = newLane()
       let dropped = 0
@@ -105,7 +105,7 @@ describe('forged data', () => {
     }
   })
 
-  it('forged data: repeated fragments are dropped and counted, and use no window', () => {
+  it('repeated fragments are dropped and counted, and use no window', () => {
     const lane = newLane()
     expect(lane.take({ ...DATA, fragment: new Uint8Array(100) }).messages).toHaveLength(1)
     const { windowBytes } = lane
@@ -118,13 +118,13 @@ describe('forged data', () => {
     expect(lane.windowBytes).toBe(windowBytes)
   })
 
-  it('forged data: fragments far ahead are dropped', () => {
+  it('fragments far ahead are dropped', () => {
     const victim = new Victim()
     victim.hears(DATA)
     expect(drops(victim.hears({ ...DATA, seq: 1_000_000 }))).toEqual(['over-window'])
   })
 
-  it('forged data: fragments after a gap are kept only up to a window', () => {
+  it('fragments after a gap are kept only up to a window', () => {
     const lane = newLane()
     let kept = 0
     for (let seq = 1; seq < 70_000; seq++) {
@@ -135,7 +135,7 @@ describe('forged data', () => {
     expect(lane.windowBytes).toBeLessThan(KIB)
   })
 
-  it('forged data: small parts of large frames do not keep the frames in memory', () => {
+  it('small parts of large frames do not keep the frames in memory', () => {
     const message = new Uint8Array(64 * KIB)
     const lane = newLane()
     lane.take({ ...DATA, seq: 1, fragment: message.subarray(0, 10) })
@@ -143,7 +143,7 @@ describe('forged data', () => {
     for (const { data } of messages) expect(data.buffer.byteLength).toBeLessThan(KIB)
   })
 
-  it('forged data: a new epoch gets no new window', () => {
+  it('a new epoch gets no new window', () => {
     const victim = new Victim()
     let held = 0
     const fragment = new Uint8Array(FRAGMENT_BYTES_MAX)
@@ -155,7 +155,7 @@ describe('forged data', () => {
     expect(held).toBeLessThanOrEqual(LINK_WINDOW_BYTES + FRAGMENT_BYTES_MAX)
   })
 
-  it('forged data: is dropped with an old epoch, or with a base after its own number', () => {
+  it('is dropped with an old epoch, or with a base after its own number', () => {
     const victim = new Victim()
     victim.hears({ ...DATA, epoch: 9 })
     expect(drops(victim.hears({ ...DATA, epoch: 8, seq: 1 }))).toEqual(['stale'])
@@ -164,21 +164,21 @@ describe('forged data', () => {
     expect(delivered(victim.hears({ ...DATA, epoch: 9, seq: 1 }))).toEqual([0])
   })
 
-  it('forged data: wrong first and last marks do not join two messages', () => {
+  it('incorrect first and last flags do not merge two messages', () => {
     const lane = newLane()
     const take = (seq: number, first: boolean, last: boolean) =>
       lane
         .take({ ...DATA, seq, first, last, fragment: Uint8Array.of(seq) })
         .messages.map(({ data }) => [...data])
-    expect(take(0, false, true)).toEqual([]) // no beginning
+    expect(take(0, false, true)).toEqual([]) // a fragment with no first one before it
     expect(take(1, true, false)).toEqual([])
-    expect(take(2, true, false)).toEqual([]) // begins again
+    expect(take(2, true, false)).toEqual([]) // a new first fragment in the middle of a message
     expect(take(3, false, true)).toEqual([[2, 3]])
     expect(take(4, false, false)).toEqual([])
     expect(take(5, true, true)).toEqual([[5]])
   })
 
-  it('forged data: a new epoch before an acknowledgement causes no endless wakes', () => {
+  it('a new epoch before an acknowledgement causes no endless wakes', () => {
     const victim = new Victim()
     victim.hears(DATA)
     victim.hears({ ...DATA, seq: 1 })
@@ -221,7 +221,7 @@ describe('random frames', () => {
     }),
   )
 
-  it('random frames: cause no error, no endless wakes, and no message above the size limit', () => {
+  it('cause no error, no endless wakes, and no message above the size limit', () => {
     fc.assert(
       fc.property(fc.array(input, { maxLength: 80 }), fc.boolean(), (inputs, direct) => {
         const victim = new Victim()

@@ -97,7 +97,7 @@ function expectAllDelivered(town: Town): void {
     expect([outcome, deliveries], text.slice(0, 20)).toEqual(['acknowledged', 1])
 }
 
-describe('two people', () => {
+describe('two clients', () => {
   it.each([1, 2, 3, 4, 5, 6, 7, 8])(
     'two people: all messages arrive while connections break and paths change (seed %i)',
     (seed) => {
@@ -108,7 +108,7 @@ describe('two people', () => {
     },
   )
 
-  it.each([21, 22, 23, 24])('two people: all messages arrive despite heavy losses (seed %i)', (seed) => {
+  it.each([21, 22, 23, 24])('all messages arrive despite heavy losses (seed %i)', (seed) => {
     const town = gathered(seed, 2, STORM)
     talk(town, { minutes: 10, incidentEveryMs: 10_000, messageEveryMs: 1_000 })
     expectAllDelivered(town)
@@ -121,7 +121,7 @@ describe('message to a peer that seems gone', () => {
     (seed) => {
       const town = gathered(seed, 2, FINE)
       const [alice, bob] = [town.alive.get('person 0')!, town.alive.get('person 1')!]
-      town.runs(seed * 1_000) // Another time between two pings for each seed
+      town.runs(seed * 1_000) // Each seed lands at a different point between two pings.
       // Bob’s socket breaks, and he reconnects at once. Alice’s own socket fails before she learns
       // of that.
       bob.line?.breaks()
@@ -134,19 +134,19 @@ describe('message to a peer that seems gone', () => {
   )
 })
 
-describe('many people', () => {
+describe('many clients', () => {
   it.each([
     [5, 31],
     [10, 32],
     [20, 33],
     [50, 34],
-  ])('%i people: all messages arrive on a rough network', (people, seed) => {
+  ])('all messages between %i clients arrive on an unreliable network', (people, seed) => {
     const town = gathered(seed, people, ROUGH)
     talk(town, { minutes: 3, incidentEveryMs: 1_000, messageEveryMs: 40 })
     expectAllDelivered(town)
   })
 
-  it('people that come and go: senders learn each outcome, and no message arrives twice in a session', () => {
+  it('while clients come and go, senders learn every outcome and no message arrives twice in a session', () => {
     const town = gathered('lives', 10, ROUGH)
     const { world, random } = town
     for (let i = 0; i < 200; i++) {
@@ -175,7 +175,7 @@ describe('many people', () => {
     for (const { deliveries } of acknowledged) expect(deliveries).toBeGreaterThan(0)
   })
 
-  it('simulation: is reproducible from its seed', () => {
+  it('the simulation is reproducible from its seed', () => {
     const tell = () => {
       const town = gathered('told twice', 6, ROUGH)
       talk(town, { minutes: 2, incidentEveryMs: 1_000, messageEveryMs: 50 })

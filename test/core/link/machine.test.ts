@@ -1,4 +1,4 @@
-// The link machine, with one situation in each test.
+// Tests the link machine, with one scenario per test.
 
 import { describe, expect, it } from 'vitest'
 import { MIB } from '../../../protocol/core/base/units.ts'
@@ -14,7 +14,7 @@ import { FAIR, World } from './simulation.ts'
 const dataFrames = (world: World) => world.a.sent.filter(({ kind }) => kind === 'linkData').length
 
 describe('message', () => {
-  it('message: arrives once and in order, and is then acknowledged', () => {
+  it('arrives once and in order, and is then acknowledged', () => {
     const world = new World()
     world.opens('relay')
     const tokens = ['one', 'two', 'three'].map((text) => world.sends(world.a, text))
@@ -25,7 +25,7 @@ describe('message', () => {
     expect(world.a.machine.idle).toBe(true)
   })
 
-  it('message: waits for a path', () => {
+  it('waits for a path', () => {
     const world = new World()
     world.sends(world.a, 'early')
     world.after(60_000)
@@ -35,7 +35,7 @@ describe('message', () => {
     expect(world.b.texts('control')).toEqual(['early'])
   })
 
-  it('message: is split into fragments and joined again, up to the largest size', () => {
+  it('is split into fragments and joined again, up to the largest size', () => {
     const world = new World()
     world.opens('relay')
     const token = world.sends(world.a, 'large', { bytes: LINK_MESSAGE_BYTES_MAX })
@@ -45,7 +45,7 @@ describe('message', () => {
     expect(world.b.drops).toEqual([])
   })
 
-  it('message: half a window of data is acknowledged without waiting', () => {
+  it('is acknowledged immediately once half a window of data has arrived', () => {
     const world = new World()
     world.opens('relay')
     world.sends(world.a, 'large', { lane: 'streams', bytes: 0.75 * LINK_WINDOW_BYTES })
@@ -53,7 +53,7 @@ describe('message', () => {
     expect(world.a.machine.flyingBytes).toBeLessThan(LINK_WINDOW_BYTES / 4)
   })
 
-  it('message: can be empty', () => {
+  it('can be empty', () => {
     const world = new World()
     world.opens('relay')
     world.sends(world.a, '')
@@ -64,7 +64,7 @@ describe('message', () => {
 })
 
 describe('lost fragment', () => {
-  it('lost fragment: is sent again after a timeout', () => {
+  it('is sent again after a timeout', () => {
     const world = new World()
     world.opens('relay')
     let lost = 0
@@ -76,7 +76,7 @@ describe('lost fragment', () => {
     expect(dataFrames(world)).toBe(3)
   })
 
-  it('lost fragments: are repaired in a few round trips, even for 5,000 small messages', () => {
+  it('are repaired in a few round trips, even for 5,000 small messages', () => {
     const world = new World()
     world.opens('relay')
     world.passes = () => false
@@ -87,7 +87,7 @@ describe('lost fragment', () => {
     expect(dataFrames(world)).toBe(10_000)
   })
 
-  it('slow path: does not make the link send everything twice', () => {
+  it('a slow path does not make the link send everything twice', () => {
     const world = new World()
     world.weather.relay = { delayMs: 700, jitterMs: 0, loss: 0, repeat: 0 }
     world.opens('relay')
@@ -100,7 +100,7 @@ describe('lost fragment', () => {
     expect(world.a.machine.roundTripMs('relay')).toBeGreaterThan(1_300)
   })
 
-  it('late acknowledgement: does not close the window', () => {
+  it('a late acknowledgement does not close the window', () => {
     const world = new World()
     world.opens('relay')
     world.sends(world.a, 'one')
@@ -116,7 +116,7 @@ describe('lost fragment', () => {
 })
 
 describe('timeout', () => {
-  it('timeout: ends a message, and later ones still arrive', () => {
+  it('fails a message without affecting later ones', () => {
     const world = new World()
     const brief = world.sends(world.a, 'brief', { ttlMs: 1_000 })
     const lasting = world.sends(world.a, 'lasting')
@@ -130,7 +130,7 @@ describe('timeout', () => {
     expect(world.a.outcomes.get(lasting)).toBe('acknowledged')
   })
 
-  it('timeout: is exact to the millisecond, even at the end of a long queue', () => {
+  it('is exact to the millisecond, even at the end of a long queue', () => {
     const world = new World()
     for (let i = 0; i < 500; i++) world.sends(world.a, `${i}`)
     const brief = world.sends(world.a, 'brief', { ttlMs: 250 })
@@ -140,7 +140,7 @@ describe('timeout', () => {
     expect([...world.a.outcomes]).toEqual([[brief, 'timeout']])
   })
 
-  it('timeout: a message whose deadline has passed fails at once and is not sent', () => {
+  it('a message whose deadline has passed fails at once and is not sent', () => {
     const world = new World()
     world.opens('relay')
     const token = world.sends(world.a, 'late', { ttlMs: 0 })
@@ -148,7 +148,7 @@ describe('timeout', () => {
     expect(dataFrames(world)).toBe(0)
   })
 
-  it('timeout: the rest of a partly sent message still follows, so that later messages arrive', () => {
+  it('the rest of a partly sent message still follows, so that later messages arrive', () => {
     const world = new World()
     world.opens('relay')
     world.passes = (_, { kind }) => kind !== 'linkAck'
@@ -163,7 +163,7 @@ describe('timeout', () => {
     expect(world.a.machine.idle).toBe(true)
   })
 
-  it('timer: is not set if there is nothing to do', () => {
+  it('no timer is set when there is nothing to do', () => {
     const world = new World()
     world.opens('relay')
     world.sends(world.a, 'x')
@@ -174,7 +174,7 @@ describe('timeout', () => {
 })
 
 describe('cancelling', () => {
-  it('cancel: a message that was not sent yet is never sent', () => {
+  it('a message that was not sent yet is never sent', () => {
     const world = new World()
     const token = world.sends(world.a, 'no')
     world.sends(world.a, 'yes')
@@ -185,7 +185,7 @@ describe('cancelling', () => {
     expect(world.a.outcomes.has(token)).toBe(false)
   })
 
-  it('abandon: all messages fail, and later ones still arrive', () => {
+  it('abandoning the link fails all pending messages, and later ones still arrive', () => {
     const world = new World()
     world.opens('relay')
     world.sends(world.a, 'known')
@@ -201,7 +201,7 @@ describe('cancelling', () => {
     expect(world.a.outcomes.get(found)).toBe('acknowledged')
   })
 
-  it('abandon: the receiver skips messages that were in transit', () => {
+  it('the receiver skips abandoned messages that were in flight', () => {
     const world = new World()
     world.opens('relay')
     world.sends(world.a, 'known')
@@ -217,7 +217,7 @@ describe('cancelling', () => {
     expect(world.a.outcomes.get(found)).toBe('acknowledged')
   })
 
-  it('restarted peer: gets all messages that were not acknowledged', () => {
+  it('a restarted peer gets all messages that were not acknowledged', () => {
     const world = new World()
     world.opens('relay')
     world.sends(world.a, 'before')
@@ -237,7 +237,7 @@ describe('cancelling', () => {
 })
 
 describe('slow reader', () => {
-  it('slow reader: slows its sender, and gets everything when it reads again', () => {
+  it('applies backpressure to the sender, and receives everything when it reads again', () => {
     const world = new World()
     world.b.holding = []
     world.opens('relay')
@@ -252,7 +252,7 @@ describe('slow reader', () => {
     expect(world.b.texts('control')).toEqual(Array.from({ length: 100 }, (_, i) => `${i}`))
   })
 
-  it('slow reader: is protected from many tiny messages', () => {
+  it('is protected from many tiny messages', () => {
     const world = new World()
     world.b.holding = []
     world.opens('relay')
@@ -262,7 +262,7 @@ describe('slow reader', () => {
     expect(world.a.machine.waitingMessages).toBeGreaterThan(20_000)
   })
 
-  it('slow reader: is asked again if the update of its window was lost', () => {
+  it('is probed again if its window update was lost', () => {
     const world = new World()
     world.b.holding = []
     world.opens('relay')
@@ -277,7 +277,7 @@ describe('slow reader', () => {
     expect(world.b.delivered.length).toBe(30)
   })
 
-  it('slow reader: slows only its own lane', () => {
+  it('slows only its own lane', () => {
     const world = new World()
     world.b.holding = []
     world.opens('relay')
@@ -302,7 +302,7 @@ describe('many messages', () => {
     return (user + system) / count
   }
 
-  it('many messages: the cost of each does not grow with the queue', () => {
+  it('the cost per message does not grow with the length of the queue', () => {
     const little = Math.min(...Array.from({ length: 8 }, () => costOfEach(1_000)))
     // Garbage collection and a busy machine only add time, so the smallest sample is the most accurate.
     expect(Math.min(costOfEach(20_000), costOfEach(20_000))).toBeLessThan(5 * little)

@@ -1,4 +1,4 @@
-// The path that a link uses for its messages, and what happens when it breaks.
+// Tests which path a link uses for its messages, and what happens when that path breaks.
 
 import { describe, expect, it } from 'vitest'
 import { PATH_PING_MS, PATH_PROVING_MS, STREAMS_SILENCE_MS } from '../../../protocol/core/link/path-health.ts'
@@ -14,7 +14,7 @@ function bothPaths(): World {
 }
 
 describe('streams', () => {
-  it('streams: send each fragment once on a congested direct path, while messages take the relay', () => {
+  it('send each fragment once on a congested direct path, while messages take the relay', () => {
     const world = bothPaths()
     world.weather.webrtc = { ...FAIR, delayMs: 2_000 }
     for (let i = 0; i < 20; i++) {
@@ -30,7 +30,7 @@ describe('streams', () => {
   it.each([
     ['both directions', false, STREAMS_SILENCE_MS + 1_000],
     ['one direction', true, 2 * STREAMS_SILENCE_MS],
-  ])('streams: take the relay after a direct path has failed in %s', (_, isOneWay, withinMs) => {
+  ])('take the relay after a direct path has failed in %s', (_, isOneWay, withinMs) => {
     const world = bothPaths()
     world.passes = (from, _frame, path) => path !== 'webrtc' || (isOneWay && from === world.b)
     world.sends(world.a, 'file', { lane: 'streams' })
@@ -41,7 +41,7 @@ describe('streams', () => {
     expect(world.b.delivered).toEqual([{ lane: 'streams', text: 'file', via: 'relay' }])
   })
 
-  it('streams: take the relay at once when the direct path closes', () => {
+  it('take the relay at once when the direct path closes', () => {
     const world = bothPaths()
     world.passes = (_from, _frame, path) => path !== 'webrtc'
     world.sends(world.a, 'file', { lane: 'streams' })
@@ -53,7 +53,7 @@ describe('streams', () => {
 })
 
 describe('direct path', () => {
-  it('direct path: is used only after it has delivered something', () => {
+  it('is used only after it has delivered something', () => {
     const world = new World()
     world.opens('relay')
     world.passes = (_from, _frame, path) => path !== 'webrtc'
@@ -66,7 +66,7 @@ describe('direct path', () => {
     expect(world.a.direct).toEqual(['directResponsive'])
   })
 
-  it('direct path: is left when it goes silent, loses nothing, and is used again when it works', () => {
+  it('is abandoned without loss when it goes silent, and is used again when it recovers', () => {
     const world = bothPaths()
     world.passes = (_from, _frame, path) => path !== 'webrtc'
     world.sends(world.a, 'into the void')
@@ -79,7 +79,7 @@ describe('direct path', () => {
     expect(world.a.direct).toEqual(['directResponsive', 'directSilent', 'directResponsive'])
   })
 
-  it('direct path: is left within a second when it breaks under load, and loses nothing', () => {
+  it('is abandoned without loss within a second when it breaks under load', () => {
     const world = bothPaths()
     for (let i = 0; i < 40; i++) {
       if (i === 10) world.passes = (_from, _frame, path) => path !== 'webrtc'
@@ -93,7 +93,7 @@ describe('direct path', () => {
     expect(world.b.texts('control')).toEqual(Array.from({ length: 40 }, (_, i) => `${i}`))
   })
 
-  it('direct path: reports its round trips, jitter and unanswered pings', () => {
+  it('reports its round trips, jitter and unanswered pings', () => {
     const world = new World()
     world.opens('relay')
     world.opens('webrtc')
@@ -108,7 +108,7 @@ describe('direct path', () => {
     expect(world.a.machine.directQuality.loss).toBeLessThan(0.1)
   })
 
-  it('direct path: is also left if it works in only one direction', () => {
+  it('is also abandoned if it works in only one direction', () => {
     const world = bothPaths()
     world.passes = (from, _frame, path) => path !== 'webrtc' || from === world.b
     for (let i = 0; i < 100; i++) {
@@ -120,7 +120,7 @@ describe('direct path', () => {
     expect(world.b.texts('control')).toHaveLength(100)
   })
 
-  it('direct path: is used less and less if it fails repeatedly', () => {
+  it('stays on probation for longer each time that it fails', () => {
     const world = bothPaths()
     const backAfterMs: number[] = []
     for (let flap = 0; flap < 4; flap++) {
@@ -136,7 +136,7 @@ describe('direct path', () => {
     expect(backAfterMs[3] as number).toBeGreaterThan(8 * PATH_PROVING_MS)
   })
 
-  it('direct path: is used even when silent if there is no other', () => {
+  it('is used even when silent if there is no other', () => {
     const world = new World()
     world.opens('webrtc')
     world.after(1_000)
@@ -148,7 +148,7 @@ describe('direct path', () => {
     expect(world.a.direct).toEqual(['directResponsive', 'directSilent', 'directResponsive'])
   })
 
-  it('datagram: is sent once over one path, or not at all', () => {
+  it('a datagram is sent once over one path, or not at all', () => {
     const world = new World()
     const datagram = (text: string) =>
       world.give(world.a, { kind: 'datagram', data: new TextEncoder().encode(text) })
@@ -159,7 +159,7 @@ describe('direct path', () => {
     expect(world.b.datagrams).toEqual(['relayed'])
   })
 
-  it('path: a late acknowledgement of some messages causes no endless wakes', () => {
+  it('a late acknowledgement of some messages causes no endless wakes', () => {
     const world = new World()
     world.opens('relay')
     world.sends(world.a, 'one')
@@ -170,7 +170,7 @@ describe('direct path', () => {
     expect([...world.a.outcomes.values()]).toEqual(['acknowledged'])
   })
 
-  it('path: closing it before an acknowledgement causes no endless wakes', () => {
+  it('closing a path before an acknowledgement does not cause endless wakes', () => {
     const world = new World()
     world.opens('relay')
     world.sends(world.a, 'one')

@@ -154,7 +154,7 @@ function expectOrdered(receiver: Side): void {
 }
 
 describe('two links', () => {
-  it('two links: deliver in order and once per epoch, settle each message once, and never loop', () => {
+  it('deliver in order and once per epoch, settle each message once, and never loop', () => {
     fc.assert(
       fc.property(
         fc.array(step, { minLength: 10, maxLength: 80, size: 'max' }),
@@ -184,7 +184,7 @@ describe('two links', () => {
     )
   }, 60_000)
 
-  it('two links: a receiver holds at most a window and a message for each lane', () => {
+  it('a receiver holds at most a window and a message for each lane', () => {
     fc.assert(
       fc.property(
         fc.array(step, { minLength: 10, maxLength: 80, size: 'max' }),

@@ -1,5 +1,5 @@
-// Two links, connected by paths that can lose, repeat and reorder frames, close and open. The
-// simulation checks all effects. Time is a number that jumps to the next event.
+// Simulates two links whose paths can lose, duplicate and reorder frames, and can close and reopen. Every effect is
+// checked. Virtual time jumps from one event to the next.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
@@ -53,7 +53,10 @@ export class Side {
   readonly inputs: LinkInput[] = []
   readonly drops: DropReason[] = []
   readonly direct: string[] = []
-  /** The messages that the application has not finished yet. Undefined if it finishes each at once. */
+  /**
+   * The messages that the application has not consumed yet. It is undefined if the application consumes each one
+   * immediately.
+   */
   holding: { lane: Lane; bytes: number }[] | undefined
   /** A protocol on top of this link, if any. It receives the messages of its lane. */
   upper: Upper | undefined
@@ -131,8 +134,7 @@ export class World {
   }
 
   /**
-   * Processes an input like a host. Inputs that its effects cause wait until all its effects are
-   * done.
+   * Processes an input as a host would, queueing any inputs that its effects cause until all those effects are done.
    */
   give(side: Side, input: LinkInput): void {
     side.inputs.push(input)

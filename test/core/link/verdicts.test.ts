@@ -51,7 +51,7 @@ class Pair {
 }
 
 describe('verdicts', () => {
-  it('settles no message before its verdict, and each with its own', () => {
+  it('settles each message according to its own verdict, and never before it', () => {
     const pair = new Pair()
     for (const token of [1, 2, 3]) pair.send(token)
     pair.decide(1, 'invalid')

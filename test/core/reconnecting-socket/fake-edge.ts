@@ -1,6 +1,5 @@
-// A machine that keeps a socket to the edge, with a simulated edge. The edge gives passes, opens
-// and closes the sockets that the machine requests, and answers its pings. Subclasses handle the
-// messages. Time is a number.
+// Runs a machine that keeps a socket open against a simulated edge, in virtual time. The edge issues passes, opens and
+// closes sockets on request, and answers pings. Subclasses handle the other messages.
 
 import type { Machine } from '../../../protocol/core/base/machine-interface.ts'
 import type {
@@ -27,10 +26,10 @@ interface KeepsSocket<Input, Effect> extends Machine<CommonInput | Input, Common
 export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, Input, Effect> {
   readonly machine: Kept
   nowMs = START_MS
-  /** All events so far, in short words that can be compared. */
+  /** All events so far, as short strings that tests can compare. */
   readonly told: string[] = []
   readonly texts: string[] = []
-  /** Messages in place of a ping, which a live edge sends back. */
+  /** Messages that stand in for a ping, which a live edge echoes. */
   protected readonly echoes: Uint8Array[] = []
   readonly opened: number[] = []
   readonly openedAtMs: number[] = []
@@ -64,7 +63,7 @@ export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, I
     return this.give({ kind: 'socketClosed', socket: this.socket, code })
   }
 
-  /** Advances the time. Pings are answered unless the line is dead. */
+  /** Advances the time. Pings are answered unless the connection is dead. */
   after(ms: number, line: 'alive' | 'dead' = 'alive'): this {
     const untilMs = this.nowMs + ms
     for (let wakes = 0; ; wakes++) {

@@ -1,5 +1,5 @@
-// A hostile peer can lose its own streams. It cannot make a client exceed its limits, throw, or
-// answer endlessly.
+// Tests streams against a hostile peer. The peer may lose its own streams, but must not be able to make a client exceed
+// its limits, throw, or reply endlessly.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -37,7 +37,7 @@ const of = <Kind extends StreamsEffect['kind']>(effects: readonly StreamsEffect[
 const drops = (effects: readonly StreamsEffect[]) => of(effects, 'drop').map(({ reason }) => reason)
 
 describe('peer that exceeds a window', () => {
-  it('exceeded window: ends that stream, and no other', () => {
+  it('loses that stream, and no other', () => {
     const victim = new Victim()
     victim.hears([open(0), open(2), data(0, STREAM_WINDOW_BYTES_MIN)])
     const effects = victim.hears([data(0, 1)])
@@ -51,7 +51,7 @@ describe('peer that exceeds a window', () => {
     expect(victim.machine.openStreams).toBe(1)
   })
 
-  it('window: does not grow for data that was not read', () => {
+  it('a window does not grow for data that was not read', () => {
     const victim = new Victim()
     victim.hears([open(0), data(0, STREAM_WINDOW_BYTES_MIN)])
     const [grant] = of(victim.machine.receive({ kind: 'read', stream: 0, bytes: 100 }, 0), 'send')
@@ -61,7 +61,7 @@ describe('peer that exceeds a window', () => {
 })
 
 describe('peer that fills all windows', () => {
-  it('full windows: their total growth is limited if the application does not read', () => {
+  it('cannot make them grow without limit while the application does not read', () => {
     const victim = new Victim()
     const credits = new Map(Array.from({ length: 100 }, (_, i) => [i * 2, STREAM_WINDOW_BYTES_MIN]))
     let tokens = 0
@@ -98,7 +98,7 @@ describe('peer that fills all windows', () => {
 })
 
 describe('peer that opens endless streams', () => {
-  it('streams: above STREAMS_MAX are refused with a reason', () => {
+  it('has streams beyond STREAMS_MAX refused with a reason', () => {
     const victim = new Victim()
     for (let i = 0; i < STREAMS_MAX; i++) victim.hears([open(i * 2)])
     const effects = victim.hears([open(STREAMS_MAX * 2)])
@@ -109,7 +109,7 @@ describe('peer that opens endless streams', () => {
     expect(victim.machine.openStreams).toBe(STREAMS_MAX)
   })
 
-  it('refusals: are limited if the peer never acknowledges them', () => {
+  it('refusals are limited if the peer never acknowledges them', () => {
     const victim = new Victim()
     let sent = 0
     let bytes = 0
@@ -126,7 +126,7 @@ describe('peer that opens endless streams', () => {
     expect(bytes).toBeLessThan(STREAMS_UNSETTLED_MESSAGES_MAX * STREAMS_MESSAGE_BYTES_MAX)
   })
 
-  it('streams that the peer opens and resets at once: leave nothing behind', () => {
+  it('leaves nothing behind by opening and immediately resetting streams', () => {
     const victim = new Victim()
     for (let i = 0; i < 50_000; i++) {
       const id = i * 2
@@ -142,7 +142,7 @@ describe('peer that opens endless streams', () => {
 })
 
 describe('another instance', () => {
-  it('new instance of a peer: ends all streams of the previous one', () => {
+  it('a new instance of a peer ends all streams of the previous one', () => {
     const victim = new Victim()
     victim.hears([open(0)])
     const mine = victim.machine.reserve()!
@@ -156,7 +156,7 @@ describe('another instance', () => {
     expect(victim.machine.openStreams).toBe(1)
   })
 
-  it('over frame: for another instance ends only the streams of its sender', () => {
+  it('an over frame for another instance ends only the streams of its sender', () => {
     const victim = new Victim()
     const mine = victim.machine.reserve()!
     victim.machine.receive({ kind: 'open', stream: mine, label: '' }, 0)
@@ -181,17 +181,17 @@ describe('invalid messages', () => {
       [open(0), { kind: 'refuse', stream: 0, reason: 'unwanted' }],
       ['unexpected'],
     ],
-  ] as const)('streams: an invalid message is dropped (%s)', (_, frames, reasons) => {
+  ] as const)('an invalid message is dropped (%s)', (_, frames, reasons) => {
     expect(drops(new Victim().hears(frames))).toEqual(reasons)
   })
 
-  it('message above the size limit: is dropped without decoding', () => {
+  it('an oversized message is dropped without being decoded', () => {
     const victim = new Victim()
     const message = new Uint8Array(STREAMS_MESSAGE_BYTES_MAX + 1).fill(1)
     expect(drops(victim.machine.receive({ kind: 'message', message }, 0))).toEqual(['too-large'])
   })
 
-  it('message for another instance: is dropped, and answered once with the current instance', () => {
+  it('a message for another instance is dropped, and answered once with the current instance', () => {
     const victim = new Victim()
     const effects = victim.hears([open(0)], { to: 77 })
     expect(drops(effects)).toEqual(['stale'])
@@ -199,7 +199,7 @@ describe('invalid messages', () => {
     expect(decodeStreams(hello!.message)).toEqual({ from: 5, to: 9, frames: [] })
   })
 
-  it('random messages: cause no exception, and exceed no limit', () => {
+  it('random messages cause no exception, and exceed no limit', () => {
     const id = fc.integer({ min: 0, max: 12 })
     const frame: fc.Arbitrary<StreamFrame> = fc.oneof(
       id.map(open),

@@ -27,7 +27,7 @@ const opened = (side: Streamer): number => {
 }
 
 describe('stream', () => {
-  it('stream: sends its label, data and end at once, without waiting for the peer', () => {
+  it('sends its label, data and end at once, without waiting for the peer', () => {
     const id = a.opens('files')!
     a.writes(id, 100)
     a.ends(id)
@@ -39,7 +39,7 @@ describe('stream', () => {
     expect(knows(a, id).out.acknowledged).toBe(true)
   })
 
-  it('stream: carries data in both directions, and each direction ends separately', () => {
+  it('carries data in both directions, and each direction ends separately', () => {
     const id = opened(a)
     a.writes(id, 10)
     a.ends(id)
@@ -55,7 +55,7 @@ describe('stream', () => {
     expect([a.machine.openStreams, b.machine.openStreams]).toEqual([0, 0])
   })
 
-  it('large stream: uses full messages, and its window grows while it is read', () => {
+  it('a large stream uses full messages, and its window grows while it is read', () => {
     const id = opened(a)
     a.writes(id, 5_000_000)
     streams.world.after(3_000)
@@ -63,7 +63,7 @@ describe('stream', () => {
     expect(a.sizes.length).toBeLessThan(5_000_000 / 30_000)
   })
 
-  it('large writes: the rest of one shares a message with the next, or is sent after a millisecond', () => {
+  it('the remainder of a large write shares a message with the next write, or is sent after a millisecond', () => {
     const id = opened(a)
     a.writes(id, 1_000_000)
     streams.world.after(3_000)
@@ -76,7 +76,7 @@ describe('stream', () => {
     expect(a.machine.wakeAtMs).toBeUndefined()
   })
 
-  it('unread stream: holds only its first window, and delays no other stream', () => {
+  it('an unread stream holds only its first window, and delays no other stream', () => {
     b.reading = false
     const stuck = opened(a)
     const free = opened(a)
@@ -96,7 +96,7 @@ describe('stream', () => {
     expect(b.machine.heldBytes(stuck).unread).toBeLessThanOrEqual(STREAM_WINDOW_BYTES_MAX)
   })
 
-  it('full stream: its writer learns when there is space again', () => {
+  it('the writer of a full stream is notified when there is space again', () => {
     const id = opened(a)
     a.writes(id, 200_000)
     expect(a.machine.isFull(id)).toBe(true)
@@ -105,7 +105,7 @@ describe('stream', () => {
     expect(a.machine.isFull(id)).toBe(false)
   })
 
-  it('reset stream: fails at the reader, and the other direction continues', () => {
+  it('a reset stream fails at the reader, and the other direction continues', () => {
     const id = opened(a)
     a.writes(id, 1_000)
     streams.world.after(100)
@@ -119,7 +119,7 @@ describe('stream', () => {
     expect([a.machine.openStreams, b.machine.openStreams]).toEqual([0, 0])
   })
 
-  it('stopped stream: fails at the writer', () => {
+  it('a stopped stream fails at the writer', () => {
     const id = opened(a)
     a.writes(id, 500_000)
     streams.world.after(100)
@@ -143,7 +143,7 @@ describe('stream', () => {
     expect(knows(a, id).out).toMatchObject({ acknowledged: false, failed: [{ why: 'stop', code: 9 }, {}] })
   })
 
-  it('unwanted stream: is refused', () => {
+  it('an unwanted stream is refused', () => {
     b.refusing = true
     const id = opened(a)
     a.writes(id, 50_000)
@@ -154,7 +154,7 @@ describe('stream', () => {
 })
 
 describe('many streams', () => {
-  it('streams: 5,000 work at once and echo their data', () => {
+  it('5,000 streams work at once and echo their data', () => {
     const ids = Array.from({ length: 5_000 }, () => opened(a))
     for (const id of ids) a.writes(id, 100)
     streams.world.after(1_000)
@@ -172,7 +172,7 @@ describe('many streams', () => {
     expect(a.sizes.length + b.sizes.length).toBeLessThan(500)
   })
 
-  it('unread streams: each holds its first window, and their writers wait', () => {
+  it('each unread stream buffers only its initial window, and its writer waits', () => {
     b.reading = false
     const ids = Array.from({ length: 50 }, () => opened(a))
     for (const id of ids) a.writes(id, 40_000)
@@ -183,7 +183,7 @@ describe('many streams', () => {
     }
   })
 
-  it('streams: above STREAMS_MAX cannot open until another one ends', () => {
+  it('no stream beyond STREAMS_MAX can be opened until another one ends', () => {
     const ids = Array.from({ length: STREAMS_MAX }, () => opened(a))
     expect(a.opens()).toBeUndefined()
     streams.world.after(2_000)
@@ -195,7 +195,7 @@ describe('many streams', () => {
     expect(b.drops).toEqual([])
   })
 
-  it('streams: share the link equally by bytes, whatever the size of their writes', {
+  it('streams share the link equally by bytes, whatever the size of their writes', {
     tags: ['slow'],
   }, () => {
     const large = opened(a)
@@ -214,7 +214,7 @@ describe('many streams', () => {
 })
 
 describe('lost link', () => {
-  it('lost link: all streams fail at both sides after the reconnect', () => {
+  it('all streams fail at both sides after the reconnect', () => {
     const [mine, ended] = [opened(a), opened(a)]
     const theirs = opened(b)
     streams.world.after(100)
@@ -237,7 +237,7 @@ describe('lost link', () => {
     expect(knows(a, early).in.failed).toEqual([undefined, undefined])
   })
 
-  it('reloaded peer: ends all old streams at both sides, and new ones work', () => {
+  it('a reloaded peer ends all old streams at both sides, and new ones work', () => {
     const [mine, theirs] = [opened(a), opened(b)]
     a.writes(mine, 100_000)
     streams.world.after(30)
@@ -257,7 +257,7 @@ describe('lost link', () => {
 })
 
 describe('unreliable paths', () => {
-  it.each([1, 2, 3, 4])('stream: a million bytes arrive over unreliable paths (seed %i)', (seed) => {
+  it.each([1, 2, 3, 4])('a million bytes arrive over unreliable paths (seed %i)', (seed) => {
     const rough = { delayMs: 30, jitterMs: 80, loss: 0.1, repeat: 0.1 }
     streams = new StreamsWorld(seeded(seed))
     ;({ a, b } = streams)

@@ -11,19 +11,19 @@ const AT_ONCE = 100
 /** Seeds that failed once, before the bug was fixed. */
 const FAILED_ONCE: readonly number[] = [
   11_435, // abandoned twice before the peer knew the new instance, so `over` named the wrong one
-  13_291, // the same
-  15_013, // the same, with data in transit
-  15_233, // the same, at the other peer
+  13_291, // the same bug
+  15_013, // the same bug, with data in flight
+  15_233, // the same bug, at the other peer
 ]
 
 describe('streams over two links', () => {
   const chunks = Array.from({ length: Math.ceil(COUNT / AT_ONCE) }, (_, i) => FIRST + i * AT_ONCE)
-  it.each(chunks)('streams: no byte is lost, repeated or out of order (seeds from %i)', (from) => {
+  it.each(chunks)('no byte is lost, repeated or out of order (seeds from %i)', (from) => {
     for (let seed = from; seed < Math.min(from + AT_ONCE, FIRST + COUNT); seed++) runSchedule(seed)
     expect(from).toBeGreaterThan(0)
   })
 
-  it('streams: seeds that once failed now pass', () => {
+  it('seeds that once failed now pass', () => {
     for (const seed of FAILED_ONCE) runSchedule(seed)
   })
 })

@@ -72,7 +72,7 @@ export class Streamer {
     }
   }
 
-  /** Simulates a reload of the page. It knows no streams any more, and all its halves have failed. */
+  /** Simulates a page reload, after which the page knows no streams and all its halves have failed. */
   begins(): void {
     for (const { out, in: half } of this.known.values()) {
       out.failed[0] ??= { why: 'lost' }

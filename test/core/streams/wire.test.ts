@@ -78,14 +78,14 @@ describe('streams README', () => {
     },
   )
 
-  it('streams README: shows each frame and each reason', () => {
+  it('shows each frame and each reason', () => {
     const shown = blocks('streams').flatMap((block) => decodeStreams(annotated(block).bytes).frames)
     expect(new Set(shown.map(({ kind }) => kind))).toEqual(new Set(Object.keys(STREAM_FRAME)))
     const reasons = [...tablesUnder(page).values()].flat().map(([number, name]) => [name, Number(number)])
     expect(Object.fromEntries(reasons)).toEqual(STREAM_REFUSAL)
   })
 
-  it('streams README: names the problem of each refused message', () => {
+  it('names the problem of each refused message', () => {
     const lines = blocks('refused').flatMap(({ lines }) => lines)
     expect(lines.length).toBeGreaterThan(5)
     for (const line of lines) {
@@ -96,7 +96,7 @@ describe('streams README', () => {
 })
 
 describe('frame numbers', () => {
-  it('frame numbers: never change, and are different from those of the core', () => {
+  it('never change, and are different from those of the core', () => {
     expect(STREAM_FRAME).toEqual({
       open: 0x50,
       data: 0x51,
@@ -123,7 +123,7 @@ describe('frame numbers', () => {
 })
 
 describe('message', () => {
-  it('message: decodes to what was encoded', () => {
+  it('decodes to what was encoded', () => {
     fc.assert(
       fc.property(anyMessage, (message) => {
         expect(decodeStreams(encoded(message))).toEqual(message)
@@ -131,7 +131,7 @@ describe('message', () => {
     )
   })
 
-  it('changed message: is refused, or is the only encoding of another message', () => {
+  it('a changed message is refused, or is the only encoding of another message', () => {
     fc.assert(
       fc.property(
         anyMessage,

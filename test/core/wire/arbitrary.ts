@@ -136,8 +136,8 @@ export const anyFrame: fc.Arbitrary<Frame> = fc.oneof(
 )
 
 /**
- * Bytes that look like frames. Half are random, and half are a valid type with random bytes behind
- * it.
+ * Generates bytes that resemble frames. Half are completely random, and half are a valid type byte followed by random
+ * bytes.
  */
 export const frameLike: fc.Arbitrary<Uint8Array> = fc.oneof(
   fc.uint8Array({ maxLength: 200 }),

@@ -22,7 +22,7 @@ const sizes = fc.oneof(
 const frameLists = fc.array(sizes, { maxLength: 150 }).map((list) => list.map(sized))
 
 describe('packing frames into messages', () => {
-  it('batch: unpacks to the same frames in the same order', () => {
+  it('preserves the frames and their order', () => {
     fc.assert(
       fc.property(frameLists, (frames) => {
         const out = messagesOf(frames).flatMap((message) => framesOf(message))
@@ -32,7 +32,7 @@ describe('packing frames into messages', () => {
     )
   })
 
-  it('batch: keeps each message within its limits, and packs as many frames as fit', () => {
+  it('keeps each message within its limits, and packs as many frames as fit', () => {
     fc.assert(
       fc.property(frameLists, (frames) => {
         const messages = messagesOf(frames)
@@ -49,7 +49,7 @@ describe('packing frames into messages', () => {
     )
   })
 
-  it('batch: frames in pieces and a reused buffer give the same message', () => {
+  it('produces the same message from frames in pieces and from a reused buffer', () => {
     const room = new Uint8Array(MESSAGE_BYTES_MAX + 1)
     fc.assert(
       fc.property(frameLists, fc.nat(), (frames, at) => {
@@ -68,13 +68,13 @@ describe('packing frames into messages', () => {
     )
   })
 
-  it('batch: a single frame is sent as it is', () => {
+  it('a single frame is sent as it is', () => {
     const frame = sized(10, 1)
     expect(messagesOf([frame])[0]).toBe(frame)
     expect(messagesOf([])).toEqual([])
   })
 
-  it('batch: has at most 64 frames', () => {
+  it('puts at most 64 frames into a batch', () => {
     const packed = (count: number) =>
       Uint8Array.from([FRAME.batch, ...Array.from({ length: count }, () => [0, 1, FRAME.sweep]).flat()])
     expect(framesOf(packed(BATCH_FRAMES_MAX)).length).toBe(BATCH_FRAMES_MAX)

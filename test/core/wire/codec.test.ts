@@ -1,5 +1,5 @@
-// Rules for each frame in the registry. It decodes to what was encoded, it has only one encoding,
-// and all other bytes give a WireError.
+// Tests that every frame in the registry round-trips and has only one encoding, and that all other input throws a
+// WireError.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -65,7 +65,7 @@ const LEAST_SIZES: Partial<Record<FrameKind, number>> = {
 describe.each(KINDS)('%s', (kind) => {
   const frames = FRAMES[kind] as fc.Arbitrary<Frame>
 
-  it('frame: decodes to what was encoded', () => {
+  it('a frame decodes to what was encoded', () => {
     fc.assert(
       fc.property(frames, (frame) => {
         expect(decode(encode(frame))).toEqual(frame)
@@ -73,7 +73,7 @@ describe.each(KINDS)('%s', (kind) => {
     )
   })
 
-  it('truncated frame: is refused, or is another valid frame', () => {
+  it('a truncated frame is refused, or is another valid frame', () => {
     const least = SIZES[kind] ?? LEAST_SIZES[kind]
     if (least === undefined) throw new Error(`say how long a ${kind} is at least`)
     const cutAnywhere = (frame: Frame) => {
@@ -87,7 +87,7 @@ describe.each(KINDS)('%s', (kind) => {
     fc.assert(fc.property(frames, cutAnywhere), { numRuns: 50 })
   })
 
-  it('extended frame: is refused, or is another valid frame', () => {
+  it('an extended frame is refused, or is another valid frame', () => {
     const goOn = (frame: Frame, more: Uint8Array) => {
       const longer = Uint8Array.from([...encode(frame), ...more])
       if (SIZES[kind] !== undefined) expect(read(longer)).toBe('trailing')
@@ -97,7 +97,7 @@ describe.each(KINDS)('%s', (kind) => {
     fc.assert(fc.property(frames, fc.uint8Array({ minLength: 1, maxLength: 60 }), goOn))
   })
 
-  it('changed frame: is refused, or is another valid frame', () => {
+  it('a changed frame is refused, or is another valid frame', () => {
     const perturb = (frame: Frame, at: number, by: number) => {
       const bytes = encode(frame)
       bytes[at % bytes.length] = (bytes[at % bytes.length] ?? 0) ^ by
@@ -140,24 +140,24 @@ describe('claimed length', () => {
 })
 
 describe('decode', () => {
-  it('decode: throws only a WireError, for any bytes', () => {
+  it('throws only a WireError, for any bytes', () => {
     fc.assert(fc.property(frameLike, expectRefusedOrCanonical), { numRuns: 5_000 })
   })
 
-  it('decode: refuses each type that is not in the registry', () => {
+  it('refuses each type that is not in the registry', () => {
     const known = new Set<number>(Object.values(FRAME))
     for (let type = 0; type <= 0xff; type++) {
       if (!known.has(type)) expect(read(Uint8Array.of(type, 0, 0, 0))).toBe('unknown-type')
     }
   })
 
-  it('decode: returns bytes as views, so that relaying copies nothing', () => {
+  it('returns bytes as views, so that relaying copies nothing', () => {
     const bytes = encode({ kind: 'relay', address: 7, payload: new Uint8Array([1, 2, 3]) })
     const frame = decode(bytes)
     expect(frame.kind === 'relay' && frame.payload.buffer).toBe(bytes.buffer)
   })
 
-  it('tryDecode: returns undefined where decode throws', () => {
+  it('tryDecode returns undefined where decode throws', () => {
     fc.assert(
       fc.property(fc.oneof(frameLike, anyFrame.map(encode)), (bytes) => {
         const frame = read(bytes)
@@ -168,7 +168,7 @@ describe('decode', () => {
 })
 
 describe('without copying', () => {
-  it('encodeInPieces: gives the same bytes, and does not copy the fragment of a link', () => {
+  it('encodeInPieces gives the same bytes, and does not copy the fragment of a link', () => {
     fc.assert(
       fc.property(anyFrame, (frame) => {
         const pieces = encodeInPieces(frame)
@@ -178,7 +178,7 @@ describe('without copying', () => {
     )
   })
 
-  it('relayInPlace: writes a relay frame around its payload', () => {
+  it('relayInPlace writes a relay frame around its payload', () => {
     fc.assert(
       fc.property(u32, bytes, bytes, (address, before, payload) => {
         const spare = new Uint8Array(PAYLOAD_AT).fill(0xee)

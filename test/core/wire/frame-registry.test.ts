@@ -89,11 +89,11 @@ const TABLES = [
 
 describeNumbers(TABLES)
 
-it('relay, signal and broadcast: have their address and payload where the room expects them', () => {
+it('relay, signal and broadcast frames have their address and payload where the room expects them', () => {
   expect([ADDRESS_AT, PAYLOAD_AT]).toEqual([1, 5])
 })
 
-it('frame numbers: are unique across all tables', () => {
+it('frame numbers are unique across all tables', () => {
   const numbers = [FRAME, STREAM_FRAME].flatMap((table): number[] => Object.values(table))
   expect(new Set(numbers).size).toBe(numbers.length)
 })

@@ -1,5 +1,5 @@
-// All functions that read bytes of other peers, with random input. They return a value or throw
-// their typed error. They never read outside the given bytes, and never write to them.
+// Feeds random input to every function that parses bytes from other peers. Each must return a value or throw its typed
+// error, and must neither read outside its input nor modify it.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -54,7 +54,7 @@ describe.each([
   ['decodeCbor', decodeCbor, bytes],
   ['unpackMember', unpackMember, records],
 ] as const)('%s', (_, read, inputs) => {
-  it('reader: does not depend on the surrounding bytes, and changes nothing', () => {
+  it('ignores the surrounding bytes, and does not modify its input', () => {
     const [low, high] = [0x00, 0xff]
     fc.assert(
       fc.property(inputs, (given) => {
@@ -73,7 +73,7 @@ describe.each([
 describe('header from a client', () => {
   const letters = fc.string({ unit: fc.constantFrom(...'AZaz09-_+/=,. \u00e9'), maxLength: 80 })
 
-  it('base64url: has only one valid spelling', () => {
+  it('base64url has only one valid spelling', () => {
     fc.assert(
       fc.property(fc.oneof(letters, fc.string({ unit: 'binary' })), (text) => {
         const read = fromBase64url(text)
@@ -83,7 +83,7 @@ describe('header from a client', () => {
     )
   })
 
-  it('base64url: is the same as in Node', () => {
+  it('base64url matches Node’s implementation', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 100 }), (given) => {
         const text = toBase64url(given)
@@ -93,7 +93,7 @@ describe('header from a client', () => {
     )
   })
 
-  it('subprotocol header: gives a join or undefined, and never throws', () => {
+  it('a subprotocol header gives a join or undefined, and never throws', () => {
     const frames = fc
       .oneof(anyFrame.map(encode), frameLike)
       .map((frame) => JOIN_SUBPROTOCOL_PREFIX + toBase64url(frame))
@@ -122,7 +122,7 @@ describe('header from a client', () => {
       expect(offeredJoin(none)).toBeUndefined()
   })
 
-  it('subprotocol header: only its first join counts', () => {
+  it('only the first join in a subprotocol header counts', () => {
     const other = JOIN_SUBPROTOCOL_PREFIX + toBase64url(Uint8Array.of(FRAME.sweep))
     const join = encode({
       kind: 'join',

@@ -5,7 +5,7 @@ import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { addressOf, slotOf } from '../../../protocol/core/wire/member-address.ts'
 
-it('member address: contains its slot, for any session', () => {
+it('a member address contains its slot, for any session', () => {
   fc.assert(
     fc.property(
       fc.integer({ min: 0, max: 0xffff }),

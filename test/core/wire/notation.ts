@@ -1,5 +1,5 @@
-// The notation of WIRE.md, so that tests can run its examples. Unknown notation throws, so that no
-// block passes unread.
+// Parses the notation of WIRE.md, so that tests can run its examples. Unknown notation throws, so no example is
+// silently skipped.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 
@@ -64,7 +64,7 @@ export function columns(line: string): { readonly bytes: Uint8Array; readonly sa
   return { bytes: hex(bytes ?? ''), said: said ?? '' }
 }
 
-/** Parses a block of bytes beside fields. Returns the bytes, and the value that the fields make. */
+/** Parses a block that shows bytes next to their fields. Returns the bytes, and the value that the fields describe. */
 export function annotated(block: Block): {
   readonly bytes: Uint8Array
   readonly value: Record<string, unknown>

@@ -5,25 +5,25 @@ import { nameOf } from '../../../protocol/core/base/bytes.ts'
 
 type Table = Readonly<Record<string, number>>
 
-/** `ever` has each number that was ever used, with its name. It only grows. */
+/** `ever` lists every number that was ever used, with its name. Entries are never removed from it. */
 export function describeNumbers(
   tables: readonly (readonly [what: string, table: Table, ever: Readonly<Record<number, string>>])[],
 ): void {
   describe.each(tables)('numbers of %s', (_, table, ever) => {
     const numbers = Object.values(table)
 
-    it('wire numbers: are unique, and fit a byte without being zero', () => {
+    it('are unique, non-zero, and fit into a byte', () => {
       expect(new Set(numbers).size).toBe(numbers.length)
       for (const number of numbers)
         expect(number > 0 && number <= 0xff && Number.isInteger(number)).toBe(true)
     })
 
-    it('wire numbers: never change their meaning', () => {
+    it('never change their meaning', () => {
       for (const [name, number] of Object.entries(table))
         expect(ever[number], `${name} = ${number} is not in the list yet`).toBe(name)
     })
 
-    it('wire numbers: are found in their table, and unknown ones are not', () => {
+    it('can be looked up in their table, unlike unknown numbers', () => {
       for (let number = 0; number <= 0x1ff; number++)
         expect(nameOf(table, number)).toBe(Object.entries(table).find(([, value]) => value === number)?.[0])
     })

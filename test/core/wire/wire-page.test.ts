@@ -44,7 +44,7 @@ describe('WIRE.md', () => {
     },
   )
 
-  it('WIRE.md: has a block for each frame in the registry, under the heading of the frame', () => {
+  it('has a block for each frame in the registry, under the heading of the frame', () => {
     expect(new Set(of('wire').map(({ words }) => words[1]))).toEqual(new Set(Object.keys(FRAME)))
     const headed = [...page.matchAll(/`(\w+)` (0x[0-9a-f]{2})/g)].map(([, name, type]) => [
       name,
@@ -58,12 +58,12 @@ describe('WIRE.md', () => {
     ['left', LEFT],
     ['undeliverable', UNDELIVERABLE],
     ['decline', DECLINE],
-  ] as const)('WIRE.md: lists every number of %s', (frame, table) => {
+  ] as const)('lists every number of %s', (frame, table) => {
     const listed = (tablesUnder(page).get(frame) ?? []).map(([number, name]) => [name, Number(number)])
     expect(Object.fromEntries(listed)).toEqual(table)
   })
 
-  it('WIRE.md: shows the join and the pass in the upgrade request', () => {
+  it('shows the join and the pass in the upgrade request', () => {
     const [block] = of('upgrade')
     const [bytes = '', pass = '', header = ''] = block?.lines ?? []
     const join = decode(literal(bytes) as Uint8Array) as JoinFrame
@@ -84,7 +84,7 @@ describe('WIRE.md', () => {
   it.each([
     ['refused', decode],
     ['refused-message', framesOf],
-  ] as const)('WIRE.md: names the problem of each %s block', (language, read) => {
+  ] as const)('names the problem of each %s block', (language, read) => {
     expect(rows(language).length).toBeGreaterThan(0)
     for (const { bytes, said, where } of rows(language)) {
       expect(

@@ -13,9 +13,9 @@ import { quotaError } from './quota.ts'
 export type Payer = number | undefined
 
 export interface BudgetStatus {
-  /** Says what has run out, if anything has. */
+  /** Describes the budget that has run out, if any. */
   readonly exhausted: string | undefined
-  /** What the deployment was granted today. */
+  /** What the deployment has been granted today. */
   readonly today: Amount
   readonly storedBytes: number
 }
@@ -51,7 +51,7 @@ const minus = (a: Amount, b: Amount): Amount => ({
 export class Budget {
   readonly #service: ReturnType<typeof bookkeeper<BudgetService>>
   readonly #nowMs: () => number
-  /** Payments wait for each other, so they keep their order and one advance serves those behind it. */
+  /** Payments are serialized, so they keep their order and one advance can serve those queued behind it. */
   #last: Promise<unknown> = Promise.resolve()
 
   constructor(env: BookkeeperEnv, nowMs: () => number) {
@@ -75,7 +75,7 @@ export class Budget {
     )
   }
 
-  /** Returns what was paid for but not written to this isolate's allowance. */
+  /** Credits a payment whose write did not happen back to this isolate's allowance. */
   refund(payer: Payer, cost: Cost): void {
     if (payer === undefined) return
     const allowance = this.#allowanceOf(payer, cost)
@@ -94,7 +94,7 @@ export class Budget {
     const missing = minus(cost, left)
     if (refusal !== undefined && refusal.untilMs > this.#nowMs() && covers(missing, refusal.missing))
       throw quotaError(refusal.exhausted)
-    // Taken before the draw, because other requests of the isolate use the allowance meanwhile.
+    // Deduct before the draw, because other requests in this isolate use the allowance in the meantime.
     allowance.left = minus(left, cost)
     allowance.spent = plus(spent, cost)
     if (covers(left, cost)) return undefined
@@ -112,7 +112,7 @@ export class Budget {
     })
   }
 
-  /** Allowances end with their day, so nobody can save them up. */
+  /** Allowances expire at the end of their day, so nobody can save them up. */
   #allowanceOf(payer: number, { keptDays }: Cost): Allowance {
     const day = dayOf(this.#nowMs())
     if (day !== isolate.day) Object.assign(isolate, { day, allowances: new Map() })

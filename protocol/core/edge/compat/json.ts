@@ -4,7 +4,7 @@ export type JsonFields = Readonly<Record<string, unknown>>
 
 const isObject = (value: unknown): value is JsonFields => typeof value === 'object' && value !== null
 
-/** Returns no fields if the value is not an object. */
+/** Returns an empty object if the value is not an object. */
 export function jsonFields(value: unknown): JsonFields {
   return isObject(value) ? value : {}
 }

@@ -62,7 +62,7 @@ function attributesOf(attributes: Readonly<Record<string, string | number>>): re
   }))
 }
 
-/** Returns text, because a double cannot hold the number. */
+/** Returns a string, because nanoseconds since 1970 exceed the precision of a double. */
 function nanoseconds(ms: number): string {
   return `${Math.floor(ms)}000000`
 }

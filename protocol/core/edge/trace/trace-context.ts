@@ -1,4 +1,4 @@
-// The header `traceparent` of W3C Trace Context, which says to which trace a request belongs:
+// Parses and formats the W3C `traceparent` header, which identifies the trace that a request belongs to:
 //
 // 00-<32 hex: trace>-<16 hex: span of the caller>-<2 hex: flags; the last bit means sampled>
 
@@ -10,7 +10,7 @@ export interface TraceContext {
   readonly sampled: boolean
 }
 
-/** The header's name, also for requests to Durable Objects. */
+/** The header's name, which is also used on requests to Durable Objects. */
 export const TRACE_HEADER = 'traceparent'
 
 const FORM = /^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-.*)?$/

@@ -1,4 +1,5 @@
-// The format of a tunnel: each event of the socket is one line of JSON, in both directions.
+// The wire format of a tunnel, which carries a socket over HTTP. In both directions, each socket event is one line of
+// JSON.
 
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'
 import { KIB, MIB } from '../../base/units.ts'
@@ -44,7 +45,7 @@ function fieldsOf(line: string): Readonly<Record<string, unknown>> {
   }
 }
 
-/** Splits text into lines. The text may arrive in any pieces. */
+/** Splits text into lines, however it was chunked. */
 export class LineSplitter {
   #rest = ''
 

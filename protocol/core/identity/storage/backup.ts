@@ -1,8 +1,9 @@
-// The backup of an identity, as text: its root seed, encrypted with a passphrase.
+// The backup of an identity is its root seed, encrypted with a passphrase and encoded as text.
 //
 //   'waypost-backup-1-' base64url( rounds 4 ‖ salt 16 ‖ sealed root 48 ‖ check 4 )
 //
-// The check is a hash of the text. It tells a damaged text from a wrong passphrase, and does not help an attacker to guess.
+// The check is a hash of the preceding bytes. It distinguishes a damaged backup from a wrong passphrase without helping
+// an attacker to guess.
 
 import { equalBytes } from '../../base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'
@@ -16,7 +17,7 @@ const VERSION_1 = `${PREFIX}1-`
 const CHECK_BYTES = 4
 const BOX_BYTES = LOCKED_OVERHEAD_BYTES + ROOT_SEED_BYTES
 
-/** `damaged`: the text was changed. `newer`: a later version made it. */
+/** `damaged` means that the text was changed, and `newer` that a later version of Waypost made it. */
 export type BackupProblem = 'damaged' | 'newer' | 'wrong-passphrase'
 
 export async function makeBackup(
@@ -29,7 +30,10 @@ export async function makeBackup(
   return VERSION_1 + toBase64url(concat([box, await checkOf(storageCrypto.suite.hash, box)]))
 }
 
-/** Returns the root seed, or the problem. Ignores white space, because mail programs wrap lines. */
+/**
+ * Returns the root seed, or the reason why the backup cannot be opened. White space is ignored, because mail programs
+ * wrap lines.
+ */
 export async function openBackup(
   storageCrypto: StorageCrypto,
   text: string,

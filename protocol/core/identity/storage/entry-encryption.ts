@@ -5,8 +5,9 @@
 //          '1' ‖ base64url( HMAC( places key; key up to this part )[0..16) )   for any other text
 //   entry  iv 12 ‖ AES-256-GCM( values key; length of the key 2 ‖ key ‖ value; the place as further data ) 16
 //
-// An entry that is moved to another place does not open. An old entry put back in its own place does: nothing on the
-// device can tell. IVs are random. One key may encrypt 2^32 entries, which is ten a second for thirteen years.
+// The place is the encrypted form of the key, under which the entry is stored. An entry that is moved to another place
+// fails to decrypt. An old entry that is restored to its own place does decrypt, because nothing on the device can
+// detect a rollback. IVs are random, so one key may encrypt 2^32 entries, or ten per second for thirteen years.
 
 import * as t from '../../base/codec.ts'
 import { Reader, utf8, Writer } from '../../base/bytes.ts'
@@ -16,7 +17,10 @@ import { STORED_PLACES_LABEL, STORED_VALUES_LABEL } from '../../crypto/contexts.
 import type { StorageCrypto } from './passphrase-encryption.ts'
 
 export interface EntryEncryption {
-  /** Returns where a key is stored. For a key that ends in '/': what the places of all keys below it begin with. */
+  /**
+   * Returns the place under which a key is stored. For a key that ends in '/', returns the common prefix of all places
+   * below it.
+   */
   placeOf(key: string): Promise<string>
   seal(place: string, entry: Uint8Array): Promise<Uint8Array>
   /** Returns undefined if the entry was not encrypted for this place. */
@@ -24,7 +28,7 @@ export interface EntryEncryption {
 }
 
 const PLACE_BYTES = 16
-/** Larger numbers lose digits in JavaScript, so they are texts. */
+/** Larger numbers lose precision in JavaScript, so they are treated as text. */
 const NUMBER = /^(0|[1-9]\d{0,14})$/
 const FOLDERS_REMEMBERED = 1_000
 
@@ -52,7 +56,7 @@ export async function entryEncryption(
     const mac = new Uint8Array(await subtle.sign('HMAC', places, utf8(path)))
     return `1${toBase64url(mac.subarray(0, PLACE_BYTES))}`
   }
-  /** By key up to and with a '/'. Most keys are in few folders. */
+  /** Caches the places of folders, because most keys share a few of them. */
   const folders = new Map<string, Promise<string>>()
   const folderOf = (folder: string): Promise<string> => {
     const known = folders.get(folder) ?? placeOf(folder.slice(0, -1)).then((place) => `${place}/`)
@@ -83,7 +87,7 @@ export async function entryEncryption(
 
 const ENTRY = t.record({ key: t.sized(t.text), value: t.rest })
 
-/** Copies both, so the caller may change its value afterwards. */
+/** Copies the key and the value, so the caller may modify the value afterwards. */
 export function encodeEntry(key: string, value: Uint8Array): Uint8Array {
   return t.encode(ENTRY, { key, value })
 }

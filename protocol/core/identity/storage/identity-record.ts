@@ -1,12 +1,13 @@
-// The stored form of an identity: two secrets, encrypted with a key of the device. If the identity is locked, they are encrypted with a
-// passphrase first. In browsers, scripts cannot read the key of the device.
+// The stored form of an identity: two secrets, encrypted with a device key that scripts in a browser cannot export. A
+// locked identity's secrets are first encrypted with its passphrase.
 //
 //   sealed   iv 12 ‖ AES-256-GCM( secrets 64, or the locked box of them 100 ) 16
 //   secrets  root seed 32 ‖ key of its store 32
 //
-// The cipher is AES-GCM, because WebCrypto has keys for it everywhere that cannot be exported. The id, the name and the lock are
-// authenticated, so a record cannot be opened under another name. The storage key is random and in no backup. So after an identity is
-// forgotten, its stored entries stay unreadable, even with a backup.
+// We use AES-GCM because every WebCrypto implementation offers non-extractable keys for it. The id, the name and the
+// lock flag are authenticated, so a record cannot be opened under another name. The storage key is random and is not
+// part of any backup, so once an identity is forgotten, its stored entries are unreadable even to someone who has a
+// backup.
 
 import { utf8 } from '../../base/bytes.ts'
 import type { SubtleKey } from '../../crypto/subtle-crypto.ts'
@@ -75,7 +76,8 @@ export async function openSecrets(
   )
   if (inner === undefined) return 'damaged'
   if (metadata.locked && passphrase === undefined) return 'locked'
-  // The identity has no lock. The caller should know that.
+  // A passphrase for an unlocked identity is an error, because the caller wrongly believes that the identity is
+  // protected.
   if (!metadata.locked && passphrase !== undefined) return 'wrong-passphrase'
   const plain = passphrase === undefined ? inner : await unlockBox(storageCrypto, passphrase, bound, inner)
   if (plain === undefined) return 'wrong-passphrase'

@@ -1,8 +1,11 @@
-// Limits of identities that a device keeps.
+// Limits for persistent identities.
 
-/** Length of an identity's name. In a file name each character may take three, and a file name has at most 255. Above: RangeError. */
+/**
+ * The longest name of an identity. In a file name, each character may be escaped to three, and file names are limited
+ * to 255.
+ */
 export const IDENTITY_NAME_LENGTH_MAX = 64
 
-/** Length of a passphrase. Above: RangeError. */
+/** The longest passphrase. A longer one throws a RangeError. */
 export const PASSPHRASE_LENGTH_MAX = 1_024
 

@@ -1,7 +1,7 @@
 // Encrypts a secret with a passphrase, for backups and locked identities.
 //
-// Each secret has its own salt and key, so the nonce can be zero. The number of rounds is stored
-// with it, so it can rise later. A changed number gives another key.
+// Each secret has its own salt and therefore its own key, so the nonce can be zero. The number of rounds is stored with
+// the secret, so the default can be raised later. Tampering with that number just yields the wrong key.
 
 import { Reader, Writer } from '../../base/bytes.ts'
 import { passphraseKey } from '../../crypto/passphrase-key.ts'
@@ -9,12 +9,13 @@ import type { Subtle } from '../../crypto/subtle-crypto.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
 
 /**
- * Rounds of PBKDF2-HMAC-SHA-256 for a passphrase, as OWASP recommends (2023 to 2026). They take 0.2 s on a desktop, and 1 s on a slow
- * phone. Short passphrases can still be guessed.
+ * The rounds of PBKDF2-HMAC-SHA-256 that OWASP recommends (2023 to 2026). They take 0.2 s on a desktop and 1 s on a
+ * slow phone. Short passphrases can still be guessed.
  */
 export const PASSPHRASE_ROUNDS = 600_000
 /**
- * The most rounds that a backup can ask for. They take a few seconds. Above: it does not open, so that a forged backup cannot block a page.
+ * The most rounds that a backup may specify, which take a few seconds. The limit keeps a forged backup from blocking
+ * the page.
  */
 export const PASSPHRASE_ROUNDS_MAX = 10_000_000
 

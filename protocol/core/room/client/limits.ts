@@ -1,20 +1,32 @@
-// Limits of a client in a room: how long it waits to join, and for the proofs of a password.
+// Limits of a client in a room: how long it waits to join, and how long it waits for password proofs.
 
-/** Default timeout of `join`: two sockets that fail slowly, and a third. */
+/** The default timeout of `join`. It leaves time for two sockets that fail slowly and a third that succeeds. */
 export const JOIN_WITHIN_MS = 30_000
-/** The longest timeout that `join` and `connect` accept. Above: RangeError. */
+/** The longest timeout that `join` and `connect` accept. A longer one throws a RangeError. */
 export const TIMEOUT_MAX_MS = 600_000
 
 // ---- room passwords -------------------------------------------------------------------------------
 
-/** A newcomer waits this long for a proof of its password. Then it ignores silent members, which may have vanished. */
+/**
+ * How long a newcomer waits for the members' password proofs. After that it ignores silent members, which may have
+ * disappeared.
+ */
 export const PROOF_WAIT_MS = 10_000
-/** After the first right proof, `join` waits this long for the others. Slower members cause a `join` event. */
+/**
+ * After the first valid proof, `join` waits this long for the others. Slower members appear later through a `join`
+ * event.
+ */
 export const OTHER_PROOFS_WAIT_MS = 1_000
-/** A challenge without an answer is repeated after this time, which doubles up to the maximum. */
+/** The bounds of the backoff for resending an unanswered challenge. */
 export const CHALLENGE_RETRY_MS = 1_000
 export const CHALLENGE_RETRY_MAX_MS = 60_000
-/** A member gets one proof in this time, so that it cannot use up our send rate. More challenges are dropped. */
+/**
+ * The minimum interval between proofs to one member, so that it cannot use up our send rate. Further challenges are
+ * dropped.
+ */
 export const PROOF_INTERVAL_MS = 500
-/** Bytes of a member that wait for its proof: a handshake and first broadcasts. More are dropped. */
+/**
+ * How many bytes from a member are buffered until its proof arrives, which is enough for a handshake and the first
+ * broadcasts.
+ */
 export const UNPROVEN_BYTES_MAX = 65_536

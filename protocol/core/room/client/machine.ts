@@ -1,10 +1,10 @@
-// A client in a room: joins, reconnects, and knows the other members. README.md shows its states.
-// The socket itself is kept by protocol/core/reconnecting-socket/.
+// The client's side of a room. It joins, rejoins after a lost socket, keeps the roster up to date, and paces outgoing
+// frames. The socket itself is managed by protocol/core/reconnecting-socket/. README.md shows the states.
 //
 // Invariants
-// 1. `arrived` and `departed` alternate for each tab, even while sockets break.
-// 2. Nothing is sent on a socket before its welcome and whole roster came.
-// 3. Each wake at `wakeAtMs` changes the state, whatever the edge said, so the machine cannot spin.
+// 1. `arrived` and `departed` alternate for each endpoint, even across lost sockets.
+// 2. Nothing is sent on a socket before its welcome and the whole roster have arrived.
+// 3. Every wake at `wakeAtMs` changes the state, whatever the edge has sent, so the machine cannot spin.
 
 import { tryFramesOf } from '../../wire/batch.ts'
 import { equalBytes, WireError } from '../../base/bytes.ts'
@@ -27,32 +27,40 @@ const RETRY_AFTER_MAX_MS = 60_000
 export interface RoomClientConfig {
   readonly peer: Uint8Array
   readonly session: Uint8Array
-  /** Proves our session to the edge. Members see only the session. */
+  /** Proves to the edge that the session is ours. Other members see only the session. */
   readonly sessionSecret: Uint8Array
   readonly metadata: Uint8Array
   readonly random: Random
-  /** The machine gives up if the first join takes longer. After it, the machine never gives up. */
+  /** The machine gives up if the first join takes longer than this. Once it has joined, it retries forever. */
   readonly firstJoinWithinMs: number
-  /** True: a member that loses its socket departs at once, without a grace period. For features that only look for peers in a room. */
+  /**
+   * If true, a member that loses its socket departs immediately, with no grace period. This suits features that use a
+   * room only to find peers.
+   */
   readonly dropsLostMembers?: boolean
 }
 
 export type RoomClientInput =
   | SocketInput
   | { readonly kind: 'socketMessage'; readonly socket: number; readonly bytes: Uint8Array }
-  /** Relays bytes to a member. The machine keeps them, and writes over the `PAYLOAD_AT` bytes before them in their buffer. */
+  /**
+   * Relays bytes to a member. The machine takes ownership of them, and overwrites the `PAYLOAD_AT` bytes before them in
+   * their buffer.
+   */
   | { readonly kind: 'relay'; readonly to: string; readonly payload: Uint8Array }
   | { readonly kind: 'signal'; readonly to: string; readonly payload: Uint8Array }
-  /** The room confirms a broadcast with its token, unless that is 0. */
+  /** The room confirms the broadcast by echoing its token, unless the token is 0. */
   | { readonly kind: 'broadcast'; readonly token: number; readonly payload: Uint8Array }
   | { readonly kind: 'describe'; readonly metadata: Uint8Array }
   /** Our direct link to the member is alive, or no longer is. */
   | { readonly kind: 'linked'; readonly connectionId: string; readonly isLinked: boolean }
-  /** The member has told us over its link that it left. This counts only while the edge does not show it. */
+  /**
+   * The member has told us over its link that it has left. We believe it only while the edge does not list the member.
+   */
   | { readonly kind: 'forget'; readonly connectionId: string }
   /** The page is being closed or put into the back/forward cache. We leave, and join again if it ever runs again. */
   | { readonly kind: 'pageHidden' }
-  /** The end of a microtask. Frames that were collected can be sent. */
+  /** The current microtask has ended, so the frames collected during it can be sent. */
   | { readonly kind: 'endOfTurn' }
   | { readonly kind: 'wake' }
   | { readonly kind: 'leave' }
@@ -62,10 +70,13 @@ export type RoomClientEffect =
   | { readonly kind: 'passRenewed'; readonly pass: string }
   | { readonly kind: 'openSocket'; readonly socket: number; readonly join: JoinFrame; readonly pass: string }
   | { readonly kind: 'sendMessage'; readonly socket: number; readonly message: Uint8Array }
-  /** The client is in the room and knows its members. `again`: it reconnected. `greeted`: the members received the hello of our join. */
+  /**
+   * The client is in the room and has the roster. `again` is true after a reconnect, and `greeted` is true if the
+   * members received our hello.
+   */
   | { readonly kind: 'entered'; readonly again: boolean; readonly greeted: boolean }
   | Exclude<RosterChange, { kind: 'arrived' }>
-  /** `hello`: the first message of the newcomer's handshake, in small rooms. */
+  /** In small rooms, `hello` is the first message of the newcomer's handshake. */
   | { readonly kind: 'arrived'; readonly member: KnownMember; readonly hello?: Uint8Array }
   | {
       readonly kind: 'heard'
@@ -75,12 +86,12 @@ export type RoomClientEffect =
     }
   | BroadcastReport
   | { readonly kind: 'drop'; readonly reason: DropReason }
-  /** The edge blocks this peer for this time. 0: until an administrator ends it. `ended` follows. */
+  /** The edge has banned this peer for `retryAfterMs`, or indefinitely if that is 0. An `ended` effect follows. */
   | { readonly kind: 'blocked'; readonly retryAfterMs: number }
   /** The client left, or cannot join. This is the last effect. */
   | { readonly kind: 'ended'; readonly reason: EndReason }
 
-/** What the room says about broadcasts. */
+/** Feedback from the room about our broadcasts. */
 export type BroadcastReport =
   | { readonly kind: 'accepted'; readonly token: number }
   /** The member reads too slowly, so the room may not have sent it our frames. */
@@ -104,12 +115,15 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   readonly #config: RoomClientConfig
   readonly #socket: ReconnectingSocket
   #metadata: Uint8Array
-  /** The metadata in our last join. It may have changed since. */
+  /** The metadata that we sent in our last join, which may differ from the current one. */
   #joinedMetadata: Uint8Array
   #lastWelcome: WelcomeFrame | undefined
   #hasConnected = false
   #hasJoined = false
-  /** A member that arrives before this time may have joined while we were cut off, and have been reconnecting when we returned. */
+  /**
+   * A member that arrives before this time may have joined while we were offline, and been reconnecting when we
+   * returned.
+   */
   #offlineUntilMs = Number.NEGATIVE_INFINITY
   #receivedAtMs = Number.NEGATIVE_INFINITY
   /** The room's count of departures, up to the last one that we saw. */
@@ -189,7 +203,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'wake':
         return this.#wake(nowMs)
       case 'leave':
-        this.#flush(nowMs) // Sends what was given in the same microtask.
+        this.#flush(nowMs) // Sends what was queued in the same microtask.
         this.#socket.close()
         return this.#ended('left')
       default:
@@ -214,7 +228,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     // The socket may also have broken in the middle of a roster.
     this.roster.socketLost(nowMs)
     if (this.#hasJoined) this.#offlineUntilMs = Number.POSITIVE_INFINITY
-    // The others may have seen us join on a socket whose welcome never came. No room's count is near 0, so this reports a visitor.
+    // The others may have seen us join on a socket whose welcome never arrived. No room's count is near 0, so this
+    // leads to `missedVisitor`.
     else if (this.#hasConnected) this.#departures = 0
     this.outgoing.socketGone()
   }
@@ -285,11 +300,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return this.#emit({ kind: 'heard', as: frame.kind, from, payload: frame.payload })
       }
       case 'sweep':
-        return // The answer to ours.
+        return // This is the answer to our own sweep.
       case 'accepted':
         return this.#emit(frame)
       case 'undeliverable': {
-        // Links repeat their own frames, and the roster shows whether the member is gone.
+        // Only `slow` needs handling, because links resend their own frames and the roster shows whether a member is
+        // gone.
         const member = frame.reason === 'slow' ? this.roster.at(frame.address) : undefined
         return member && this.#emit({ kind: 'skipped', member: member.connectionId })
       }
@@ -300,13 +316,16 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'refusal':
         if (frame.code === 'rate-limited') this.#pause(frame.retryAfterMs, nowMs)
         if (frame.code === 'blacklisted') this.#banned(frame.retryAfterMs, nowMs)
-        return // Other fatal refusals come again as close codes.
+        return // Other fatal refusals are handled when they arrive again as close codes.
       default:
         return this.#emit({ kind: 'drop', reason: 'unexpected' })
     }
   }
 
-  /** A ban ends the room and its links at once. The socket's close event can come seconds after this frame. */
+  /**
+   * A ban ends the room and its links immediately, because the socket's close event can arrive seconds after this
+   * frame.
+   */
   #banned(retryAfterMs: number, nowMs: number): void {
     this.#emit({ kind: 'blocked', retryAfterMs })
     const { socket } = this.#socket
@@ -350,7 +369,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#flush(nowMs)
   }
 
-  /** Ignores our own entry. */
+  /** Adds a member to the roster, unless it is our own entry. */
   #memberSeen(member: RosterMember, nowMs: number, hello?: Uint8Array): void {
     if (equalBytes(member.session, this.#config.session)) return
     for (const change of this.roster.see(member)) {
@@ -369,7 +388,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   #pause(retryAfterMs: number, nowMs: number): void {
     this.outgoing.holdUntil(nowMs + Math.min(retryAfterMs, RETRY_AFTER_MAX_MS))
-    // The dropped message may have held our metadata or a broadcast.
+    // The dropped message may have contained our metadata or a broadcast.
     if (this.#joinedMetadata !== this.#metadata)
       this.#sendUrgently({ kind: 'metadata', address: 0, metadata: this.#metadata })
     this.#emit({ kind: 'throttled' })

@@ -18,7 +18,7 @@ import { type PeerId, peerIdText } from '../../identity/peer-id.ts'
 import { DENIED } from '../../wire/frame-registry.ts'
 import type { AccessFrame, RosterMember } from '../../wire/frames.ts'
 
-/** The application's statement about a member of a closed edge. */
+/** What the application has granted to a member on a closed edge. */
 export interface MemberAccess extends Pick<AccessFrame, 'denied' | 'user'> {
   readonly userId?: string
   readonly claims?: Record<string, unknown>
@@ -26,7 +26,7 @@ export interface MemberAccess extends Pick<AccessFrame, 'denied' | 'user'> {
 
 export interface KnownMember {
   readonly id: PeerId
-  /** Identifies the tab: its session as text. */
+  /** Identifies the endpoint. It is the session in base64url. */
   readonly connectionId: string
   readonly peer: Uint8Array
   readonly session: Uint8Array
@@ -42,14 +42,17 @@ export interface KnownMember {
   joinedWhileOffline?: boolean
 }
 
-/** `left`: the member or we left on purpose. `timeout`: it did not come back. `revoked`: it or we lost access. */
+/**
+ * `left` means that the member or we left deliberately, `timeout` that the member did not come back, and `revoked` that
+ * it or we lost access.
+ */
 export type Departure = 'left' | 'timeout' | 'revoked'
 
 export type RosterChange =
   | { readonly kind: 'arrived'; readonly member: KnownMember }
   | { readonly kind: 'departed'; readonly member: KnownMember; readonly departure: Departure }
   | { readonly kind: 'described'; readonly member: KnownMember }
-  /** The member has a new socket, or we have. It may have another address now. */
+  /** The member has reconnected, or we have. Its address may have changed. */
   | { readonly kind: 'returned'; readonly member: KnownMember }
   /** The member lost its socket, or its direct link came up or went down. */
   | { readonly kind: 'reachChanged'; readonly member: KnownMember }
@@ -66,7 +69,7 @@ function deadlineOf({ attendance, isLinked, access, graceUntilMs }: KnownMember)
 }
 
 export class Roster {
-  /** By connection id, with our own. An entry comes before its member. */
+  /** Access by connection id, including our own. An entry arrives before the member that it describes. */
   readonly access = new Map<string, MemberAccess>()
   readonly #byConnection = new Map<string, KnownMember>()
   readonly #byAddress = new Map<number, KnownMember>()
@@ -95,9 +98,9 @@ export class Roster {
   see(entry: RosterMember): RosterChange[] {
     const connectionId = toBase64url(entry.session)
     const known = this.#byConnection.get(connectionId)
-    // Two peers with the same session exist only if the edge lies.
+    // Two different peers can have the same session only if the edge is lying.
     if (known !== undefined) return equalBytes(known.peer, entry.peer) ? this.#seeAgain(known, entry) : []
-    // Copies, because the entry is a view of the whole message.
+    // Copy the fields, because the entry is a view of the whole message.
     const member: KnownMember = {
       id: peerIdText(entry.peer),
       connectionId,
@@ -110,7 +113,7 @@ export class Roster {
       graceUntilMs: 0,
       isLinked: false,
     }
-    const changes = this.leave(entry.address, 'timeout') // Another member had this address before.
+    const changes = this.leave(entry.address, 'timeout') // Removes any member that had this address before.
     this.#byConnection.set(connectionId, member)
     this.#byAddress.set(member.address, member)
     return [...changes, { kind: 'arrived', member }]
@@ -130,7 +133,7 @@ export class Roster {
     return member === undefined ? [] : [this.#depart(member, departure)]
   }
 
-  /** The member lost its socket, and may come back until then. */
+  /** Records that the member has lost its socket, and may come back until `untilMs`. */
   miss(address: number, untilMs: number): RosterChange[] {
     const member = this.#byAddress.get(address)
     if (member === undefined) return []
@@ -161,7 +164,7 @@ export class Roster {
     return [{ kind: 'described', member }]
   }
 
-  /** Throws if our tab lacks a right. The other members would drop its messages silently. */
+  /** Throws if our endpoint lacks a right, because the other members would silently drop its messages. */
   requireRight({ connectionId }: Pick<KnownMember, 'connectionId'>, right: keyof typeof DENIED): void {
     if (lacks({ access: this.access.get(connectionId) }, DENIED[right]))
       throw new WaypostError('not-allowed', `the user lacks the right '${right}'`)

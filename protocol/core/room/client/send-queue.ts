@@ -1,5 +1,5 @@
-// Frames that wait to be sent to a room. The queue combines them into messages, sends urgent ones first, and keeps to the room's rate
-// limits. So a room does not refuse them, unless the network delivers several seconds of messages at once.
+// Queues frames for a room. It batches them into messages, sends urgent ones first, and stays within the room's rate
+// limits. The room therefore refuses nothing, unless the network delivers several seconds' worth of messages at once.
 
 import { Queue } from '../../base/queue.ts'
 import { FULL, type Rate, take } from '../../base/token-bucket.ts'
@@ -9,24 +9,28 @@ import { messagesOf, BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX } from '../../wire/batc
 import { FRAME } from '../../wire/frame-registry.ts'
 import { TOKEN_COST } from '../server/limits.ts'
 
-/** Above this, relayed frames are dropped. Links send them again. */
+/** Relayed frames are dropped once this many bytes are queued. Their links will resend them. */
 const WAITING_BYTES_MAX = 16 * MIB
-/** The part of the room's rate that is used. Clocks differ a little, and a refusal costs more than waiting. */
+/**
+ * The fraction of the room's rate limit that we use. Clocks drift a little, and a refusal costs more than a short wait.
+ */
 const RATE_SHARE = 0.9
-/** The part of the room's burst that is used. After a delay in the network, messages of a second arrive at once. */
+/**
+ * The fraction of the room's burst that we use. After a network stall, a second's worth of messages can arrive at once.
+ */
 const BURST_SHARE = 0.5
-/** The cost of a full message of relayed frames. A message costs more only if a single frame does. */
+/** The token cost of a full batch of relayed frames. Only a message with a single expensive frame may cost more. */
 const PART_PRICE_MAX = TOKEN_COST.message + TOKEN_COST.batchedFrame * (BATCH_FRAMES_MAX - 1)
 
 interface Waiting {
   readonly frame: Uint8Array
-  /** The room sends it to all members, and charges for each. */
+  /** True if the room forwards the frame to all members, and charges for each of them. */
   readonly fansOut: boolean
 }
 
 interface Part {
   readonly frames: Uint8Array[]
-  /** The queue of each frame. The frames are the first ones of their queues. */
+  /** The queue that each frame came from. Frames are always taken from the front. */
   readonly from: Queue<Waiting>[]
   bytes: number
   price: number
@@ -47,7 +51,10 @@ export class SendQueue {
     return this.#bytes
   }
 
-  /** Sets the rate limits of the room's welcome. Tokens that earlier sockets used still count, because the room may remember them. */
+  /**
+   * Sets the rate limits from the room's welcome. Tokens spent on earlier sockets still count, because the room may
+   * remember them.
+   */
   allow(tokens: Rate, bytes: Rate): void {
     this.#tokens = prudent(tokens)
     this.#bytesRate = prudent(bytes)
@@ -68,7 +75,7 @@ export class SendQueue {
     this.#bytes += frame.length
   }
 
-  /** The room refused a message as `rate-limited`. */
+  /** Pauses sending, because the room has refused a message as `rate-limited`. */
   holdUntil(ms: number): void {
     this.#notBeforeMs = Math.max(this.#notBeforeMs, ms)
   }
@@ -105,12 +112,15 @@ export class SendQueue {
     return this.#ready ? this.#notBeforeMs : undefined
   }
 
-  /** True if frames wait only for the rate limit. */
+  /** True if any frames are queued. */
   get #ready(): boolean {
     return this.#urgent.length + this.#relayed.length > 0
   }
 
-  /** Returns the frames of the next message. If it has urgent frames, others are added only if the rate limit allows them now. */
+  /**
+   * Assembles the next message. Relayed frames are added to urgent ones only if the rate limit would not delay the
+   * message.
+   */
   #nextPart(members: number, nowMs: number): Part {
     const part: Part = { frames: [], from: [], bytes: 1, price: TOKEN_COST.message }
     for (const waiting of this.#urgent) {
@@ -180,7 +190,9 @@ function costOf({ frame }: Waiting): number {
   return frame.length + LINK_OVERHEAD_BYTES
 }
 
-/** At least 1 per second, because a rate of 0 would give no valid time. */
+/**
+ * Applies the safety margins. The rate is at least 1 per second, because a rate of 0 would lead to an infinite wait.
+ */
 function prudent({ perSecond, burst }: Rate): Rate {
   return { perSecond: Math.max(1, perSecond) * RATE_SHARE, burst: Math.max(1, burst) * BURST_SHARE }
 }

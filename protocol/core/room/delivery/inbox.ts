@@ -15,7 +15,10 @@ import { MIB } from '../../base/units.ts'
 import type { Position, RepairRequest, Status } from './messages.ts'
 import { FORMER_MEMBERS_MAX } from './outbox.ts'
 
-/** A gap usually closes by itself, because one path is only a little slower than the other. We ask after this time, which then doubles. */
+/**
+ * A gap usually closes by itself, because one path is only a little slower than the other. We request a repair after
+ * this time, with exponential backoff.
+ */
 const REQUEST_AFTER_MS = 1_000
 const REQUEST_AFTER_MAX_MS = 8_000
 /** We stop waiting for a sender that has not answered for this long. One that is merely reconnecting has departed by then. */
@@ -42,7 +45,10 @@ export type InboxInput<Message> =
   | { readonly kind: 'frameLost'; readonly member: string }
   /** Our socket is lost, so we cannot tell what these members send until they return. */
   | { readonly kind: 'interrupted'; readonly members: readonly string[] }
-  /** Nothing more will come. `isBlocked`: we do not want what the member sends until we see it again. */
+  /**
+   * Nothing more will arrive from the member. `isBlocked` means that we want nothing that it sends until we see it
+   * again.
+   */
   | { readonly kind: 'removed'; readonly member: string; readonly isBlocked: boolean }
   /** We leave the room. The inbox can be used again for the next join. */
   | { readonly kind: 'close' }
@@ -55,7 +61,7 @@ export type InboxEffect<Message> =
 
 interface Waiting<Message> {
   readonly message: Message
-  /** What it counts against `FRAME_BYTES_MAX`. */
+  /** How many bytes the message counts against `FRAME_BYTES_MAX`. */
   readonly cost: number
 }
 
@@ -67,20 +73,23 @@ interface Stream<Message> {
   highest: number
   readonly roomWide: Map<number, Waiting<Message>>
   readonly addressed: Queue<{ readonly after: number; readonly message: Message }>
-  /** What we may skip without reporting it. `before-first`: whatever is older than our join. `backlog`: all that we hear of next. */
+  /**
+   * Which messages may be skipped without reporting a loss: `before-first` skips those from before we joined, and
+   * `backlog` skips everything up to the next one that we learn of.
+   */
   skips: 'nothing' | 'before-first' | 'backlog'
 }
 
 interface Sender<Message> {
   readonly id: string
   readonly streams: readonly Stream<Message>[]
-  /** Our alias in its frames. Undefined until its first status. */
+  /** The number by which the sender's frames refer to us. It is undefined until the sender's first status. */
   alias: number | undefined
-  /** True if its last messages may be lost, although we see no gap. */
+  /** True if the sender's latest messages may have been lost, even though we see no gap. */
   isInDoubt: boolean
   /** True if we or the sender reconnected before its first status came. */
   isUnasked: boolean
-  /** True if it departed while we were cut off from it. */
+  /** True if the sender departed while we were cut off from it. */
   wasLostInOutage?: boolean
 }
 
@@ -92,7 +101,7 @@ interface Repair {
 
 export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEffect<Message>> {
   readonly #senders = new Map<string, Sender<Message>>()
-  /** We remember how far we got, so that a sender that returns cannot deliver anything twice. */
+  /** We remember our position for former senders, so that one that returns cannot deliver anything twice. */
   readonly #former = new BoundedMap<string, Sender<Message>>(FORMER_MEMBERS_MAX)
   readonly #repairs = new Map<Sender<Message>, Repair>()
   #frameBytes = 0
@@ -120,7 +129,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       case 'status':
         return this.#status(this.#senderOf(input.member), input.status, nowMs)
       case 'returned': {
-        // A member that has never sent to everyone is not asked. Its first message comes with a status.
+        // We do not ask a member that has never sent a room-wide message, because its first one comes with a status.
         const sender = this.#senderOf(input.member)
         sender.isUnasked = sender.alias === undefined
         sender.isInDoubt = !sender.isUnasked
@@ -225,7 +234,9 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
   }
 
-  /** Delivers what waits before `target`, and continues from there. Returns true if that passed over a number. */
+  /**
+   * Delivers the buffered messages before `target`, and continues from there. Returns true if any number was skipped.
+   */
   #skipTo(stream: Stream<Message>, target: number): boolean {
     if (stream.next >= target) return false
     const waiting = [...stream.roomWide.keys()].filter((number) => number < target).sort((a, b) => a - b)
@@ -265,13 +276,14 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       sender.isInDoubt = false
       this.#repairs.delete(sender)
     }
-    // A first status may have waited in the link during an outage, and then knows nothing of the frames that were lost in it.
+    // A first status may have been queued in the link during an outage, in which case it does not cover the frames lost
+    // in that outage.
     if (sender.isUnasked && kind === 'status') sender.isInDoubt = true
     sender.isUnasked = false
     this.#watch(sender, nowMs)
   }
 
-  /** Starts to ask the sender if something is missing, and stops if nothing is. */
+  /** Starts requesting repairs from the sender if something is missing, and stops if nothing is. */
   #watch(sender: Sender<Message>, nowMs: number, waitMs = REQUEST_AFTER_MS): void {
     if (!sender.isInDoubt && !sender.streams.some(hasGap)) return void this.#repairs.delete(sender)
     if (this.#repairs.has(sender)) return
@@ -286,7 +298,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     for (const [sender, repair] of this.#repairs) {
       if (repair.requestAtMs > nowMs) continue
       const { id: member, streams } = sender
-      // After a sleep, the time can be over before we have asked often enough to blame the sender.
+      // After the device has slept, the deadline can pass before we have asked often enough to blame the sender.
       if (repair.giveUpAtMs <= nowMs && repair.backoffMs === REQUEST_AFTER_MAX_MS) {
         if (this.#giveUp(sender)) this.#effects.push({ kind: 'missed', member })
         continue
@@ -297,7 +309,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
   }
 
-  /** Delivers everything that waits. Returns true if messages are lost, or may be. */
+  /** Delivers all buffered messages. Returns true if any messages were lost, or may have been. */
   #giveUp(sender: Sender<Message>): boolean {
     const gaps = sender.streams.filter(hasGap)
     for (const stream of gaps) this.#skipTo(stream, stream.highest + 1)

@@ -1,4 +1,4 @@
-// What the outbox and the inbox of a room tell each other. README.md explains how they use it.
+// The messages that a room's outbox and inbox exchange. README.md explains the protocol.
 //
 // Everything is a sequence of CBOR values. A position is an array in front of the application's message. Requests and statuses travel on
 // the link's service lane, so that they cannot be stuck behind the messages that are waiting for them.
@@ -19,13 +19,13 @@ export type Position =
   /** A message to everyone. The members with these aliases wait for a copy over their link instead. */
   | readonly [stream: number, number: number, byLink: readonly number[]]
 
-/** For each stream, the number that the receiver expects next. 0: it does not know yet. */
+/** For each stream, the number that the receiver expects next, or 0 if it does not know yet. */
 export type RepairRequest = readonly ['request', next: readonly number[]]
 
 export type StreamStatus<Message = Uint8Array> = readonly [
   /** The first number that is meant for this member. */
   first: number,
-  /** Nothing up to this number is still waiting in the link's queue. */
+  /** No message up to this number is still waiting in the link's queue. */
   through: number,
   repairs: readonly (readonly [number: number, message: Message])[],
 ]
@@ -72,7 +72,7 @@ function isPerStream(value: unknown, isValid: (each: unknown) => boolean): boole
   return Array.isArray(value) && value.length === PRIORITIES.length && value.every(isValid)
 }
 
-/** The bound leaves room to count on without losing precision. */
+/** The upper bound leaves room to keep counting without losing precision. */
 function isCount(value: unknown): value is number {
   return Number.isInteger(value) && (value as number) >= 0 && (value as number) < 2 ** 48
 }

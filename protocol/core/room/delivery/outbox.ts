@@ -25,14 +25,17 @@ import {
 
 /** Room-wide sends that wait for the edge. Above this, a send fails with `queue-full`. */
 export const UNCONFIRMED_MAX = 256
-/** Frames are kept for repairs this long, which covers noticing a dead socket and the grace periods after it. Above the limits, the oldest go. */
+/**
+ * Frames are retained for repairs for this long, which covers noticing a dead socket and the grace periods after it.
+ * The oldest are dropped earlier if there are too many.
+ */
 const RETAINED_MS = 90_000
 const RETAINED_MAX = 4_096
 const RETAINED_BYTES_MAX = 4 * MIB
 /** Former members that are remembered, so that they can be told what they missed if they return. */
 export const FORMER_MEMBERS_MAX = 1_000
 
-/** By member: for each stream, the first number that is meant for it. */
+/** For each member and stream, the number of the first message that is meant for that member. */
 export type FirstNumbers = ReadonlyMap<string, readonly number[]>
 
 interface Send {
@@ -51,11 +54,14 @@ export interface LinkMessage {
   readonly isRoomWide: boolean
   /** The number of the last room-wide message before it. */
   readonly after: number
-  /** Counts all link messages of this outbox. */
+  /** A sequence number across all link messages of this outbox. */
   readonly serial: number
 }
 
-/** `absent`: the member answered that it is not in the room with us. `failed`: it did not answer at all. */
+/**
+ * `absent` means that the member answered that it does not share the room with us, and `failed` that it did not answer
+ * at all.
+ */
 export type LinkOutcome = 'delivered' | 'absent' | 'rejected' | 'failed'
 
 export type OutboxInput =
@@ -65,7 +71,9 @@ export type OutboxInput =
   | { readonly kind: 'cancel'; readonly token: number }
   | { readonly kind: 'added'; readonly member: string }
   | { readonly kind: 'removed'; readonly member: string; readonly hasLeft: boolean }
-  /** True while only the direct link leads to the member, so that frames do not. */
+  /**
+   * True while the member can be reached only over its direct link, so that frames through the edge do not reach it.
+   */
   | { readonly kind: 'linkOnly'; readonly member: string; readonly isLinkOnly: boolean }
   | { readonly kind: 'online'; readonly isOnline: boolean }
   | { readonly kind: 'linkSettled'; readonly message: LinkMessage; readonly outcome: LinkOutcome }
@@ -76,7 +84,10 @@ export type OutboxInput =
   | { readonly kind: 'throttled' }
   | { readonly kind: 'wake' }
 
-/** `member`: a member has it. `edge`: the edge has it. `empty`: nobody else is in the room. `unreachable`: nobody got it. */
+/**
+ * A send succeeds when a `member` or the `edge` has the message, or when the room is `empty`. `unreachable` means that
+ * nobody received it.
+ */
 export type SendOutcome = 'member' | 'edge' | 'empty' | 'unreachable' | 'queue-full'
 
 export type OutboxEffect =
@@ -85,16 +96,16 @@ export type OutboxEffect =
   | { readonly kind: 'sendStatus'; readonly member: string; readonly status: Status }
   | { readonly kind: 'settled'; readonly token: number; readonly outcome: SendOutcome }
 
-/** What one member is due of one priority. */
+/** The delivery state of one member for one priority. */
 interface MemberStream {
   first: number
-  /** Earlier messages are not repaired. */
+  /** Messages before this number are not repaired. */
   repairFrom: number
-  /** Oldest first. */
+  /** The link messages that have no outcome yet, oldest first. */
   readonly pending: Set<LinkMessage>
-  /** The serial of the last message to this member alone, until we know that it has arrived. */
+  /** The serial of the last message that was addressed to this member, until we know that it has arrived. */
   blockedBy: number | undefined
-  /** The newest room-wide message that may be lost without the link knowing. */
+  /** The newest room-wide message that the member may have missed without the link noticing. */
   uncertain: number
 }
 
@@ -130,7 +141,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   readonly #members = new Map<string, Member>()
   readonly #former = new BoundedMap<string, Member>(FORMER_MEMBERS_MAX)
   readonly #unsettled = new Map<number, Unsettled>()
-  /** The frames whose senders still wait for the edge, oldest first. They stay here even if `#kept` has no room for them. */
+  /**
+   * The frames that the edge has not confirmed yet, oldest first. They stay here even if `#retained` has no room for
+   * them.
+   */
   readonly #unconfirmed = new Map<number, RetainedFrame>()
   /** Sends that were made while we were cut off and knew no members. */
   #unsent: Send[] = []
@@ -217,7 +231,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         return this.#remove(member, input.hasLeft)
       case 'linkOnly':
         member.isLinkOnly = input.isLinkOnly
-        // The frames that were sent since it lost the edge can only be repaired.
+        // Frames that were sent since the member lost the edge can reach it only through a repair.
         return input.isLinkOnly ? this.#doubt(member) : undefined
       case 'requested':
         return this.#sendStatus(member, input.next)
@@ -236,7 +250,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const mayHaveMissed = member.streams.some(({ first }, index) => first <= this.#countOf(index))
     for (const [index, stream] of member.streams.entries()) {
       stream.repairFrom = this.#countOf(index) + 1
-      // A member that only timed out keeps its first number. It may not know that it was gone, and this way it sees the gap.
+      // A member that merely timed out keeps its first number. It may not know that it was gone, and this lets it see
+      // the gap.
       if (member.hasLeft) stream.first = stream.repairFrom
     }
     member.isLinkOnly = false
@@ -364,7 +379,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     if (member === undefined) return
     const stream = streamOf(member, message.stream)
     stream.pending.delete(message)
-    // A link keeps its order, so every earlier message has arrived too, or never will.
+    // A link preserves order, so every earlier message has either arrived or never will.
     if (outcome !== 'failed' && message.serial >= (stream.blockedBy ?? 0)) stream.blockedBy = undefined
     if (message.isRoomWide && (outcome === 'failed' || outcome === 'absent')) {
       stream.uncertain = Math.max(stream.uncertain, message.after + 1)
@@ -392,7 +407,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   // ---- repairs -------------------------------------------------------------------------------------------------------
 
-  /** The member may have missed frames without knowing it. */
+  /** Sends a status when possible, because the member may have missed frames without knowing it. */
   #doubt(member: Member): void {
     member.needsStatus ||= member.streams.some(({ uncertain }) => uncertain > 0)
     this.#sendStatusIfDue(member)
@@ -402,7 +417,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const member = this.#members.get(id) ?? this.#former.get(id)
     if (member === undefined) return
     member.statusesInFlight = Math.max(0, member.statusesInFlight - 1)
-    // A link fails only if its queue is full or the member is gone. The end of either brings us back here.
+    // A link fails only if its queue is full or the member is gone. We try again when the queue drains or the member
+    // returns.
     if (isDelivered) this.#sendStatusIfDue(member)
     else member.needsStatus = true
   }
@@ -416,7 +432,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     if (!isWaiting) this.#sendStatus(member)
   }
 
-  /** With `next`, the status answers a request, and holds the repairs. */
+  /** If `next` is given, the status answers a repair request and contains the missing messages. */
   #sendStatus(member: Member, next?: readonly number[]): void {
     member.needsStatus = false
     const streams = member.streams.map((stream, index): StreamStatus => {

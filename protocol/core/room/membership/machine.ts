@@ -1,8 +1,8 @@
 // Membership and presence of one room, as the application sees them. The public `Room` is a view of this machine.
 //
-// The roster (../room-client/roster.ts) reports who arrives, how each member can be reached, and who is gone. This machine turns that into
-// the events `join`, `update` and `leave`, keeps presence flowing in both directions, and holds back messages whose sender the application
-// has not met yet.
+// The roster (../client/roster.ts) reports who arrives, how each member can be reached, and who is gone. This machine
+// turns that into the events `join`, `update` and `leave`, keeps presence flowing in both directions, and holds back
+// messages from senders that have not been announced to the application yet.
 //
 //   (unknown) ─ arrived ─► arriving ─ presence, or 3 s ─► connected ◄─► reconnecting
 //                             │                               │              │
@@ -20,20 +20,19 @@
 // 3. While a member lacks our newest presence, or we lack its first, we keep trying. So presence converges.
 // 4. Each held message is released or refused exactly once, and those of one sender keep their order.
 
-import { NEVER } from '../../base/units.ts'
+import { NEVER, MIB } from '../../base/units.ts'
 import type { Machine } from '../../base/machine-interface.ts'
-import { MIB } from '../../base/units.ts'
 import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import type { Rejection } from '../../wire/frame-registry.ts'
 
-/** Changes are at least this far apart: 60 a second, as screens show them. */
+/** The minimum interval between changes, which matches a screen's 60 frames per second. */
 const INTERVAL_MS = 1_000 / 60
 /** In a large room where everyone moves at once, the edge forwards at most this many changes a second. */
 const DELIVERIES_PER_SECOND = 5_000
-/** However large the room is, changes are not further apart than this. */
+/** The interval never exceeds this, however large the room is. */
 const INTERVAL_MAX_MS = 2_000
-/** At most one change in this time is sent reliably. */
+/** At most one change per this interval is sent reliably. */
 const RELIABLE_INTERVAL_MS = 250
 
 /**
@@ -41,7 +40,7 @@ const RELIABLE_INTERVAL_MS = 250
  * travel as datagrams, where a lost packet delays nothing, and the last change is always repeated reliably.
  */
 class PresencePacer {
-  /** `unconfirmed`: the newest state has left only as a datagram. */
+  /** `unconfirmed` means that the newest state has been sent only as a datagram. */
   #state: 'settled' | 'changed' | 'unconfirmed' = 'settled'
   #sentAtMs = Number.NEGATIVE_INFINITY
   #reliableAtMs = Number.NEGATIVE_INFINITY
@@ -77,22 +76,29 @@ class PresencePacer {
 const PRESENCE_WAIT_MS = 3_000
 /** The backoff between attempts to exchange presence with a member starts at `PRESENCE_WAIT_MS` and doubles up to this. */
 const RETRY_MAX_MS = 60_000
-/** Near the size limit of small rooms, members can disagree on how presence travels. Up to this size we also ask over the link, but late. */
+/**
+ * Near the size limit of small rooms, members can disagree about how presence travels. Up to this size, we also ask for
+ * it over the link after a delay.
+ */
 const ASKING_MEMBERS_MAX = 2 * SMALL_ROOM_PEERS_MAX
 const ASKING_LATE_MS = 12_000
 /**
- * While we are cut off from the room, a stranger may well be a member, so its messages wait this long. That is below the default timeout
- * of its calls, so that they fail with the real cause. It cannot be much longer, because the link delays later acknowledgements meanwhile.
+ * While we are cut off from the room, an unknown sender may well be a member, so its messages wait this long. The time
+ * is below the sender's default timeout, so that its calls fail with the real cause. A longer wait would also hold up
+ * the link's later acknowledgements.
  */
 export const CUT_OFF_STRANGER_WAITS_MS = 20_000
 /** The total size of held messages. Above this, further ones are refused. */
 const HELD_BYTES_MAX = 32 * MIB
-/** Each held message counts this much more than its size, for the memory of its record. */
+/** The overhead that is counted for each held message, to cover its bookkeeping. */
 const HELD_OVERHEAD_BYTES = 512
 
 
 export type MemberState = 'arriving' | 'connected' | 'reconnecting' | 'left'
-/** `edge`: the edge shows the member to us. `link`: it does not, but our direct link to the member is alive. */
+/**
+ * `edge` means that the edge lists the member. `link` means that it does not, but our direct link to the member is
+ * alive.
+ */
 export type Reach = 'edge' | 'link' | 'none'
 
 /** Members are identified by their connection ids. */
@@ -101,17 +107,19 @@ export type MembershipInput<Held> =
   | { readonly kind: 'departed'; readonly member: string; readonly hasLeft: boolean }
   /** The member's user or rights have changed. */
   | { readonly kind: 'accessChanged'; readonly member: string }
-  /** We are in the room, for the first time or again, and know who is there. */
+  /** We have entered or re-entered the room, and have its roster. */
   | { readonly kind: 'entered' }
   /** Our socket is lost, so we do not learn about newcomers. */
   | { readonly kind: 'interrupted' }
   | ReceivedPresence
-  /** Our presence did not reach the member. `isAbsent`: it answered that it is not in this room with us. */
+  /**
+   * Our presence did not reach the member. `isAbsent` is true if it answered that it does not share this room with us.
+   */
   | { readonly kind: 'presenceFailed'; readonly member: string; readonly isAbsent: boolean }
   | { readonly kind: 'ownPresenceChanged' }
   /** A message from a sender that is unknown or still arriving. */
   | { readonly kind: 'hold'; readonly member: string; readonly message: Held; readonly bytes: number }
-  /** The host gives this after a batch of inputs, so that presence is sent once for all of them. */
+  /** The host sends this after a batch of inputs, so that presence goes out only once for the whole batch. */
   | { readonly kind: 'endOfTurn' }
   | { readonly kind: 'wake' }
   | { readonly kind: 'close' }
@@ -120,7 +128,7 @@ interface ReceivedPresence {
   readonly kind: 'presence'
   readonly member: string
   readonly version: number
-  /** Null says goodbye: the member has closed the room. */
+  /** Null is a goodbye, and means that the member has closed the room. */
   readonly presence: object | null
   /** The member asks for our presence. */
   readonly isQuestion: boolean
@@ -134,7 +142,10 @@ export type MembershipEffect<Held> =
       readonly state: 'connected' | 'reconnecting'
       readonly presence: object
     }
-  /** Nothing more is expected from the member, so deliver what waits. This comes before `leave`, unless the member left deliberately. */
+  /**
+   * Nothing more will arrive from the member, so deliver its buffered messages. This precedes `leave`, unless the
+   * member left deliberately.
+   */
   | { readonly kind: 'silenced'; readonly member: string }
   | { readonly kind: 'leave'; readonly member: string }
   /** The last effect for the member. */
@@ -147,7 +158,7 @@ export type MembershipEffect<Held> =
       readonly as: 'datagram' | 'message' | 'question'
     }
   | { readonly kind: 'publishPresence' }
-  /** Receive this message again. */
+  /** Process this held message as if it had just arrived. */
   | { readonly kind: 'release'; readonly message: Held }
   | { readonly kind: 'refuse'; readonly message: Held; readonly reason: Rejection }
 
@@ -155,7 +166,7 @@ interface Member {
   readonly id: string
   state: MemberState
   reach: Reach
-  /** -1 until the first presence arrives. */
+  /** The version of the member's presence, or -1 until the first one arrives. */
   version: number
   presence: object
   hasSaidGoodbye: boolean
@@ -175,7 +186,10 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
   readonly #members = new Map<string, Member>()
   /** The number of members, without those in the state `left`. */
   #count = 0
-  /** An `arriving` member is announced at its deadline, and one that `left` is forgotten. For the others, we send our presence again. */
+  /**
+   * At its deadline, an `arriving` member is announced and one that has `left` is forgotten. Any other member is sent
+   * our presence again.
+   */
   readonly #deadlines = new Map<Member, number>()
   readonly #ungreeted = new Set<Member>()
   /** Members that get our presence over their link as soon as they can be reached. */
@@ -383,7 +397,7 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
 
   #presence(member: Member, { version, presence, isQuestion }: ReceivedPresence): void {
     const isFirst = member.version < 0
-    // Two members greet each other at the same time, so a first question has already crossed its answer.
+    // Two members greet each other at the same time, so our greeting has already answered the member's first question.
     if (isQuestion && !(isFirst && member.isGreeted)) this.#owed.add(member)
     if (version <= member.version) return
     member.version = version
@@ -393,7 +407,7 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
       return
     }
     member.presence = presence
-    // Until now, a deadline only meant that we lacked its presence, unless our own greeting has failed.
+    // Our greeting failed or was never sent, so the member still needs our presence.
     if (isFirst && member.isGreeted === false && !this.#isLarge) this.#owed.add(member)
     if (isFirst) this.#deadlines.delete(member)
     if (member.state === 'arriving') this.#announce(member, 'join')

@@ -1,13 +1,16 @@
 // Decides what happens in a signaling room: who joins, who leaves, and where each message goes.
 //
 // Invariants
-// 1. A member is one connection of a peer: its id and a session. A new socket of the same session replaces the old one.
-// 2. An address belongs to one session while that session is a member. Frames to any other address are undeliverable.
-// 3. Every other member learns of a join exactly once, from `roster` or `joined`, and of a leave exactly once, from `left`.
-// 4. Every message is charged to its sender, malformed ones too. A frame gets at most one error reply.
+// 1. A member is one connection of a peer, identified by its peer id and session. A new socket with the same session
+//    replaces the old one.
+// 2. An address belongs to one session for as long as that session is a member. Frames to any other address are
+//    undeliverable.
+// 3. Every other member learns of a join exactly once, from `roster` or `joined`, and of a leave exactly once, from
+//    `left`.
+// 4. Every message is charged to its sender, even a malformed one. A frame gets at most one error reply.
 //
-// The host stores the members: in socket attachments at the edge, in memory in the simulator. The machine reads only those it needs. To
-// relay one frame in a room of 1,000, it reads two.
+// The host stores the members, in socket attachments at the edge and in memory in the simulator. The machine reads only
+// the members that it needs, so relaying a frame in a room of 1,000 reads just two.
 
 import { NO_BYTES } from '../../base/units.ts'
 import { tryFramesOf } from '../../wire/batch.ts'
@@ -36,7 +39,10 @@ import {
 } from './limits.ts'
 import { describe, type Member, newMember } from './member.ts'
 
-/** Half a message, so two fit into a batch. A member with the longest metadata fits, too. */
+/**
+ * Rosters are split into frames of half a message, so that two fit into a batch. The last frame is marked, even if it
+ * is empty.
+ */
 const ROSTER_FRAME_BYTES = 32_000
 const MEMBER_FIXED_BYTES = 4 + PEER_ID_BYTES + SESSION_BYTES + 2
 
@@ -83,7 +89,9 @@ export type RoomInput =
   | { readonly kind: 'disconnect'; readonly member: Member; readonly clean: boolean }
   /** A member has more than `UNREAD_BYTES_CEILING` unread bytes. */
   | { readonly kind: 'slowReader'; readonly member: Member }
-  /** A feature closes the member's connection. It may return after `retryAfterMs`, or never if that is 0. */
+  /**
+   * A feature has closed the member's connection. The member may return after `retryAfterMs`, or never if that is 0.
+   */
   | {
       readonly kind: 'close'
       readonly member: Member
@@ -97,7 +105,7 @@ export type RoomEffect =
   /** Send the joining socket a refusal, then close it. */
   | { readonly kind: 'refuseJoin'; readonly code: RefusalCode }
   | { readonly kind: 'send'; readonly to: Member; readonly frame: Uint8Array }
-  /** Send to all other members. `lossy`: skip those whose unread bytes would exceed the limit. */
+  /** Send the frame to all other members. If `lossy` is set, skip those that have too many unread bytes. */
   | { readonly kind: 'sendAll'; readonly except: Member; readonly frame: Uint8Array; readonly lossy: boolean }
   /** Remove the member. With a `code`, send it a refusal and close its socket. */
   | ({ readonly kind: 'remove'; readonly member: Member } & RemovalNotice)
@@ -122,7 +130,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   readonly #members: Members
   readonly #config: RoomConfig
   readonly #originBytes: number
-  /** Members removed by the current input. The host lists them until it performs the effects. */
+  /** The members that the current input has removed. The host still lists them until it has performed the effects. */
   readonly #removed = new Set<Member>()
   /** Undefined until the first join or leave after the object woke. */
   #departures: Departures | undefined
@@ -182,7 +190,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     if (isFull || ofPeer.filter((member) => !this.#removed.has(member)).length >= CONNECTIONS_OF_PEER_MAX)
       return this.#emit({ kind: 'refuseJoin', code: 'room-full' })
     const address = addressOf(this.#freeSlot(), join.session)
-    // Copies: a view would keep the whole join in memory, and the hello with it.
+    // Copy the fields, because views would keep the whole join in memory, including its hello.
     const [peer, session, metadata] = [join.peer.slice(), join.session.slice(), join.metadata.slice()]
     const member = newMember({ address, peer, session, metadata }, grant, this.#recentDepartures(), nowMs)
     const hello = others < SMALL_ROOM_PEERS_MAX ? join.hello : NO_BYTES
@@ -197,11 +205,11 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#removeExpired(nowMs, member)
     const metadataChanged = describe(member, join.metadata.subarray(this.#originBytes), this.#originBytes)
     member.grant = grant
-    member.joinedAtMs = nowMs // The new socket has not pinged yet. An old time would expire it.
+    member.joinedAtMs = nowMs // The new socket has not pinged yet, and the old time would make it expire.
     this.#emit({ kind: 'accept', member })
     this.#welcome(member, { resumed: true, greeted: false })
     if (this.#members.count - this.#removed.size > SMALL_ROOM_PEERS_MAX) {
-      // The old socket may have lost broadcasts. This makes the others ask for them.
+      // The old socket may have lost broadcasts. Announcing the member again starts their repair.
       const frame = encode({ kind: 'joined', member, hello: NO_BYTES })
       this.#emit({ kind: 'sendAll', except: member, frame, lossy: false })
     } else if (metadataChanged) this.#announceMetadata(member)
@@ -257,7 +265,10 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     }
   }
 
-  /** The host may no longer list a member whose closing socket woke the object. */
+  /**
+   * Takes the leaving member explicitly, because the host may no longer list a member whose closing socket woke the
+   * object.
+   */
   #recentDepartures(...leaving: Member[]): Departures {
     this.#departures ??= newestDepartures([...leaving, ...this.#members.all()], this.#nowMs)
     return this.#departures
@@ -346,7 +357,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#emit({ kind: 'sendAll', except: from, frame: bytes, lossy: true })
     if (token === 0) return
     this.#emit({ kind: 'send', to: from, frame: encode({ kind: 'accepted', token }) })
-    // The host skips slow readers. The margin covers the other frames of this message, which it has not counted yet.
+    // Tell the sender which slow readers the host may skip. The margin covers this message's other frames, which are
+    // not counted yet.
     for (const member of this.#members.all()) {
       if (member === from || this.#members.unreadBytes(member) <= UNREAD_BYTES_MAX - 2 * MESSAGE_BYTES_MAX)
         continue

@@ -1,4 +1,4 @@
-// A member of a room, and its record, which the socket's attachment keeps while the object sleeps.
+// A member of a room, and the binary record that its socket attachment holds while the Durable Object hibernates.
 
 import { GRANT_BYTES } from '../../admission/pass.ts'
 import { equalBytes } from '../../base/bytes.ts'
@@ -9,20 +9,23 @@ import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
 import type { RosterMember } from '../../wire/frames.ts'
 import { DEPARTED_BYTES, type Departures } from '../departures.ts'
 
-/** The machine changes the fields that are not readonly. Then it emits `save`. */
+/** The machine modifies the mutable fields in place, and then emits `save`. */
 export interface Member extends RosterMember {
-  /** When its current socket joined. */
+  /** When the member's current socket joined. */
   joinedAtMs: number
-  /** When it last sent a sweep, which takes the place of a ping. */
+  /** When the member last sent a sweep, which counts as a ping. */
   sweptAtMs: number
   metadata: Uint8Array
-  /** The capabilities of its pass. Its next pass has the same (protocol/core/admission/pass.ts). */
+  /** The grant of the member's pass, which its next pass inherits (protocol/core/admission/pass.ts). */
   grant: Uint8Array
-  /** Token buckets (token-bucket.ts): for tokens, for bytes, and for refusals before it is removed. */
+  /**
+   * Three token buckets: one for messages, one for bytes, and one for the refusals that we tolerate before removing the
+   * member.
+   */
   tokensPaidUntilMs: number
   bytesPaidUntilMs: number
   refusalsPaidUntilMs: number
-  /** The member knows that it must wait until then, so it gets no further refusal before. */
+  /** The member has been told to wait until this time, so it gets no further refusal before then. */
   refusedUntilMs: number
   /** The room's departures, as of the last time that this member was chosen to carry them through hibernation. */
   departures: number
@@ -48,7 +51,10 @@ export function newMember(
   }
 }
 
-/** Replaces the member's metadata behind the `keptBytes` that the edge wrote. Returns true if it changed. */
+/**
+ * Replaces the member's metadata, except for the leading origin that the edge wrote. Returns true if the metadata
+ * changed.
+ */
 export function describe(member: Member, metadata: Uint8Array, originBytes: number): boolean {
   const before = member.metadata
   member.metadata = concat([before.subarray(0, originBytes), metadata])
@@ -65,8 +71,8 @@ const DEPARTURES_AT = TIMES_AT + 6 * 8
 const FIXED_BYTES = DEPARTURES_AT + 4 + DEPARTED_BYTES
 
 /**
- * Returns the member's record. Reuses the buffer of the last one if the length is the same, because nearly every message changes the
- * record.
+ * Serializes the member. Nearly every message changes the record, so the previous buffer is reused if it has the right
+ * length.
  */
 export function packMember(member: Member, last?: Uint8Array): Uint8Array {
   const length = FIXED_BYTES + member.metadata.length

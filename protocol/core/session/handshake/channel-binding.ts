@@ -1,19 +1,19 @@
-// Channel bindings. Both peers hash what they see of their channel into the handshake. If an
-// attacker in the middle opens two channels, the peers see different ones, and get no common keys.
+// Channel bindings tie a handshake to the channel that it runs on. Both peers hash their view of the channel into the
+// transcript. A man in the middle has to open two channels, so the peers' views differ and they derive different keys.
 
 import { utf8, Writer } from '../../base/bytes.ts'
 import { concat, type Hash } from '../../crypto/suite.ts'
 import { SESSION_BYTES } from '../../wire/frame-registry.ts'
 
-/** The address of a member, and the session that it said when it joined. */
+/** A member's address in a room, and the session with which it joined. */
 export interface MemberAddress {
   readonly address: number
   readonly session: Uint8Array
 }
 
 /**
- * A channel through a room. It includes both sessions (decision 9), so no handshake succeeds if the room lies about one. It does not
- * include the edge's name, because peers can reach one edge by different names.
+ * A channel through a room. The binding includes both sessions (decision 9), so the handshake fails if the room lies
+ * about either. It omits the edge's host name, because peers may reach the same edge under different names.
  */
 export interface RelayBinding {
   readonly kind: 'relay'
@@ -23,7 +23,10 @@ export interface RelayBinding {
   readonly responder: MemberAddress
 }
 
-/** A data channel: the SHA-256 fingerprints of both DTLS certificates, from the session descriptions. TCP has two random tokens there. */
+/**
+ * A data channel, identified by the SHA-256 fingerprints of both DTLS certificates. A TCP connection uses two random
+ * tokens instead.
+ */
 export interface DtlsBinding {
   readonly kind: 'dtls'
   readonly initiator: Uint8Array
@@ -31,7 +34,7 @@ export interface DtlsBinding {
 }
 
 /**
- * `initiator` and `responder` are the roles of the link, also if the other peer opened the channel.
+ * `initiator` and `responder` refer to the roles in the link's handshake, regardless of which peer opened the channel.
  */
 export type Binding = RelayBinding | DtlsBinding
 
@@ -40,7 +43,9 @@ const FINGERPRINT_BYTES = 32
 const TEXT_BYTES_MAX = 0xffff
 const ADDRESS_MAX = 0xffff_ffff
 
-/** Returns `type 1 ‖ length 1 ‖ value`. Throws if the binding is invalid, because only this client's own data is in it. */
+/**
+ * Returns `type 1 ‖ length 1 ‖ value`. An invalid binding throws, because it can only result from a bug in this client.
+ */
 export async function encodeBinding(hash: Hash, binding: Binding): Promise<Uint8Array> {
   if (binding.kind === 'relay') return framed(TYPE.relay, await hash.sha256(relayed(binding)))
   for (const fingerprint of [binding.initiator, binding.responder]) {
@@ -54,7 +59,7 @@ function framed(type: number, value: Uint8Array): Uint8Array {
   return concat([Uint8Array.of(type, value.length), value])
 }
 
-/** Texts have their length in front, so that `ab ‖ c` differs from `a ‖ bc`. */
+/** Strings are length-prefixed, so that `ab ‖ c` differs from `a ‖ bc`. */
 function relayed({ network, room, initiator, responder }: RelayBinding): Uint8Array {
   const writer = new Writer()
   for (const text of [network, room]) {

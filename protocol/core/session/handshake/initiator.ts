@@ -1,5 +1,6 @@
-// The side that starts a handshake. It sends M1 and answers a good M2 with M3. The cheapest checks come first. The initiator says who it
-// is only after it knows that the responder is the peer it wants.
+// The initiator's side of the three-message handshake. It sends M1, verifies the responder's M2, and replies with M3.
+// The cheapest checks run first. The initiator reveals its identity only after it has confirmed that the responder is
+// the intended peer.
 
 import { equalBytes } from '../../base/bytes.ts'
 import { concat, SIZES, type Suite } from '../../crypto/suite.ts'
@@ -10,8 +11,8 @@ import { type BoxKeys, boxKeys, NONCE_0, wipe, type SecretKey, secretKey, NAME, 
 import { type Auth, type M2, RANDOM_BYTES, readAuth, readM2, writeAuth, writeM1, writeM3 } from './layout.ts'
 
 /**
- * A first message with its key. It is the same for every peer, so a client can send it to a whole room as it joins, and each member answers
- * at once. Each answer leads to keys of its own.
+ * An M1 together with its secret key. M1 does not depend on the recipient, so a client can send it to a whole room when
+ * it joins, and every member can answer at once. Each answer leads to separate keys.
  */
 export interface Hello {
   readonly m1: Uint8Array
@@ -23,7 +24,7 @@ export async function makeHello(suite: Suite): Promise<Hello> {
   return { m1: writeM1(suite.random(RANDOM_BYTES), secret.pair.publicKey), secret }
 }
 
-/** A copy, because other handshakes use the hello too, and its owner may erase the key at any time. */
+/** Copies the secret, because other handshakes share the hello, and its owner may erase the key at any time. */
 function copyOf({ m1, secret }: Hello): Hello {
   return { m1, secret: { ...secret, seed: secret.seed.slice() } }
 }
@@ -33,13 +34,13 @@ export interface InitiatorOptions {
   /** The PeerId of the other peer, as 32 bytes. */
   readonly peer: Uint8Array
   readonly binding: Binding
-  /** The hello that the peer already has. By default a new one is made. */
+  /** A hello that the peer has already received. By default, a new one is created. */
   readonly hello?: Hello | undefined
 }
 
 export type InitiatorAnswer =
   | { readonly kind: 'established'; readonly m3: Uint8Array; readonly session: Session }
-  /** The same M2 came again, because the M3 was lost. */
+  /** The peer repeated its M2, because our M3 was lost. */
   | { readonly kind: 'again'; readonly m3: Uint8Array }
   | Dropped
 
@@ -54,14 +55,14 @@ interface Opened {
   readonly auth: Auth
 }
 
-/** Our proof of identity. Only the peer that we dialled gets it. */
+/** Our proof of identity, which only the intended peer can decrypt. */
 interface Proof {
   readonly h3: Uint8Array
   readonly signature: Uint8Array
 }
 
 export class Initiator {
-  /** Send this, and repeat it until an answer comes. */
+  /** The first message. The host sends it, and repeats it until an answer arrives. */
   readonly m1: Uint8Array
   readonly #suite: Suite
   readonly #options: InitiatorOptions
@@ -75,8 +76,8 @@ export class Initiator {
       encodeBinding(suite.hash, options.binding),
       options.hello ? copyOf(options.hello) : makeHello(suite),
     ])
-    const h1 = suite.hash.sha256(NAME, binding, m1) // M1 can leave before this is known.
-    h1.catch(() => {}) // `receive` reports it.
+    const h1 = suite.hash.sha256(NAME, binding, m1) // Not awaited, so that M1 can be sent sooner.
+    h1.catch(() => {}) // `receive` reports the failure.
     return new Initiator(suite, { ...options, peer: peer.slice() }, m1, h1, secret)
   }
 
@@ -94,7 +95,7 @@ export class Initiator {
     this.#state = { kind: 'dialled', secret }
   }
 
-  /** Never rejects, whatever the bytes are. */
+  /** Handles a message from the peer. Invalid input results in a drop, never in a rejection. */
   async receive(bytes: Uint8Array): Promise<InitiatorAnswer> {
     const state = this.#state
     if (state.kind === 'established' && equalBytes(bytes, state.m2)) return { kind: 'again', m3: state.m3 }
@@ -107,7 +108,7 @@ export class Initiator {
     if ('kind' in opened) return opened
     const { keys, h2, auth } = opened
     const peer = await isKeyOf(this.#suite.hash, this.#options.peer, auth.publicKey)
-    // Verifies the peer's signature and makes ours at the same time. Ours is sent only if the peer's is valid.
+    // Verify the peer's signature and create ours in parallel. Ours is sent only if the peer's is valid.
     const [good, proof] = peer
       ? await Promise.all([this.#isSigned(auth, h2), this.#prove(m2, h2)])
       : [false, undefined]
@@ -116,7 +117,7 @@ export class Initiator {
       return dropped(peer ? 'signature' : 'wrong-peer')
     }
     const { m3, session } = await this.#answer(opened, proof)
-    // Another message may have been received meanwhile. The first valid answer counts.
+    // Another message may have been handled during the awaits. The first valid answer wins.
     if (this.#state !== state) {
       eraseSession(session)
       return dropped('unexpected')

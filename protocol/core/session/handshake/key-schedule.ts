@@ -1,44 +1,41 @@
-// Derives the keys of a handshake. `h1` to `h4` are the transcript after each step. Each secret is
-// expanded with a label and the transcript up to its first use.
+// Derives the keys of a handshake. `h1` to `h4` are the transcript hashes after each step. Each secret is expanded with
+// a label and with the transcript up to its first use.
 //
-// Independent operations are started together, here and in the rest of this folder. WebCrypto answers from other threads, and on a page
-// that has just loaded the way there takes longer than the operation.
+// Throughout this folder, independent operations are started in parallel. WebCrypto runs them on other threads, and on
+// a page that has just loaded, the hop between threads takes longer than the operation.
 
 import { concat, type Hash, SIZES, type KemKeyPair, type Suite } from '../../crypto/suite.ts'
 import { LINK_ID_BYTES } from './layout.ts'
 import { utf8 } from '../../base/bytes.ts'
 import { CONTEXTS } from '../../crypto/contexts.ts'
 
-// ---- transcripts: what a hash of messages is a hash of
+// Labels for domain separation. Each has a single use and is followed by fixed-length data, so no two uses can collide.
 
-/** The name of the whole suite. Another suite or another kind of handshake gets another transcript. */
+/** Begins every transcript, so that a different cipher suite or handshake produces a different one. */
 export const NAME = utf8('waypost/1 link: X-Wing, ML-DSA-65, ChaCha20-Poly1305, SHA-256')
 
-// ---- signatures: contexts of ML-DSA
 
-/** Different for each role, so that no signature can be reflected to its sender. */
+/** Each role signs in its own ML-DSA context, so that a signature cannot be reflected to its sender. */
 export const SIGN_RESPONDER = CONTEXTS.handshakeResponder
 export const SIGN_INITIATOR = CONTEXTS.handshakeInitiator
 
-// ---- keys
 
-/** From the shared secret: the keys of both boxes, and the master secret. */
+/** These derive the keys of both boxes and the master secret from the shared secret. */
 const BOX_RESPONDER = utf8('waypost/1 box responder')
 const BOX_INITIATOR = utf8('waypost/1 box initiator')
 const MASTER = utf8('waypost/1 master')
-/** From the master secret: the record keys of each direction, and the secrets that live as long as the link. */
+/** These derive the traffic secrets and the link's long-lived secrets from the master secret. */
 export const TRAFFIC_INITIATOR = utf8('waypost/1 traffic initiator')
 export const TRAFFIC_RESPONDER = utf8('waypost/1 traffic responder')
 export const ROOT = utf8('waypost/1 root')
 const PATHS = utf8('waypost/1 paths')
 const LINK_ID = utf8('waypost/1 link id')
-/** From the path key and the role, so that no message can be reflected to its sender. */
+/** These are combined with the path secret and the role, so that a message cannot be reflected to its sender. */
 export const PATH_JOIN = utf8('waypost/1 path join')
 export const PATH_ACCEPT = utf8('waypost/1 path accept')
 
-// ---- records
 
-/** From the secret of a direction in one epoch: the next epoch's secret, and the key and IV of each channel. */
+/** These derive the next epoch's secret, and each channel's key and IV, from the current epoch's secret. */
 export const RECORD_STEP = utf8('waypost/1 record step')
 export const RECORD_KEY = utf8('waypost/1 record key')
 export const RECORD_IV = utf8('waypost/1 record iv')
@@ -59,14 +56,14 @@ const NO_SALT = new Uint8Array(SIZES.hash)
 /** Each key encrypts one box, so the nonce can be zero. */
 export const NONCE_0 = new Uint8Array(SIZES.nonce)
 
-/** Overwrites secrets with zeros. Copies of the engine remain. */
+/** Overwrites secrets with zeros. Copies that the JavaScript engine has made are beyond our reach. */
 export function wipe(...secrets: readonly (Uint8Array | undefined)[]): void {
   for (const secret of secrets) secret?.fill(0)
 }
 
 /**
- * Returns a copy of the secret and erases the original. Throws if it is already erased. So no secret is used twice, which would repeat
- * nonces, and no key is made of zeros.
+ * Returns a copy of the secret and erases the original. It throws if the secret is already erased, which guarantees
+ * that no secret is used twice (repeating nonces), and that no key is derived from zeros.
  */
 export function takeSecret(secret: Uint8Array): Uint8Array {
   if (secret.every((byte) => byte === 0)) throw new TypeError('this secret was taken or erased before')
@@ -100,14 +97,14 @@ export async function boxKeys(hash: Hash, sharedSecret: Uint8Array, h2: Uint8Arr
 }
 
 export interface LinkSecrets {
-  /** For records of the initiator, and of the responder. */
+  /** The traffic secrets for records sent by the initiator and by the responder. */
   readonly initiator: Uint8Array
   readonly responder: Uint8Array
-  /** For key updates: new secrets are mixed into it. */
+  /** Key updates mix each new shared secret into this one. */
   readonly root: Uint8Array
-  /** Authenticates further paths. */
+  /** Authenticates additional paths. */
   readonly paths: Uint8Array
-  /** Identifies the link. Not secret. */
+  /** Identifies the link. It is not secret. */
   readonly id: Uint8Array
 }
 

@@ -1,5 +1,5 @@
-// The layouts of handshake messages. Each has one length and one encoding, and reserved bytes are
-// zero. Other bytes are rejected before any cryptography.
+// The layouts of the handshake messages. Each message has a fixed length and a single valid encoding. Anything else is
+// rejected before any cryptography runs.
 
 import { equalBytes, utf8 } from '../../base/bytes.ts'
 import { concat, SIZES } from '../../crypto/suite.ts'
@@ -16,7 +16,7 @@ export type MessageType = keyof typeof TYPE
 export const HEAD = MAGIC.length + 2 // magic ‖ type ‖ flags
 const BOX = SIZES.signaturePublicKey + SIZES.signature + SIZES.tag
 
-/** Number of bytes at the start that a hash or MAC covers. */
+/** How many leading bytes of each message are covered by its hash or MAC. */
 export const COVERED = {
   m2: HEAD + RANDOM_BYTES + SIZES.kemCiphertext, // by h2, before the box: 1158
   m3: HEAD, // before the box: 6
@@ -32,7 +32,7 @@ export const LENGTH = {
   accept: COVERED.accept + HANDSHAKE_MAC_BYTES, // 88
 } as const
 
-/** Returns the type of a message by its length and first bytes. Undefined for other messages. */
+/** Identifies a handshake message by its length and header. Returns undefined for anything else. */
 export function typeOf(bytes: Uint8Array): MessageType | undefined {
   const type = (Object.keys(TYPE) as MessageType[]).find((name) => TYPE[name] === bytes[MAGIC.length])
   return type !== undefined && isMessage(type, bytes) ? type : undefined
@@ -55,7 +55,7 @@ export function writeM1(random: Uint8Array, publicKey: Uint8Array): Uint8Array {
   return concat([head('m1'), random, publicKey])
 }
 
-/** Returns the key. */
+/** Returns the initiator's ephemeral public key. */
 export function readM1(bytes: Uint8Array): Uint8Array | undefined {
   return isMessage('m1', bytes) ? bytes.subarray(HEAD + RANDOM_BYTES) : undefined
 }
@@ -80,7 +80,7 @@ export function writeM3(box: Uint8Array): Uint8Array {
   return concat([head('m3'), box])
 }
 
-/** Returns the box. */
+/** Returns the encrypted box. */
 export function readM3(bytes: Uint8Array): Uint8Array | undefined {
   return isMessage('m3', bytes) ? bytes.subarray(COVERED.m3) : undefined
 }
@@ -95,7 +95,7 @@ export function writeAuth({ publicKey, signature }: Auth): Uint8Array {
   return concat([publicKey, signature])
 }
 
-/** The content always has the right length, because the box has. */
+/** Needs no length check, because the box that held this content has a fixed length. */
 export function readAuth(bytes: Uint8Array): Auth {
   const at = SIZES.signaturePublicKey
   return { publicKey: bytes.slice(0, at), signature: bytes.slice(at) }

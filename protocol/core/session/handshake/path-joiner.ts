@@ -1,5 +1,6 @@
-// Adds paths to a link without another handshake: each peer sends a MAC with the link's keys over the binding of the new channel. The
-// initiator uses even path numbers and the responder odd ones, each number once. So records of different paths never share a key.
+// Adds a path to a link without another handshake. Each peer sends a MAC over the new channel's binding, keyed with the
+// link's path secret. The initiator assigns even path numbers and the responder odd ones. No number is used twice, so
+// records on different paths never share a key.
 
 import { equalBytes, Reader } from '../../base/bytes.ts'
 import { equalMacs, concat, type Suite } from '../../crypto/suite.ts'
@@ -8,17 +9,17 @@ import { type Dropped, dropped, other, type Role, type Session } from './session
 import { expand, takeSecret, wipe, PATH_ACCEPT, PATH_JOIN } from './key-schedule.ts'
 import { COVERED, HEAD, head, isMessage, LINK_ID_BYTES, RANDOM_BYTES } from './layout.ts'
 
-/** The path of the handshake. */
+/** The number of the path on which the handshake ran. */
 export const FIRST_PATH = 0
 const PATH_MAX = 0xffff
-/** Channels whose last join is remembered. Older numbers are rejected on all other channels. */
+/** How many channels we remember the last join for. On any other channel, older path numbers are rejected. */
 const CHANNELS_MAX = 8
 
 /** The part of a session that joins need. */
 export type Joinable = Pick<Session, 'role' | 'link' | 'paths'>
 
 export type JoinAnswer =
-  /** `again`: the same join came again, because the answer was lost. */
+  /** `again` is true if the peer repeated its join because our answer was lost. */
   | {
       readonly kind: 'accepted'
       readonly accept: Uint8Array
@@ -30,9 +31,9 @@ export type JoinAnswer =
 /** A join that waits for the peer's answer. */
 export interface Join {
   readonly path: number
-  /** Send this, and repeat it until an answer comes. */
+  /** The host sends this message, and repeats it until an answer arrives. */
   readonly message: Uint8Array
-  /** Whatever the bytes are, this resolves. */
+  /** Handles the peer's answer. Invalid input results in a drop, never in a rejection. */
   receive(bytes: Uint8Array): Promise<{ readonly kind: 'joined'; readonly path: number } | Dropped>
 }
 
@@ -50,10 +51,10 @@ export class PathJoiner {
   #next: number
   /** The last join of each channel. Channels that are joined at the same time may be accepted in any order. */
   #accepted: readonly Accepted[] = []
-  /** Numbers up to this one are rejected on channels that are not in `accepted`. */
+  /** Path numbers up to this one are rejected on channels that are not in `#accepted`. */
   #over = FIRST_PATH
 
-  /** Takes the session's path secret. */
+  /** Takes ownership of the session's path secret. */
   constructor(suite: Suite, session: Joinable) {
     this.#suite = suite
     this.#link = { role: session.role, link: session.link.slice() }
@@ -82,7 +83,7 @@ export class PathJoiner {
     return { path, message, receive }
   }
 
-  /** Whatever the bytes are, this resolves. */
+  /** Handles a join from the peer. Invalid input results in a drop, never in a rejection. */
   async receive(bytes: Uint8Array, binding: Binding): Promise<JoinAnswer> {
     const received = bytes.slice()
     const join = readJoining('join', received)

@@ -1,5 +1,6 @@
-// The side that answers a handshake. It answers M1 with M2, and a good M3 proves who the initiator is. Nothing is proven before, so the
-// host's `admits` limits how many first messages are answered.
+// The responder's side of the three-message handshake. It answers M1 with M2, and learns who the initiator is from M3.
+// Until then the initiator is unauthenticated, so the host's `admits` callback limits how many first messages get an
+// answer.
 
 import { equalBytes } from '../../base/bytes.ts'
 import { concat, type Suite } from '../../crypto/suite.ts'
@@ -12,12 +13,12 @@ import { coveredM2, RANDOM_BYTES, readAuth, readM1, readM3, writeAuth } from './
 export interface ResponderOptions {
   readonly identity: Identity
   readonly binding: Binding
-  /** Returns false if no handshake can be answered now. Called before any public-key operation. */
+  /** Called before any public-key operation. Return false to drop the handshake. */
   readonly admits?: () => boolean
 }
 
 export type ResponderAnswer =
-  /** Also if the same M1 comes again, because the M2 was lost. */
+  /** Also returned when the peer repeats its M1 because our M2 was lost. */
   | { readonly kind: 'answer'; readonly m2: Uint8Array }
   | { readonly kind: 'established'; readonly session: Session }
   | Dropped
@@ -48,7 +49,7 @@ export class Responder {
     this.#binding = binding
   }
 
-  /** Never rejects, whatever the bytes are. */
+  /** Handles a message from the peer. Invalid input results in a drop, never in a rejection. */
   async receive(bytes: Uint8Array): Promise<ResponderAnswer> {
     const received = bytes.slice()
     const box = readM3(received)
@@ -83,7 +84,7 @@ export class Responder {
     wipe(keys.responder)
     const m2 = concat([front, box])
     const h3 = await hash.sha256(h2, box)
-    // Another M1 may have been answered meanwhile. The first one counts.
+    // Another M1 may have been answered during the awaits. The first one wins.
     if (this.#state !== state) {
       wipe(keys.initiator, keys.master)
       return dropped('unexpected')

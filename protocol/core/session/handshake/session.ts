@@ -1,16 +1,18 @@
-// The result of a handshake: common secrets, and the identity of the peer.
+// The outcome of a handshake: either a session, which holds the shared secrets and the peer's identity, or the reason
+// why a message was dropped. An invalid message never throws and never changes state, so an attacker cannot abort a
+// handshake by injecting one.
 
 import type { Hash } from '../../crypto/suite.ts'
 import { linkSecrets, wipe } from './key-schedule.ts'
 
 export const HANDSHAKE_DROPS = [
-  'malformed', // wrong length, magic, type or flags, or something not zero that must be
+  'malformed', // wrong length, magic, type or flags
   'unexpected', // a valid message, but not the expected one
-  'rate-limited', // the host will not spend a key encapsulation now
+  'rate-limited', // the host cannot afford a key encapsulation at the moment
   'not-a-key', // an invalid encapsulation key or ciphertext
-  'unopened', // a box that cannot be decrypted: another transcript, or other keys
+  'unopened', // the box failed to decrypt, because the transcript or the keys differ
   'wrong-peer', // another peer answered
-  'signature', // not made by this key over this transcript
+  'signature', // the signature does not match the key and the transcript
   'mac', // a join with a wrong MAC
   'replayed', // a path number that was used before
 ] as const
@@ -30,21 +32,24 @@ export type Role = 'initiator' | 'responder'
 
 export const other = (role: Role): Role => (role === 'initiator' ? 'responder' : 'initiator')
 
-/** The record layer, key updates and path joins take the secrets, each once. */
+/**
+ * The record layer, the key updater and the path joiner each take ownership of their secrets, which can happen only
+ * once.
+ */
 export interface Session {
   readonly role: Role
   readonly peer: Uint8Array
-  /** Identifies the session. Not secret. */
+  /** Identifies the session. It is not secret. */
   readonly link: Uint8Array
   /** The first traffic secrets, for protocol/core/session/records/. */
   readonly send: Uint8Array
   readonly receive: Uint8Array
-  /** For key updates, and for joining further paths. */
+  /** The secrets for key updates and for adding paths. */
   readonly root: Uint8Array
   readonly paths: Uint8Array
 }
 
-/** Erases the master secret. */
+/** Derives the session's secrets, and erases the master secret. */
 export async function makeSession(
   hash: Hash,
   master: Uint8Array,
@@ -63,7 +68,7 @@ export async function makeSession(
   }
 }
 
-/** Erases the secrets that were not taken. */
+/** Erases any secrets that nobody has taken ownership of. */
 export function eraseSession({ send, receive, root, paths }: Session): void {
   wipe(send, receive, root, paths)
 }

@@ -1,7 +1,9 @@
-// Reads the certificate's fingerprint from a session description. It binds a direct connection to its link.
+// Reads the DTLS certificate's fingerprint from a session description. The fingerprint binds a direct connection to its
+// link.
 //
-// Of several fingerprints, the browser chooses which it checks (RFC 8122, section 5.1). A line that we skip could name an attacker's
-// certificate, so all lines must be the same. Firefox ESR 153 writes one line, with SHA-256.
+// If a description has several fingerprints, the browser chooses which one to check (RFC 8122, section 5.1). A line
+// that we skipped could name an attacker's certificate, so we require all lines to be identical. Firefox ESR 153 writes
+// a single SHA-256 line.
 
 const ANY_LINE = /^[ \t]*a[ \t]*=[ \t]*fingerprint.*/gim
 const SHA_256_LINE = /^a=fingerprint:sha-256 ([0-9a-f]{2}(?::[0-9a-f]{2}){31})$/

@@ -1,10 +1,17 @@
-// Decides when two peers make a handshake, on which path, and how the keys reach all paths between them. See README.md.
+// Decides when two peers run a handshake, which path carries it, and how the resulting keys are extended to their other
+// paths.
+//
+// The machine does no cryptography itself. It asks the host to `begin` a task (dial, answer, join or accept), `feed`s
+// it the peer's messages, and receives the outcome as a `result`. A handshake always runs over a relay path. Every
+// other path, including a direct connection, is then added to the session with a short join. README.md covers the case
+// where both peers dial at once.
 //
 // Invariants
-// 1. At most one session is current. Records are encrypted under no other.
-// 2. There is at most one handshake of ours, and one of the peer on each path. Each ends: established or given up.
-// 3. A path has a number of the current session, or none.
-// 4. A message ends nothing that works, unless its sender proved the peer's keys.
+// 1. At most one session is current, and records are encrypted only under that session.
+// 2. We have at most one handshake in progress, and the peer at most one per path. Each is eventually established or
+//    abandoned.
+// 3. A path either has a number in the current session, or has no number.
+// 4. A message cannot tear down a working session or path unless its sender has proved that it holds the peer's keys.
 
 import { backoffMs } from '../../base/backoff.ts'
 import { equalBytes } from '../../base/bytes.ts'
@@ -13,32 +20,44 @@ import type { Role, HandshakeDrop } from '../handshake/session.ts'
 import type { PathName } from '../../base/traffic.ts'
 import type { MessageType } from '../handshake/layout.ts'
 
-/** The first message of a handshake is repeated after this time. It doubles up to the maximum. */
+/** An unanswered handshake message is resent after this time, with exponential backoff up to the maximum. */
 const HANDSHAKE_RESEND_MS = 1_000
 const HANDSHAKE_RESEND_MAX_MS = 8_000
-/** If both peers start a handshake, the winner's goes on alone for this many tries. Then its messages may be getting lost. */
+/**
+ * When both peers start a handshake at once, the winner ignores the other's for this many attempts. After that, it
+ * assumes that its own messages are being lost.
+ */
 const CROSSED_DIAL_TRIES = 2
-/** After this many tries (1 + 2 + 4 s) the handshake moves to another room, if there is one. This room may lose messages. */
+/**
+ * After this many attempts (1 + 2 + 4 s), the handshake moves to another shared room if there is one, in case this room
+ * is losing messages.
+ */
 const DIAL_TRIES = 3
-/** A path is given up after this many unanswered joins: 1 + 2 + 4 s. */
+/** A path is abandoned after this many unanswered joins (1 + 2 + 4 s). */
 const PATH_JOIN_TRIES = 3
-/** Peers make a new handshake after this time. A stolen session is useless from then on. */
+/** Peers repeat the handshake after this time, which limits how long a stolen session is useful. */
 export const SESSION_LIFE_MS = 24 * 3_600_000
-/** If the peer has joined no path after this time, and messages wait, the client starts a handshake itself. */
+/**
+ * If messages are waiting and the initiator has not joined any path after this time, the responder starts a new
+ * handshake itself.
+ */
 const PATH_JOIN_WAIT_MS = 3_000
 
 interface KeyExchangeConfig {
-  /** Of two handshakes that both sides start at once, ours goes on. True on exactly one side. */
+  /** True on exactly one side. When both peers dial at once, the handshake of that side continues. */
   readonly wins: boolean
 }
 
 /** The result of a task. A task is one part of a handshake, with its keys and its state. */
 export type TaskResult =
-  /** A message to send, and to send again while no answer comes: M1, M2 or a join. `isSent`: the peer got it with our hello. */
+  /**
+   * An M1, M2 or join to send, and to resend until it is answered. `isSent` means that the peer already received it as
+   * our hello.
+   */
   | { readonly kind: 'send'; readonly bytes: Uint8Array; readonly isSent?: boolean }
-  /** The same message again, because the peer repeated its own. */
+  /** A reply to resend, because the peer repeated its own message. */
   | { readonly kind: 'repeat'; readonly bytes: Uint8Array }
-  /** The initiator's reply is M3. */
+  /** The handshake has succeeded. For the initiator, `reply` is M3. */
   | { readonly kind: 'established'; readonly role: Role; readonly reply: Uint8Array | undefined }
   | { readonly kind: 'joined'; readonly number: number; readonly reply: Uint8Array | undefined }
   | { readonly kind: 'drop'; readonly reason: HandshakeDrop }
@@ -46,7 +65,7 @@ export type TaskResult =
   | { readonly kind: 'impossible' }
 
 export type KeyExchangeInput =
-  /** There is something to send to the peer. */
+  /** The host has something to send to the peer. */
   | { readonly kind: 'wanted' }
   /** Paths are numbered by the host. A number is never used again. */
   | { readonly kind: 'pathUp'; readonly path: number; readonly via: PathName }
@@ -58,11 +77,11 @@ export type KeyExchangeInput =
       readonly bytes: Uint8Array
     }
   | { readonly kind: 'result'; readonly task: number; readonly result: TaskResult }
-  /** A record was opened: the first of this session on this path. */
+  /** The first record of this session on this path was decrypted. */
   | { readonly kind: 'heard'; readonly session: number; readonly path: number }
-  /** An ordered channel brought something that is not its next record. */
+  /** An ordered channel delivered something other than its next record. */
   | { readonly kind: 'broken'; readonly path: number }
-  /** The peer has acknowledged nothing for long. It may be unable to open our records. */
+  /** The peer has not acknowledged anything for a long time, so it may be unable to decrypt our records. */
   | { readonly kind: 'unanswered' }
   | { readonly kind: 'wake' }
 
@@ -79,30 +98,33 @@ export type KeyExchangeEffect =
   | { readonly kind: 'feed'; readonly task: number; readonly bytes: Uint8Array }
   | { readonly kind: 'end'; readonly task: number }
   | { readonly kind: 'transmit'; readonly path: number; readonly bytes: Uint8Array }
-  /** Erase this session. A session has the number of the task that made it. */
+  /** Erase this session. A session's number is that of the task which established it. */
   | { readonly kind: 'retire'; readonly session: number }
-  /** Records on this path belong to this session from now on, under this number. */
+  /** From now on, records on this path belong to this session and use this path number. */
   | { readonly kind: 'attach'; readonly session: number; readonly path: number; readonly number: number }
-  /** Records may be sent on this path. `first`: send one at once, so that the peer may send too. */
+  /**
+   * Records may now be sent on this path. If `first` is set, send one immediately so that the peer can open its side
+   * too.
+   */
   | { readonly kind: 'open'; readonly path: number; readonly first: boolean }
   | { readonly kind: 'detach'; readonly path: number }
-  /** The path is of no use. A direct connection must be made again. */
+  /** The path is unusable. If it is a direct connection, it must be set up again. */
   | { readonly kind: 'giveUp'; readonly path: number }
   | { readonly kind: 'drop'; readonly reason: HandshakeDrop }
 
 interface SessionState {
-  /** The task that made it. */
+  /** The id of the task that established the session. */
   readonly id: number
   readonly role: Role
-  /** The path of its handshake. */
+  /** The path on which the handshake ran. */
   readonly path: number
   readonly sinceMs: number
 }
 
-/** A task whose message is sent again until an answer comes. */
+/** A task whose message is resent until an answer arrives. */
 interface ResendingTask {
   readonly task: number
-  /** Undefined while the message is being made. */
+  /** Undefined while the host is still creating the message. */
   message?: Uint8Array
   tries: number
   dueAtMs?: number
@@ -111,9 +133,9 @@ interface ResendingTask {
 interface PathState {
   readonly id: number
   readonly via: PathName
-  /** The session has a number for this path. */
+  /** True if the session has assigned a number to this path. */
   attached: boolean
-  /** Records may be sent. */
+  /** True if records may be sent on this path. */
   open: boolean
   join: ResendingTask | undefined
 }
@@ -123,14 +145,14 @@ interface PathKeysOwner {
   emit(effect: KeyExchangeEffect): void
 }
 
-/** The session cannot be joined any more. A new handshake is needed. */
+/** `lost` means that no more paths can be added to the session, so a new handshake is needed. */
 type SessionOutcome = 'lost' | undefined
 
 /** Tracks the paths of one link, and extends the session to them through our joins and the peer's. */
 class PathKeys {
   readonly #owner: PathKeysOwner
   readonly #paths = new Map<number, PathState>()
-  /** Joins of the peer that are being checked: the path of each task. */
+  /** The peer's joins that are being verified, as a map from task to path. */
   readonly #accepting = new Map<number, number>()
 
   constructor(owner: PathKeysOwner) {
@@ -146,7 +168,7 @@ class PathKeys {
     return [...this.#paths.values()].findLast(({ via }) => via === 'relay')
   }
 
-  /** Returns the next relay path in turn. Undefined if there is no other one. */
+  /** Returns the next relay path in rotation, or undefined if there is no other. */
   relayAfter(id: number): PathState | undefined {
     const relays = [...this.#paths.values()].filter(({ via }) => via === 'relay')
     const next = relays.at(relays.findIndex((path) => path.id === id) - 1)
@@ -182,7 +204,8 @@ class PathKeys {
 
   /** Moves all paths to a new session. */
   adopt(session: SessionState): void {
-    // Joins that are still being checked are of the old session. Their numbers must not be taken for numbers of the new one.
+    // Joins that are still being verified belong to the old session. Their path numbers must not be used in the new
+    // one.
     for (const task of this.#accepting.keys()) this.#owner.emit({ kind: 'end', task })
     this.#accepting.clear()
     for (const path of this.#paths.values()) {
@@ -220,7 +243,10 @@ class PathKeys {
     }
   }
 
-  /** Returns false if the message is no answer to a join of ours, and there is no session that the peer could join. */
+  /**
+   * Returns false if the message is unexpected: an answer to a join that we did not send, or a join while there is no
+   * session.
+   */
   receive(
     type: 'join' | 'accept',
     path: PathState,
@@ -292,7 +318,7 @@ class PathKeys {
     if (result.reply !== undefined) this.#owner.emit({ kind: 'transmit', path: id, bytes: result.reply })
     this.#endJoin(path)
     this.#attach(path, session, result.number)
-    // A direct connection opens with the first record that comes on it: see README.md.
+    // A direct connection opens only when the first record arrives on it (see README.md).
     if (path.via === 'relay') this.open(path, false)
   }
 
@@ -344,12 +370,18 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   readonly #paths: PathKeys
   #session: SessionState | undefined
   #dial: Dial | undefined
-  /** By path. A peer that joins several rooms sends a first message with each join, but continues only one of them. */
+  /**
+   * The peer's handshakes, by path. A peer that joins several rooms sends an M1 with each join, but continues only one
+   * of them.
+   */
   readonly #answers = new Map<number, Answer>()
-  /** The handshake that made the session. It is kept until the peer has M3 for sure. */
+  /**
+   * The handshake that produced the session. We keep it so that we can resend M3, until we know that the peer has
+   * received it.
+   */
   #finished: { readonly task: number; readonly path: number } | undefined
   #isWanted = false
-  /** The session must be replaced. */
+  /** True if the session must be replaced. */
   #isStale = false
   /** When to start a handshake if the peer has not joined a path by then. */
   #strandedAtMs: number | undefined
@@ -361,7 +393,10 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     this.#paths = new PathKeys({ newTask: () => ++this.#tasks, emit: (effect) => this.#emit(effect) })
   }
 
-  /** True while a handshake or a join is under way. Records that cannot be opened yet may be openable after it. */
+  /**
+   * True while a handshake or a join is in progress. Records that cannot be decrypted yet may become readable when it
+   * completes.
+   */
   get isBusy(): boolean {
     return this.#dial !== undefined || this.#answers.size > 0 || this.#paths.isJoining
   }
@@ -425,7 +460,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   #dialIfNeeded(): void {
     const { relay, isAnyOpen } = this.#paths
     if (!this.#isWanted || this.#dial !== undefined || relay === undefined) return
-    // Each side may be answering a message that came with a join of the other. So the winner does not rely on a handshake in another room.
+    // Each side may be answering the hello that came with the other's join, so the winner does not rely on a handshake
+    // in another room.
     if (this.#config.wins ? this.#answers.has(relay.id) : this.#answers.size > 0) return
     if (this.#session === undefined || this.#isStale) this.#beginDial(relay.id)
     else if (isAnyOpen) this.#isWanted = false
@@ -437,7 +473,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     this.#emit({ kind: 'begin', task, as: 'dial', path })
   }
 
-  /** True if only the peer may join paths, and it has not joined any. */
+  /** True if we depend on the initiator to join a path, and it has not joined any. */
   get #isStranded(): boolean {
     if (this.#session?.role !== 'responder' || !this.#isWanted || this.#isStale) return false
     return this.#paths.relay !== undefined && !this.#paths.isAnyOpen
@@ -458,7 +494,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     if (path === undefined) return this.#unexpected()
     switch (type) {
       case 'm1':
-        // A direct connection does not show the peer's session, and so carries no handshake.
+        // A direct connection does not reveal the peer's room session, so it cannot carry a handshake.
         return path.via === 'relay' ? this.#dialled(id, bytes) : this.#unexpected()
       case 'm2': {
         const ours = [this.#dial, this.#finished].find((dial) => dial?.path === id)
@@ -478,9 +514,9 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     const known = this.#answers.get(path)
     if (known !== undefined && equalBytes(known.first, first)) return this.#feed(known.task, first)
     if (this.#dial !== undefined) {
-      // Both sides started. The winner's handshake goes on, unless the peer seems not to hear it.
+      // Both sides dialled. The winner's handshake continues, unless the peer does not seem to be receiving it.
       if (this.#config.wins && this.#dial.tries <= CROSSED_DIAL_TRIES) return
-      // The winner keeps its own too: the loser gives up its own as soon as it hears the winner's on the same path.
+      // The winner never abandons its own handshake. The loser does, as soon as the winner's arrives on the same path.
       if (!this.#config.wins && this.#dial.path === path) this.#endDial()
       this.#isWanted = true // In case the peer's handshake fails.
     }
@@ -541,7 +577,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       case 'impossible':
         return this.#endAnswer(answer.path)
       case 'drop':
-        // After M2 a forged message changes nothing: the right M3 may still come.
+        // Once we have sent M2, a forged message must not end the handshake, because the real M3 may still arrive.
         if (answer.message === undefined) this.#endAnswer(answer.path)
     }
   }

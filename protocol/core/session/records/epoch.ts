@@ -1,12 +1,16 @@
-// The keys of one direction in one epoch. An epoch is a generation and a step. A new secret begins a generation. Within it, each step
-// hashes the secret forward, and never back. All channels of a direction step together, so an idle channel keeps no old keys.
+// The keys of one direction in one epoch. An epoch consists of a generation and a step. A key update starts a new
+// generation, and within a generation each step ratchets the secret forward with a one-way hash. All channels of a
+// direction step together, so an idle channel does not keep old keys alive.
 
 import { type AeadKey, type Hash, SIZES, type Suite } from '../../crypto/suite.ts'
 import { expand, wipe, RECORD_IV, RECORD_KEY, RECORD_STEP } from '../handshake/key-schedule.ts'
 
-/** The generation and the step have four bits each in a record. */
+/** A record header has four bits each for the generation and the step. */
 const MODULUS = 16
-/** How many steps ahead a sender may be. With as many steps behind and the current one, four bits are unique. */
+/**
+ * How many steps ahead of us a sender may be. Together with the current step and eight behind it, that fills the four
+ * bits.
+ */
 export const STEPS_AHEAD_MAX = 7
 export const EPOCHS_BEHIND_MAX = 8
 
@@ -22,14 +26,14 @@ export class EpochKeys {
   readonly #channels = new Map<number, ChannelKey>()
   #erased = false
 
-  /** Takes over the secret, and erases it later. */
+  /** Takes ownership of the secret, and erases it later. */
   constructor(secret: Uint8Array, generation: number, step: number) {
     this.#secret = secret
     this.generation = generation
     this.step = step
   }
 
-  /** The epoch in a record's header. */
+  /** The epoch as it appears in a record header. */
   get byte(): number {
     return ((this.generation % MODULUS) << 4) | (this.step % MODULUS)
   }
@@ -55,7 +59,7 @@ export class EpochKeys {
     return new EpochKeys(secret, this.generation, this.step + 1)
   }
 
-  /** Returns how many steps the header's epoch is after this one. Undefined if it is of another generation. */
+  /** Returns how many steps the given epoch is ahead of this one, or undefined if it belongs to another generation. */
   stepsTo(byte: number): number | undefined {
     if (byte >>> 4 !== this.generation % MODULUS) return undefined
     return ((byte % MODULUS) - (this.step % MODULUS) + MODULUS) % MODULUS
@@ -68,7 +72,7 @@ export class EpochKeys {
     this.#channels.clear()
   }
 
-  /** Throws if the keys are erased, because keys made of zeros are public. */
+  /** Throws if the keys have been erased, because anyone could compute keys that are derived from zeros. */
   #check(): void {
     if (this.#erased) throw new TypeError('these keys are erased')
   }

@@ -1,9 +1,9 @@
-// Key updates of a link. The initiator sends a new X-Wing key as a record, the responder answers, and both mix the new secret into the old
-// one. After that, stolen keys are useless to an attacker that only listens.
+// Updates the keys of a link. The initiator sends a new X-Wing public key in a record, the responder encapsulates to
+// it, and both mix the new secret into the old one. After that, stolen keys are useless to a passive attacker.
 //
-// The responder receives with the new keys as soon as it answers, and sends with them when the initiator has used them. The initiator does
-// both when it gets the answer. So a record never arrives before its keys. Both send `rekeyDone` with the new keys, in case there is
-// nothing else to send.
+// The responder can receive with the new keys as soon as it answers, but sends with them only after the initiator has
+// used them. The initiator switches both directions when it gets the answer. This order ensures that a record never
+// arrives before its keys. Both sides then send `rekeyDone` with the new keys, in case they have nothing else to send.
 
 import { equalBytes } from '../../base/bytes.ts'
 import { concat, SIZES, type Suite } from '../../crypto/suite.ts'
@@ -18,7 +18,7 @@ export const OFFER_BYTES = GENERATION_BYTES + SIZES.kemPublicKey
 export const ANSWER_BYTES = GENERATION_BYTES + SIZES.kemCiphertext
 
 export type RekeyAnswer =
-  /** Encrypt and send this. Its keys are already in place. */
+  /** A record for the host to encrypt and send. The keys for it are already in place. */
   | { readonly kind: 'send'; readonly type: RecordType; readonly body: Uint8Array }
   | { readonly kind: 'nothing' }
   | { readonly kind: 'drop'; readonly reason: 'malformed' | 'unexpected' | 'not-a-key' }
@@ -46,7 +46,7 @@ export class KeyUpdater {
   #offered: Offered | undefined
   #answered: { readonly offer: Uint8Array; readonly answer: Uint8Array } | undefined
 
-  /** Takes over the session's root secret. */
+  /** Takes ownership of the session's root secret. */
   constructor(suite: Suite, layer: RecordLayer, session: Pick<Session, 'role' | 'root'>, nowMs: number) {
     this.#suite = suite
     this.#layer = layer
@@ -55,7 +55,10 @@ export class KeyUpdater {
     this.#sinceMs = nowMs
   }
 
-  /** Returns true if it is time for `offer`. Only the initiator offers, so offers never cross. An unused link keeps its keys. */
+  /**
+   * Returns true if a key update is due. Only the initiator makes offers, so two offers never cross. An idle link keeps
+   * its keys.
+   */
   due(nowMs: number): boolean {
     if (this.#role !== 'initiator' || !this.#layer.settled || this.#layer.bytes === 0) return false
     return nowMs - this.#sinceMs >= REKEY_MS || this.#layer.bytes >= REKEY_BYTES
@@ -76,7 +79,7 @@ export class KeyUpdater {
     return body === undefined ? { kind: 'nothing' } : { kind: 'send', type: 'rekeyOffer', body }
   }
 
-  /** Receives a record of a key update. Never rejects, whatever the bytes are. */
+  /** Handles a key update record. Invalid input results in a drop, never in a rejection. */
   async receive(type: RecordType, bytes: Uint8Array, nowMs: number): Promise<RekeyAnswer> {
     const body = bytes.slice()
     if (type === 'rekeyOffer') return this.#answer(body, nowMs)

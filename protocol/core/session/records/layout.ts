@@ -1,19 +1,26 @@
-// A record: `type 1 ‖ epoch 1 ‖ sequence 6 ‖ ciphertext ‖ tag 16`. The first eight bytes are authenticated, not encrypted.
+// The layout of a record: `type 1 ‖ epoch 1 ‖ sequence 6 ‖ ciphertext ‖ tag 16`. The eight header bytes are
+// authenticated but not encrypted.
 
 import { SIZES } from '../../crypto/suite.ts'
 import { PAYLOAD_AT } from '../../wire/frame-registry.ts'
 
 export const HEADER_BYTES = 8
 export const OVERHEAD_BYTES = HEADER_BYTES + SIZES.tag
-/** The buffer of a record has this many free bytes in front. A relayed frame's header goes there, so the record is not copied. */
+/**
+ * A record's buffer reserves this many bytes at the front, so that a relay header can be added without copying the
+ * record.
+ */
 export const RECORD_FRONT_BYTES = PAYLOAD_AT
 export const SEQUENCE_MAX = 2 ** 48 - 1
 
-/** Numbers are never reused. Handshake messages begin with 'W' (0x57), which is no record type. */
+/**
+ * Record types. Numbers are never reused. Handshake messages begin with 'W' (0x57), so they cannot be mistaken for
+ * records.
+ */
 export const RECORD = {
   data: 0x01, // link frames
   rekeyOffer: 0x02, // an X-Wing public key
-  rekeyAnswer: 0x03, // a ciphertext to it
+  rekeyAnswer: 0x03, // the ciphertext encapsulated to that key
   rekeyDone: 0x04, // empty: the first record with the new keys, from each side
 } as const
 export type RecordType = keyof typeof RECORD
@@ -44,7 +51,7 @@ export function readHeader(bytes: Uint8Array): Header | undefined {
   return { type, epoch: view.getUint8(1), sequence: view.getUint16(2) * 2 ** 32 + view.getUint32(4) }
 }
 
-/** As in TLS: the sequence number, XORed into the end of the IV. */
+/** Builds the nonce as TLS does, by XORing the sequence number into the end of the IV. */
 export function nonceOf(iv: Uint8Array, header: Uint8Array): Uint8Array {
   const nonce = iv.slice()
   for (let i = 0; i < 6; i++)

@@ -1,5 +1,5 @@
-// Decrypts records: finds the keys of each, checks its number, and keeps old keys for records that
-// are still on their way. Nothing changes before a record is authenticated.
+// Decrypts records. It finds the keys for each record's epoch, checks its sequence number, and retains old keys for
+// records that are still in flight. No state changes until a record has been authenticated.
 
 import type { Suite } from '../../crypto/suite.ts'
 import { EPOCHS_BEHIND_MAX, EpochKeys, STEPS_AHEAD_MAX } from './epoch.ts'
@@ -7,16 +7,16 @@ import { HEADER_BYTES, type Header, nonceOf, type RecordType, readHeader } from 
 
 const RECORD_DROPS = [
   'malformed', // too short, or of an unknown type
-  'closed', // the path or the link is closed
-  'epoch', // its keys are not known yet, or are erased
-  'out-of-order', // not the next one on an ordered channel
-  'unopened', // cannot be decrypted: changed, or encrypted with other keys
-  'replayed', // received before, or too old to know
+  'closed', // the path or the link has been closed
+  'epoch', // the record's keys are not known yet, or have been erased
+  'out-of-order', // not the next record on an ordered channel
+  'unopened', // decryption failed, because the record was modified or uses other keys
+  'replayed', // already received, or too old for the replay window
 ] as const
 
 export type RecordDrop = (typeof RECORD_DROPS)[number]
 
-/** Old keys are erased after this time. No record takes longer, on any path. */
+/** Old keys are erased after this time, which is longer than a record can be in flight on any path. */
 export const OLD_EPOCH_MS = 30_000
 
 export interface OpenedRecord {
@@ -40,8 +40,8 @@ interface Old {
 }
 
 /**
- * Keys that may open a record. `chain`: the steps from known keys to them, empty for known keys.
- * `after`: the old keys from which the chain starts, if their generation is over.
+ * Keys that may decrypt a record. `chain` holds the ratchet steps from keys that we already have, and is empty if none
+ * were needed. `after` is set if the chain starts from a generation that has been replaced.
  */
 interface Candidate {
   readonly keys: EpochKeys
@@ -62,17 +62,17 @@ export class RecordReceiver {
     this.#keys = new EpochKeys(secret, 0, 0)
   }
 
-  /** True while the peer has not used a new secret. */
+  /** True if we have a new secret that the peer has not used yet. */
   get awaiting(): boolean {
     return this.#fresh !== undefined
   }
 
-  /** When the next old keys are erased. */
+  /** When the next set of old keys is due to be erased. */
   get wakeAtMs(): number | undefined {
     return this.#old.length === 0 ? undefined : Math.min(...this.#old.map(({ untilMs }) => untilMs))
   }
 
-  /** Call this for one record at a time. Never rejects, whatever the bytes are. */
+  /** Calls must not overlap. Invalid input results in a drop, never in a rejection. */
   async open(
     channel: number,
     ordered: boolean,
@@ -99,7 +99,7 @@ export class RecordReceiver {
     return { kind: 'opened', type: header.type, body, renewed }
   }
 
-  /** Takes over a new secret, which the peer may use from now on. */
+  /** Takes ownership of a new secret, which the peer may use from now on. */
   renew(secret: Uint8Array): void {
     this.#fresh = new EpochKeys(secret, this.#keys.generation + 1, 0)
   }
@@ -144,7 +144,7 @@ export class RecordReceiver {
     return { keys, chain }
   }
 
-  /** The sender uses the last keys of the chain. All others are old now. */
+  /** Advances to the last keys of the chain, and retires all earlier ones. */
   #move(chain: readonly EpochKeys[], nowMs: number): void {
     const latest = chain.at(-1)
     if (latest === undefined) return
@@ -155,7 +155,7 @@ export class RecordReceiver {
     this.#keys = latest
   }
 
-  /** Late steps of an old generation are kept as long as the keys before them. */
+  /** Stores late steps of an old generation. They expire together with the keys that they were derived from. */
   #remember(chain: readonly EpochKeys[], after: Old): void {
     const at = this.#old.indexOf(after)
     const late = chain.map((keys) => ({ keys, untilMs: after.untilMs })).reverse()
@@ -179,16 +179,19 @@ export class RecordReceiver {
   }
 }
 
-/** Relays and data channels reorder by far less. A record that is later than this counts as lost. */
+/**
+ * The size of the replay window. Relays and data channels reorder far less than this, so an older record counts as
+ * lost.
+ */
 export const WINDOW = 1024
 const WORD = 32
 
-/** Remembers which sequence numbers arrived: the highest, and one bit for each of those just below it. */
+/** A sliding window over sequence numbers: the highest number seen, and a bitmap of the numbers just below it. */
 export class ReplayWindow {
   readonly #bits = new Uint32Array(WINDOW / WORD)
   #highest = -1
 
-  /** Returns true the first time for each number. Call it only after the record was authenticated. */
+  /** Returns true the first time that it sees a number. Call it only after the record has been authenticated. */
   take(sequence: number): boolean {
     if (sequence <= this.#highest - WINDOW) return false
     this.#advance(sequence)
@@ -200,7 +203,7 @@ export class ReplayWindow {
     return true
   }
 
-  /** Forgets the numbers whose places the new ones take. */
+  /** Slides the window forward, clearing the bits that the new numbers reuse. */
   #advance(sequence: number): void {
     if (sequence <= this.#highest) return
     const from = sequence - this.#highest > WINDOW ? sequence - WINDOW + 1 : this.#highest + 1

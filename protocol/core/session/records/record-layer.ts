@@ -9,8 +9,8 @@ import { type DroppedRecord, type OpenedRecord, RecordReceiver } from './receive
 import { RecordSender } from './sender.ts'
 
 /**
- * Part of a path with its own keys and sequence numbers. A record does not name its channel. The receiver knows where it arrived.
- * `ordered`: true only for channels that are reliable and in order.
+ * A part of a path that has its own keys and sequence numbers. Records do not name their channel, because the receiver
+ * knows where each one arrived. Set `ordered` only for channels that are reliable and in order.
  */
 export interface RecordChannel {
   readonly path: number
@@ -21,7 +21,7 @@ export interface RecordChannel {
 const PATH_MAX = 0xffff
 const LANE_MAX = 0xff
 
-/** The secrets of a new generation. The record layer takes them over. */
+/** The traffic secrets of a new generation. The record layer takes ownership of them. */
 export interface Traffic {
   readonly send: Uint8Array
   readonly receive: Uint8Array
@@ -37,7 +37,7 @@ export class RecordLayer {
   #closed = false
   #bytes = 0
 
-  /** Takes over the session's traffic secrets, so a session has one record layer. */
+  /** Takes ownership of the session's traffic secrets, so a session can have only one record layer. */
   constructor(suite: Suite, session: Pick<Session, 'send' | 'receive'>) {
     this.#sending = new RecordSender(suite, takeSecret(session.send))
     this.#receiving = new RecordReceiver(suite, takeSecret(session.receive))
@@ -69,10 +69,13 @@ export class RecordLayer {
     return sealed
   }
 
-  /** Decrypts a record. Never rejects, whatever the bytes are. Do not change them before the promise resolves. */
+  /**
+   * Decrypts a record. Invalid input results in a drop, never in a rejection. Do not modify `bytes` before the promise
+   * resolves.
+   */
   open(channel: RecordChannel, bytes: Uint8Array, nowMs: number): Promise<OpenedRecord | DroppedRecord> {
     const number = numberOf(channel)
-    // Copied if it is a small part of a large message, which would otherwise stay in memory.
+    // Copy a record that is a small part of a large message, so that the message can be garbage-collected.
     const record = bytes.buffer.byteLength > 2 * bytes.length ? bytes.slice() : bytes
     const opened = this.#opens.then(async (): Promise<OpenedRecord | DroppedRecord> => {
       if (this.#closed || this.#over.has(channel.path)) return { kind: 'drop', reason: 'closed' }
@@ -86,8 +89,8 @@ export class RecordLayer {
   }
 
   /**
-   * Starts a new generation. `peerHasIt`: sends with it at once. Otherwise when the peer has used it. Call this only while `settled` is
-   * true.
+   * Starts a new generation. If `peerHasIt` is true, we send with the new keys immediately, and otherwise once the peer
+   * has used them. Call this only while `settled` is true.
    */
   renew(traffic: Traffic, peerHasIt: boolean): void {
     if (this.#closed || !this.settled) {
@@ -112,7 +115,7 @@ export class RecordLayer {
     return swept
   }
 
-  /** Rejects new calls at once, and erases the keys after those in progress. */
+  /** Rejects new calls immediately, and erases the keys once the calls in progress have finished. */
   close(): void {
     this.#closed = true
     this.#seals = this.#seals.then(() => this.#sending.erase())

@@ -1,15 +1,18 @@
-// Encrypts the frames of one channel. Frames that come while a record is being encrypted share the next record, so more traffic needs
-// fewer records for each frame.
+// Encrypts the frames of one channel. Frames that arrive while a record is being encrypted are batched into the next
+// record, so the cost per frame falls as traffic rises.
 
 import { NO_BYTES } from '../../base/units.ts'
 import { type Pieces, packMessage } from '../../wire/batch.ts'
 import type { RecordChannel, RecordLayer } from './record-layer.ts'
 
-/** Smaller bodies get memory of their own, because most links never send larger ones. */
+/**
+ * Bodies of this size and above reuse one buffer. Smaller ones are allocated individually, because most links never
+ * need the large buffer.
+ */
 const SHARED_FROM_BYTES = 16 * 1024
 
 export interface RecordSink {
-  /** Gets the records in order, and none after `close()`. */
+  /** Receives the records in order. It is not called after `close()`. */
   send(record: Uint8Array): void
   /** Called when the encryption of a record begins. */
   expect?(record: Promise<unknown>): void
@@ -22,7 +25,7 @@ export class RecordWriter {
   readonly #sink: RecordSink
   readonly #nowMs: () => number
   #frames: Pieces[] = []
-  /** Memory in which large bodies are assembled, one after the other. Kept while records follow each other. */
+  /** The reusable buffer for large bodies. It is released when the writer becomes idle. */
   #buffer: Uint8Array<ArrayBuffer> | undefined
   #busy = false
   #isClosed = false
@@ -61,7 +64,7 @@ export class RecordWriter {
   #start(): void {
     if (this.#busy || this.#isClosed) return
     this.#busy = true
-    // Further frames of this turn share the record.
+    // Wait for one microtask, so that frames pushed in the same turn share the record.
     void Promise.resolve().then(() => this.#run())
   }
 
@@ -75,7 +78,7 @@ export class RecordWriter {
         if (!this.#isClosed) this.#sink.send(record)
       }
     } catch {
-      // The keys are gone. The link sends again on another path what was not acknowledged.
+      // The keys have been erased. The link will resend any unacknowledged frames on another path.
       this.close()
     } finally {
       this.#busy = false

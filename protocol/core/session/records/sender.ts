@@ -1,12 +1,14 @@
-// Encrypts records: gives each its sequence number and keys, and steps the keys forward.
+// Encrypts records. It assigns each record its sequence number, and ratchets the keys forward at regular intervals.
 
 import type { Suite } from '../../crypto/suite.ts'
 import { EpochKeys } from './epoch.ts'
 import { nonceOf, RECORD_FRONT_BYTES, type RecordType, SEQUENCE_MAX, writeHeader } from './layout.ts'
 
-/** Keys step forward after this many records on all channels of a direction. */
+/** The keys ratchet forward after this many records, counted over all channels of a direction. */
 export const STEP_RECORDS = 2 ** 14
-/** They also step after this time. An attacker that reads the memory later can decrypt the last minute, not the whole day. */
+/**
+ * The keys also ratchet forward after this time, so an attacker who reads our memory can decrypt only the last minute.
+ */
 export const STEP_MS = 60_000
 
 export class RecordSender {
@@ -21,11 +23,11 @@ export class RecordSender {
     this.#keys = new EpochKeys(secret, 0, 0)
   }
 
-  /** Call this for one record at a time. */
+  /** Calls must not overlap. */
   async seal(channel: number, type: RecordType, body: Uint8Array, nowMs: number): Promise<Uint8Array> {
     const sequence = this.#sequences.get(channel) ?? 0
     if (sequence > SEQUENCE_MAX) throw new RangeError('the sequence number is too large')
-    // Counted first, so that no number is used twice, even after a failure.
+    // Increment first, so that a sequence number is never reused, even after a failure.
     this.#sequences.set(channel, sequence + 1)
     await this.#stepIfDue(nowMs)
     const { key, iv } = await this.#keys.channel(this.#suite, channel)
@@ -33,7 +35,7 @@ export class RecordSender {
     return joined(header, await key.seal(nonceOf(iv, header), header, body))
   }
 
-  /** Takes over a new secret for all following records. */
+  /** Takes ownership of a new secret, and uses it for all following records. */
   renew(secret: Uint8Array): void {
     const { generation } = this.#keys
     this.#replace(new EpochKeys(secret, generation + 1, 0))

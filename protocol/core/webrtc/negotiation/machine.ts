@@ -1,11 +1,15 @@
-// Makes and keeps a direct connection to one peer: perfect negotiation, as MDN describes it, with
-// repeats and restarts. See README.md beside this file.
+// Establishes and maintains a WebRTC connection to one peer. It follows the perfect negotiation pattern that MDN
+// describes: when both peers offer at once, the polite one yields.
+//
+// Signals travel through the room and can be lost, so offers and candidates are resent until they are answered. Each
+// signal names its connection and its round, which lets us ignore late ones. When an open connection stops working, the
+// machine first tries an ICE restart, and then a new connection with backoff. See README.md.
 //
 // Invariants
-// 1. There is at most one connection. Inputs about any other are ignored.
-// 2. Of two offers that cross, exactly one is answered.
-// 3. Every attempt ends: opened, or failed with a reason.
-// 4. A failed restart ends an open connection only if that was silent or disconnected.
+// 1. There is at most one connection, and inputs about any other are ignored.
+// 2. When two offers cross, exactly one is answered.
+// 3. Every attempt eventually either opens or fails with a reason.
+// 4. A failed restart closes an open connection only if that connection was silent or disconnected.
 
 import { backoffMs } from '../../base/backoff.ts'
 import { type Machine, randomU32, type Random } from '../../base/machine-interface.ts'
@@ -15,41 +19,44 @@ import type { DropReason } from '../../base/drops.ts'
 import type { DeclineReason } from '../../wire/frame-registry.ts'
 import type { SkipReason } from '../paths/profile.ts'
 
-/** An offer without an answer is sent again after this time. The room may have been reconnecting. */
+/** An unanswered offer is resent after this time, because the room's socket may have been reconnecting. */
 export const SIGNAL_RESEND_MS = 3_000
-/** An attempt fails if no channel is open after this time. Chromium reports no failure if it can resolve none of the candidates. */
+/**
+ * An attempt fails if no channel has opened after this time. We need our own timeout because Chromium reports no
+ * failure when it cannot resolve any candidate.
+ */
 export const ATTEMPT_TIMEOUT_MS = 16_000
 /**
- * New connections that a peer can start, per second and at once. Chromium allows 500 for a page, and counts closed ones until it collects
- * them. Above: dropped, and the peer offers again.
+ * The rate at which a peer may start new connections. Chromium allows 500 per page, and counts closed ones until they
+ * are garbage-collected. Excess offers are dropped, and the peer resends them.
  */
 export const OFFERS_PER_SECOND = 1 / 2
 export const OFFERS_BURST = 8
 /** ICE restarts if an open connection is disconnected for this long. */
 const ICE_RESTART_AFTER_MS = 1_500
-/** ICE restarts this long after the link found a path silent, which takes the link a second. */
+/** ICE restarts this long after the link reports a silent path. The link itself takes about a second to notice. */
 const ICE_RESTART_SILENT_MS = 1_000
-/** A restart has failed after this time. A new connection may still work. */
+/** An ICE restart counts as failed after this time. A new connection may still succeed. */
 export const RESTART_TIMEOUT_MS = 8_000
 /**
- * If peers were connected directly within `RECOVERY_MS`, the next attempts follow after these times, the first value doubled up to the
- * second. So they are connected again within ten seconds of the path working again.
+ * Peers that had a direct connection within the last `RECOVERY_MS` retry with this short backoff, so they reconnect
+ * within ten seconds of the path working again.
  */
 const RECOVERY_MS = 600_000
 const RECOVERY_RETRY_MS = 1_000
 const RECOVERY_RETRY_MAX_MS = 8_000
-/** Otherwise the next attempt waits this long. The time doubles up to the maximum. */
+/** The backoff between attempts for peers that have not had a direct connection recently. */
 export const ATTEMPT_RETRY_MS = 15_000
 export const ATTEMPT_RETRY_MAX_MS = 300_000
-/** Candidates found within this time share a frame. */
+/** Candidates that are found within this time are sent in one frame. */
 const CANDIDATE_GATHER_MS = 20
 
 export type FailureReason =
   | 'no-answer' // the peer did not answer our offer
   | 'no-path' // no pair of candidates worked in time
-  | 'ice-failed' // the browser says that none will
-  | 'not-supported' // the browser could not do what the descriptions ask
-  | SkipReason // the attempt was hopeless
+  | 'ice-failed' // the browser reports that no pair of candidates can work
+  | 'not-supported' // the browser could not apply a session description
+  | SkipReason // the attempt was skipped because it could not succeed
 
 export interface NegotiationConfig {
   /** True for the peer that gives up its own offer if both peers offer. */
@@ -79,7 +86,7 @@ export type NegotiationInput =
     }
   | { readonly kind: 'channelsOpen'; readonly connection: number }
   | { readonly kind: 'channelsClosed'; readonly connection: number }
-  /** The link receives nothing on the open connection, or receives something again. */
+  /** The link has stopped receiving on the open connection, or has started again. */
   | { readonly kind: 'silent' }
   | { readonly kind: 'heard' }
   /** The connection uses TURN credentials that have been replaced and will expire. */
@@ -125,16 +132,16 @@ type NegotiationState =
 interface Connection {
   readonly id: number
   round: number
-  /** Our offer of this round, until it is answered. `frame` is set when the browser has made it. */
+  /** Our offer in this round, until it is answered. `frame` is set once the browser has created the offer. */
   offering: { frame: FrameOf<'offer'> | undefined; resendAtMs: number } | undefined
-  /** The last round of the peer that we answered. The answer is kept to repeat it. */
+  /** The peer's last round that we answered. The answer is kept in case it must be resent. */
   answered: { readonly round: number; frame: FrameOf<'answer'> | undefined } | undefined
-  /** True after the peer's first description. */
+  /** True once we have received a description from the peer. */
   met: boolean
   open: boolean
-  /** True if it is open, and the link receives nothing on it. */
+  /** True if the connection is open but the link receives nothing on it. */
   silent: boolean
-  /** True if it is open, and ICE reports that it is disconnected. */
+  /** True if the connection is open but ICE reports it as disconnected. */
   disconnected: boolean
   /** The attempt or restart fails at this time. */
   deadlineMs: number | undefined
@@ -164,12 +171,15 @@ function newConnection(id: number, deadlineMs: number): Connection {
   }
 }
 
-/** Closed connections that are remembered. A peer can have fewer in progress, because each takes a round trip or a timeout. */
+/**
+ * How many closed connections we remember. A peer has fewer than this in flight, because each takes a round trip or a
+ * timeout.
+ */
 const OVER_MAX = 8
 const RATE = { perSecond: OFFERS_PER_SECOND, burst: OFFERS_BURST }
 
 class OfferLimit {
-  /** Closed connections. Late frames must not open them again. */
+  /** Recently closed connections, which late frames must not reopen. */
   #over: number[] = []
   #paidUntilMs = FULL
 
@@ -326,7 +336,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     if (state === 'closed') return this.#lost(nowMs)
     if (state === 'connected') {
       c.disconnected = false
-      // If the link receives nothing, only the link can say that the path works again.
+      // While the link receives nothing, we trust only the link to report that the path works again.
       if (c.open && !c.silent) this.#recovered(c)
       return
     }
@@ -388,7 +398,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       if (c.open) this.#openAtMs = nowMs
       if (!c.open || c.silent || c.disconnected) return this.#fail(c.met ? 'no-path' : 'no-answer', nowMs)
       c.deadlineMs = undefined
-      c.offering = undefined // The peer does not answer. The browser can replace this offer by the next one.
+      c.offering = undefined // The peer has not answered. The browser lets the next offer replace this one.
     }
     if (c.candidatesDueAtMs !== undefined && nowMs >= c.candidatesDueAtMs) this.#sendCandidates(c, nowMs)
     if (c.restartAtMs !== undefined && nowMs >= c.restartAtMs) this.#restart(c, nowMs)
@@ -399,7 +409,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
   #described(c: Connection, as: 'offer' | 'answer', round: number, sdp: string, nowMs: number): void {
     if (as === 'offer') {
-      if (c.offering === undefined || c.round !== round) return // Our offer was given up meanwhile.
+      if (c.offering === undefined || c.round !== round) return // We have abandoned this offer in the meantime.
       c.offering = {
         frame: { kind: 'offer', connection: c.id, round, sdp },
         resendAtMs: nowMs + SIGNAL_RESEND_MS,
@@ -421,7 +431,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     )
   }
 
-  /** Sends candidates after their description. Repeats all of them until there is a path, because they are not acknowledged. */
+  /**
+   * Sends candidates once their description has been sent. Candidates are not acknowledged, so all are repeated until
+   * the connection opens.
+   */
   #sendCandidates(c: Connection, nowMs: number): void {
     c.candidatesDueAtMs = undefined
     const described = c.offering === undefined ? c.answered : c.offering
@@ -444,7 +457,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       c.offering.resendAtMs = nowMs + SIGNAL_RESEND_MS
       this.#send(c.offering.frame)
     } else if (c.deadlineMs === undefined) {
-      return // It is open, and no restart is in progress.
+      return // The connection is open, and no restart is in progress.
     } else if (c.answered?.round === c.round && c.answered.frame !== undefined) {
       this.#send(c.answered.frame)
     }
@@ -501,7 +514,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   /** Handles another offer for the same connection: a repeated one, one that crosses ours, or a restart. */
   #offeredAgain(c: Connection, offer: FrameOf<'offer'>, nowMs: number): void {
     if (c.answered?.round === offer.round) {
-      // The peer did not get our answer. It needs that before any newer offer of ours.
+      // The peer did not get our answer, and needs it before any newer offer from us.
       if (c.answered.frame !== undefined) this.#send(c.answered.frame)
       if (c.offering === undefined) c.candidatesSent = 0
       return this.#sendCandidates(c, nowMs)
@@ -533,7 +546,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 }
 
-/** Waits are short if the peers were connected lately, because the connection may come back at any time. */
+/** The backoff is short if the peers were connected recently, because the path may come back at any moment. */
 function retryDelayMs(failures: number, sinceOpenMs: number): number {
   return sinceOpenMs < RECOVERY_MS
     ? backoffMs(failures, RECOVERY_RETRY_MS, RECOVERY_RETRY_MAX_MS)

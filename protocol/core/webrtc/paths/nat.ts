@@ -1,10 +1,11 @@
-// Finds the type of NAT from the candidates of a browser, and says which pairs of types cannot connect.
+// Infers the type of NAT from a browser's ICE candidates, and predicts which pairs of types cannot connect.
 //
-// Behind a NAT, a STUN server sees another address than the device has: a candidate of type srflx. If two servers see the same port, the NAT
-// uses one port for all destinations, and peers can connect to it. If they see two ports, the NAT is "symmetric": each connection needs a new
-// port, which the peer cannot predict. A browser reports each address once, so one candidate from two servers that both answered means one port.
+// Behind a NAT, a STUN server sees a different address from the device's own, which the browser reports as a srflx
+// candidate. If two servers see the same port, the NAT uses one port for all destinations, and peers can connect to it.
+// If they see different ports, the NAT is symmetric: each connection gets a new port that the peer cannot predict.
+// Browsers remove duplicate candidates, so a single candidate from two servers that both answered means a single port.
 
-/** A page cannot tell the kinds of cone NAT apart. `unknown`: fewer than two STUN servers answered. */
+/** A page cannot tell the kinds of cone NAT apart. The type is `unknown` if fewer than two STUN servers answered. */
 export const NAT_TYPES = ['open', 'cone', 'symmetric', 'udp-blocked', 'unknown'] as const
 export type NatType = (typeof NAT_TYPES)[number]
 
@@ -17,9 +18,9 @@ export interface Candidate {
 
 export interface Gathered {
   readonly candidates: readonly Candidate[]
-  /** The browser was done in time: every server has answered, or refused. */
+  /** True if gathering completed in time, meaning that every server answered or refused. */
   readonly finished: boolean
-  /** Servers that did not answer, as the browser says. */
+  /** How many servers the browser reported as unreachable. */
   readonly errors: number
   /** How many STUN servers were asked. */
   readonly servers: number
@@ -32,7 +33,7 @@ export function natOf({ candidates, finished, errors, servers }: Gathered): NatT
   if (servers === 0 || (candidates.length === 0 && !finished)) return 'unknown'
   const mapped = candidates.filter(({ type }) => type === 'srflx')
   const isComplete = finished && errors === 0
-  // All servers answered, and saw the address that the device has.
+  // All servers answered and saw the device's own address, so there is no NAT.
   if (mapped.length === 0 && isComplete && candidates.length > 0) return 'open'
   // Mobile networks often have a symmetric NAT for IPv4, and none for IPv6.
   const hasIpv6 = candidates.some(({ address }) => GLOBAL_IPV6.test(address))
@@ -44,7 +45,7 @@ export function natOf({ candidates, finished, errors, servers }: Gathered): NatT
   return servers > 1 && isComplete ? 'cone' : 'unknown'
 }
 
-/** Returns what to expect of a direct attempt between two networks. `uncertain`: only earlier attempts can tell. */
+/** Predicts whether two networks can connect directly. `uncertain` means that only earlier attempts can tell. */
 export function outlookOf(
   one: NatType,
   other: NatType,

@@ -1,38 +1,47 @@
-// Chooses between a working WebRTC path and the relay. A comparison pings both at the same moment, so a busy page delays both alike.
-// Pings on the relay cost money: a link sends none while it is nearly idle, or while the relay could not win. See README.md beside this file.
+// Chooses between a working WebRTC path and the relay, by round-trip time, packet loss and price. A comparison pings
+// both paths at the same moment, so a busy page delays both equally. Pings on the relay cost money, so a link sends
+// none while it is nearly idle, or while the relay could not win. See README.md.
 
-import { NEVER } from '../../base/units.ts'
+import { NEVER, KIB } from '../../base/units.ts'
 import type { PathName } from '../../base/traffic.ts'
 import { silentAfterMs } from '../../link/round-trip.ts'
-import { KIB } from '../../base/units.ts'
 
-/** A percent of loss counts like this much round trip. */
+/** One percent of packet loss counts as this much additional round-trip time. */
 const LOSS_PERCENT_MS = 20
-/** A pong that is this much later than the previous one was sent twice. TCP and SCTP wait at least this long before they retransmit. */
+/**
+ * A pong that is this much slower than the previous one was probably retransmitted, since TCP and SCTP wait at least
+ * this long before they retransmit.
+ */
 const RETRANSMITTED_MS = 200
 /** The loss is an average over about this many comparisons. */
 const LOSS_COMPARISONS = 32
 /** The cheaper path wins if it is at most this much slower. */
 const CHEAPER_WITHIN_MS = 20
-/** A link moves to the dearer path if that is better by this share, and by this time more than `CHEAPER_WITHIN_MS`. */
+/**
+ * A link moves to the more expensive path only if that is faster by this fraction, and by this many ms more than
+ * `CHEAPER_WITHIN_MS`.
+ */
 const MOVE_GAIN = 0.2
 const MOVE_GAIN_MS = 10
 /** A link moves after the other path has won this many comparisons in a row. */
 const MOVE_WINS = 3
-/** Time between comparisons: for a new path or after a win, while a move is likely or the relay is chosen, and otherwise. */
+/**
+ * The interval between comparisons. It is shortest after the other path has won, moderate on a busy link that is on the
+ * relay or likely to move, and long otherwise.
+ */
 const COMPARE_SOON_MS = 300
 const COMPARE_OFTEN_MS = 2_000
 export const COMPARE_EVERY_MS = 30_000
 /**
- * Unless a move is likely, a link on WebRTC compares again only after it has carried this many messages. A comparison costs two relayed messages, so probing a quiet
- * link more often would cost more than relaying everything.
+ * A quiet link compares its paths again only after it has carried this many messages. A comparison costs two relayed
+ * messages, so more frequent probing would cost more than relaying everything.
  */
 const COMPARE_AFTER_MESSAGES = 32
-/** A missing pong counts as this round trip. */
+/** A pong that never arrives counts as this round-trip time. */
 const COMPARE_TIMEOUT_MS = 2_000
 /**
- * A link that carries more in a second takes WebRTC, because a room limits the bytes of its members. It compares nothing meanwhile,
- * because pings would measure its own queue.
+ * A link that carries more than this uses WebRTC, because rooms limit the bandwidth of their members. Comparisons are
+ * paused meanwhile, because pings would only measure the link's own queue.
  */
 const BULK_BYTES_PER_SECOND = 128 * KIB
 
@@ -48,13 +57,13 @@ interface Comparison {
 
 export const PATHS = ['webrtc', 'relay'] as const
 const LONG_AGO = Number.NEGATIVE_INFINITY
-/** The pings of `PathHealth` count up from 0. */
+/** Our tokens start high, so that they cannot be confused with those of `PathHealth`, which count up from 0. */
 const FIRST_TOKEN = 2 ** 31
 
 export class PathChoice {
   path: PathName = 'webrtc'
   readonly #prices: PathPrices
-  /** Undefined unless both paths work. */
+  /** The estimated round trip of the direct path. It is undefined unless both paths work. */
   #directMs: number | undefined
   #comparison: Comparison | undefined
   #token = FIRST_TOKEN
@@ -63,17 +72,17 @@ export class PathChoice {
   #comparisons = 0
   #wins = 0
   #last: PerPath | undefined
-  /** The only path whose last pong was late. */
+  /** The path whose last pong was late, if that was true of only one. */
   #late: PathName | undefined
   readonly #loss: PerPath = { webrtc: 0, relay: 0 }
-  /** Frames of the application since the last comparison began. */
+  /** How many application frames the link has carried since the last comparison began. */
   #messages = 0
   #carriedAtMs = LONG_AGO
   /** True if the last two of those frames came closer together than frequent comparisons would. */
   #isBusy = false
   #second = { fromMs: LONG_AGO, bytes: 0 }
   #pausedUntilMs = LONG_AGO
-  /** When something was sent on the chosen relay that has no answer yet. */
+  /** When we sent the oldest unanswered data on the relay, while the relay is the chosen path. */
   #owedSinceMs: number | undefined
 
   constructor(prices: PathPrices) {
@@ -140,7 +149,7 @@ export class PathChoice {
     return this.#token
   }
 
-  /** Returns to WebRTC, and compares nothing until then. */
+  /** Returns to WebRTC, and suspends comparisons until the given time. */
   #pause(untilMs: number): void {
     this.#pausedUntilMs = Math.max(this.#pausedUntilMs, untilMs)
     this.#comparison = undefined
@@ -164,8 +173,8 @@ export class PathChoice {
   }
 
   /**
-   * Both paths retransmit, so a lost packet shows as one late pong. If both pongs are late, a page was busy. If the next one is late too,
-   * the route has changed.
+   * Both paths retransmit, so a lost packet shows up as a single late pong. If both pongs are late, a page was busy,
+   * and if the next pong is late too, the route has changed. Neither counts as loss.
    */
   #countLoss(ms: PerPath): void {
     const riseOf = (path: PathName) => ms[path] - (this.#last?.[path] ?? ms[path])
@@ -178,14 +187,14 @@ export class PathChoice {
   }
 
   #otherWins(roundTripMs: PerPath): boolean {
-    // A single lost packet says nothing about a rate, so it is free.
+    // A single lost packet says nothing about the loss rate, so it is ignored.
     const lossOf = (path: PathName) => Math.max(0, this.#loss[path] - 1 / LOSS_COMPARISONS)
     const costOf = (path: PathName) => roundTripMs[path] + 100 * lossOf(path) * LOSS_PERCENT_MS
     const other = otherThan(this.path)
     const gainMs = costOf(this.path) - costOf(other)
     const cents = this.#prices()
     if (cents[other] < cents[this.path]) return gainMs >= -CHEAPER_WITHIN_MS
-    // The share keeps a link from moving back and forth. The first choice does not need it.
+    // Requiring a relative gain keeps a link from flapping between paths. The first choice needs no such margin.
     const share = this.#comparisons === this.#wins ? 0 : MOVE_GAIN
     return gainMs > CHEAPER_WITHIN_MS + MOVE_GAIN_MS && gainMs >= share * costOf(this.path)
   }
@@ -208,7 +217,7 @@ export class PathChoice {
     return this.#messages < COMPARE_AFTER_MESSAGES ? NEVER : COMPARE_EVERY_MS
   }
 
-  /** A chosen relay is given up as fast as a silent direct path. */
+  /** A relay that stops answering is abandoned as quickly as a silent direct path. */
   #relaySilentAtMs(): number {
     return (this.#owedSinceMs ?? NEVER) + silentAfterMs(this.#last?.relay ?? 0, 0)
   }

@@ -1,16 +1,17 @@
-// A profile tells one peer about our network, so that both can skip a hopeless attempt, or agree on a TURN server. It is JSON in a signal.
-// It is not on the roster: only a peer that gets our candidates gets our profile.
+// A profile describes our network to one peer, so that both can skip a hopeless connection attempt or agree on a TURN
+// server. It travels as JSON in a signal rather than on the roster, so only a peer that gets our candidates also gets
+// our profile. Both peers run the functions below on the same two profiles, and so reach the same decision.
 
 import { utf8 } from '../../base/bytes.ts'
 import { isNatType, type NatType, outlookOf } from './nat.ts'
 import { KIB } from '../../base/units.ts'
 
-/** TURN servers that a pair times. */
+/** How many TURN servers a pair of peers measures. */
 const TURN_SERVERS_TIMED = 3
-/** Enough for that many servers with long names. Above: `malformed`. */
+/** The largest profile, which has room for that many servers with long names. A larger one is malformed. */
 const PROFILE_BYTES_MAX = 16 * KIB
 
-/** Returns the servers that both peers time: those with the highest sum of scores. */
+/** Returns the TURN servers that both peers should measure, which are those with the highest combined score. */
 export function serversToTime(ownScores: PerServer, peerScores: PerServer): string[] {
   return bySum(ownScores, peerScores).slice(-TURN_SERVERS_TIMED)
 }
@@ -20,7 +21,7 @@ export function fastestServer(ownMs: PerServer, peerMs: PerServer): string | und
   return bySum(ownMs, peerMs)[0]
 }
 
-/** Returns the hosts that both know, the smallest sum first. The name decides a tie. */
+/** Returns the hosts that both peers know, sorted by the sum of their two values and then by name. */
 function bySum(own: PerServer, peer: PerServer): string[] {
   const sumOf = (host: string) => (own[host] ?? 0) + (peer[host] ?? 0)
   return Object.keys(own)
@@ -34,15 +35,20 @@ export const PROFILE_SIGNAL = 0x46
 const SKIP_REASONS = ['udp-blocked', 'symmetric-nats', 'rarely-works'] as const
 export type SkipReason = (typeof SKIP_REASONS)[number]
 
-/** Numbers by the host of a TURN server. */
+/** A number for each TURN server, keyed by host. */
 export type PerServer = Readonly<Record<string, number>>
 
 export interface Profile {
-  /** Absent until it is measured. */
+  /** Absent until the NAT type has been measured. */
   readonly nat?: NatType | undefined
-  /** A short keyed hash of the address that the edge sees. Absent if the sender skips no attempt, for example because it has TURN. */
+  /**
+   * A short keyed hash of the address that the edge sees. It is absent if the sender never skips an attempt, for
+   * example because it has TURN.
+   */
   readonly site?: string | undefined
-  /** Names the sender's provider, signed by the edge. A report of the attempt needs it. */
+  /**
+   * Identifies the sender's network provider, and is signed by the edge. It is needed to report the attempt's outcome.
+   */
   readonly ticket?: string | undefined
   /** Set if the sender skips the current attempt. */
   readonly skip?: SkipReason | undefined
@@ -54,7 +60,7 @@ export function encodeProfile(profile: Profile): Uint8Array {
   return Uint8Array.of(PROFILE_SIGNAL, ...utf8(JSON.stringify(profile)))
 }
 
-/** Returns undefined if the signal is malformed. Leaves out invalid fields. */
+/** Returns undefined if the signal is malformed. Invalid fields are omitted. */
 export function decodeProfile(signal: Uint8Array): Profile | undefined {
   if (signal.length > PROFILE_BYTES_MAX) return undefined
   try {
@@ -79,19 +85,25 @@ function perServer(value: unknown): PerServer | undefined {
   return isValid ? (value as PerServer) : undefined
 }
 
-/** Peers at one site may share a LAN, which connects them whatever their NAT is. */
+/** Peers with the same public address may share a LAN, where they can connect regardless of their NAT. */
 function areApart(own: Profile, peer: Profile): boolean {
   return own.site !== undefined && peer.site !== undefined && own.site !== peer.site
 }
 
-/** Returns the kind of the attempt, as the edge lists hopeless kinds for our provider. Undefined if there is nothing to learn from it. */
+/**
+ * Classifies an attempt in the form that the edge uses to list hopeless kinds. Returns undefined if its outcome would
+ * teach us nothing.
+ */
 export function attemptKind(own: Profile, peer: Profile): string | undefined {
   if (!areApart(own, peer) || !own.nat || !peer.nat || !own.ticket || !peer.ticket) return undefined
   if (outlookOf(own.nat, peer.nat) !== 'uncertain') return undefined
   return `${own.nat} ${Number.parseInt(peer.ticket, 10)} ${peer.nat}`
 }
 
-/** `hopeless`: kinds of attempts that have rarely worked. */
+/**
+ * Returns why the attempt should be skipped, if it should. `hopeless` lists the kinds of attempt that have rarely
+ * worked.
+ */
 export function skipReason(own: Profile, peer: Profile, hopeless: readonly string[]): SkipReason | undefined {
   if (!areApart(own, peer)) return undefined
   const outlook = outlookOf(own.nat ?? 'unknown', peer.nat ?? 'unknown')

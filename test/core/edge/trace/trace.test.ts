@@ -13,7 +13,7 @@ const TRACE = '4bf92f3577b34da6a3ce929d0e0e4736'
 const SPAN = '00f067aa0ba902b7'
 
 describe('traceparent', () => {
-  it('traceparent: is parsed as in the examples of the specification', () => {
+  it('is parsed as in the examples of the specification', () => {
     expect(parseTraceparent(`00-${TRACE}-${SPAN}-01`)).toEqual({
       traceId: TRACE,
       spanId: SPAN,
@@ -37,11 +37,11 @@ describe('traceparent', () => {
     `00-${TRACE}-${'0'.repeat(16)}-01`,
     `cc-${TRACE}-${SPAN}-01.future`,
     ` 00-${TRACE}-${SPAN}-01`,
-  ])('traceparent: "%s" is invalid', (text) => {
+  ])('rejects "%s"', (text) => {
     expect(parseTraceparent(text)).toBe(undefined)
   })
 
-  it('traceparent: parses to what was formatted', () => {
+  it('parses to what was formatted', () => {
     const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
     for (const sampled of [true, false]) {
       const context = { traceId: newTraceId(random), spanId: newSpanId(random), sampled }
@@ -51,7 +51,7 @@ describe('traceparent', () => {
   })
 })
 
-it('trace export: has times as text, kinds and states as numbers, and a parent only if there is one', () => {
+it('an export encodes times as strings and kinds and statuses as numbers, and omits a missing parent', () => {
   const span = {
     traceId: TRACE,
     spanId: SPAN,

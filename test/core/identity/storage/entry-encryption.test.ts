@@ -23,7 +23,7 @@ const hidden = (path: string) =>
   `1${createHmac('sha256', expanded('waypost/1 stored places')).update(path).digest().subarray(0, 16).toString('base64url')}`
 
 describe('place of a key', () => {
-  it('place of a key: follows the documented layout', async () => {
+  it('follows the documented layout', async () => {
     const { placeOf } = await entryEncryption(keeping, KEY)
     expect(await placeOf('outbox/carol/17')).toBe(
       `${hidden('outbox')}/${hidden('outbox/carol')}/00000000000000017`,
@@ -33,7 +33,7 @@ describe('place of a key', () => {
     expect(await placeOf('')).toBe('')
   })
 
-  it('place of a key: differs for each key, and for each encryption key', async () => {
+  it('differs for each key, and for each encryption key', async () => {
     const [one, other] = [await entryEncryption(keeping, KEY), await entryEncryption(keeping, OTHER_KEY)]
     const key = fc
       .string({ unit: 'grapheme', minLength: 1, maxLength: 20 })
@@ -47,7 +47,7 @@ describe('place of a key', () => {
     )
   })
 
-  it('place of a key: keeps the order of numbers', async () => {
+  it('keeps the order of numbers', async () => {
     const { placeOf } = await entryEncryption(keeping, KEY)
     await fc.assert(
       fc.asyncProperty(fc.nat(), fc.nat(), async (a, b) => {
@@ -59,7 +59,7 @@ describe('place of a key', () => {
 })
 
 describe('stored entry', () => {
-  it('stored entry: follows the documented layout', async () => {
+  it('follows the documented layout', async () => {
     const { placeOf, seal } = await entryEncryption(keeping, KEY)
     const place = await placeOf('a')
     const sealed = await seal(place, encodeEntry('a', utf8('value')))
@@ -74,7 +74,7 @@ describe('stored entry', () => {
     expect(decodeEntry(entry)).toEqual(['a', Buffer.from('value')])
   })
 
-  it('stored entry: opens only in its place, with its key, and unchanged', async () => {
+  it('decrypts only in its own place, with its own key, and unmodified', async () => {
     const [one, other] = [await entryEncryption(keeping, KEY), await entryEncryption(keeping, OTHER_KEY)]
     const place = await one.placeOf('a')
     const sealed = await one.seal(place, utf8('entry'))

@@ -31,13 +31,13 @@ function flipped(bytes: Uint8Array, at: number): Uint8Array {
 }
 
 describe('passphrase', () => {
-  it('passphrase: gives the same key as PBKDF2 in Node', async () => {
+  it('gives the same key as PBKDF2 in Node', async () => {
     const salt = new Uint8Array(16).fill(1)
     const elsewhere = pbkdf2Sync('correct horse', salt, 1_000, 32, 'sha256')
     expect(await passphraseKey(subtle, 'correct horse', salt, 1_000)).toEqual(new Uint8Array(elsewhere))
   })
 
-  it('passphrase: gives the same key in each Unicode form', async () => {
+  it('gives the same key in every Unicode normalization form', async () => {
     const salt = new Uint8Array(16)
     const key = await passphraseKey(subtle, 'caf\u00e9', salt, 10)
     expect(await passphraseKey(subtle, 'cafe\u0301', salt, 10)).toEqual(key)
@@ -50,14 +50,14 @@ describe('locked box', () => {
   const about = utf8('about')
   const secret = utf8('secret')
 
-  it('locked box: opens only with its passphrase and its context', async () => {
+  it('opens only with its passphrase and its context', async () => {
     const box = await lockBox(keeping, 'open', about, secret, 10)
     expect(await unlockBox(keeping, 'open', about, box)).toEqual(secret)
     expect(await unlockBox(keeping, 'opem', about, box)).toBeUndefined()
     expect(await unlockBox(keeping, 'open', utf8('others'), box)).toBeUndefined()
   })
 
-  it('locked box: does not open if it was changed or truncated', async () => {
+  it('does not open if it was changed or truncated', async () => {
     const box = await lockBox(keeping, 'open', about, secret, 10)
     // Skips the two high bytes of the round count. Changing them would only add thousands or
     // millions of rounds.
@@ -69,7 +69,7 @@ describe('locked box', () => {
     }
   })
 
-  it('locked box: refuses a round count of zero or above the maximum, without computing it', async () => {
+  it('refuses a round count of zero or above the maximum, without computing it', async () => {
     const box = await lockBox(keeping, 'open', about, secret, 10)
     const view = new DataView(box.buffer, box.byteOffset)
     for (const rounds of [0, PASSPHRASE_ROUNDS_MAX + 1, 0xffff_ffff]) {
@@ -87,11 +87,11 @@ const GOLDEN =
 describe('backup', () => {
   const keeping = keepingOf('backup')
 
-  it('backup: has its golden text for this seed, passphrase and salt', async () => {
+  it('matches the golden text for a fixed seed, passphrase and salt', async () => {
     expect(await makeBackup(keepingOf('golden'), ROOT, 'correct horse')).toBe(GOLDEN)
   })
 
-  it('backup: opens with Node’s crypto, as documented', () => {
+  it('opens with Node’s crypto, as documented', () => {
     const bytes = Buffer.from(GOLDEN.slice('waypost-backup-1-'.length), 'base64url')
     const label = Buffer.from('waypost/1 identity backup')
     const box = bytes.subarray(0, 68)
@@ -105,20 +105,20 @@ describe('backup', () => {
     )
   })
 
-  it('backup: states the number of rounds for its passphrase', async () => {
+  it('states the number of rounds for its passphrase', async () => {
     const text = await makeBackup(keeping, ROOT, 'p')
     const bytes = Buffer.from(text.replace('waypost-backup-1-', ''), 'base64url')
     expect(bytes.readUInt32BE(0)).toBe(PASSPHRASE_ROUNDS)
   })
 
-  it('backup: returns the seed, even if an email wrapped its lines', async () => {
+  it('returns the seed, even if an email wrapped its lines', async () => {
     const text = await makeBackup(keeping, ROOT, 'correct horse')
     expect(await openBackup(keeping, text, 'correct horse')).toEqual(ROOT)
     const wrapped = ` ${text.match(/.{1,40}/g)?.join('\r\n')}\n`
     expect(await openBackup(keeping, wrapped, 'correct horse')).toEqual(ROOT)
   })
 
-  it('backup: distinguishes a wrong passphrase, a damaged text and a later version', async () => {
+  it('distinguishes a wrong passphrase, a damaged text and a later version', async () => {
     const text = await makeBackup(keeping, ROOT, 'correct horse')
     expect(await openBackup(keeping, text, 'Correct horse')).toBe('wrong-passphrase')
     expect(await openBackup(keeping, text.replace('-1-', '-2-'), 'correct horse')).toBe('newer')
@@ -139,7 +139,7 @@ describe('backup', () => {
     }
   })
 
-  it('backup: has another text each time, even for the same seed', async () => {
+  it('is different every time, even for the same seed', async () => {
     expect(await makeBackup(keeping, ROOT, 'p')).not.toBe(await makeBackup(keeping, ROOT, 'p'))
   })
 })
@@ -149,7 +149,7 @@ describe('identity record', () => {
   const about: IdentityMetadata = { name: 'alice', id: new Uint8Array(32).fill(3), locked: false }
   const locked: IdentityMetadata = { ...about, locked: true }
 
-  it('identity record: opens with the key of the device', async () => {
+  it('opens with the key of the device', async () => {
     const secrets = newSecrets(keeping.suite.random, ROOT)
     const key = await deviceKey()
     const sealed = await sealSecrets(keeping, key, about, secrets, undefined)
@@ -159,7 +159,7 @@ describe('identity record', () => {
     expect(await openSecrets(keeping, other, about, sealed, undefined)).toBe('damaged')
   })
 
-  it('locked identity record: also needs the passphrase', async () => {
+  it('a locked identity record also needs the passphrase', async () => {
     const secrets = newSecrets(keeping.suite.random)
     const key = await deviceKey()
     const sealed = await sealSecrets(keeping, key, locked, secrets, 'open')
@@ -169,13 +169,13 @@ describe('identity record', () => {
     expect(await openSecrets(keeping, key, locked, sealed, 'open')).toEqual(secrets)
   })
 
-  it('unlocked identity record: refuses a passphrase', async () => {
+  it('an unlocked identity record refuses a passphrase', async () => {
     const key = await deviceKey()
     const sealed = await sealSecrets(keeping, key, about, newSecrets(keeping.suite.random), undefined)
     expect(await openSecrets(keeping, key, about, sealed, 'open')).toBe('wrong-passphrase')
   })
 
-  it('identity record: does not open with another name or id, or if any bit changed', async () => {
+  it('does not open with another name or id, or if any bit changed', async () => {
     const key = await deviceKey()
     const sealed = await sealSecrets(keeping, key, about, newSecrets(keeping.suite.random), undefined)
     const others: readonly IdentityMetadata[] = [

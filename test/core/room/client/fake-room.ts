@@ -26,10 +26,7 @@ export const WELCOME: WelcomeFrame = {
 
 const bytesOf = (length: number, number: number) => new Uint8Array(length).fill(number)
 
-/**
- * Returns the member of a numbered peer. Another session number means another session of the same
- * peer.
- */
+/** Returns the roster entry of a numbered peer. A different session number gives another session of the same peer. */
 export function member(peer: number, session = 1, address = (peer << 16) | session): RosterMember {
   return {
     address: address >>> 0,

@@ -1,4 +1,4 @@
-// Each transition in protocol/core/room/client/README.md, and the behaviour around them.
+// Tests each transition in protocol/core/room/client/README.md, and the behaviour around it.
 
 import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
@@ -16,7 +16,7 @@ const broadcast = (scene: Scene, text: string) =>
 const HOUR_MS = 3_600_000
 
 describe('join', () => {
-  it('join: is complete after the welcome and the whole roster', () => {
+  it('is complete after the welcome and the whole roster', () => {
     const scene = new Scene().starts().says(WELCOME)
     scene.says({ kind: 'roster', last: false, members: [member(1)] })
     expect(scene.told).toEqual(['arrived 1.1'])
@@ -25,7 +25,7 @@ describe('join', () => {
     expect(scene.told).toEqual(['arrived 1.1', 'arrived 2.1', 'entered'])
   })
 
-  it('join: reports whether the members have our hello, and passes on those of new members', () => {
+  it('reports whether the members received our hello, and passes on the hellos of new members', () => {
     const scene = new Scene().starts()
     scene.says({ ...WELCOME, greeted: true }, { kind: 'roster', last: true, members: [] })
     scene.says(joins(member(1), Uint8Array.of(7)), joins(member(2)))
@@ -34,7 +34,7 @@ describe('join', () => {
     expect(scene.told.slice(3)).toEqual(['returned 1'])
   })
 
-  it('join: is tried again if a socket gets no welcome in time', () => {
+  it('is tried again if a socket gets no welcome in time', () => {
     const scene = new Scene().starts().after(JOIN_TIMEOUT_MS - 1)
     expect(scene.closed).toEqual([])
     scene.after(1 + RECONNECT_BASE_MS)
@@ -42,7 +42,7 @@ describe('join', () => {
     expect(scene.opened).toEqual([1, 2])
   })
 
-  it.each([500, 4_000, 30_000])('join: ends after the %i ms that the caller set', (withinMs) => {
+  it.each([500, 4_000, 30_000])('times out after the %i ms that the caller set', (withinMs) => {
     const scene = new Scene({ firstJoinWithinMs: withinMs }).starts()
     scene.after(withinMs - 1)
     expect(scene.told).not.toContain('ended unreachable')
@@ -52,14 +52,14 @@ describe('join', () => {
     expect(scene.machine.wakeAtMs).toBeUndefined()
   })
 
-  it('join: also times out between two attempts', () => {
+  it('also times out between two attempts', () => {
     const scene = new Scene({ firstJoinWithinMs: 1_000, random: () => 0.999 }).starts()
     for (let i = 0; i < 20 && scene.machine.state !== 'ended'; i++) scene.closes().after(100)
     expect(scene.told.at(-1)).toBe('ended unreachable')
     expect(scene.nowMs - START_MS).toBeLessThanOrEqual(1_100)
   })
 
-  it('join: is never given up after it succeeded once', () => {
+  it('keeps retrying forever once it has succeeded', () => {
     const scene = joined().closes().after(HOUR_MS)
     expect(scene.machine.state).not.toBe('ended')
     expect(scene.opened.length).toBeGreaterThan(200)
@@ -74,7 +74,7 @@ describe('join', () => {
     },
   )
 
-  it('join: is tried again if an attempt that timed out arrives late and replaces the socket', () => {
+  it('is tried again if an attempt that timed out arrives late and replaces the socket', () => {
     const scene = new Scene()
       .starts()
       .after(JOIN_TIMEOUT_MS + RECONNECT_BASE_MS)
@@ -93,13 +93,13 @@ describe('join', () => {
     },
   )
 
-  it('join: opens only one socket, even if it is started twice', () => {
+  it('opens only one socket, even if it is started twice', () => {
     expect(joined().starts().opened).toEqual([1])
   })
 })
 
 describe('reconnect', () => {
-  it('reconnect: waits a random time, up to a limit that doubles and stays low during the grace period', () => {
+  it('uses jittered exponential backoff, with a low maximum during the grace period', () => {
     const scene = new Scene({ random: () => 0.999_999 }).starts().welcomes()
     const waitsMs: number[] = []
     for (let i = 0; i < 14; i++) {
@@ -118,7 +118,7 @@ describe('reconnect', () => {
     ])
   })
 
-  it('reconnect: slows down if the room accepts and drops sockets at once', () => {
+  it('slows down if the room accepts and drops sockets at once', () => {
     const scene = joined()
     for (let i = 0; i < 300; i++) {
       if (scene.machine.state === 'connecting') scene.welcomes().closes()
@@ -127,7 +127,7 @@ describe('reconnect', () => {
     expect(scene.opened.length).toBeLessThan(70)
   })
 
-  it('reconnect: starts with short waits again after a long connection', () => {
+  it('resets its backoff after a long-lived connection', () => {
     const scene = joined()
     for (let i = 0; i < 20; i++) scene.closes().after(20_000)
     while (scene.machine.state !== 'connecting') scene.after(1)
@@ -135,13 +135,13 @@ describe('reconnect', () => {
     expect(scene.machine.state).toBe('connecting')
   })
 
-  it('reconnect: does not wait if the network changed', () => {
+  it('does not wait if the network changed', () => {
     const scene = joined().closes()
     scene.give({ kind: 'networkChanged' })
     expect(scene.opened).toEqual([1, 2])
   })
 
-  it('reconnect: ignores the events of old sockets', () => {
+  it('ignores the events of old sockets', () => {
     const scene = joined(1).closes().after(RECONNECT_BASE_MS)
     scene.give({ kind: 'socketClosed', socket: 1, code: 1006 })
     scene.give({ kind: 'socketMessage', socket: 1, bytes: Uint8Array.of(0x14, 0, 1, 0, 1, 1) })
@@ -150,25 +150,25 @@ describe('reconnect', () => {
   })
 })
 
-it('ban: ends the room without waiting for the socket to close', () => {
+it('a ban ends the room without waiting for the socket to close', () => {
   const scene = joined(1).says({ kind: 'refusal', code: 'blacklisted', refusedType: 0, retryAfterMs: 0 })
   expect([scene.machine.state, scene.closed]).toEqual(['ended', [1]])
 })
 
 describe('ping', () => {
-  it('ping: is sent regularly, and an answer keeps the socket', () => {
+  it('is sent regularly, and an answer keeps the socket', () => {
     const scene = joined().after(HOUR_MS)
     expect(scene.opened).toEqual([1])
     expect(scene.texts.length).toBeGreaterThanOrEqual(HOUR_MS / KEEP_ALIVE_MS - 1)
   })
 
-  it('ping: is replaced by a sweep when others are present, so presence adds no messages', () => {
+  it('is replaced by a sweep when others are present, so presence costs no extra messages', () => {
     const scene = joined(1).after(HOUR_MS)
     expect([scene.opened, scene.texts]).toEqual([[1], []])
     expect(scene.sent('sweep')).toHaveLength(HOUR_MS / KEEP_ALIVE_MS)
   })
 
-  it('ping: does not follow an immediate reply to the room, but follows any other message', () => {
+  it('does not follow an immediate reply to the room, but follows any other message', () => {
     const scene = joined(1)
       .after(KEEP_ALIVE_MS / 2)
       .says(joins(member(2)))
@@ -178,7 +178,7 @@ describe('ping', () => {
     expect(scene.give({ kind: 'endOfTurn' }).after(1_000).sent('sweep')).toHaveLength(2)
   })
 
-  it('ping: shares a message with other frames if it is due soon', () => {
+  it('shares a message with other frames if it is due soon', () => {
     const scene = joined(1).after(KEEP_ALIVE_MS / 4)
     broadcast(scene, 'news')
     scene.give({ kind: 'endOfTurn' })
@@ -186,25 +186,25 @@ describe('ping', () => {
     expect(scene.after(KEEP_ALIVE_MS - 1).sent('sweep')).toHaveLength(1)
   })
 
-  it('ping: without an answer ends the socket', () => {
+  it('closes the socket if it is not answered', () => {
     const scene = joined().after(KEEP_ALIVE_MS / 2 + PONG_TIMEOUT_MS, 'dead')
     expect(scene.closed).toEqual([1])
     expect(scene.machine.state).toBe('waiting')
   })
 
-  it('ping: any message of the room counts as an answer', () => {
+  it('counts as answered by any message from the room', () => {
     const scene = joined().after(KEEP_ALIVE_MS / 2 + PONG_TIMEOUT_MS - 1, 'dead')
     scene.says(joins(member(1))).after(1_000, 'dead')
     expect(scene.closed).toEqual([])
   })
 
-  it('ping: is sent at once when the network changed', () => {
+  it('is sent immediately when the network changes', () => {
     const scene = joined()
     scene.give({ kind: 'networkChanged' }).after(PONG_TIMEOUT_MS, 'dead')
     expect(scene.closed).toEqual([1])
   })
 
-  it('ping: is sent first after hours of sleep', () => {
+  it('is the first thing sent after hours of sleep', () => {
     const scene = joined(1).after(2_000)
     scene.nowMs += 8 * HOUR_MS
     scene.after(PONG_TIMEOUT_MS + 1, 'dead')
@@ -214,20 +214,20 @@ describe('ping', () => {
 })
 
 describe('roster', () => {
-  it('roster: follows the joins and leaves of the room', () => {
+  it('follows the joins and leaves of the room', () => {
     const scene = joined()
     scene.says(joins(member(1)), { kind: 'left', address: 0x0001_0001, reason: 'closed' })
     expect(scene.told).toEqual(['entered', 'arrived 1.1', 'departed 1.1'])
   })
 
-  it('roster: survives a reconnect, even with new addresses', () => {
+  it('survives a reconnect, even with new addresses', () => {
     const scene = joined(1).closes().after(RECONNECT_BASE_MS)
     scene.welcomes(member(1, 1, 0x0007_0101))
     expect(scene.told).toEqual(['arrived 1.1', 'entered', 'interrupted', 'returned 1', 'entered again'])
     expect(scene.machine.canReach(toBase64url(member(1).session))).toBe(true)
   })
 
-  it('roster: after a reconnect, removes members that do not return within the grace period', () => {
+  it('after a reconnect, removes members that do not return within the grace period', () => {
     const scene = joined(1, 2).closes().after(RECONNECT_BASE_MS).welcomes(member(2))
     scene.after(RECONNECT_GRACE_MS - 1_000)
     expect(scene.told).not.toContain('departed 1.1')
@@ -235,13 +235,13 @@ describe('roster', () => {
     expect(scene.told.at(-1)).toBe('departed 1.1')
   })
 
-  it('roster: after a reconnect, keeps members that return', () => {
+  it('after a reconnect, keeps members that return', () => {
     const scene = joined(1).closes().after(RECONNECT_BASE_MS).welcomes()
     scene.says(joins(member(1))).after(HOUR_MS)
     expect(scene.told).not.toContain('departed 1.1')
   })
 
-  it('roster: another reconnect does not extend the grace period', () => {
+  it('another reconnect does not extend the grace period', () => {
     const scene = joined(1)
     for (let passedMs = 0; passedMs <= RECONNECT_GRACE_MS; passedMs += 5_000)
       scene
@@ -252,7 +252,7 @@ describe('roster', () => {
     expect(scene.told).toContain('departed 1.1')
   })
 
-  it('roster: keeps its members for the grace period while our own socket is lost', () => {
+  it('keeps its members for the grace period while our own socket is lost', () => {
     const scene = joined(1)
       .closes()
       .after(RECONNECT_GRACE_MS - 1)
@@ -261,7 +261,7 @@ describe('roster', () => {
     expect(scene.told).toContain('departed 1.1')
   })
 
-  it('roster: keeps no old member if a socket broke in the middle of a roster', () => {
+  it('drops stale members even if a socket broke in the middle of a roster', () => {
     const scene = joined(1).closes().after(RECONNECT_BASE_MS)
     scene.says(WELCOME, { kind: 'roster', last: false, members: [member(1), member(2)] }).closes()
     scene.after(1_000).welcomes()
@@ -278,14 +278,14 @@ describe('roster', () => {
     },
   )
 
-  it('roster: ends the grace period of a silent member when that member ends its own', () => {
+  it('ends a silent member’s grace period at the same time as that member does', () => {
     const scene = joined(1).says({ kind: 'left', address: member(1).address, reason: 'vanished' })
     const noticedEarlierMs = WELCOME.presenceTimeoutMs - (KEEP_ALIVE_MS + PONG_TIMEOUT_MS)
     expect(scene.after(RECONNECT_GRACE_MS - noticedEarlierMs - 1).here.size).toBe(1)
     expect(scene.after(1).here.size).toBe(0)
   })
 
-  it('roster: keeps a member while its direct link is alive, and for the grace period after that', () => {
+  it('keeps a member while its direct link is alive, and for the grace period after that', () => {
     const connectionId = toBase64url(member(1).session)
     const scene = joined(1).give({ kind: 'linked', connectionId, isLinked: true })
     scene.says({ kind: 'left', address: member(1).address, reason: 'lost' }).after(HOUR_MS)
@@ -294,7 +294,7 @@ describe('roster', () => {
     expect(scene.after(1).here.size).toBe(0)
   })
 
-  it('roster: removes a member at once if its access is revoked, even with a direct link', () => {
+  it('removes a member at once if its access is revoked, even with a direct link', () => {
     const scene = joined(1).give({
       kind: 'linked',
       connectionId: toBase64url(member(1).session),
@@ -303,7 +303,7 @@ describe('roster', () => {
     expect(scene.says({ kind: 'left', address: member(1).address, reason: 'revoked' }).here.size).toBe(0)
   })
 
-  it('roster: on a closed edge, a direct link does not keep a member that cannot renew its access', () => {
+  it('on a closed edge, a direct link does not keep a member that cannot renew its access', () => {
     const { session, address } = member(1)
     const scene = joined().says({ kind: 'access', session, denied: 0, user: '{}' }, joins(member(1)))
     scene.give({ kind: 'linked', connectionId: toBase64url(session), isLinked: true })
@@ -311,7 +311,7 @@ describe('roster', () => {
     expect(scene.after(RECONNECT_GRACE_MS).here.size).toBe(0)
   })
 
-  it('roster: marks newcomers that may have joined while we were cut off', () => {
+  it('marks newcomers that may have joined while we were cut off', () => {
     const scene = joined(1).closes().after(RECONNECT_BASE_MS).welcomes(member(1), member(2))
     scene
       .says(joins(member(3)))
@@ -325,17 +325,17 @@ describe('roster', () => {
     ])
   })
 
-  it('roster: has two entries for two tabs of a peer', () => {
+  it('has two entries for two tabs of a peer', () => {
     const scene = joined(1)
     scene.says(joins(member(1, 2)))
     expect(scene.told).toEqual(['arrived 1.1', 'entered', 'arrived 1.2'])
   })
 
-  it('roster: does not include this client, even if the room lists it', () => {
+  it('does not include this client, even if the room lists it', () => {
     expect(joined(SELF, 1).told).toEqual(['arrived 1.1', 'entered'])
   })
 
-  it('roster: has one member for each address', () => {
+  it('has one member for each address', () => {
     const scene = joined(1)
     scene.says(joins(member(2, 1, member(1).address)))
     expect(scene.told.slice(2)).toEqual(['departed 1.1', 'arrived 2.1'])
@@ -343,13 +343,13 @@ describe('roster', () => {
 })
 
 describe('sent frames', () => {
-  it('metadata: is sent after a join if it changed meanwhile', () => {
+  it('metadata is sent after a join if it changed meanwhile', () => {
     const scene = new Scene().starts()
     scene.give({ kind: 'describe', metadata: Uint8Array.of(1) }).welcomes()
     expect(scene.sent('metadata').map(({ metadata }) => [...metadata])).toEqual([[1]])
   })
 
-  it('metadata: is part of each later join', () => {
+  it('metadata is part of each later join', () => {
     const scene = joined()
     scene
       .give({ kind: 'describe', metadata: Uint8Array.of(1) })
@@ -359,7 +359,7 @@ describe('sent frames', () => {
     expect(scene.welcomes().sent('metadata')).toEqual([])
   })
 
-  it('metadata: is sent once in a microtask, with the newest value', () => {
+  it('metadata is sent once in a microtask, with the newest value', () => {
     const scene = joined()
     for (let i = 0; i < 1_000; i++) scene.give({ kind: 'describe', metadata: Uint8Array.of(i & 255) })
     scene.give({ kind: 'endOfTurn' })
@@ -367,14 +367,14 @@ describe('sent frames', () => {
     expect(scene.machine.outgoing.waitingBytes).toBe(0)
   })
 
-  it('broadcast: waits during a reconnect', () => {
+  it('a broadcast waits during a reconnect', () => {
     const scene = joined().closes()
     broadcast(scene, 'hello')
     scene.after(RECONNECT_BASE_MS).welcomes().after(1)
     expect(scene.sent('broadcast').length).toBe(1)
   })
 
-  it('broadcast: is sent before leaving', () => {
+  it('a broadcast is sent before leaving', () => {
     const scene = joined(1)
     broadcast(scene, 'goodbye')
     scene.give({ kind: 'leave' })
@@ -382,13 +382,13 @@ describe('sent frames', () => {
     expect(scene.told.slice(-2)).toEqual(['departed 1.1', 'ended left'])
   })
 
-  it('relayed frame: is dropped if its recipient is missing', () => {
+  it('a relayed frame is dropped if its recipient is missing', () => {
     const scene = joined()
     scene.give({ kind: 'relay', to: 'nobody', payload: new Uint8Array() })
     expect(scene.told.at(-1)).toBe('drop no-such-member')
   })
 
-  it('report of read bytes: counts only the current socket', () => {
+  it('the read report counts only bytes from the current socket', () => {
     const scene = joined(1)
     const payload = new Uint8Array(60_000)
     const from = member(1).address
@@ -417,7 +417,7 @@ describe('edge with invalid limits', () => {
     },
   )
 
-  it('limits of zero: the client waits, without an endless loop', () => {
+  it('the client waits instead of looping if the limits are zero', () => {
     const scene = new Scene().starts()
     scene.says(
       { ...WELCOME, tokensPerSecond: 0, tokensBurst: 0, bytesPerSecond: 0, bytesBurst: 0 },
@@ -428,7 +428,7 @@ describe('edge with invalid limits', () => {
     expect(scene.sent('broadcast').length).toBeGreaterThan(0)
   })
 
-  it('wait of weeks: the client obeys it only up to a maximum', () => {
+  it('the client caps a requested wait of several weeks', () => {
     const scene = joined(1)
     scene.says({ kind: 'refusal', code: 'rate-limited', refusedType: 0, retryAfterMs: 0xffff_ffff })
     broadcast(scene, 'hello')

@@ -1,5 +1,5 @@
-// The pass of a member. A socket opens only with a pass. The client gets another if it is refused,
-// and the next one before it expires.
+// Tests how a room’s client handles passes. It opens a socket only with a pass, gets a new one if that is refused, and
+// renews it before it expires.
 
 import { describe, expect, it } from 'vitest'
 import { PASS_REFUSALS_MAX, PASS_RENEWAL_RETRY_MS } from '../../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
@@ -17,7 +17,7 @@ function awaiting(): Scene {
 }
 
 describe('pass', () => {
-  it('pass: is requested before the socket opens, and sent with it', () => {
+  it('is requested before the socket opens, and sent with it', () => {
     const scene = awaiting()
     expect([scene.passesWanted, scene.opened, scene.machine.state]).toEqual([1, [], 'admitting'])
     scene.after(20_000)
@@ -26,14 +26,14 @@ describe('pass', () => {
     expect([scene.shown, scene.told]).toEqual([['mine'], ['arrived 1.1', 'entered']])
   })
 
-  it('pass: ends the first join if it takes longer than that may', () => {
+  it('fails the first join if obtaining it exceeds the join’s timeout', () => {
     const scene = awaiting().after(30_000)
     expect(scene.told).toEqual(['ended unreachable'])
     scene.give({ kind: 'pass', pass: 'late', renewAtMs: NEVER })
     expect([scene.opened, scene.machine.wakeAtMs]).toEqual([[], undefined])
   })
 
-  it('pass: is requested again after a failure, unless the failure is final', () => {
+  it('is requested again after a failure, unless the failure is final', () => {
     const scene = awaiting().give({ kind: 'noPass', forGood: false })
     expect([scene.told, scene.machine.state]).toEqual([['interrupted'], 'waiting'])
     scene.after(1_000)
@@ -42,19 +42,19 @@ describe('pass', () => {
     expect(scene.told).toEqual(['interrupted', 'ended no-pass'])
   })
 
-  it('late pass: changes nothing', () => {
+  it('a late pass changes nothing', () => {
     const scene = new Scene().starts().welcomes()
     scene.give({ kind: 'pass', pass: 'another', renewAtMs: NEVER })
     scene.give({ kind: 'noPass', forGood: true })
     expect([scene.opened.length, scene.machine.state]).toEqual([1, 'joined'])
   })
 
-  it('pass: is requested for each attempt, because the last one may have expired', () => {
+  it('is requested for each attempt, because the last one may have expired', () => {
     const scene = new Scene().starts().welcomes().closes().after(1_000)
     expect(scene.shown).toEqual(['pass 1', 'pass 2'])
   })
 
-  it.each(['pass-expired', 'pass-forged'] as const)('pass: after %s another one is requested', (refusal) => {
+  it.each(['pass-expired', 'pass-forged'] as const)('is requested again after %s', (refusal) => {
     const scene = new Scene().starts().closes(codeOf(refusal)).after(1_000)
     expect([scene.told, scene.shown]).toEqual([['passRefused pass 1'], ['pass 1', 'pass 2']])
     scene.welcomes()
@@ -64,7 +64,7 @@ describe('pass', () => {
   it.each([
     ['end a client that never joined', false, 'ended'],
     ['do not end a client that the edge accepted before', true, 'connecting'],
-  ])('pass: repeated refusals %s', (_, hasJoined, state) => {
+  ])('repeated refusals %s', (_, hasJoined, state) => {
     const scene = new Scene().starts()
     const closes = (code?: number) => {
       scene.closes(code)
@@ -88,12 +88,12 @@ describe('pass', () => {
     },
   )
 
-  it('misconfigured edge: does not invalidate the pass, and the client tries again', () => {
+  it('a misconfigured edge does not invalidate the pass, and the client tries again', () => {
     const scene = new Scene().starts().closes(codeOf('misconfigured')).after(1_000)
     expect([scene.told, scene.opened.length]).toEqual([['interrupted'], 2])
   })
 
-  it('pass: a pending request does not delay leaving', () => {
+  it('a pending request does not delay leaving', () => {
     const scene = awaiting().give({ kind: 'leave' })
     expect([scene.told, scene.closed]).toEqual([['ended left'], []])
   })
@@ -106,7 +106,7 @@ describe('next pass', () => {
     return scene.starts().welcomes()
   }
 
-  it('next pass: is requested in time, and again only if it is late', () => {
+  it('is requested in time, and again only if it is late', () => {
     const scene = renewing(60_000).after(59_999)
     expect(scene.sent('passWanted')).toEqual([])
     scene.after(1)
@@ -117,7 +117,7 @@ describe('next pass', () => {
     expect(scene.sent('passWanted').length).toBe(2)
   })
 
-  it('next pass: goes to the host, and the one after it is requested in time', () => {
+  it('is handed to the host, and its successor is requested in time', () => {
     const scene = renewing(60_000).after(60_000).says({ kind: 'pass', pass: 'next' })
     expect(scene.told).toEqual(['entered', 'passRenewed next'])
     scene.give({ kind: 'pass', pass: 'next', renewAtMs: scene.nowMs + 500_000 }).after(499_999)
@@ -126,13 +126,13 @@ describe('next pass', () => {
     expect(scene.sent('passWanted').length).toBe(2)
   })
 
-  it('next pass: is used without a request if another room gave it', () => {
+  it('is not requested if another room has already provided it', () => {
     const scene = renewing(60_000).after(50_000)
     scene.give({ kind: 'pass', pass: 'next', renewAtMs: NEVER }).after(600_000)
     expect(scene.sent('passWanted')).toEqual([])
   })
 
-  it('next pass: is not requested without a socket, and a refused request is repeated', () => {
+  it('is not requested without a socket, and a refused request is repeated', () => {
     const scene = renewing(60_000)
     scene.passes = 'awaited'
     scene.closes().after(100_000)

@@ -152,7 +152,7 @@ function lives(steps: readonly Step[], random: number): Scene {
 const chance = fc.constantFrom(0, 0.5, 0.999_999)
 
 describe('client in a room', () => {
-  it('room client: random events break no invariant', () => {
+  it('random events break no invariant', () => {
     fc.assert(
       fc.property(history, chance, (steps, random) => {
         const scene = lives(steps, random)
@@ -163,7 +163,7 @@ describe('client in a room', () => {
     )
   }, 60_000)
 
-  it('room client: has the same roster as the room after the network recovers', () => {
+  it('the room client has the same roster as the room after the network recovers', () => {
     fc.assert(
       fc.property(history, chance, fc.array(someone, { maxLength: 4 }), (steps, random, members) => {
         const scene = lives(steps, random)
@@ -175,7 +175,7 @@ describe('client in a room', () => {
         )
         scene.closes()
         for (let i = 0; i < 100 && scene.machine.state === 'waiting'; i++) scene.after(200)
-        if (scene.machine.state === 'ended') return // The edge refused the client finally, or the client gave up before its first join.
+        if (scene.machine.state === 'ended') return // The edge has refused the client permanently, or the client gave up before its first join.
         scene.says(WELCOME, { kind: 'roster', last: true, members: roster }).after(RECONNECT_GRACE_MS)
         expect([...scene.here].sort()).toEqual(roster.map(({ session }) => toBase64url(session)).sort())
         expect(scene.machine.state).toBe('joined')
@@ -187,7 +187,7 @@ describe('client in a room', () => {
     )
   }, 60_000)
 
-  it('room client: ends once when it leaves, without members and without further wakes', () => {
+  it('the room client ends once when it leaves, without members and without further wakes', () => {
     fc.assert(
       fc.property(history, chance, (steps, random) => {
         const scene = lives(steps, random)

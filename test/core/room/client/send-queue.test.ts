@@ -85,7 +85,7 @@ describe('rate limit of a room', () => {
     afterMs: fc.constantFrom(0, 0, 5, 100, 1_000, 10_000),
   })
 
-  it('send queue: never exceeds the rate limit, even if the network delays messages for a second', () => {
+  it('the send queue never exceeds the rate limit, even if the network delays messages for a second', () => {
     fc.assert(
       fc.property(
         fc.array(push, { maxLength: 30, size: 'max' }),
@@ -116,7 +116,7 @@ describe('rate limit of a room', () => {
     )
   }, 60_000)
 
-  it('send queue: uses the full rate limit, because small relayed frames share full batches', () => {
+  it('the send queue uses the full rate limit, because small relayed frames share full batches', () => {
     const outgoing = allowed()
     for (let i = 0; i < 20_000; i++) outgoing.push(relay(50))
     const left = drain(outgoing, 10, START_MS, START_MS + 10_000)
@@ -125,7 +125,7 @@ describe('rate limit of a room', () => {
     expect(Math.min(...lengths)).toBe(BATCH_FRAMES_MAX)
   })
 
-  it('send queue: in a large room, sends each broadcast as soon as the limit allows', () => {
+  it('the send queue sends each broadcast in a large room as soon as the limit allows', () => {
     const outgoing = allowed()
     for (let i = 0; i < 64; i++) outgoing.push(broadcast(10))
     const left = drain(outgoing, 1_000, START_MS, START_MS + 60_000)
@@ -138,14 +138,14 @@ describe('rate limit of a room', () => {
 })
 
 describe('urgent frame', () => {
-  it('urgent frame: is sent first', () => {
+  it('is sent first', () => {
     const outgoing = allowed()
     for (let i = 0; i < 10; i++) outgoing.push(relay(10))
     outgoing.push(DRAINED, true)
     expect(typesIn(outgoing.take(2, START_MS))[0]).toBe(FRAME.drained)
   })
 
-  it('urgent frame: does not wait for others that exceed the limit', () => {
+  it('does not wait for others that exceed the limit', () => {
     const outgoing = allowed()
     for (let i = 0; i < 40; i++) outgoing.push(broadcast(10))
     drain(outgoing, 1_000, START_MS, START_MS + 100)
@@ -156,7 +156,7 @@ describe('urgent frame', () => {
     expect(next?.atMs).toBeLessThan(START_MS + 400)
   })
 
-  it('urgent frame: metadata is sent once, however often it was requested', () => {
+  it('metadata is sent once, however often it was queued', () => {
     const outgoing = allowed()
     for (let i = 0; i < 1_000; i++) outgoing.push(METADATA, true)
     expect(typesIn(outgoing.take(2, START_MS))).toEqual([FRAME.metadata])
@@ -165,7 +165,7 @@ describe('urgent frame', () => {
 })
 
 describe('waiting frames', () => {
-  it('waiting frames: are limited, and further relayed ones are dropped', () => {
+  it('are limited, and further relayed ones are dropped', () => {
     const outgoing = allowed()
     for (let i = 0; i < 1_000; i++) outgoing.push(relay(60_000))
     expect(outgoing.waitingBytes).toBeLessThan(17 * MIB)
@@ -174,7 +174,7 @@ describe('waiting frames', () => {
     expect(empty.waitingBytes).toBeLessThan(300_000 * relay(0).length)
   })
 
-  it('waiting broadcasts: take no space from relayed frames', () => {
+  it('waiting broadcasts take no space from relayed frames', () => {
     const outgoing = allowed()
     for (let i = 0; i < 256; i++) outgoing.push(broadcast(65_000))
     const before = outgoing.waitingBytes
@@ -182,14 +182,14 @@ describe('waiting frames', () => {
     expect(outgoing.waitingBytes).toBe(before + relay(10).length)
   })
 
-  it('waiting frames: broadcasts and relayed frames keep their common order', () => {
+  it('broadcasts and relayed frames keep their common order', () => {
     const outgoing = allowed()
     for (let i = 0; i < 9; i++) outgoing.push(i % 3 === 0 ? broadcast(1) : relay(1))
     const { relay: r, broadcast: b } = FRAME
     expect(typesIn(outgoing.take(2, START_MS))).toEqual([b, r, r, b, r, r, b, r, r])
   })
 
-  it('waiting frames: are dropped when the socket is lost', () => {
+  it('are dropped when the socket is lost', () => {
     const outgoing = allowed()
     outgoing.push(relay(10))
     outgoing.push(DRAINED, true)
@@ -211,7 +211,7 @@ describe('waiting frames', () => {
     return (user + system) / count
   }
 
-  it('waiting frames: the cost of each does not grow with their number', () => {
+  it('the cost per frame does not grow with the length of the queue', () => {
     const little = Math.min(...Array.from({ length: 8 }, () => costOfEach(1_500)))
     // Garbage collection and a busy machine only add time, so the smallest sample is the most accurate.
     expect(Math.min(costOfEach(30_000), costOfEach(30_000))).toBeLessThan(8 * little)

@@ -164,13 +164,13 @@ describe('repairs', () => {
     expect(room.after(120_000).passLink().received).toEqual(['a', 'b'])
   })
 
-  it('tells a member that was dropped, but does not give it what was sent while it was gone', () => {
+  it('reports the gap to a member that timed out, without repairing what was sent while it was gone', () => {
     const room = new Room(12).ada({ kind: 'removed', member: 'bob', hasLeft: false })
     room.send('secret').loseFrames().ada({ kind: 'added', member: 'bob' })
     expect(room.after(1_000).received).toEqual(['(missed)'])
   })
 
-  it('tells a member that was dropped, also if the room was empty without it', () => {
+  it('reports the gap to a member that timed out, even if the room was empty meanwhile', () => {
     const room = new Room(1).ada({ kind: 'removed', member: 'bob', hasLeft: false })
     expect(room.send('a').ada({ kind: 'added', member: 'bob' }).after(1_000).received).toEqual(['(missed)'])
   })

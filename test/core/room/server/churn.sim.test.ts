@@ -7,7 +7,7 @@ import { FINE, ROUGH, type Weather } from '../../../sim/network.ts'
 import { Random } from '../../../sim/random.ts'
 import { Town } from '../../../sim/room-story.ts'
 
-const GHOST_MS_MAX = 45_000 // protocol/core/room/server/limits.ts: gone within 45 s
+const GHOST_MS_MAX = 45_000 // protocol/core/room/server/limits.ts promises removal within 45 s.
 
 /**
  * Runs about ten minutes in which up to this many people join, leave, vanish and reload. Ends with
@@ -36,21 +36,21 @@ function churn(
 }
 
 describe('room with members that come and go', () => {
-  it.each([1, 2, 3, 4, 5, 6])('room: all members see the same members, without ghosts (seed %i)', (seed) => {
+  it.each([1, 2, 3, 4, 5, 6])('all members agree on the roster, with no stale entries (seed %i)', (seed) => {
     const town = churn(seed, 12, FINE)
     expect(town.oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
     expect(town.alive.size).toBeGreaterThan(0)
   })
 
-  it.each([11, 12, 13])('room: stays consistent on a rough network too (seed %i)', (seed) => {
+  it.each([11, 12, 13])('stays consistent on an unreliable network (seed %i)', (seed) => {
     expect(churn(seed, 12, ROUGH).oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
   })
 
-  it('room: all rosters are correct with fifty members', () => {
+  it('all rosters are correct with fifty members', () => {
     expect(churn('fifty', 50, FINE, 400).oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
   })
 
-  it('simulation: gives the same result for the same seed, and another for another seed', () => {
+  it('the simulation gives the same result for the same seed, and another for another seed', () => {
     const hashes = [
       churn('story', 8, ROUGH, 150),
       churn('story', 8, ROUGH, 150),
@@ -60,7 +60,7 @@ describe('room with members that come and go', () => {
     expect(hashes[2]).not.toBe(hashes[0])
   })
 
-  it('eviction: between any two events does not change the result', () => {
+  it('evicting the object between any two events does not change the result', () => {
     expect(churn('sleep', 8, FINE, 150, true).world.hash).toBe(churn('sleep', 8, FINE, 150, false).world.hash)
   })
 })
@@ -73,7 +73,7 @@ describe('disconnected members', () => {
     return town
   }
 
-  it('disconnected members: the others do not notice a return within three seconds', () => {
+  it('go unnoticed by the others if they return within three seconds', () => {
     const town = gathered('moment', 10)
     const arrivals = () => [...town.alive.values()].map(({ present }) => present.size)
     town.network.partition(['person 1', 'person 2'])
@@ -84,7 +84,7 @@ describe('disconnected members', () => {
     expect(town.agrees).toBe(true)
   })
 
-  it('disconnected members: after minutes, they leave and join for the others', () => {
+  it('appear to leave and rejoin if they return after minutes', () => {
     const town = gathered('minutes', 10)
     const away = ['person 1', 'person 2', 'person 3']
     town.network.partition(away)
@@ -96,7 +96,7 @@ describe('disconnected members', () => {
     town.settles(60_000)
   })
 
-  it('edge restart: members find each other again, and no former member remains', () => {
+  it('after an edge restart, members find each other again and no former member remains', () => {
     const town = gathered('restart', 20)
     for (let i = 0; i < 5; i++) {
       const departed = town.departures
@@ -119,7 +119,7 @@ describe('disconnected members', () => {
     },
   )
 
-  it('mass loss: members are removed even if most disappear at once', () => {
+  it('members are removed even if most of them disappear at once', () => {
     const town = gathered('majority', 20)
     for (let i = 0; i < 16; i++) town.vanishes(`person ${i}`)
     town.settles(120_000)

@@ -44,7 +44,7 @@ function described(effect: RoomEffect): string {
 }
 
 describe('room under random conversations', () => {
-  it('room: has one member per connection, and each member sees exactly the others (invariants 1 and 3)', () => {
+  it('the room has one member per connection, and each member sees exactly the others (invariants 1 and 3)', () => {
     fc.assert(
       fc.property(conversations, (steps) => {
         having(steps, ({ room }) => {
@@ -58,7 +58,7 @@ describe('room under random conversations', () => {
     )
   })
 
-  it('room: delivers a frame only to the session that has its address (invariant 2)', () => {
+  it('the room delivers a frame only to the session that has its address (invariant 2)', () => {
     fc.assert(
       fc.property(conversations, (steps) => {
         const { room, addresses } = having(steps, () => {})
@@ -76,7 +76,7 @@ describe('room under random conversations', () => {
     )
   })
 
-  it('room: charges for each message, and answers each frame at most once (invariant 4)', () => {
+  it('the room charges for each message, and answers each frame at most once (invariant 4)', () => {
     fc.assert(
       fc.property(conversations, (steps) => {
         const conversation = new Conversation(new Room(TIGHT), 'person ')
@@ -97,7 +97,7 @@ describe('room under random conversations', () => {
     )
   })
 
-  it('room: continues unchanged after an eviction between any two steps', () => {
+  it('the room continues unchanged after an eviction between any two steps', () => {
     fc.assert(
       fc.property(conversations, (steps) => {
         const [awake, evicted] = [new Room(TIGHT), new Room(TIGHT)]
@@ -117,8 +117,8 @@ describe('room under random conversations', () => {
 })
 
 /**
- * Returns what a member spent for messages and refusals and has not earned back. Undefined if the
- * person is not a member.
+ * Returns the tokens that a member has spent on messages and refusals and has not regained yet, or undefined for a
+ * non-member.
  */
 function paidBy(room: Room, person: Person): number | undefined {
   const member = room.memberOf(person)
@@ -133,7 +133,7 @@ function answersTo(person: Person): number {
 }
 
 describe('stored member record', () => {
-  it('member record: is not restored if it is truncated or has another version', () => {
+  it('a member record is not restored if it is truncated or has another version', () => {
     const room = new Room()
     new Person('alice').joins(room)
     const record = packMember([...room.host.all()][0]!)

@@ -1,4 +1,4 @@
-// The limits of a room: what happens at each, and that only the member that exceeds it is affected.
+// Tests what happens at each limit of a room, and that only the member that exceeds it is affected.
 
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
@@ -35,7 +35,7 @@ describe('invalid frame', () => {
       'too-large',
       FRAME.relay,
     ],
-  ] as const)('room: refuses an invalid frame and keeps its sender (%s)', (_, bytes, code, refusedType) => {
+  ] as const)('is refused without disconnecting its sender (%s)', (_, bytes, code, refusedType) => {
     const { room, alice, bob } = two()
     alice.sendsBytes(bytes)
     expect(alice.hears('refusal')).toEqual([{ kind: 'refusal', code, refusedType, retryAfterMs: 0 }])
@@ -44,13 +44,13 @@ describe('invalid frame', () => {
     expectAgreement(room)
   })
 
-  it('text message: is refused, and the member stays', () => {
+  it('a text message is refused, and the member stays connected', () => {
     const { alice } = two()
     alice.sendsText('hello')
     expect(alice.hears('refusal')).toMatchObject([{ code: 'malformed', refusedType: 0 }])
   })
 
-  it('frame that only the room or a peer may send: is refused as unexpected', () => {
+  it('a frame that only the room or a peer may send is refused as unexpected', () => {
     const { room, alice, bob } = two()
     const frames: Frame[] = [
       { kind: 'left', address: bob.address, reason: 'closed' },
@@ -81,14 +81,14 @@ describe('invalid frame', () => {
     expectAgreement(room)
   })
 
-  it('metadata: above the limit is refused and changes nothing', () => {
+  it('oversized metadata is refused and changes nothing', () => {
     const { room, alice } = two()
     alice.sends({ kind: 'metadata', address: 0, metadata: new Uint8Array(METADATA_BYTES_MAX + 1) })
     expect(alice.hears('refusal')).toMatchObject([{ code: 'too-large', refusedType: FRAME.metadata }])
     expectAgreement(room)
   })
 
-  it('batch: an invalid frame is refused, and the others are delivered', () => {
+  it('an invalid frame in a batch is refused, and the others are delivered', () => {
     const { alice, bob } = two()
     const good = encode({ kind: 'relay', address: bob.address, payload: utf8('good') })
     alice.sends({ kind: 'batch', frames: [good, Uint8Array.of(0xee), good] })
@@ -96,7 +96,7 @@ describe('invalid frame', () => {
     expect(alice.hears('refusal')).toMatchObject([{ code: 'malformed', refusedType: 0xee }])
   })
 
-  it('batch: with too many frames is refused as a whole', () => {
+  it('a batch with too many frames is refused as a whole', () => {
     const { alice, bob } = two()
     const good = encode({ kind: 'relay', address: bob.address, payload: utf8('good') })
     alice.sends({ kind: 'batch', frames: Array(BATCH_FRAMES_MAX + 1).fill(good) })
@@ -108,7 +108,7 @@ describe('invalid frame', () => {
 describe('request for a new pass', () => {
   const renewals = (room: Room) => room.effects.filter(({ kind }) => kind === 'renewPass')
 
-  it('pass request: is answered and charged', () => {
+  it('a pass request is answered and charged', () => {
     const { room, alice } = two()
     const most = Math.floor(TOKENS_BURST / (TOKEN_COST.message + TOKEN_COST.pass))
     for (let i = 0; i < most; i++) alice.sends({ kind: 'passWanted' })
@@ -120,11 +120,11 @@ describe('request for a new pass', () => {
     expect(alice.hears('refusal')).toMatchObject([{ code: 'rate-limited', refusedType: FRAME.passWanted }])
   })
 
-  it('pass request: is charged for each frame of a batch', () => {
+  it('a pass request is charged for each frame of a batch', () => {
     const { room, alice } = two()
     const wanted = encode({ kind: 'passWanted' })
     alice.sends({ kind: 'batch', frames: Array(BATCH_FRAMES_MAX).fill(wanted) })
-    expect(renewals(room).length).toBe(BATCH_FRAMES_MAX) // On credit, like everything that costs more than the burst.
+    expect(renewals(room).length).toBe(BATCH_FRAMES_MAX) // A cost above the burst is allowed once, and leaves the bucket in debt.
     room.nowMs += (1_000 * (BATCH_FRAMES_MAX * TOKEN_COST.pass - TOKENS_BURST)) / TOKENS_PER_SECOND
     alice.sends({ kind: 'passWanted' })
     expect(renewals(room).length).toBe(BATCH_FRAMES_MAX)
@@ -132,7 +132,7 @@ describe('request for a new pass', () => {
 })
 
 describe('member above its rate limit', () => {
-  it('rate limit: a refused member learns once how long to wait, and can send again after that', () => {
+  it('is told once how long to wait, and can send again after that', () => {
     const { room, alice, bob } = two()
     for (let i = 0; i < TOKENS_BURST + 50; i++) alice.tells(bob, 'much')
     expect(bob.hears('relay').length).toBe(TOKENS_BURST)
@@ -144,7 +144,7 @@ describe('member above its rate limit', () => {
     expect(bob.hears('relay').length).toBe(1)
   })
 
-  it('rate limit: also applies to bytes', () => {
+  it('the rate limit also applies to bytes', () => {
     const { alice, bob } = two(new Room({ bytes: { perSecond: 1_000, burst: 10_000 } }))
     for (let i = 0; i < 3; i++)
       alice.sends({ kind: 'relay', address: bob.address, payload: new Uint8Array(4_995) })
@@ -152,7 +152,7 @@ describe('member above its rate limit', () => {
     expect(alice.hears('refusal')).toMatchObject([{ code: 'rate-limited', retryAfterMs: 5_000 }])
   })
 
-  it('rate limit: further frames of a batch cost an eighth, and broadcasts depend on the size of the room', () => {
+  it('additional frames in a batch cost an eighth, and the cost of a broadcast grows with the room', () => {
     const room = new Room({ tokens: { perSecond: 1, burst: 10 } })
     const { alice, bob } = two(room)
     const relay = encode({ kind: 'relay', address: bob.address, payload: utf8('x') })
@@ -163,7 +163,7 @@ describe('member above its rate limit', () => {
     expect(bob.hears('broadcast').length).toBe(1)
   })
 
-  it('flooding member: is removed with a reason, and the others see it leave', () => {
+  it('a flooding member is removed with a reason, and the others see it leave', () => {
     const { room, alice, bob } = two()
     for (let i = 0; i < TOKENS_BURST + REFUSALS_BURST; i++) bob.tells(alice, 'much')
     expect(bob.isHere).toBe(true)
@@ -173,7 +173,7 @@ describe('member above its rate limit', () => {
     expectAgreement(room)
   })
 
-  it('rate limit: invalid messages cost as much as others', () => {
+  it('invalid messages cost as much as others', () => {
     const { alice } = two()
     for (let i = 0; i < TOKENS_BURST + REFUSALS_BURST + 1; i++) alice.sendsBytes(Uint8Array.of(0xee))
     expectClosed(alice, 4008, 'flooding')
@@ -187,7 +187,7 @@ describe('member that does not read', () => {
       from.sends({ kind: 'relay', address: to.address, payload: chunk })
   }
 
-  it('slow reader: gets data only up to the limit, and senders above it get an error', () => {
+  it('is sent data only up to the limit, after which senders get an error', () => {
     const { room, alice, bob } = two(new Room(generous))
     fill(alice, bob, 2 * UNREAD_BYTES_MAX)
     const bytes = bob.heard.reduce((sum, frame) => sum + encode(frame).length, 0)
@@ -201,7 +201,7 @@ describe('member that does not read', () => {
     expect(room.host.drops.of('slow-receiver')).toBeGreaterThan(60)
   })
 
-  it('slow reader: misses broadcasts, and the others get them', () => {
+  it('a slow reader misses broadcasts, and the others get them', () => {
     const { room, alice, bob } = two(new Room(generous))
     const carol = new Person('carol').joins(room)
     fill(alice, bob, 2 * UNREAD_BYTES_MAX)
@@ -209,7 +209,7 @@ describe('member that does not read', () => {
     expect([bob.hears('broadcast').length, carol.hears('broadcast').length]).toEqual([0, 1])
   })
 
-  it('slow reader: gets more after it reports read bytes, but cannot report more than it received', () => {
+  it('is sent more after it reports read bytes, but cannot report more than it received', () => {
     const { alice, bob } = two(new Room(generous))
     fill(alice, bob, 2 * UNREAD_BYTES_MAX)
     bob.hears('relay')
@@ -219,7 +219,7 @@ describe('member that does not read', () => {
     expect(again).toBe(Math.floor(UNREAD_BYTES_MAX / (chunk.length + 5)))
   })
 
-  it('slow reader: still sees joins and leaves up to the ceiling, and is then removed', () => {
+  it('a slow reader still sees joins and leaves up to the ceiling, and is then removed', () => {
     const { room, alice, bob } = two(new Room(generous))
     fill(alice, bob, UNREAD_BYTES_MAX)
     const carol = new Person('carol').joins(room)

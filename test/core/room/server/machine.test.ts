@@ -24,14 +24,14 @@ function meeting(room = new Room()) {
 }
 
 describe('join', () => {
-  it('join: the new member and the others see each other', () => {
+  it('the new member and the others see each other', () => {
     const { room, alice, carol } = meeting()
     expect(carol.view.members.size).toBe(2)
     expect(alice.hears('joined').map(({ member }) => member.peer)).toContainEqual(carol.peer)
     expectAgreement(room)
   })
 
-  it('join: gives the new member its limits, and a ping interval that fits the timeout', () => {
+  it('gives the new member its limits, and a ping interval that fits the timeout', () => {
     const room = new Room({ presenceTimeoutMs: 6_000, peersMax: 7 })
     const [welcome] = new Person('alice').joins(room).hears('welcome')
     expect(welcome).toMatchObject({
@@ -43,7 +43,7 @@ describe('join', () => {
     expect(welcome).toMatchObject({ tokensPerSecond: 100, tokensBurst: 200, bytesPerSecond: 4_194_304 })
   })
 
-  it('join: with another protocol version is refused', () => {
+  it('a join with another protocol version is refused', () => {
     const { room, alice } = meeting()
     const late = new Person('late').joins(room, { version: 2 })
     expectClosed(late, 4007, 'version-mismatch')
@@ -51,7 +51,7 @@ describe('join', () => {
     expectAgreement(room)
   })
 
-  it('join: with metadata above the limit is refused', () => {
+  it('is refused if its metadata is too large', () => {
     const { room } = meeting()
     const much = new Person('much').joins(room, { metadata: new Uint8Array(METADATA_BYTES_MAX).fill(7) })
     expect(much.isHere).toBe(true)
@@ -60,7 +60,7 @@ describe('join', () => {
     expectAgreement(room)
   })
 
-  it('join: to a full room is refused until a member leaves', () => {
+  it('a join to a full room is refused until a member leaves', () => {
     const { room, bob } = meeting(new Room({ peersMax: 3 }))
     expectClosed(new Person('dave').joins(room), 4005, 'room-full')
     bob.closes()
@@ -68,7 +68,7 @@ describe('join', () => {
     expectAgreement(room)
   })
 
-  it('join: to a full room replaces a member that stopped pinging', () => {
+  it('a join to a full room replaces a member that stopped pinging', () => {
     const { room, bob } = meeting(new Room({ peersMax: 3 }))
     bob.vanishes()
     room.passes(PRESENCE_TIMEOUT_MS + 1)
@@ -79,7 +79,7 @@ describe('join', () => {
     expectAgreement(room)
   })
 
-  it('join: to a room of 1,000 gets the whole roster, in frames that fit a message', {
+  it('gets the whole roster of a room of 1,000, in frames that each fit into a message', {
     tags: ['slow'],
   }, () => {
     const room = new Room()
@@ -105,7 +105,7 @@ describe('join', () => {
     expectClosed(new Person('one more').joins(room), 4005, 'room-full')
   })
 
-  it('join: gets the lowest free slot, with another address than the previous member', () => {
+  it('gets the lowest free slot, with a different address from the slot’s previous member', () => {
     const { room, bob } = meeting()
     const { address } = bob
     bob.closes()
@@ -118,7 +118,7 @@ describe('join', () => {
 describe('hello of a new member', () => {
   const hello = new Uint8Array(HELLO_BYTES_MAX).fill(9)
 
-  it('hello: reaches all members of a small room, and no later ones', () => {
+  it('a hello reaches all members of a small room, and no later ones', () => {
     const { room, alice, bob } = meeting()
     for (const person of [alice, bob]) person.hears('joined')
     const dave = new Person('dave').joins(room, { hello })
@@ -130,7 +130,7 @@ describe('hello of a new member', () => {
     expect(most).toBeLessThan(HELLO_BYTES_MAX)
   })
 
-  it('hello: reaches no member of a large room, where not all connect to all', () => {
+  it('is not forwarded in a large room, where members do not all connect to each other', () => {
     const room = new Room()
     const people = Array.from({ length: SMALL_ROOM_PEERS_MAX }, (_, n) => new Person(`${n}`).joins(room))
     for (const person of people) person.hears('joined')
@@ -139,7 +139,7 @@ describe('hello of a new member', () => {
     for (const person of people) expect(person.hears('joined')).toMatchObject([{ hello: new Uint8Array() }])
   })
 
-  it('hello: is not stored', () => {
+  it('a hello is not stored', () => {
     const room = new Room()
     new Person('alice').joins(room, { hello })
     const [member] = room.effects.flatMap((effect) => (effect.kind === 'accept' ? [effect.member] : []))
@@ -147,7 +147,7 @@ describe('hello of a new member', () => {
       expect(bytes?.buffer.byteLength).toBe(bytes?.length)
   })
 
-  it('hello: above its limit is refused', () => {
+  it('is refused if it is too large', () => {
     const { room } = meeting()
     const more = new Person('more').joins(room, { hello: new Uint8Array(HELLO_BYTES_MAX + 1) })
     expectClosed(more, 4003, 'too-large')
@@ -156,7 +156,7 @@ describe('hello of a new member', () => {
 })
 
 describe('reconnect', () => {
-  it('reconnect: with the same session keeps the address, and the others notice nothing', () => {
+  it('a reconnect with the same session keeps the address, and the others notice nothing', () => {
     const { room, alice, bob, carol } = meeting()
     const { address, line: before } = bob
     for (const other of [alice, carol]) other.hears('joined')
@@ -170,7 +170,7 @@ describe('reconnect', () => {
     expect(bob.hears('relay')).toMatchObject([{ address: alice.address, payload: utf8('still here?') }])
   })
 
-  it('reconnect: with new metadata sends it to the others', () => {
+  it('a reconnect with new metadata sends it to the others', () => {
     const { room, alice, bob } = meeting()
     bob.resumes(room, { metadata: utf8('moved') })
     expect(alice.hears('metadata')).toEqual([
@@ -179,7 +179,7 @@ describe('reconnect', () => {
     expectAgreement(room)
   })
 
-  it('reconnect: in a large room is announced, so that the others ask for missed broadcasts', () => {
+  it('is announced in a large room, so that the others repair missed broadcasts', () => {
     const { room, alice, bob } = meeting()
     for (let more = 3; more <= SMALL_ROOM_PEERS_MAX; more++) new Person(`guest ${more}`).joins(room)
     alice.hears('joined')
@@ -187,7 +187,7 @@ describe('reconnect', () => {
     expect(alice.hears('joined')).toMatchObject([{ member: { address: bob.address } }])
   })
 
-  it('reconnect: restarts the presence timeout', () => {
+  it('restarts the presence timeout', () => {
     const { room, alice, bob } = meeting()
     room.passes(10 * KEEP_ALIVE_MS)
     bob.resumes(room)
@@ -199,7 +199,7 @@ describe('reconnect', () => {
     expectGone(bob, 'vanished')
   })
 
-  it('reconnect: does not reset the rate limit', () => {
+  it('does not reset the rate limit', () => {
     const room = new Room({ tokens: { perSecond: 1, burst: 4 } })
     const alice = new Person('alice').joins(room)
     for (let i = 0; i < 3; i++) alice.says('much')
@@ -208,7 +208,7 @@ describe('reconnect', () => {
     expect(alice.hears('refusal')).toMatchObject([{ code: 'rate-limited' }])
   })
 
-  it('reconnect: with another session adds a member, so a peer can join with several tabs', () => {
+  it('adds a member if the session differs, so a peer can join from several tabs', () => {
     const { room, alice, bob } = meeting()
     const again = new Person('bob')
     again.peer.set(bob.peer)
@@ -223,7 +223,7 @@ describe('reconnect', () => {
     expectAgreement(room)
   })
 
-  it('join: above the number of tabs for one peer is refused until one of them expires', () => {
+  it('a join beyond the connection limit of one peer is refused until one of its connections expires', () => {
     const room = new Room()
     const tabs = Array.from({ length: CONNECTIONS_OF_PEER_MAX + 1 }, () => {
       const tab = new Person('alice')
@@ -240,7 +240,7 @@ describe('reconnect', () => {
 })
 
 describe('leave', () => {
-  it('leave: is announced with its reason, which is closed, lost or vanished', () => {
+  it('is announced with its reason, which is closed, lost or vanished', () => {
     const { room, alice, bob, carol } = meeting()
     bob.closes()
     expectGone(bob, 'closed')
@@ -258,7 +258,7 @@ describe('leave', () => {
     expectAgreement(room)
   })
 
-  it('leave: is announced once, even if one message reveals it twice', () => {
+  it('is announced once, even if one message reveals it twice', () => {
     const { room, alice, bob, carol } = meeting()
     bob.vanishes()
     room.passes(PRESENCE_TIMEOUT_MS + 1)
@@ -268,7 +268,7 @@ describe('leave', () => {
     expectAgreement(room)
   })
 
-  it('leave: is announced before the rest of the same message is handled', () => {
+  it('is announced before the rest of the same message is handled', () => {
     const { room, alice, bob } = meeting()
     bob.vanishes()
     room.passes(PRESENCE_TIMEOUT_MS + 1)
@@ -279,7 +279,7 @@ describe('leave', () => {
     ])
   })
 
-  it('sweep: counts as a ping, and is answered', () => {
+  it('a sweep counts as a ping, and is answered', () => {
     const { room, alice, bob } = meeting()
     bob.vanishes()
     room.passes(PRESENCE_TIMEOUT_MS)
@@ -290,7 +290,7 @@ describe('leave', () => {
     expect(alice.hears('sweep')).toHaveLength(1)
   })
 
-  it('sweep: never removes the member that asked for it', () => {
+  it('a sweep never removes the member that asked for it', () => {
     const { room, alice } = meeting()
     alice.vanishes()
     room.passes(PRESENCE_TIMEOUT_MS + 1)
@@ -300,7 +300,7 @@ describe('leave', () => {
 })
 
 describe('frame', () => {
-  it('frame: to one member reaches only that member, and names the sender', () => {
+  it('to one member reaches only that member, and carries the sender’s address', () => {
     const { alice, bob, carol } = meeting()
     alice.tells(bob, 'hello')
     alice.sends({ kind: 'signal', address: bob.address, payload: utf8('offer') })
@@ -312,7 +312,7 @@ describe('frame', () => {
     expect([...carol.hears('relay'), ...alice.hears('relay')]).toEqual([])
   })
 
-  it('frame: to all reaches all other members', () => {
+  it('to everyone reaches all other members', () => {
     const { alice, bob, carol } = meeting()
     alice.says('hello all')
     const said = [{ kind: 'broadcast', address: alice.address, payload: utf8('hello all') }]
@@ -323,7 +323,7 @@ describe('frame', () => {
     ])
   })
 
-  it('metadata: reaches all other members, and later ones with the roster', () => {
+  it('metadata reaches all other members, and later ones with the roster', () => {
     const { room, alice, bob } = meeting()
     bob.describes('away')
     bob.metadata = Uint8Array.from(utf8('away'))
@@ -334,7 +334,7 @@ describe('frame', () => {
     expectAgreement(room)
   })
 
-  it('batch: its frames are delivered in order', () => {
+  it('its frames are delivered in order', () => {
     const { alice, bob } = meeting()
     const words = ['one', 'two', 'three']
     const frames = words.map((word) => encode({ kind: 'relay', address: bob.address, payload: utf8(word) }))
@@ -342,7 +342,7 @@ describe('frame', () => {
     expect(bob.hears('relay').map(({ payload }) => payload)).toEqual(words.map(utf8))
   })
 
-  it('frame: to a former member is undeliverable, even if its slot is taken again', () => {
+  it('a frame to a former member is undeliverable, even if its slot is taken again', () => {
     const { room, alice, bob } = meeting()
     const { address } = bob
     bob.closes()

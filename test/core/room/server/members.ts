@@ -1,5 +1,5 @@
-// People in a room, for readable tests: alice.joins(room), bob.vanishes(), expectGone(bob). Time
-// moves only when a test moves it. Meanwhile connected people send their pings.
+// A vocabulary for readable room tests: alice.joins(room), bob.vanishes(), expectGone(bob). Time advances only when a
+// test advances it, and connected members keep pinging meanwhile.
 
 import { expect } from 'vitest'
 import { equalBytes, utf8 } from '../../../../protocol/core/base/bytes.ts'
@@ -41,8 +41,7 @@ export class Room {
   }
 
   /**
-   * Returns all people whose socket was welcomed and is open at both ends. All views must show
-   * exactly these.
+   * Returns everyone whose socket was welcomed and is open at both ends. Every member’s roster must list exactly these.
    */
   present(): Person[] {
     return this.people.filter((person) => person.isHere)

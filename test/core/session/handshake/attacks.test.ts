@@ -18,10 +18,7 @@ beforeAll(async () => {
   peers = await cast(suite)
 })
 
-/**
- * Returns a proof that shows the public key of `as` and is signed by `by`. It is honest if both are
- * the same.
- */
+/** Returns a proof that presents the public key of `as` but is signed by `by`. It is honest if the two are the same. */
 const signed =
   (by: Identity, context: Uint8Array, as = by): Claim =>
   async (transcript) => {
@@ -35,24 +32,24 @@ describe('impersonated responder', () => {
     return initiator.receive(await forgedM2(suite, initiator.m1, RELAY, claim))
   }
 
-  it('forged M2: is accepted with the key of the dialled peer, so the forger works', async () => {
+  it('accepts a hand-made M2 signed with the real key, which shows that the forging helper works', async () => {
     expect(await answered(signed(peers.bob, SIGN_RESPONDER))).toMatchObject({ kind: 'established' })
   })
 
-  it('forged M2: is dropped if it names another peer than the dialled one', async () => {
+  it('drops an M2 from a peer other than the dialled one', async () => {
     expect(await answered(signed(peers.mallory, SIGN_RESPONDER))).toEqual(drop('wrong-peer'))
   })
 
-  it('forged M2: is dropped if it names the dialled peer, but is signed with another key', async () => {
+  it('drops an M2 that claims the dialled peer’s identity but is signed with another key', async () => {
     const claim = signed(peers.mallory, SIGN_RESPONDER, peers.bob)
     expect(await answered(claim)).toEqual(drop('signature'))
   })
 
-  it('forged M2: is dropped with a signature that the dialled peer made as an initiator', async () => {
+  it('drops an M2 with a signature that the dialled peer made as an initiator', async () => {
     expect(await answered(signed(peers.bob, SIGN_INITIATOR))).toEqual(drop('signature'))
   })
 
-  it('forged M2: is dropped with a signature from another handshake', async () => {
+  it('drops an M2 with a signature from another handshake', async () => {
     const forger = await Forger.dialling(suite, RELAY)
     const { content } = await forger.read(await m2Of(await listen(suite, peers.bob), forger.m1))
     const theirs = readAuth(content ?? new Uint8Array())
@@ -60,12 +57,12 @@ describe('impersonated responder', () => {
     expect(await answered(async () => theirs)).toEqual(drop('signature'))
   })
 
-  it('forged M2: is dropped if it is signed with the initiator’s own stolen key', async () => {
+  it('drops an M2 that is signed with the initiator’s own stolen key', async () => {
     expect(await answered(signed(peers.alice, SIGN_RESPONDER))).toEqual(drop('wrong-peer'))
     expect(await answered(signed(peers.alice, SIGN_RESPONDER, peers.bob))).toEqual(drop('signature'))
   })
 
-  it('initiator: sends no M3 after a forged M2, and so does not reveal its identity', async () => {
+  it('the initiator sends no M3 after a forged M2, and so does not reveal its identity', async () => {
     const initiator = await dial(suite, peers.alice, peers.bob)
     const forged = await forgedM2(suite, initiator.m1, RELAY, signed(peers.mallory, SIGN_RESPONDER))
     expect(Object.keys(await initiator.receive(forged))).toEqual(['kind', 'reason'])
@@ -83,26 +80,26 @@ describe('impersonated initiator', () => {
     return responder.receive(await forger.claiming(m2, claim))
   }
 
-  it('forged M3: is accepted with the key of the named peer, so the forger works', async () => {
+  it('accepts a hand-made M3 signed with the real key, which shows that the forging helper works', async () => {
     expect(await dialled(signed(peers.alice, SIGN_INITIATOR))).toMatchObject({ kind: 'established' })
   })
 
-  it('forged M3: is dropped if it is signed with another key than that of the named peer', async () => {
+  it('drops an M3 that is not signed with the key of the peer that it claims to be from', async () => {
     expect(await dialled(signed(peers.mallory, SIGN_INITIATOR, peers.alice))).toEqual(drop('signature'))
   })
 
-  it('forged M3: is dropped with a signature that the named peer made as a responder', async () => {
+  it('drops an M3 with a signature that the claimed peer made as a responder', async () => {
     expect(await dialled(signed(peers.alice, SIGN_RESPONDER))).toEqual(drop('signature'))
   })
 
-  it('forged M3: is dropped if signed with the responder’s own stolen key (key compromise impersonation)', async () => {
+  it('a forged M3 is dropped if signed with the responder’s own stolen key (key compromise impersonation)', async () => {
     expect(await dialled(signed(peers.bob, SIGN_INITIATOR, peers.alice))).toEqual(drop('signature'))
     // The owner of bob’s key can still join as a second tab of bob.
     const session = { peer: peers.bob.id }
     expect(await dialled(signed(peers.bob, SIGN_INITIATOR))).toMatchObject({ kind: 'established', session })
   })
 
-  it('forged M3: is dropped with a signature from an earlier handshake', async () => {
+  it('a forged M3 is dropped with a signature from an earlier handshake', async () => {
     const first = await Forger.dialling(suite, RELAY)
     const { h3 } = await first.read(await m2Of(await listen(suite, peers.bob), first.m1))
     const before = await signed(peers.alice, SIGN_INITIATOR)(h3)
@@ -110,8 +107,8 @@ describe('impersonated initiator', () => {
   })
 })
 
-describe('attacker between two peers', () => {
-  it('attacker in between: cannot reuse the proof of one peer in a handshake with the other', async () => {
+describe('a man in the middle', () => {
+  it('cannot reuse one peer’s proof in a handshake with the other', async () => {
     // Mallory has keys for both sides: a session with alice as "bob", and one with bob as "alice".
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
@@ -123,7 +120,7 @@ describe('attacker between two peers', () => {
     expect(await alice.receive(relayed)).toEqual(drop('signature'))
   })
 
-  it('attacker in between: cannot put its own name on a handshake of others (unknown key-share)', async () => {
+  it('cannot substitute its own identity in the handshake of two other peers (unknown key-share)', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
     const m2 = await m2Of(bob, alice.m1)
@@ -140,7 +137,7 @@ describe('attacker between two peers', () => {
     })
   })
 
-  it('attacker in between: cannot forward a handshake to another peer', async () => {
+  it('cannot redirect a handshake to another peer', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const mallorys = await listen(suite, peers.mallory)
     // Mallory is honest here, and was tricked. Alice gets an answer from a peer that she did not
@@ -171,7 +168,7 @@ describe('attacker between two peers', () => {
     ['the kind of channel', RELAY, DTLS],
   ]
 
-  it.each(otherBindings)('handshake: fails if the ends disagree about %s', async (_, alices, bobs) => {
+  it.each(otherBindings)('a handshake fails if the ends disagree about %s', async (_, alices, bobs) => {
     const alice = await dial(suite, peers.alice, peers.bob, { binding: alices })
     const bob = await listen(suite, peers.bob, { binding: bobs })
     expect(await alice.receive(await m2Of(bob, alice.m1))).toEqual(drop('unopened'))
@@ -191,7 +188,7 @@ function swapped<Any extends Binding>(binding: Any): Any {
 }
 
 describe('reflected and repeated messages', () => {
-  it('M1: is dropped if it is reflected to its sender', async () => {
+  it('M1 is dropped if it is reflected to its sender', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     // Like another tab of alice. The two ends of the path are swapped.
     const alices = await listen(suite, peers.alice, { binding: swapped(RELAY) })
@@ -199,7 +196,7 @@ describe('reflected and repeated messages', () => {
     expect(await alice.receive(alice.m1)).toEqual(drop('malformed'))
   })
 
-  it('M2 and M3: are dropped if they are reflected to their sender', async () => {
+  it('M2 and M3 are dropped if they are reflected to their sender', async () => {
     const bob = await listen(suite, peers.bob)
     const alice = await dial(suite, peers.alice, peers.bob)
     const m2 = await m2Of(bob, alice.m1)
@@ -208,7 +205,7 @@ describe('reflected and repeated messages', () => {
     expect(await alice.receive('m3' in told ? told.m3 : m2)).toEqual(drop('malformed'))
   })
 
-  it('M1, M2 and M3: are dropped in a new handshake if they come from an old one', async () => {
+  it('M1, M2 and M3 are dropped in a new handshake if they come from an old one', async () => {
     const old = await meet(await dial(suite, peers.alice, peers.bob), await listen(suite, peers.bob))
     const bob = await listen(suite, peers.bob)
     expect(await bob.receive(old.m3)).toEqual(drop('unexpected'))

@@ -1,6 +1,6 @@
-// Handshake messages of an attacker that knows the protocol, has its own keys and can change each
-// byte between two peers. They are valid in everything that an attacker can know. So each attack
-// test reaches the one check that it is about.
+// Builds the handshake messages of an attacker that knows the protocol, has its own keys, and can modify any byte
+// between two peers. The messages are valid in every respect that the attacker controls, so each test reaches the one
+// check that it targets.
 
 import { concat, type KemKeyPair, type Suite } from '../../../../protocol/core/crypto/suite.ts'
 import { type Binding, encodeBinding } from '../../../../protocol/core/session/handshake/channel-binding.ts'

@@ -1,5 +1,4 @@
-// Golden bytes of the handshake messages, with fixed randomness. A change here is a change of the
-// protocol.
+// Checks the golden bytes of the handshake, using fixed randomness. Changing them changes the protocol.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
@@ -22,7 +21,7 @@ beforeAll(async () => {
 const secrets = ({ send, receive, root, paths, link }: Session) => [send, receive, root, paths, link].map(hex)
 
 describe('golden bytes', () => {
-  it('golden bytes: match for peer ids', () => {
+  it('match for peer ids', () => {
     expect([peers.alice.id, peers.bob.id].map(hex)).toMatchInlineSnapshot(`
       [
         "48dbea384a3d2999c105a51443f5ea627c1d148ddaa8e7125ab8915bef498f4a",
@@ -31,7 +30,7 @@ describe('golden bytes', () => {
     `)
   })
 
-  it('golden bytes: match for channel bindings', async () => {
+  it('match for channel bindings', async () => {
     expect(
       [await encodeBinding(suite.hash, RELAY), await encodeBinding(suite.hash, DTLS)].map(hex),
     ).toMatchInlineSnapshot(`
@@ -42,7 +41,7 @@ describe('golden bytes', () => {
     `)
   })
 
-  it('golden bytes: match for the messages of a handshake', () => {
+  it('match for the messages of a handshake', () => {
     expect([met.m1, met.m2, met.m3].map(digest)).toMatchInlineSnapshot(`
       [
         "1254 424ab82fc4667bf8132a0d6357bddf49ebfc03712108469ee9de4e7674398d4d 575048310100fc2e4944b16df743fd59..a059be9e33ea321a",
@@ -52,7 +51,7 @@ describe('golden bytes', () => {
     `)
   })
 
-  it('golden bytes: match for the secrets of a session', () => {
+  it('match for the secrets of a session', () => {
     expect(secrets(met.alices)).toMatchInlineSnapshot(`
       [
         "5d2e007b5ce0ee3aee4f0b97317903e6df68848b8c8697b50cd5ce8e29511fa0",
@@ -64,7 +63,7 @@ describe('golden bytes', () => {
     `)
   })
 
-  it('golden bytes: match for paths that either peer joins', async () => {
+  it('match for paths that either peer joins', async () => {
     const [alices, bobs] = [new PathJoiner(suite, met.alices), new PathJoiner(suite, met.bobs)]
     const messages: Uint8Array[] = []
     for (const [joiner, joined] of [
@@ -86,7 +85,7 @@ describe('golden bytes', () => {
     `)
   })
 
-  it('golden bytes: match for records before and after a key update', async () => {
+  it('match for records before and after a key update', async () => {
     const [alices, bobs] = [new RecordLayer(suite, met.alices), new RecordLayer(suite, met.bobs)]
     const [rekeying, theirs] = [
       new KeyUpdater(suite, alices, met.alices, NOW),

@@ -31,7 +31,7 @@ function expectSame(alices: Session, bobs: Session): void {
 }
 
 describe.each(PAIRS)('%s dials %s', (one, other) => {
-  it('handshake: both peers get the same secrets, and each knows the id of the other', async () => {
+  it('both peers get the same secrets, and each knows the id of the other', async () => {
     const alice = casts[one].alice
     const bob = casts[other].bob
     const met = await meet(
@@ -48,13 +48,13 @@ describe.each(PAIRS)('%s dials %s', (one, other) => {
 })
 
 describe('layouts', () => {
-  it('handshake messages: have the lengths of the design', () => {
+  it('handshake messages have their documented lengths', () => {
     expect(LENGTH).toEqual({ m1: 1254, m2: 6435, m3: 5283, join: 88, accept: 88 })
   })
 })
 
 describe('handshake', () => {
-  it('handshake: all secrets are different, also from those of the next handshake', async () => {
+  it('derives secrets that differ from each other and from those of the next handshake', async () => {
     const { alice, bob } = casts.native
     const seen = new Set<string>()
     for (let time = 0; time < 2; time++) {
@@ -65,7 +65,7 @@ describe('handshake', () => {
     expect(seen.size).toBe(10)
   })
 
-  it('handshake: after a loss, sends the same second and third message again', async () => {
+  it('resends the same M2 and M3 after a loss', async () => {
     const { alice, bob } = casts.native
     const initiator = await dial(suites.native, alice, bob)
     const responder = await listen(suites.native, bob)
@@ -78,7 +78,7 @@ describe('handshake', () => {
     expect(await responder.receive('m3' in again ? again.m3 : m2)).toMatchObject({ kind: 'established' })
   })
 
-  it('handshake: repeated and simultaneous messages give one session', async () => {
+  it('produces a single session from repeated and concurrent messages', async () => {
     const { alice, bob } = casts.native
     const initiator = await dial(suites.native, alice, bob)
     const responder = await listen(suites.native, bob)
@@ -93,7 +93,7 @@ describe('handshake', () => {
     expect(await responder.receive(m3s[0] as Uint8Array)).toEqual(drop('unexpected'))
   })
 
-  it('responder: asks the host before it does any cryptography', async () => {
+  it('the responder asks the host before it does any cryptography', async () => {
     const { alice, bob } = casts.native
     let asked = 0
     const admits = () => {
@@ -106,7 +106,7 @@ describe('handshake', () => {
     expect(asked).toBe(1)
   })
 
-  it('handshake: accepts no message after close()', async () => {
+  it('accepts no message after close()', async () => {
     const { alice, bob } = casts.native
     const [initiator, responder] = [await dial(suites.native, alice, bob), await listen(suites.native, bob)]
     const m2 = await m2Of(responder, initiator.m1)
@@ -116,7 +116,7 @@ describe('handshake', () => {
     expect(await responder.receive(initiator.m1)).toEqual(drop('unexpected'))
   })
 
-  it('session: eraseSession() overwrites all secrets', async () => {
+  it('eraseSession() overwrites all secrets', async () => {
     const { alice, bob } = casts.native
     const { alices } = await meet(await dial(suites.native, alice, bob), await listen(suites.native, bob))
     eraseSession(alices)
@@ -126,7 +126,7 @@ describe('handshake', () => {
 })
 
 describe('one hello for several peers', () => {
-  it('hello: one M1 for several peers gives separate sessions, and each peer proves its identity', async () => {
+  it('one M1 for several peers gives separate sessions, and each peer proves its identity', async () => {
     const { alice, bob, mallory } = casts.native
     const suite = suites.native
     const hello = await makeHello(suite)
@@ -148,7 +148,7 @@ describe('one hello for several peers', () => {
     expect(new Set(secrets.map(String)).size).toBe(8)
   })
 
-  it('hello: an answer that was meant for another peer is dropped', async () => {
+  it('an answer that was meant for another peer is dropped', async () => {
     const { alice, bob, mallory } = casts.native
     const suite = suites.native
     const hello = await makeHello(suite)
@@ -159,7 +159,7 @@ describe('one hello for several peers', () => {
 })
 
 describe('invalid arguments', () => {
-  it('handshake: invalid arguments throw an error that names them', async () => {
+  it('invalid arguments throw an error that names them', async () => {
     const { alice, bob } = casts.native
     const suite = suites.native
     await expect(dial(suite, alice, { ...bob, id: new Uint8Array(31) })).rejects.toThrow('32 bytes')

@@ -1,5 +1,5 @@
-// Random and damaged handshake messages. A message with a flipped bit is never accepted, and the
-// real one still is. No bytes cause an exception. Each bit of the three messages matters.
+// Feeds random and corrupted messages to the handshake. No input may throw, a message with a flipped bit must never be
+// accepted, and the real message must still be accepted afterwards.
 
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -31,7 +31,7 @@ const within = (bits: readonly number[], length: number) => bits.filter((bit) =>
 const many = (bits: readonly number[]) => ({ numRuns: 120, examples: bits.map((bit): [number] => [bit]) })
 
 describe('flipped bit', () => {
-  it('M1: a flipped bit is detected when the initiator gets its answer', async () => {
+  it('a flipped bit in M1 is detected when the initiator receives the answer', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const noticed = async (bit: number) => {
       const bob = await listen(suite, peers.bob)
@@ -41,7 +41,7 @@ describe('flipped bit', () => {
     await fc.assert(fc.asyncProperty(anyBit(LENGTH.m1), noticed), many(within(M1_EDGES, LENGTH.m1)))
   })
 
-  it('M2: is dropped with any flipped bit', async () => {
+  it('M2 is dropped with any flipped bit', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const m2 = await m2Of(await listen(suite, peers.bob), alice.m1)
     const refused = async (bit: number) => {
@@ -51,7 +51,7 @@ describe('flipped bit', () => {
     expect(await alice.receive(m2)).toMatchObject({ kind: 'established' })
   })
 
-  it('M3: is dropped with any flipped bit', async () => {
+  it('M3 is dropped with any flipped bit', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
     const told = await alice.receive(await m2Of(bob, alice.m1))
@@ -65,7 +65,7 @@ describe('flipped bit', () => {
 })
 
 describe('wrong length', () => {
-  it('handshake messages: are dropped at any other length', async () => {
+  it('handshake messages are dropped at any other length', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
     const m2 = await m2Of(await listen(suite, peers.bob), alice.m1)
@@ -98,7 +98,7 @@ describe('random bytes', () => {
       }),
   )
 
-  it('random bytes: are dropped by each receiver, without an exception', async () => {
+  it('are dropped by each receiver, without an exception', async () => {
     const { bobs } = await meet(await dial(suite, peers.alice, peers.bob), await listen(suite, peers.bob))
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
@@ -119,7 +119,7 @@ describe('random bytes', () => {
     )
   })
 
-  it.each(BACKENDS)('invalid keys and ciphertexts: are dropped with %s cryptography', async (backend) => {
+  it.each(BACKENDS)('invalid keys and ciphertexts are dropped with %s cryptography', async (backend) => {
     const own = suites[backend]
     const [ours, theirs] = [await cast(own), peers]
     for (const filling of [0, 1, 255]) {
@@ -147,7 +147,7 @@ describe('random bytes', () => {
   })
 })
 
-it('channel binding: separates the names of the network and the room', async () => {
+it('a channel binding separates the names of the network and the room', async () => {
   const seen = new Set<string>()
   for (const [network, room] of [
     ['ab', 'c'],

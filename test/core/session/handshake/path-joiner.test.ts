@@ -42,7 +42,7 @@ async function accepted(joins: PathJoiner, message: Uint8Array, binding = DTLS) 
 }
 
 describe('joining a path', () => {
-  it('path: either peer can join one, and their numbers never collide', async () => {
+  it('either peer can add a path, and their path numbers never collide', async () => {
     const { alice, bob } = both()
     const paths: number[] = []
     for (const [joiner, other] of [
@@ -59,14 +59,14 @@ describe('joining a path', () => {
     expect(paths).toEqual([2, 1, 4, 3])
   })
 
-  it('path: a repeated join gets the same acceptance', async () => {
+  it('a repeated join gets the same acceptance', async () => {
     const { alice, bob } = both()
     const join = await started(alice)
     const { accept } = await accepted(bob, join.message)
     expect(await accepted(bob, join.message)).toEqual({ kind: 'accepted', accept, path: 2, again: true })
   })
 
-  it('path: a later join on the same channel replaces an earlier one', async () => {
+  it('a later join on the same channel replaces an earlier one', async () => {
     const { alice, bob } = both()
     const [lost, next] = [await started(alice), await started(alice)]
     expect(await accepted(bob, next.message)).toMatchObject({ path: 4 })
@@ -86,7 +86,7 @@ describe('joins of several channels', () => {
     return join
   }
 
-  it('joins of several channels: are accepted in any order, and again after a lost acceptance', async () => {
+  it('are accepted in any order, and again after a lost acceptance', async () => {
     const { alice, bob } = both()
     const [one, two] = [await startedOn(alice, 10), await startedOn(alice, 20)]
     const second = await bob.receive(two.message, channel(20))
@@ -99,7 +99,7 @@ describe('joins of several channels', () => {
     expect(await bob.receive(one.message, channel(10))).toEqual({ ...first, again: true })
   })
 
-  it('joins of several channels: the last eight are remembered, and older ones are dropped', async () => {
+  it('the last eight are remembered, and older ones are dropped', async () => {
     const { alice, bob } = both()
     const early = await startedOn(alice, 100)
     const joins: Join[] = []
@@ -113,7 +113,7 @@ describe('joins of several channels', () => {
 })
 
 describe('refused joins', () => {
-  it('join: is dropped if the two ends see different channels', async () => {
+  it('a join is dropped if the two ends see different channels', async () => {
     const { alice, bob } = both()
     const join = await started(alice)
     const swapped = {
@@ -128,7 +128,7 @@ describe('refused joins', () => {
     expect(await elsewhere.receive(accept)).toEqual(drop('mac'))
   })
 
-  it('join: is dropped from another link, or without the keys of the link', async () => {
+  it('a join is dropped from another link, or without the keys of the link', async () => {
     const { alice } = both()
     const stranger = { ...sessions.bobs, paths: suite.random(32) }
     const join = await started(alice)
@@ -137,7 +137,7 @@ describe('refused joins', () => {
     expect(await new PathJoiner(suite, other).receive(join.message, DTLS)).toEqual(drop('unexpected'))
   })
 
-  it('join: is dropped if it is reflected to its sender', async () => {
+  it('a join is dropped if it is reflected to its sender', async () => {
     const { alice, bob } = both()
     const join = await started(alice)
     expect(await alice.receive(join.message, DTLS)).toEqual(drop('unexpected'))
@@ -148,7 +148,7 @@ describe('refused joins', () => {
     expect(await bob.receive(patched(accept, 4, Uint8Array.of(4)), DTLS)).toEqual(drop('mac'))
   })
 
-  it('join: an accepted one is dropped after the next one was accepted', async () => {
+  it('a replayed join is dropped once a newer one has been accepted', async () => {
     const { alice, bob } = both()
     const [first, second] = [await started(alice), await started(alice)]
     const { accept } = await accepted(bob, first.message)
@@ -157,7 +157,7 @@ describe('refused joins', () => {
     expect(await second.receive(accept)).toEqual(drop('unexpected'))
   })
 
-  it('join: is dropped with any flipped bit', async () => {
+  it('a join is dropped with any flipped bit', async () => {
     const { alice, bob } = both()
     const join = await started(alice)
     for (let bit = 0; bit < join.message.length * 8; bit++)
@@ -167,7 +167,7 @@ describe('refused joins', () => {
       expect((await join.receive(flipped(accept, bit))).kind).toBe('drop')
   })
 
-  it('join: is dropped after close(), even if it was made with a key of zeros', async () => {
+  it('a join is dropped after close(), even if it was made with a key of zeros', async () => {
     const { alice, bob } = both()
     const join = await started(alice)
     const covered = coveredJoining('join', 2, sessions.bobs.link, suite.random(32))
@@ -179,7 +179,7 @@ describe('refused joins', () => {
     expect(await bob.receive(forged, DTLS)).toEqual(drop('mac'))
     expect(await bob.start(DTLS)).toBeUndefined()
   })
-  it('path joiner: throws if the secret of the session was already used', () => {
+  it('the path joiner throws if the secret of the session was already used', () => {
     const session = copy(sessions.alices)
     const joins = new PathJoiner(suite, session)
     expect(() => new PathJoiner(suite, session)).toThrow('taken')

@@ -9,7 +9,7 @@ const line = (value: string, algorithm = 'sha-256') => `a=fingerprint:${algorith
 const sdp = (...lines: string[]) => ['v=0', 's=-', ...lines, 'a=setup:actpass', ''].join('\r\n')
 
 describe('fingerprint', () => {
-  it('fingerprint: is read in upper or lower case, and with either line ending', () => {
+  it('is read in upper or lower case, and with either line ending', () => {
     const expected = Uint8Array.from([0xab, ...Array.from({ length: 31 }, (_, i) => i + 16)])
     expect(fingerprintOf(sdp(line(hex('AB'))))).toEqual(expected)
     expect(fingerprintOf(sdp(line(hex('ab'))))).toEqual(expected)
@@ -17,7 +17,7 @@ describe('fingerprint', () => {
     expect(fingerprintOf(sdp(line(hex('ab'))).replaceAll('\r', ''))).toEqual(expected)
   })
 
-  it('fingerprint: can be repeated for each section if it is the same', () => {
+  it('may be repeated in each media section if it is identical', () => {
     expect(fingerprintOf(sdp(line(hex('ab')), 'm=application', line(hex('AB'))))?.[0]).toBe(0xab)
     expect(fingerprintOf(sdp(line(hex('ab')), 'm=application', line(hex('ac'))))).toBeUndefined()
   })
@@ -27,7 +27,7 @@ describe('fingerprint', () => {
     ['an extra space', line(` ${hex('ac')}`)],
     ['a digit missing', line(hex('c'))],
     ['an indent', ` ${line(hex('ac'))}`],
-  ])('fingerprint: is refused beside a second line with %s', (_, second) => {
+  ])('is rejected if there is a second line with %s', (_, second) => {
     expect(fingerprintOf(sdp(line(hex('ab')), second))).toBeUndefined()
     expect(fingerprintOf(sdp(second, line(hex('ab'))))).toBeUndefined()
   })
@@ -39,7 +39,7 @@ describe('fingerprint', () => {
     ['too much', sdp(line(`${hex('ab')}:00`))],
     ['what is no number', sdp(line(hex('xy')))],
     ['one in the middle of a line', sdp(`a=x ${line(hex('ab'))}`)],
-  ])('fingerprint: is undefined for %s', (_, text) => {
+  ])('is undefined for %s', (_, text) => {
     expect(fingerprintOf(text)).toBeUndefined()
   })
 })

@@ -1,5 +1,5 @@
-// Runs a key exchange machine alone. The test sets the results of its tasks. Effects become lines
-// of words.
+// Drives a key exchange machine without any cryptography. The test supplies the result of each task, and effects are
+// recorded as short strings.
 
 import type { PathName } from '../../../../protocol/core/base/traffic.ts'
 import type { MessageType } from '../../../../protocol/core/session/handshake/layout.ts'

@@ -1,11 +1,11 @@
-// The key exchange machine alone: when peers shake hands, over which path, and in which role. The
-// tests set the results of its tasks.
+// Tests when the key exchange machine starts a handshake, on which path, and in which role. The tests supply the
+// results of its tasks.
 
 import { describe, expect, it } from 'vitest'
 import { Script } from './machine-driver.ts'
 
 describe('dialling', () => {
-  it('dial: begins when a session is wanted and a relay is up, in either order', () => {
+  it('starts once a session is wanted and a relay path is up, in either order', () => {
     const script = new Script()
     expect(script.wants()).toEqual([])
     expect(script.up(5, 'webrtc')).toEqual([])
@@ -18,7 +18,7 @@ describe('dialling', () => {
     expect(other.machine.isBusy).toBe(true)
   })
 
-  it('dial: repeats its first message after 1, 2, 4, 8 and again 8 seconds', () => {
+  it('resends M1 after 1, 2, 4, 8 and again 8 seconds', () => {
     const script = new Script()
     script.up(1)
     script.wants()
@@ -27,7 +27,7 @@ describe('dialling', () => {
     expect(script.after(31_500)).toEqual([1, 3, 7, 15, 23, 31].map((at) => `${at}: say m1 on 1`))
   })
 
-  it('dial: moves to the next room after seven seconds without an answer', () => {
+  it('moves to the next room after seven seconds without an answer', () => {
     const script = new Script()
     for (const way of [1, 2, 3]) script.up(way)
     script.up(4, 'webrtc')
@@ -38,7 +38,7 @@ describe('dialling', () => {
     }
   })
 
-  it('dial: ends with a session, whose first record follows the third message', () => {
+  it('establishes a session, and sends the first record right after M3', () => {
     const script = new Script()
     script.up(1)
     script.wants()
@@ -54,7 +54,7 @@ describe('dialling', () => {
     expect(script.wants()).toEqual([])
   })
 
-  it('dial: repeats the third message for each repeated second one, until a record arrives', () => {
+  it('resends M3 for each repeated M2 until a record arrives', () => {
     const script = new Script()
     script.up(1)
     script.wants()
@@ -67,7 +67,7 @@ describe('dialling', () => {
     expect(script.hears(1, 'm2')).toEqual(['drop unexpected'])
   })
 
-  it('dial: continues after a forged answer, or one from another peer', () => {
+  it('continues after a forged answer, or an answer from another peer', () => {
     const script = new Script()
     script.up(1)
     script.wants()
@@ -79,7 +79,7 @@ describe('dialling', () => {
     expect(script.established(1, 'initiator', 'm3')).toContain('attach 1 as number 0 of 1')
   })
 
-  it('dial: moves to another room if its own closes, and stops if no handshake is possible', () => {
+  it('moves to another room if its room closes, and stops if no handshake is possible', () => {
     const script = new Script()
     script.up(1)
     script.up(2)
@@ -94,7 +94,7 @@ describe('dialling', () => {
 })
 
 describe('answering', () => {
-  it('answer: repeats the second message after 1 and 3 seconds, and ends after 7', () => {
+  it('resends M2 after 1 and 3 seconds, and gives up after 7', () => {
     const script = new Script()
     script.up(1)
     expect(script.hears(1, 'm1')).toEqual(['answer 1 on 1', 'feed 1 m1'])
@@ -103,7 +103,7 @@ describe('answering', () => {
     expect(script.machine.isBusy).toBe(false)
   })
 
-  it('answer: a repeated first message goes to the same task, and a new one starts another', () => {
+  it('feeds a repeated M1 to the same task, and starts a new task for a different M1', () => {
     const script = new Script()
     script.up(1)
     script.hears(1, 'm1')
@@ -111,7 +111,7 @@ describe('answering', () => {
     expect(script.hears(1, 'm1', 'another')).toEqual(['end 1', 'answer 2 on 1', 'feed 2 another'])
   })
 
-  it('answer: ends with the third message, and waits for the first record of the peer', () => {
+  it('completes on M3, and then waits for the peer’s first record', () => {
     const script = new Script()
     script.up(1)
     script.hears(1, 'm1')
@@ -120,7 +120,7 @@ describe('answering', () => {
     expect(script.established(1, 'responder')).toEqual(['end 1', 'attach 1 as number 0 of 1', 'open 1'])
   })
 
-  it('answer: continues after a forged third message', () => {
+  it('continues after a forged M3', () => {
     const script = new Script()
     script.up(1)
     script.hears(1, 'm1')
@@ -130,7 +130,7 @@ describe('answering', () => {
     expect(script.established(1, 'responder')).toContain('attach 1 as number 0 of 1')
   })
 
-  it('answer: ends at once if the first message is invalid or no answer is possible', () => {
+  it('ends immediately if M1 is invalid or cannot be answered', () => {
     const script = new Script()
     script.up(1)
     script.wants()
@@ -143,7 +143,7 @@ describe('answering', () => {
     expect(script.wants()).toEqual(['dial 4 on 1'])
   })
 
-  it('answer: works only over relays, because a direct connection does not identify the session', () => {
+  it('answers only over a relay, because a direct connection does not identify the room session', () => {
     const script = new Script()
     script.up(1)
     script.up(2, 'webrtc')
@@ -152,7 +152,7 @@ describe('answering', () => {
   })
 })
 
-describe('two dials that cross', () => {
+describe('when both peers dial at once', () => {
   const dialled = (ours: boolean) => {
     const script = new Script(ours)
     script.up(1)
@@ -161,12 +161,12 @@ describe('two dials that cross', () => {
     return script
   }
 
-  it('crossing dials: the one of the smaller PeerId wins', () => {
+  it('the handshake of the smaller peer id wins', () => {
     expect(dialled(true).hears(1, 'm1', 'theirs')).toEqual([])
     expect(dialled(false).hears(1, 'm1', 'theirs')).toEqual(['end 1', 'answer 2 on 1', 'feed 2 theirs'])
   })
 
-  describe('after three unanswered messages of the smaller PeerId', () => {
+  describe('after three unanswered messages from the smaller peer id', () => {
     const stale = () => {
       const script = dialled(true)
       script.after(2_999)
@@ -177,7 +177,7 @@ describe('two dials that cross', () => {
       return script
     }
 
-    it('crossing dials: the other one wins if the peer does not receive ours', () => {
+    it('the peer’s handshake wins if the peer does not receive ours', () => {
       const script = stale()
       expect(script.hears(1, 'm3')).toEqual(['feed 2 m3'])
       expect(script.established(2, 'responder').slice(0, 3)).toEqual([
@@ -187,7 +187,7 @@ describe('two dials that cross', () => {
       ])
     })
 
-    it('crossing dials: ours wins if the peer answers it at last', () => {
+    it('our handshake wins if the peer answers it late', () => {
       const script = stale()
       expect(script.hears(1, 'm2', 'to ours')).toEqual(['feed 1 to ours'])
       expect(script.established(1, 'initiator', 'm3').slice(0, 3)).toEqual([
@@ -198,7 +198,7 @@ describe('two dials that cross', () => {
     })
   })
 
-  it('crossing dials: a new dial begins if that of the peer is invalid', () => {
+  it('we dial again if the peer’s handshake turns out to be invalid', () => {
     const script = dialled(false)
     script.hears(1, 'm1', 'forged')
     expect(script.drops(2, 'not-a-key')).toEqual(['drop not-a-key', 'end 2', 'dial 3 on 1'])
@@ -215,7 +215,7 @@ describe('peers that meet in two rooms at once', () => {
     return script
   }
 
-  it('finishes the first handshake although a message came with the second join too', () => {
+  it('finishes the first handshake even though the second join also carried a hello', () => {
     const script = inTwoRooms(true)
     expect(script.hears(2, 'm1', 'with the second join')).toEqual([
       'answer 2 on 2',
@@ -224,7 +224,7 @@ describe('peers that meet in two rooms at once', () => {
     expect(script.hears(1, 'm3')).toEqual(['feed 1 m3'])
   })
 
-  it('lets the winner start a handshake while each side only answers the join of the other', () => {
+  it('lets the winner dial while each side is only answering the other’s hello', () => {
     expect(inTwoRooms(true).wants()).toEqual(['dial 2 on 2'])
     expect(inTwoRooms(false).wants()).toEqual([])
   })

@@ -1,12 +1,12 @@
-// How the keys of a session reach further paths, and when a new session replaces it. The machine
-// runs alone, and the tests set the results of its tasks.
+// Tests how a session is extended to additional paths, and when a new session replaces it. The tests supply the results
+// of the machine’s tasks.
 
 import { describe, expect, it } from 'vitest'
 import { SESSION_LIFE_MS } from '../../../../protocol/core/session/key-exchange/machine.ts'
 import { Script } from './machine-driver.ts'
 
-describe('further paths', () => {
-  it('further path: is joined by the initiator, which repeats its join after 1 and 3 seconds', () => {
+describe('additional paths', () => {
+  it('the initiator joins a new path, and resends its join after 1 and 3 seconds', () => {
     const script = Script.with('initiator')
     expect(script.up(2, 'webrtc')).toEqual(['join 2 on 2'])
     expect(script.says(2, 'join')).toEqual(['say join on 2'])
@@ -15,7 +15,7 @@ describe('further paths', () => {
     expect(script.joined(2, 4)).toEqual(['end 2', 'attach 2 as number 4 of 1', 'open 2 first'])
   })
 
-  it('further path: the responder does not join it, and sends on it after it received a record there', () => {
+  it('the responder never joins a path, and sends on it only after receiving a record there', () => {
     const script = Script.with('responder')
     expect(script.up(2, 'webrtc')).toEqual([])
     expect(script.hears(2, 'join')).toEqual(['accept 2 on 2', 'feed 2 join'])
@@ -24,7 +24,7 @@ describe('further paths', () => {
     expect(script.give({ kind: 'heard', session: 1, path: 2 })).toEqual([])
   })
 
-  it('direct path: is given up if its join is not accepted', () => {
+  it('a direct path is given up if its join is not accepted', () => {
     const script = Script.with('initiator')
     script.up(2, 'webrtc')
     script.says(2, 'join')
@@ -33,7 +33,7 @@ describe('further paths', () => {
     expect(script.wants()).toEqual([])
   })
 
-  it('relay path: is joined if there is no other, and leads to a new handshake if that is not accepted', () => {
+  it('the initiator joins a relay path if it has no other, and starts a new handshake if that fails', () => {
     const script = Script.with('initiator')
     expect(script.up(2)).toEqual([])
     expect(script.down(1)).toEqual(['end 1', 'join 2 on 2'].slice(1))
@@ -47,7 +47,7 @@ describe('further paths', () => {
     ])
   })
 
-  it('further paths: all move to a new session, and joins of the old one end', () => {
+  it('all paths move to a new session, and pending joins of the old session end', () => {
     const script = Script.with('initiator')
     script.up(2, 'webrtc')
     script.joined(2, 2)
@@ -67,7 +67,7 @@ describe('further paths', () => {
     ])
   })
 
-  it('further path: a late acceptance does not attach it to a newer session', () => {
+  it('a late acceptance does not attach a path to a newer session', () => {
     const script = Script.with('responder')
     script.up(2, 'webrtc')
     script.hears(2, 'join')
@@ -78,7 +78,7 @@ describe('further paths', () => {
     expect(script.machine.isBusy).toBe(false)
   })
 
-  it('further path: leaves no task behind if it closes before its acceptance is ready', () => {
+  it('a path that closes before its acceptance is ready leaves no task behind', () => {
     const script = Script.with('responder')
     script.up(2, 'webrtc')
     script.hears(2, 'join')
@@ -88,7 +88,7 @@ describe('further paths', () => {
     expect(script.joined(2, 4, 'accept')).toEqual([])
   })
 
-  it('direct path: is given up once when an ordered channel on it breaks', () => {
+  it('a direct path is given up once when an ordered channel on it breaks', () => {
     const script = Script.with('initiator')
     script.up(2, 'webrtc')
     script.joined(2, 2)
@@ -99,14 +99,14 @@ describe('further paths', () => {
 })
 
 describe('session renewal', () => {
-  it('session: is renewed after a day, by its initiator', () => {
+  it('a session is renewed after a day, by its initiator', () => {
     const script = Script.with('initiator')
     expect(script.after(SESSION_LIFE_MS - 1)).toEqual([])
     expect(script.after(1)).toEqual(['0.001: dial 2 on 1'])
     expect(Script.with('responder').after(2 * SESSION_LIFE_MS)).toEqual([])
   })
 
-  it('session: is renewed later if there is no relay at that time', () => {
+  it('a session is renewed later if there is no relay at that time', () => {
     const script = Script.with('initiator')
     script.down(1)
     expect(script.after(2 * SESSION_LIFE_MS)).toEqual([])
@@ -114,14 +114,14 @@ describe('session renewal', () => {
     expect(script.after(0)).toEqual(['0: dial 3 on 2'])
   })
 
-  it('session: is renewed when messages are not answered, and stays in use until then', () => {
+  it('a session is renewed when messages are not answered, and stays in use until then', () => {
     const script = Script.with('responder')
     expect(script.give({ kind: 'unanswered' })).toEqual(['dial 2 on 1'])
     expect(script.give({ kind: 'unanswered' })).toEqual([])
     expect(new Script().give({ kind: 'unanswered' })).toEqual([])
   })
 
-  it('session: is renewed by a responder with messages to send if no join arrives for three seconds', () => {
+  it('a session is renewed by a responder with messages to send if no join arrives for three seconds', () => {
     const script = Script.with('responder')
     script.down(1)
     script.up(2)
@@ -130,7 +130,7 @@ describe('session renewal', () => {
     expect(script.after(60_000)).toEqual(['3: dial 2 on 2'])
   })
 
-  it('session: is not renewed by the responder if a join arrives in time', () => {
+  it('a session is not renewed by the responder if a join arrives in time', () => {
     const script = Script.with('responder')
     script.down(1)
     script.up(2)

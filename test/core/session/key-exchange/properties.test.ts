@@ -99,7 +99,7 @@ class Run {
         this.#lastPath++
         return this.give({ kind: 'pathUp', path: this.#lastPath, via: a % 3 ? 'relay' : 'webrtc' })
       case 'down':
-        // Like a host, which first stops all records on the path and then informs the machine.
+        // A real host also stops all records on the path before it informs the machine.
         this.watch.attached.delete(path)
         this.watch.open.delete(path)
         return this.give({ kind: 'pathDown', path })
@@ -167,14 +167,14 @@ class Run {
 }
 
 describe('key exchange machine', () => {
-  it('key exchange machine: makes progress at each wake, and its effects are consistent', () => {
+  it('makes progress at each wake, and its effects are consistent', () => {
     fc.assert(
       fc.property(fc.boolean(), fc.array(step, { maxLength: 120 }), (ours, steps) => {
         const run = new Run(ours)
         for (const each of steps) {
           run.takes(each)
           const of = (...as: string[]) => [...run.watch.tasks.values()].filter((task) => as.includes(task.as))
-          // Two dials, of which one has finished and is remembered, and one answer.
+          // The limit allows for one dial in progress, one finished dial that is remembered, and one answer.
           expect(of('dial').length).toBeLessThanOrEqual(2)
           expect(of('answer').length).toBeLessThanOrEqual(1)
           expect(run.watch.sessions.size).toBeLessThanOrEqual(2)
@@ -184,7 +184,7 @@ describe('key exchange machine', () => {
     )
   })
 
-  it('key exchange machine: stops and releases all tasks when no more messages arrive', () => {
+  it('stops and releases all tasks when no more messages arrive', () => {
     fc.assert(
       fc.property(fc.boolean(), fc.array(step, { maxLength: 80 }), (ours, steps) => {
         const run = new Run(ours)

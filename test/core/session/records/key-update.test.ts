@@ -42,7 +42,7 @@ async function exchange(alice: End, bob: End) {
 describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as const)))(
   '%s with %s',
   (one, other) => {
-    it('key update: changes the keys in both directions, repeatedly, and loses nothing', async () => {
+    it('a key update changes the keys in both directions, repeatedly, and loses nothing', async () => {
       const { alice, bob } = ends(suites[one], suites[other])
       for (let generation = 1; generation <= 3; generation++) {
         await exchange(alice, bob)
@@ -64,7 +64,7 @@ describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as 
 )
 
 describe('key update', () => {
-  it('key update: is due after ten minutes of use or REKEY_BYTES, and only for the initiator', async () => {
+  it('is due after ten minutes of use or REKEY_BYTES, and only for the initiator', async () => {
     const { alice, bob } = ends(suite)
     passes(REKEY_MS, alice, bob)
     expect(alice.rekeying.due(alice.nowMs)).toBe(false)
@@ -86,8 +86,7 @@ describe('key update', () => {
   })
 
   /**
-   * Returns what an attacker decrypts that hears the offer and the answer, and has either the old
-   * keys or the new secret.
+   * Returns what an eavesdropper on the offer and the answer can decrypt, given either the old keys or the new secret.
    */
   async function eavesdropped(knows: 'the keys before' | 'the fresh secret') {
     let made: Encapsulated | undefined
@@ -113,15 +112,15 @@ describe('key update', () => {
     return stolen
   }
 
-  it('key update: an attacker with all old keys that only listens cannot decrypt new records', async () => {
+  it('a passive attacker with all the old keys cannot decrypt new records', async () => {
     expect(await eavesdropped('the keys before')).toBe('unopened')
   })
 
-  it('key update: the new secret is useless without the old keys', async () => {
+  it('the new secret is useless without the old keys', async () => {
     expect(await eavesdropped('the fresh secret')).toBe('unopened')
   })
 
-  it('key update: completes despite repeated, lost and late messages', async () => {
+  it('completes despite repeated, lost and late messages', async () => {
     const { alice, bob } = ends(suite)
     const offer = await offered(alice)
     expect(await offered(alice)).toEqual(offer)
@@ -140,7 +139,7 @@ describe('key update', () => {
     expect(await bob.rekeying.receive('rekeyOffer', again, 0)).toMatchObject({ kind: 'send' })
   })
 
-  it('key update: simultaneous messages lead to one new secret', async () => {
+  it('simultaneous messages lead to one new secret', async () => {
     const { alice, bob } = ends(suites.native)
     const offers = await Promise.all([alice.rekeying.offer(), alice.rekeying.offer()])
     expect(offers[0]).toEqual(offers[1])
@@ -155,7 +154,7 @@ describe('key update', () => {
     expect(await alice.hears(await bob.says('hello'))).toBe('hello')
   })
 
-  it('key update: old keys are erased after thirty seconds, on each channel', async () => {
+  it('old keys are erased after thirty seconds, on each channel', async () => {
     const { alice, bob } = ends(suite)
     const [late, later] = [await alice.says('late', GOSSIP), await alice.says('later', GOSSIP)]
     await exchange(alice, bob)
@@ -165,7 +164,7 @@ describe('key update', () => {
     expect(await bob.hears(later, GOSSIP)).toBe('epoch')
   })
 
-  it('key update: late records still open with the last steps of the old keys', async () => {
+  it('late records can still be decrypted with the last steps of the old keys', async () => {
     const { alice, bob } = ends(suite)
     passes(1, alice)
     await bob.hears(await alice.says('0'))
@@ -186,7 +185,7 @@ describe('key update', () => {
     expect(bob.layer.wakeAtMs).toBeUndefined()
   })
 
-  it('new keys: can step forward before the first record arrives', async () => {
+  it('new keys can ratchet forward before their first record arrives', async () => {
     const { alice, bob } = ends(suite)
     await exchange(alice, bob)
     await alice.says('lost', GOSSIP)
@@ -197,7 +196,7 @@ describe('key update', () => {
     expect(bob.layer.settled).toBe(true)
   })
 
-  it('key update: messages from the wrong peer, out of turn or malformed are dropped', async () => {
+  it('messages from the wrong peer, out of turn or malformed are dropped', async () => {
     const { alice, bob } = ends(suite)
     const offer = await offered(alice)
     expect(await alice.rekeying.receive('rekeyOffer', offer, 0)).toEqual(drop('unexpected'))
@@ -209,7 +208,7 @@ describe('key update', () => {
     expect(await bob.rekeying.receive('rekeyOffer', nonsense, 0)).toEqual(drop('not-a-key'))
     for (const type of ['rekeyOffer', 'rekeyAnswer', 'rekeyDone', 'data'] as const)
       expect(await bob.rekeying.receive(type, new Uint8Array(7), 0)).toEqual(drop('malformed'))
-    // A second generation before the first is in use would leave a record without keys.
+    // Starting a second generation before the first is in use would leave a record without keys.
     await sent(bob.rekeying.receive('rekeyOffer', offer, 0))
     expect(await bob.rekeying.receive('rekeyOffer', skipping, 0)).toEqual(drop('unexpected'))
     expect(() => bob.layer.renew({ send: new Uint8Array(32), receive: new Uint8Array(32) }, true)).toThrow(
@@ -217,7 +216,7 @@ describe('key update', () => {
     )
   })
 
-  it('key update: is impossible after the link was closed', async () => {
+  it('is impossible after the link was closed', async () => {
     const { alice, bob } = ends(suite)
     const offer = await offered(alice)
     const answer = await sent(bob.rekeying.receive('rekeyOffer', offer, 0))

@@ -1,5 +1,5 @@
-// Each record opens once, and only on its channel of its link. The keys step forward, and old ones
-// are erased.
+// Tests that each record decrypts exactly once, and only on its own channel and link, and that keys ratchet forward and
+// old ones are erased.
 
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -33,7 +33,7 @@ const epochOf = (record: Uint8Array) => record[1]
 describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as const)))(
   '%s to %s',
   (one, other) => {
-    it('record: opens in both directions, on each channel, before and after a key step', async () => {
+    it('a record decrypts in both directions, on each channel, before and after a key step', async () => {
       const { alice, bob } = ends(suites[one], suites[other])
       for (let minute = 0; minute < 3; minute++) {
         for (const channel of [CONTROL, BULK, GOSSIP]) {
@@ -47,14 +47,14 @@ describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as 
 )
 
 describe('record', () => {
-  it('record: adds eight bytes and a tag to its content', async () => {
+  it('adds eight bytes and a tag to its content', async () => {
     const record = await ends(suite).alice.says(new Uint8Array(100))
     expect(record.length).toBe(100 + OVERHEAD_BYTES)
     expect(record.byteOffset).toBe(RECORD_FRONT_BYTES)
     expect([...record.subarray(0, HEADER_BYTES)]).toEqual([1, 0, 0, 0, 0, 0, 0, 0])
   })
 
-  it('record: opens only on its channel, at the other end of its link', async () => {
+  it('decrypts only on its own channel, at the other end of its link', async () => {
     const { alice, bob } = ends(suite)
     const record = await alice.says('hello')
     expect(await bob.hears(record, BULK)).toBe('unopened')
@@ -66,7 +66,7 @@ describe('record', () => {
     expect(await bob.hears(record)).toBe('hello')
   })
 
-  it('record: does not open with any flipped bit', async () => {
+  it('fails to decrypt if any bit is flipped', async () => {
     for (const channel of [CONTROL, GOSSIP]) {
       const { alice, bob } = ends(suite)
       const record = await alice.says('a few words', channel)
@@ -78,7 +78,7 @@ describe('record', () => {
     }
   })
 
-  it('record: has its own nonce, so equal contents look different', async () => {
+  it('has its own nonce, so equal contents look different', async () => {
     const { alice } = ends(suite)
     const zeros = new Uint8Array(64)
     const seen = new Set<string>()
@@ -87,7 +87,7 @@ describe('record', () => {
     expect(seen.size).toBe(5)
   })
 
-  it('record: does not open if it is shortened or extended', async () => {
+  it('fails to decrypt if it is truncated or extended', async () => {
     const { alice, bob } = ends(suite)
     const record = await alice.says('words')
     for (let length = 0; length < record.length; length++)
@@ -95,7 +95,7 @@ describe('record', () => {
     expect(await bob.hears(Uint8Array.of(...record, 0))).toBe('unopened')
   })
 
-  it('random bytes: are dropped without an exception', async () => {
+  it('random bytes are dropped without an exception', async () => {
     const { alice, bob } = ends(suite)
     const heads = fc.uint8Array({ minLength: 8, maxLength: 60 }).map((bytes) => {
       bytes[0] = 1 + ((bytes[0] ?? 0) & 3)
@@ -112,7 +112,7 @@ describe('record', () => {
     expect(await bob.hears(await alice.says('still here'))).toBe('still here')
   })
 
-  it('records: keep their order, even if the caller does not wait', async () => {
+  it('keep their order, even if the caller does not wait', async () => {
     const { alice, bob } = ends(suites.native)
     const records = await Promise.all(Array.from({ length: 50 }, (_, i) => alice.says(`${i}`)))
     const heard = await Promise.all(records.map((record) => bob.hears(record)))
@@ -121,7 +121,7 @@ describe('record', () => {
 })
 
 describe('ordered channel', () => {
-  it('ordered channel: accepts only the next record', async () => {
+  it('accepts only the next record', async () => {
     const { alice, bob } = ends(suite)
     const [first, second, third] = [await alice.says('1'), await alice.says('2'), await alice.says('3')]
     expect(await bob.hears(second)).toBe('out-of-order')
@@ -134,14 +134,14 @@ describe('ordered channel', () => {
 })
 
 describe('unordered channel', () => {
-  it('unordered channel: accepts each record once, in any order', async () => {
+  it('accepts each record once, in any order', async () => {
     const { alice, bob } = ends(suite)
     const records = await Promise.all([0, 1, 2, 3].map((i) => alice.says(`${i}`, GOSSIP)))
     for (const i of [2, 0, 3, 1]) expect(await bob.hears(records[i] as Uint8Array, GOSSIP)).toBe(`${i}`)
     for (const record of records) expect(await bob.hears(record, GOSSIP)).toBe('replayed')
   })
 
-  it('unordered channel: drops records behind the window, and a forged record does not move it', async () => {
+  it('drops records behind the window, and a forged record does not move it', async () => {
     const { alice, bob } = ends(suite)
     const old = await alice.says('old', GOSSIP)
     const edge = await alice.says('edge', GOSSIP)
@@ -153,7 +153,7 @@ describe('unordered channel', () => {
     expect(await bob.hears(edge, GOSSIP)).toBe('edge')
   })
 
-  it('replay window: agrees with a complete list of the received numbers', () => {
+  it('the replay window agrees with a complete list of the received numbers', () => {
     fc.assert(
       fc.property(fc.array(fc.oneof(fc.nat({ max: 3_000 }), fc.nat({ max: 2 ** 40 }))), (sequences) => {
         const window = new ReplayWindow()
@@ -171,7 +171,7 @@ describe('unordered channel', () => {
 })
 
 describe('key steps', () => {
-  it('key step: comes after STEP_RECORDS records on all channels together', async () => {
+  it('a step happens after STEP_RECORDS records across all channels', async () => {
     const { alice, bob } = ends(suite)
     const channels = [CONTROL, GOSSIP]
     for (let i = 0; i < STEP_RECORDS; i++) {
@@ -184,7 +184,7 @@ describe('key steps', () => {
     expect(await bob.hears(record)).toBe('next')
   }, 60_000)
 
-  it('key step: comes after a minute of use, and only once after an hour of silence', async () => {
+  it('a step happens after a minute of use, and only once after an hour of silence', async () => {
     const { alice, bob } = ends(suite)
     passes(3_600_000, alice, bob)
     expect(epochOf(await alice.says('', GOSSIP))).toBe(0)
@@ -198,7 +198,7 @@ describe('key steps', () => {
     expect(await bob.hears(record, GOSSIP)).toBe('back')
   })
 
-  it('key step: late records open for thirty seconds more', async () => {
+  it('late records can be decrypted for thirty seconds after a step', async () => {
     const { alice, bob } = ends(suite)
     const [late, later] = [await alice.says('late', GOSSIP), await alice.says('later', GOSSIP)]
     passes(STEP_MS, alice)
@@ -211,7 +211,7 @@ describe('key steps', () => {
     expect(bob.layer.wakeAtMs).toBeUndefined()
   })
 
-  it('key steps: a receiver follows up to STEPS_AHEAD_MAX unseen steps, and opens the records in between', async () => {
+  it('a receiver follows up to STEPS_AHEAD_MAX unseen steps, and opens the records in between', async () => {
     const { alice, bob } = ends(suite)
     const records: Uint8Array[] = []
     for (let step = 0; step <= STEPS_AHEAD_MAX + 1; step++) {
@@ -224,7 +224,7 @@ describe('key steps', () => {
       expect(await bob.hears(records[step] as Uint8Array, GOSSIP)).toBe(`${step}`)
   })
 
-  it('key steps: their number wraps after the four bits in the header', async () => {
+  it('the step number wraps around in the header’s four bits', async () => {
     const { alice, bob } = ends(suite)
     for (let step = 0; step < 40; step++) {
       const record = await alice.says(`${step}`)
@@ -235,7 +235,7 @@ describe('key steps', () => {
     expect(EPOCHS_BEHIND_MAX + 1 + STEPS_AHEAD_MAX).toBeLessThanOrEqual(16)
   })
 
-  it('key step: is not caused by a record that does not open', async () => {
+  it('a record that fails to decrypt does not cause a step', async () => {
     const { alice, bob } = ends(suite)
     const record = await alice.says('now')
     const ahead = record.slice()
@@ -247,7 +247,7 @@ describe('key steps', () => {
 })
 
 describe('closed path or link', () => {
-  it('closed path: encrypts and decrypts no further records', async () => {
+  it('a closed path encrypts and decrypts no further records', async () => {
     const { alice, bob } = ends(suite)
     const [record, other] = [await alice.says('1'), await alice.says('1', { ...CONTROL, path: 2 })]
     bob.layer.closePath(0)
@@ -259,7 +259,7 @@ describe('closed path or link', () => {
     await expect(bob.says('x', { ...CONTROL, path: 2 })).rejects.toThrow('closed')
   })
 
-  it('close(): pending records fail or use the real keys, never erased ones', async () => {
+  it('records pending at close() either fail or use the real keys, never erased ones', async () => {
     const { alice, bob } = ends(suites.native)
     const asked = [alice.says('1'), alice.says('2')]
     const refused = expect(Promise.all(asked)).rejects.toThrow('closed')
@@ -269,21 +269,21 @@ describe('closed path or link', () => {
       if (outcome.status === 'fulfilled') expect(['1', '2']).toContain(await bob.hears(outcome.value))
   })
 
-  it('erased keys: derive no further keys', async () => {
+  it('erased keys derive no further keys', async () => {
     const keys = new EpochKeys(new Uint8Array(32).fill(1), 0, 0)
     keys.erase()
     await expect(keys.channel(suite, 0)).rejects.toThrow('erased')
     await expect(keys.next(suite.hash)).rejects.toThrow('erased')
   })
 
-  it('session: throws if its secrets were already used, because two layers would repeat nonces', () => {
+  it('a session throws if its secrets were already used, because two layers would repeat nonces', () => {
     const session = { send: new Uint8Array(32).fill(1), receive: new Uint8Array(32).fill(2) }
     new RecordLayer(suite, session).close()
     expect(session.send).toEqual(new Uint8Array(32))
     expect(() => new RecordLayer(suite, session)).toThrow('taken')
   })
 
-  it('channel: throws if its path or lane is out of range', async () => {
+  it('throws if the path or lane of a channel is out of range', async () => {
     const { alice } = ends(suite)
     expect(() => alice.says('x', { path: 65_536, lane: 0, ordered: true })).toThrow(RangeError)
     expect(() => alice.says('x', { path: 0, lane: -1, ordered: true })).toThrow(RangeError)

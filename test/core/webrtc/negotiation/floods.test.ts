@@ -1,9 +1,9 @@
-// A peer that sends offers endlessly. It must not use up the connections of the browser.
+// Tests that a peer cannot exhaust the browser’s connections by sending an endless stream of offers.
 
 import { expect, it } from 'vitest'
 import { OFFERS_BURST, OFFERS_PER_SECOND, NegotiationMachine } from '../../../../protocol/core/webrtc/negotiation/machine.ts'
 
-it.each([true, false])('flood of offers: only a few are accepted at a time (polite: %s)', (polite) => {
+it.each([true, false])('accepts only a few offers at a time during a flood (polite: %s)', (polite) => {
   const machine = new NegotiationMachine({ polite, declineReason: () => undefined, random: () => 0.5 })
   const offer = (connection: number, nowMs: number) =>
     machine

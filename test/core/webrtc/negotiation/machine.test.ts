@@ -1,4 +1,4 @@
-// How two peers open a direct connection, keep it, and give up. Each test has one situation of
+// Tests how two peers open, maintain and give up a direct connection. Each test covers one scenario from
 // protocol/core/webrtc/negotiation/README.md.
 
 import { describe, expect, it } from 'vitest'
@@ -15,7 +15,7 @@ function open(): Pair {
 }
 
 describe('connecting', () => {
-  it('connect: takes less than a second, whichever peer begins', () => {
+  it('takes less than a second, whichever peer starts', () => {
     for (const who of ['polite', 'other'] as const) {
       const pair = new Pair()
       pair.connects(pair[who])
@@ -26,7 +26,7 @@ describe('connecting', () => {
     }
   })
 
-  it('connect: simultaneous offers open one connection', () => {
+  it('simultaneous offers open one connection', () => {
     const pair = new Pair(seeded(2))
     for (const party of pair.parties) pair.connects(party)
     pair.after(1_000)
@@ -34,7 +34,7 @@ describe('connecting', () => {
     expect(pair.parties.map(({ told }) => told.filter((each) => each === 'opened').length)).toEqual([1, 1])
   })
 
-  it('connect: a late copy of the refused offer does not break the connection', () => {
+  it('a late copy of the refused offer does not break the connection', () => {
     const pair = new Pair(seeded(3))
     for (const party of pair.parties) pair.connects(party)
     pair.after(1_000)
@@ -45,7 +45,7 @@ describe('connecting', () => {
     expect(pair.bothOpen).toBe(true)
   })
 
-  it.each(['offer', 'answer', 'candidates'] as const)('connect: survives losing the first %s', (kind) => {
+  it.each(['offer', 'answer', 'candidates'] as const)('survives the loss of the first %s', (kind) => {
     const pair = new Pair(seeded(4))
     for (const party of pair.parties) {
       const give = party.machine.receive.bind(party.machine)
@@ -61,7 +61,7 @@ describe('connecting', () => {
     expect(pair.bothOpen).toBe(true)
   })
 
-  it('connect: extreme random numbers give a valid connection id', () => {
+  it('extreme random numbers give a valid connection id', () => {
     for (const chance of [0, 1 - 2 ** -33, 1 - 2 ** -53]) {
       const pair = new Pair(() => chance)
       pair.connects(pair.other)
@@ -74,7 +74,7 @@ describe('connecting', () => {
 })
 
 describe('giving up', () => {
-  it('unanswered offer: fails as no-answer, and is repeated less and less often', () => {
+  it('an unanswered offer fails as no-answer, and is retried with backoff', () => {
     const pair = new Pair(seeded(5))
     pair.loss = 1
     pair.connects(pair.other)
@@ -88,7 +88,7 @@ describe('giving up', () => {
     expect(failures).toBeLessThan(20)
   })
 
-  it('no path: both peers report it in time, and connect after the network changes', () => {
+  it('both peers report no-path in time, and connect after the network changes', () => {
     const pair = new Pair(seeded(6))
     pair.network = false
     pair.connects(pair.other)
@@ -100,7 +100,7 @@ describe('giving up', () => {
     expect(pair.bothOpen).toBe(true)
   })
 
-  it('declined offer: is not repeated, but the other peer can make an offer', () => {
+  it('a declined offer is not repeated, but the other peer can make an offer', () => {
     const pair = new Pair(seeded(7))
     pair.polite.declineReason = 'relay-only'
     pair.connects(pair.other)
@@ -113,7 +113,7 @@ describe('giving up', () => {
     expect(pair.bothOpen).toBe(true)
   })
 
-  it('limit of connections: does not prevent the replacement of an existing one', () => {
+  it('the connection limit does not prevent an existing connection from being replaced', () => {
     const pair = open()
     pair.polite.declineReason = 'too-many'
     const frame = { kind: 'offer', connection: 77, round: 1, sdp: 'anew' } as const
@@ -124,7 +124,7 @@ describe('giving up', () => {
     expect(pair.polite.signals.at(-1)).toEqual({ kind: 'decline', connection: 78, reason: 'too-many' })
   })
 
-  it('closed peers: make no further attempts', () => {
+  it('closed peers make no further attempts', () => {
     const pair = open()
     for (const party of pair.parties) pair.give(party, { kind: 'close' })
     expect(pair.parties.map(({ machine }) => machine.wakeAtMs)).toEqual([undefined, undefined])
@@ -134,7 +134,7 @@ describe('giving up', () => {
 })
 
 describe('open connection', () => {
-  it('open connection: survives restarts that were not needed', () => {
+  it('survives restarts that were not needed', () => {
     const pair = open()
     const { id } = pair.other.browser ?? { id: 0 }
     for (let i = 0; i < 5; i++) {
@@ -145,7 +145,7 @@ describe('open connection', () => {
     expect(pair.polite.told.filter((each) => each !== 'drop stale')).toEqual(['opened'])
   })
 
-  it('open connection: survives an unanswered restart that was not needed, and stops repeating it', () => {
+  it('survives an unanswered restart that was not needed, and stops repeating it', () => {
     const pair = open()
     pair.loss = 1
     const before = pair.other.signals.length
@@ -159,7 +159,7 @@ describe('open connection', () => {
     expect(pair.bothOpen).toBe(true)
   })
 
-  it('open connection: restarts at once when the network changes, and stays the same connection', () => {
+  it('restarts at once when the network changes, and stays the same connection', () => {
     const pair = open()
     const { id } = pair.other.browser ?? { id: 0 }
     for (const party of pair.parties) {
@@ -170,14 +170,14 @@ describe('open connection', () => {
     expect(pair.other.browser?.id).toBe(id)
   })
 
-  it('open connection: restarts when it goes silent for an unknown reason', () => {
+  it('restarts when it goes silent for an unknown reason', () => {
     const pair = open()
     pair.changesNetwork(pair.polite, false)
     pair.after(5_000)
     expect(pair.bothOpen).toBe(true)
   })
 
-  it('open connection: restarts even if the answer was lost and its sender sees no problem', () => {
+  it('restarts even if the answer was lost and its sender sees no problem', () => {
     const pair = open()
     const receive = pair.other.machine.receive.bind(pair.other.machine)
     let lost = 0
@@ -190,7 +190,7 @@ describe('open connection', () => {
     expect([pair.bothOpen, lost]).toEqual([true, 2])
   })
 
-  it('open connection: restarts even if an answer was lost and the polite peer then made its own offer', () => {
+  it('restarts even if an answer was lost and the polite peer then made its own offer', () => {
     const pair = open()
     const receive = pair.other.machine.receive.bind(pair.other.machine)
     let lost = 0
@@ -204,7 +204,7 @@ describe('open connection', () => {
     expect(pair.parties.flatMap(({ told }) => told).filter((each) => each.startsWith('failed'))).toEqual([])
   })
 
-  it('open connection: restarts when its credentials were replaced, and stays open meanwhile', () => {
+  it('restarts when its credentials were replaced, and stays open meanwhile', () => {
     const pair = open()
     const connection = pair.other.browser?.id ?? 0
     const offers = () => pair.other.signals.filter(({ kind }) => kind === 'offer')
@@ -222,7 +222,7 @@ describe('open connection', () => {
     ])
   })
 
-  it('unopened connection: does not restart for new credentials', () => {
+  it('an unopened connection does not restart for new credentials', () => {
     const pair = new Pair(seeded(9))
     pair.network = false
     pair.connects(pair.other)
@@ -234,7 +234,7 @@ describe('open connection', () => {
     expect([offers(), pair.other.machine.state.kind]).toEqual([before, 'attempting'])
   })
 
-  it('silent connection: is not trusted only because ICE reports it as connected', () => {
+  it('a silent connection is not trusted only because ICE reports it as connected', () => {
     const pair = open()
     const connection = pair.other.browser?.id ?? 0
     pair.loss = 1
@@ -245,7 +245,7 @@ describe('open connection', () => {
     expect(pair.other.machine.state.kind).not.toBe('open')
   })
 
-  it('open connection: is replaced when the other peer lost its own', () => {
+  it('is replaced when the other peer lost its own', () => {
     const pair = open()
     pair.give(pair.polite, { kind: 'close' })
     pair.after(5_000)

@@ -14,8 +14,8 @@ interface Browser {
   /** The offer that waits for its answer. */
   pending: string | undefined
   /**
-   * Both descriptions of the last exchange. Both ends have the same value if they completed the
-   * same exchange.
+   * The two descriptions of the last offer/answer exchange. Both ends have the same value if they completed the same
+   * exchange.
    */
   agreed: string | undefined
   candidates: number

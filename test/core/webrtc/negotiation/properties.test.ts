@@ -77,7 +77,7 @@ function lives(steps: readonly Step[], seed: number): Pair {
 }
 
 describe('two peers with unreliable signals', () => {
-  it('two peers: have the same open connection after the network recovers', () => {
+  it('end up with the same open connection after the network recovers', () => {
     fc.assert(
       fc.property(fc.array(step, { minLength: 3, maxLength: 40, size: 'max' }), fc.nat(), (steps, seed) => {
         const pair = lives(steps, seed)
@@ -90,7 +90,7 @@ describe('two peers with unreliable signals', () => {
     )
   }, 60_000)
 
-  it('two peers: no attempt takes longer than ATTEMPT_TIMEOUT_MS', () => {
+  it('no attempt takes longer than ATTEMPT_TIMEOUT_MS', () => {
     fc.assert(
       fc.property(fc.array(step, { minLength: 3, maxLength: 40, size: 'max' }), fc.nat(), (steps, seed) => {
         const pair = lives(steps, seed)
@@ -108,7 +108,7 @@ describe('two peers with unreliable signals', () => {
     )
   }, 60_000)
 
-  it('hostile frames: cause no exception, no endless loop and no endless wait', () => {
+  it('hostile frames cause no exception, no endless loop and no endless wait', () => {
     const frame = anyFrame.filter(({ kind }) => ['offer', 'answer', 'candidates', 'decline'].includes(kind))
     fc.assert(
       fc.property(

@@ -1,4 +1,4 @@
-// NAT types from candidates, and the attempts that two profiles rule out.
+// Tests how NAT types are inferred from candidates, and which connection attempts two profiles rule out.
 
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
@@ -41,7 +41,7 @@ describe('NAT type', () => {
     ['two ports beside IPv6', gathered([mapped(1), mapped(2), mapped(3, '3', '2001:db8::1')]), 'unknown'],
     ['a busy browser', { ...gathered([]), candidates: [], finished: false }, 'unknown'],
     ['no server', gathered([], { servers: 0 }), 'unknown'],
-  ])('NAT type: is found from %s', (_, seen, nat) => {
+  ])('is inferred from %s', (_, seen, nat) => {
     expect(natOf(seen)).toBe(nat)
   })
 })
@@ -56,17 +56,17 @@ describe('skipping', () => {
     ['symmetric', 'symmetric', 'symmetric-nats'],
     ['open', 'udp-blocked', 'udp-blocked'],
     [undefined, 'udp-blocked', 'udp-blocked'],
-  ] as const)('skipping: %s with %s gives the reason %s', (one, other, reason) => {
+  ] as const)('skips %s with %s for the reason %s', (one, other, reason) => {
     expect(skipReason(at('a', one), at('b', other), [])).toBe(reason)
     expect(skipReason(at('b', other), at('a', one), [])).toBe(reason)
   })
 
-  it('skipping: peers at one site always try, and so do peers without a site', () => {
+  it('peers at one site always try, and so do peers without a site', () => {
     expect(skipReason(at('a', 'udp-blocked'), at('a', 'udp-blocked'), [])).toBeUndefined()
     expect(skipReason(at('a', 'udp-blocked'), { nat: 'udp-blocked' }, [])).toBeUndefined()
   })
 
-  it('skipping: what the edge has learned applies to that provider and those types, and never to two cones', () => {
+  it('applies the edge’s statistics only to the same provider and NAT types, and never to two cone NATs', () => {
     const hopeless = ['cone 64501 symmetric', 'cone 64501 cone']
     const reasonFor = (peer: Profile) => skipReason(at('a', 'cone'), peer, hopeless)
     expect(reasonFor(at('b', 'symmetric', '64501.x'))).toBe('rarely-works')
@@ -78,7 +78,7 @@ describe('skipping', () => {
 describe('profile', () => {
   const decoded = (text: string) => decodeProfile(Uint8Array.of(PROFILE_SIGNAL, ...utf8(text)))
 
-  it('profile: survives encoding, and loses invalid fields', () => {
+  it('survives encoding, and loses invalid fields', () => {
     const profile = { nat: 'cone', site: 'abc', skip: 'udp-blocked', turnMs: { 'a.example': 12 } } as const
     expect(decodeProfile(encodeProfile(profile))).toEqual(profile)
     expect(decoded('{"nat":"x","site":1,"skip":"<b>","turnMs":{"a":"1"},"turnScores":null}')).toEqual({})
@@ -87,14 +87,14 @@ describe('profile', () => {
 })
 
 describe('TURN choice', () => {
-  it('TURN choice: both peers time the same three servers, and only servers that both know', () => {
+  it('both peers time the same three servers, and only servers that both know', () => {
     const one = { a: 60, b: 50, c: 50, d: 50, e: 40 }
     const other = { e: 70, d: 50, c: 50, b: 50, a: 45, foreign: 99 }
     expect(serversToTime(one, other)).toEqual(['d', 'a', 'e'])
     expect(serversToTime(other, one)).toEqual(['d', 'a', 'e'])
   })
 
-  it('TURN choice: the smallest sum wins among the servers that answered both peers', () => {
+  it('the server with the smallest combined round trip wins among those that answered both peers', () => {
     expect(fastestServer({ a: 10, b: 60, c: 1 }, { a: 200, b: 60 })).toBe('b')
     expect(fastestServer({ a: 10 }, { b: 10 })).toBeUndefined()
   })

@@ -46,13 +46,13 @@ describe('path choice', () => {
     [100, 300, 'webrtc'],
     [50, 25, 'webrtc'],
     [400, 350, 'relay'],
-  ])('path choice: with %i ms direct and %i ms relayed, a new link takes %s', (webrtcMs, relayMs, path) => {
+  ])('with %i ms direct and %i ms relayed, a new link takes %s', (webrtcMs, relayMs, path) => {
     const { a, b } = linked(webrtcMs, relayMs)
     expect([a.machine.path, b.machine.path]).toEqual([path, path])
     expect(a.machine.roundTripMs('relay') ?? relayMs).toBe(relayMs)
   })
 
-  it('path choice: a link in use moves only for a gain of 20 %', () => {
+  it('a link in use switches paths only for a gain of at least 20 %', () => {
     const world = linked(200, 250)
     setRoundTrips(world, 300, 250)
     expect(chat(world, 35_000)).toEqual(new Set(['webrtc']))
@@ -60,20 +60,20 @@ describe('path choice', () => {
     expect(chat(world, 10_000)).toContain('relay')
   })
 
-  it('path choice: the relay wins against a dearer TURN path that is at most 20 ms faster', () => {
+  it('the relay wins against a more expensive TURN path that is at most 20 ms faster', () => {
     const cents = { webrtc: CLOUDFLARE_TURN_CENTS, relay: RELAY_CENTS }
     expect(linked(60, 78, cents).a.machine.path).toBe('relay')
     expect(linked(60, 84, cents).a.machine.path).toBe('webrtc')
   })
 
-  it('path choice: an excluded relay is used only while the direct path is dead', () => {
+  it('an excluded relay is used only while the direct path is dead', () => {
     const world = linked(300, 20, { webrtc: 0, relay: Number.POSITIVE_INFINITY })
     expect(chat(world, 60_000)).toEqual(new Set(['webrtc']))
     world.passes = (_from, _frame, path) => path === 'relay'
     expect(chat(world, 2_000)).toContain('relay')
   })
 
-  it('path choice: a link leaves a path that becomes slow, returns later, and loses nothing', () => {
+  it('a link leaves a path that becomes slow, returns later, and loses nothing', () => {
     const world = linked(60, 100)
     setRoundTrips(world, 320, 100)
     chat(world, 4_000)
@@ -86,7 +86,7 @@ describe('path choice', () => {
     expect(world.b.texts('control')).toHaveLength(80)
   })
 
-  it('path choice: a link leaves a faster path that retransmits a fifth of its packets', () => {
+  it('a link leaves a faster path that retransmits a fifth of its packets', () => {
     // The loss is estimated from few pings, so about a third of such links try the direct path again for a while.
     const minutes = [1, 2, 3, 4, 5].map((seed) => {
       const world = linked(60, 100)
@@ -102,7 +102,7 @@ describe('path choice', () => {
     expect(minutes.filter((paths) => !paths.has('webrtc')).length).toBeGreaterThanOrEqual(3)
   })
 
-  it('path choice: pauses of a busy peer do not count as loss', () => {
+  it('pauses of a busy peer do not count as loss', () => {
     const world = linked(60, 100)
     for (let pause = 0; pause < 30; pause++) {
       setRoundTrips(world, 360, 400)
@@ -112,7 +112,7 @@ describe('path choice', () => {
     }
   })
 
-  it('path choice: a link leaves a chosen relay within a second after it went silent', () => {
+  it('a link leaves a chosen relay within a second after it went silent', () => {
     const world = linked(300, 100)
     world.passes = (_from, _frame, path) => path === 'webrtc'
     chat(world, 700)
@@ -120,7 +120,7 @@ describe('path choice', () => {
     expect(chat(world, 60_000)).toEqual(new Set(['webrtc']))
   })
 
-  it.each([20, 200, 450])('path choice: a link leaves a dead direct path of %i ms within a second', (ms) => {
+  it.each([20, 200, 450])('a link leaves a dead direct path of %i ms within a second', (ms) => {
     const world = linked(ms, ms)
     // Pings that are on their way still arrive in the simulation, and would postpone the path's death.
     world.after(ms)
@@ -129,14 +129,14 @@ describe('path choice', () => {
     expect(world.a.machine.path).toBe('relay')
   })
 
-  it('path choice: a large transfer takes WebRTC, although the relay is faster', () => {
+  it('a large transfer takes WebRTC, although the relay is faster', () => {
     const world = linked(300, 100)
     world.sends(world.a, 'large', { bytes: 4_000_000 })
     world.after(1_500)
     expect(world.b.delivered).toEqual([{ lane: 'control', text: 'large', via: 'webrtc' }])
   })
 
-  it('path choice: pings the relay every 30 s while in use, and never while idle', () => {
+  it('pings the relay every 30 s while in use, and never while idle', () => {
     const world = linked(60, 100)
     const pings = countRelayPings(world)
     world.after(10 * COMPARE_EVERY_MS)
@@ -145,7 +145,7 @@ describe('path choice', () => {
     expect(pings()).toBe(4)
   })
 
-  it('path choice: does not ping the relay for an occasional message', () => {
+  it('does not ping the relay for an occasional message', () => {
     const world = linked(60, 100)
     const pings = countRelayPings(world)
     for (let message = 0; message < 10; message++) {
@@ -179,7 +179,7 @@ describe('path choice', () => {
     expect(pings()).toBe(times)
   })
 
-  it('path choice: never pings the relay if the direct path is too fast to lose', () => {
+  it('never pings the relay if the direct path is too fast for the relay to win', () => {
     const world = linked(10, 2)
     const pings = countRelayPings(world)
     chat(world, 2 * COMPARE_EVERY_MS)
