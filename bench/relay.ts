@@ -2,8 +2,8 @@
 // frame. Saturation shows how much the room saves by batching, and `batched-16` how much a client saves by it.
 
 import { messagesOf } from '../protocol/core/wire/batch.ts'
-import { encode } from '../protocol/core/wire/frames.ts'
 import { PAYLOAD_AT } from '../protocol/core/wire/frame-registry.ts'
+import { encode } from '../protocol/core/wire/frames.ts'
 import {
   type Benchmark,
   type Effort,

@@ -1,7 +1,7 @@
 // The points at which the core calls into features. The core declares a few things in its public API that it does not implement itself,
 // such as messages to offline peers and `room.addMedia`. A feature supplies them with `host.extend()`.
 
-import type { Share } from '../../protocol/core/base/shares.ts'
+import type { Share } from '../../protocol/core/base/traffic.ts'
 import type { MailOptions, Room, To, Via } from './api.ts'
 import type { Endpoint, FeatureStatus, PeerId } from './base/types.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'

@@ -1,9 +1,9 @@
 // Obtains what a sender needs to write to a mailbox: prekeys for a new session, and a proof for each
 // envelope.
 
-import { audienceOf } from '../../protocol/core/admission/pass.ts'
 import type { Challenge } from '../../protocol/core/admission/challenge.ts'
 import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
+import { audienceOf } from '../../protocol/core/admission/pass.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'

@@ -1,10 +1,9 @@
 // `waypost/topics`: publish and subscribe, for any number of peers.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
+import { isReservedName, isRoomName, NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
-import { NAME_LENGTH_MAX } from '../../protocol/core/room/server/limits.ts'
 import { PUBLIC, topicCipher } from '../../protocol/topics/crypto/password.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
 import { checkOptions, type FeatureHost, hostOf, nowMs, setAlarm, type Waypost } from '../core/index.ts'

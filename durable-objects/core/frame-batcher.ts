@@ -5,7 +5,7 @@
 // timer when events arrive close together, and keeps using timers while they save more than they cost.
 
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
-import { messagesOf, BATCH_FRAMES_MAX } from '../../protocol/core/wire/batch.ts'
+import { BATCH_FRAMES_MAX, messagesOf } from '../../protocol/core/wire/batch.ts'
 import type { Connection, Connections } from './connections.ts'
 import { sendTo } from './websocket.ts'
 

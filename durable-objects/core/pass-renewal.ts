@@ -6,8 +6,8 @@ import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
 import { mintGranted } from '../../protocol/core/admission/pass.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
-import { encode } from '../../protocol/core/wire/frames.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../protocol/core/wire/frames.ts'
 
 export class PassRenewal {
   readonly #secrets: PassSecrets

@@ -1,6 +1,5 @@
 // Helpers for single WebSockets: answering pings without waking the object, sending, and closing as browsers expect.
 
-import { encode } from '../../protocol/core/wire/frames.ts'
 import {
   CLOSE_CODE_BASE,
   KEEP_ALIVE_PING,
@@ -8,6 +7,7 @@ import {
   REFUSAL,
   type RefusalCode,
 } from '../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../protocol/core/wire/frames.ts'
 
 /** Shared by all objects in the isolate. */
 let pingAndPong: WebSocketRequestResponsePair | undefined

@@ -25,8 +25,8 @@ import {
 } from '../../protocol/core/room/server/limits.ts'
 import { GRANT_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { messagesOf } from '../../protocol/core/wire/batch.ts'
-import { encode } from '../../protocol/core/wire/frames.ts'
 import { FRAME, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../protocol/core/wire/frames.ts'
 import {
   envelopeCost,
   NEW_DEVICE_COST,

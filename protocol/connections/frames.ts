@@ -2,9 +2,8 @@
 
 import { Reader, WireError, Writer } from '../core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../core/base/encoding.ts'
-import { type PeerId, parsePeerId, peerIdText } from '../core/identity/peer-id.ts'
+import { PEER_ID_BYTES, type PeerId, parsePeerId, peerIdText } from '../core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../core/wire/frame-registry.ts'
-import { PEER_ID_BYTES } from '../core/identity/peer-id.ts'
 import type { Limit } from './bandwidth/types.ts'
 import { INTRODUCTIONS_MAX } from './limits.ts'
 import type { TopologyMessage } from './topology/types.ts'

@@ -14,7 +14,12 @@ import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { peerIdOf } from '../../protocol/core/identity/keys.ts'
 import { offeredPass } from '../../protocol/core/room/upgrade-headers.ts'
-import { CLOSE_CODE_BASE, REFUSAL, SUBPROTOCOL, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_CODE_BASE,
+  REFUSAL,
+  SUBPROTOCOL,
+  WIRE_VERSION,
+} from '../../protocol/core/wire/frame-registry.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { passFor } from '../support/passes.ts'
 import { reportOf } from '../support/report.ts'

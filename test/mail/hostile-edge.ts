@@ -14,7 +14,14 @@ import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { peerIdOf } from '../../protocol/core/identity/keys.ts'
 import { SUBPROTOCOL, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { joinBundle, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { CURSOR_BYTES, encodeMail, type MailFrame, type PutRequest, tryDecodeMail, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
+import {
+  CURSOR_BYTES,
+  encodeMail,
+  type MailFrame,
+  type PutRequest,
+  tryDecodeMail,
+  tryDecodePutRequest,
+} from '../../protocol/mail/frames.ts'
 import { passFor } from '../support/passes.ts'
 
 export interface HostileEnvelope {

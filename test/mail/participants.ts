@@ -1,9 +1,9 @@
 // Owners of mailboxes and senders, for tests and benchmarks of the edge. Their keys and proofs are real. Their
 // envelopes are random bytes, since these tests never open one. Runs in Node and in workerd.
 
-import { audienceOf } from '../../protocol/core/admission/pass.ts'
 import { readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
+import { audienceOf } from '../../protocol/core/admission/pass.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import { nonceSearcher, sha256Block } from '../../protocol/core/admission/proof-of-work-solver.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'

@@ -5,11 +5,15 @@
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
 import { DEPARTED_GRACE_MS, LINK_LINGER_MS } from '../../protocol/core/link/limits.ts'
-import { RoomClientMachine, type RoomClientEffect, type RoomClientInput } from '../../protocol/core/room/client/machine.ts'
+import {
+  type RoomClientEffect,
+  type RoomClientInput,
+  RoomClientMachine,
+} from '../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
 import { framesOf } from '../../protocol/core/wire/batch.ts'
-import { decode, type Lane } from '../../protocol/core/wire/frames.ts'
 import { PAYLOAD_AT } from '../../protocol/core/wire/frame-registry.ts'
+import { decode, type Lane } from '../../protocol/core/wire/frames.ts'
 import type { EdgeNode } from './edge-node.ts'
 import type { KeyedLink } from './encrypted-link.ts'
 import { type ClientKeys, keyedLink } from './keyring.ts'

@@ -13,8 +13,8 @@ import {
   RoomMachine,
 } from '../../protocol/core/room/server/machine.ts'
 import { type Member, packMember, unpackMember } from '../../protocol/core/room/server/member.ts'
-import { encode, type JoinFrame } from '../../protocol/core/wire/frames.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import { encode, type JoinFrame } from '../../protocol/core/wire/frames.ts'
 import { slotOf } from '../../protocol/core/wire/member-address.ts'
 
 /** The room's end of a socket. The receiver must copy each message, because a broadcast sends the same array to all. */

@@ -2,8 +2,8 @@
 // of browsers.
 
 import { framesOf } from '../../protocol/core/wire/batch.ts'
-import { decode, encode, type Frame, type JoinFrame } from '../../protocol/core/wire/frames.ts'
 import { type FrameKind, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
+import { decode, encode, type Frame, type JoinFrame } from '../../protocol/core/wire/frames.ts'
 import { offerOf } from './passes.ts'
 
 /** The part of the WebSocket API that is needed here. */

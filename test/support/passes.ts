@@ -2,9 +2,9 @@
 // so they need no proof of work. This module also builds the subprotocols of raw sockets. It runs
 // in Node and in workerd.
 
-import { audienceOf, EVERY_CAPABILITY, mintPass } from '../../protocol/core/admission/pass.ts'
 import { type EdgeKeys, edgeKeys, parseSecret } from '../../protocol/core/admission/keys.ts'
 import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
+import { audienceOf, EVERY_CAPABILITY, mintPass } from '../../protocol/core/admission/pass.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'

@@ -2,8 +2,8 @@
 // and the administrator might share that address.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { equalMacs } from '../../protocol/core/crypto/suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
+import { equalMacs } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { recordAdminRequest } from './audit.ts'
 import type { EdgeContext } from './feature.ts'

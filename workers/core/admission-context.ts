@@ -1,16 +1,14 @@
 // The keys and state that the Worker needs to issue and check passes. Deriving the keys takes several hashes, so they are cached until the
 // secrets change.
 
-import { difficulty, PassLoad } from '../../protocol/core/admission/difficulty.ts'
 import { type KeyRing, keyRing } from '../../protocol/core/admission/keys.ts'
 import { PASSES_PER_SECOND_CALM, PROOF_OF_WORK_BITS_MAX } from '../../protocol/core/admission/limits.ts'
-import type { PassIssuer } from '../../protocol/core/admission/pass-issuer.ts'
-import { ReplayCache } from '../../protocol/core/admission/replay-cache.ts'
-import { keptHmacKeys } from '../../protocol/core/crypto/hmac-keys.ts'
+import { type PassIssuer, ReplayCache } from '../../protocol/core/admission/pass-issuer.ts'
+import { difficulty, PassLoad } from '../../protocol/core/admission/proof-of-work.ts'
 import { type PlatformSuite, platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
-import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
+import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import type { Env } from './feature.ts'
 import { Misconfigured } from './refusal.ts'
 import { settings } from './settings/settings.ts'
@@ -44,7 +42,7 @@ export interface PassCheck {
 
 const subtle = crypto.subtle as unknown as Subtle
 /** Caches two imported keys: the current secret's and the previous one's. */
-const hash = nativeHash(subtle, keptHmacKeys(subtle, 2))
+const hash = nativeHash(subtle, cachedHmacKeys(subtle, 2))
 
 export async function passCheck(env: Env): Promise<PassCheck> {
   const { PASS_SECRET: secret, PASS_SECRET_PREVIOUS: previous } = env

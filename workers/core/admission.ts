@@ -2,8 +2,8 @@
 //
 // A pass always travels in a header and never in a URL, because URLs end up in logs and browser histories.
 
+import { type AdmissionRefusal, makeChallenge, SCOPE } from '../../protocol/core/admission/challenge.ts'
 import { audienceOf, CAPABILITY, type CheckedPass, checkPass } from '../../protocol/core/admission/pass.ts'
-import { makeChallenge, type AdmissionRefusal, SCOPE } from '../../protocol/core/admission/challenge.ts'
 import { decidePass, type IssuedPass, PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
 import { socketOfRoom } from '../../protocol/core/admission/pass-request.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'

@@ -3,8 +3,8 @@
 // reason in a frame, and close it.
 
 import type { Context } from 'hono'
-import { encode } from '../../protocol/core/wire/frames.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../protocol/core/wire/frames.ts'
 import { countRefusal } from './metrics/counters.ts'
 
 export type ErrorStatus =

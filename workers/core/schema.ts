@@ -1,9 +1,9 @@
 // Schemas for request parameters and bodies. Each is a plain JSON Schema, as OpenAPI 3.1 expects, that also carries its TypeScript type.
 // Building them adds nothing measurable to the Worker's startup. validation.ts checks requests against them, and tests check responses.
 
+import { NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { PEER_ID_FORM } from '../../protocol/core/identity/peer-id.ts'
-import { NAME_LENGTH_MAX } from '../../protocol/core/room/server/limits.ts'
 
 declare const type: unique symbol
 export interface Schema<T = unknown> {

@@ -1,8 +1,8 @@
 // One edge, as the client uses it: its address, and the pass that admits the client there.
 
-import { audienceOf } from '../../../protocol/core/admission/pass.ts'
 import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/challenge.ts'
 import { PASS_LIFETIME_MS, PASS_RENEWAL_MS } from '../../../protocol/core/admission/limits.ts'
+import { audienceOf } from '../../../protocol/core/admission/pass.ts'
 import {
   encodePassRequest,
   makeClientChallenge,

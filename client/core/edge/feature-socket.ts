@@ -8,7 +8,7 @@ import {
   type SocketEnd,
   type SocketState,
 } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
-import { joinSubprotocols } from '../../../protocol/core/room/join-subprotocols.ts'
+import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import { CLOSE_CODE_BASE, KEEP_ALIVE_PONG, WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'

@@ -1,7 +1,11 @@
 // Does a proof of work without blocking the page: in a Web Worker, or in slices of a few milliseconds if there are no Workers (Node, a
 // strict content policy).
 
-import { type Challenge, readChallenge, PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/challenge.ts'
+import {
+  type Challenge,
+  PROOF_OF_WORK_BYTES,
+  readChallenge,
+} from '../../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
 import { proofOfWorkBinding } from '../../../protocol/core/admission/proof-of-work.ts'
 import {

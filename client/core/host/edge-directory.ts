@@ -9,7 +9,12 @@ import { type EdgeRequest, fetchFromEdge } from '../edge/edge-fetch.ts'
 import { edgeUrl } from '../edge/edge-info.ts'
 import type { EdgeEvents, Edges } from '../edge/edges.ts'
 import { FeatureSocket, type FeatureSocketOptions } from '../edge/feature-socket.ts'
-import { mayUseLearntEdges, rankReferredEdges, readReferredEdges, storeReferredEdges } from '../edge/referred-edges.ts'
+import {
+  mayUseLearntEdges,
+  rankReferredEdges,
+  readReferredEdges,
+  storeReferredEdges,
+} from '../edge/referred-edges.ts'
 
 export interface EdgeAccess {
   readonly url: URL

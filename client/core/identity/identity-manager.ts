@@ -3,15 +3,24 @@
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isNetworkName } from '../../../protocol/core/base/names.ts'
+import { FEATURE_KEY_LABEL } from '../../../protocol/core/crypto/contexts.ts'
 import type { Subtle, SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import { identityFromRoot } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { type BackupProblem, makeBackup, openBackup } from '../../../protocol/core/identity/storage/backup.ts'
-import { newSecrets, type OpenProblem, openSecrets, type Secrets, sealSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
-import { FEATURE_KEY_LABEL } from '../../../protocol/core/crypto/contexts.ts'
-import { IDENTITY_NAME_LENGTH_MAX, PASSPHRASE_LENGTH_MAX } from '../../../protocol/core/identity/storage/limits.ts'
+import {
+  newSecrets,
+  type OpenProblem,
+  openSecrets,
+  type Secrets,
+  sealSecrets,
+} from '../../../protocol/core/identity/storage/identity-record.ts'
+import {
+  IDENTITY_NAME_LENGTH_MAX,
+  PASSPHRASE_LENGTH_MAX,
+} from '../../../protocol/core/identity/storage/limits.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
-import { identityFromRoot } from '../../../protocol/core/identity/keys.ts'
 import type { Identities, PersistentIdentity } from '../api.ts'
 import { checkOptions } from '../base/options.ts'
 import type { IdentityChoice } from '../base/types.ts'

@@ -3,8 +3,8 @@
 
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
-import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { RoomClientInput } from '../../../protocol/core/room/client/machine.ts'
+import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { Links } from './links.ts'

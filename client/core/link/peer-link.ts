@@ -4,8 +4,8 @@
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
-import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
+import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import {
   type LinkEffect,

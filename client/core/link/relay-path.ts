@@ -1,8 +1,8 @@
 // The path to a peer through a relay: a room at the edge, or a circuit through a third peer.
 
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
-import type { KnownMember, Roster } from '../../../protocol/core/room/client/roster.ts'
 import type { RoomClientInput } from '../../../protocol/core/room/client/machine.ts'
+import type { KnownMember, Roster } from '../../../protocol/core/room/client/roster.ts'
 import type { Binding, MemberAddress } from '../../../protocol/core/session/handshake/channel-binding.ts'
 import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'
 import type { Role } from '../../../protocol/core/session/handshake/session.ts'

@@ -4,8 +4,8 @@
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
-import type { HandshakeDrop } from '../../../protocol/core/session/handshake/session.ts'
 import { typeOf } from '../../../protocol/core/session/handshake/layout.ts'
+import type { HandshakeDrop } from '../../../protocol/core/session/handshake/session.ts'
 import {
   HELD_RECORDS_BYTES_MAX,
   HELD_RECORDS_MAX,
@@ -15,10 +15,14 @@ import {
   REKEY_BYTES,
   REKEY_MS,
 } from '../../../protocol/core/session/key-exchange/limits.ts'
-import { KeyExchangeMachine, type KeyExchangeEffect, type KeyExchangeInput } from '../../../protocol/core/session/key-exchange/machine.ts'
-import type { RecordDrop, OpenedRecord } from '../../../protocol/core/session/records/receiver.ts'
+import {
+  type KeyExchangeEffect,
+  type KeyExchangeInput,
+  KeyExchangeMachine,
+} from '../../../protocol/core/session/key-exchange/machine.ts'
 import type { KeyUpdater, RekeyAnswer } from '../../../protocol/core/session/records/key-update.ts'
 import { RECORD_FRONT_BYTES, type RecordType } from '../../../protocol/core/session/records/layout.ts'
+import type { OpenedRecord, RecordDrop } from '../../../protocol/core/session/records/receiver.ts'
 import type { RecordChannel, RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import { type RecordSink, RecordWriter } from '../../../protocol/core/session/records/record-writer.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'

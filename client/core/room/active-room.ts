@@ -2,8 +2,8 @@
 // does not see rooms that only features have joined.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { BroadcastReport, EndReason } from '../../../protocol/core/room/client/machine.ts'
+import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import type { RoomState } from '../api.ts'

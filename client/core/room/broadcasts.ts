@@ -1,8 +1,8 @@
 // Encrypts and decrypts the frames that carry room-wide messages in a large room. Loaded with the first such frame.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
-import { GroupSession, roomOfService } from '../../../protocol/core/group-encryption/group-session.ts'
 import type { BroadcastEffect } from '../../../protocol/core/group-encryption/frames.ts'
+import { GroupSession, roomOfService } from '../../../protocol/core/group-encryption/group-session.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { ClientParts } from '../client-parts.ts'

@@ -2,7 +2,13 @@
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { RoomClientMachine, type BroadcastReport, type EndReason, type RoomClientEffect, type RoomClientInput } from '../../../protocol/core/room/client/machine.ts'
+import {
+  type BroadcastReport,
+  type EndReason,
+  type RoomClientEffect,
+  type RoomClientInput,
+  RoomClientMachine,
+} from '../../../protocol/core/room/client/machine.ts'
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'

@@ -3,8 +3,8 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
-import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { BroadcastReport } from '../../../protocol/core/room/client/machine.ts'
+import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { type InboxEffect, type InboxInput, RoomInbox } from '../../../protocol/core/room/delivery/inbox.ts'
 import {
   encodeRepair,

@@ -4,7 +4,12 @@ import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
-import { StreamsMachine, type Failure, type StreamsEffect, type StreamsInput } from '../../../protocol/core/streams/machine.ts'
+import {
+  type Failure,
+  type StreamsEffect,
+  type StreamsInput,
+  StreamsMachine,
+} from '../../../protocol/core/streams/machine.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { PeerStream, type StreamPort, TIMED_OUT } from './stream.ts'
 

@@ -5,8 +5,8 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { Queue } from '../../../protocol/core/base/queue.ts'
-import type { Share } from '../../../protocol/core/base/traffic.ts'
 import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
+import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
 import { STREAM_PENDING_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'

@@ -2,7 +2,12 @@
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'
-import { NegotiationMachine, type NegotiationConfig, type NegotiationEffect, type NegotiationInput } from '../../../protocol/core/webrtc/negotiation/machine.ts'
+import {
+  type NegotiationConfig,
+  type NegotiationEffect,
+  type NegotiationInput,
+  NegotiationMachine,
+} from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { decodeProfile, PROFILE_SIGNAL } from '../../../protocol/core/webrtc/paths/profile.ts'
 import { encode, tryDecode } from '../../../protocol/core/wire/frames.ts'

@@ -2,7 +2,15 @@
 // See protocol/core/webrtc/paths/README.md.
 
 import { EXPLORED_SHARE } from '../../../protocol/core/webrtc/paths/limits.ts'
-import { encodeProfile, type PerServer, type Profile, type SkipReason, skipReason, fastestServer, serversToTime } from '../../../protocol/core/webrtc/paths/profile.ts'
+import {
+  encodeProfile,
+  fastestServer,
+  type PerServer,
+  type Profile,
+  type SkipReason,
+  serversToTime,
+  skipReason,
+} from '../../../protocol/core/webrtc/paths/profile.ts'
 import type { IceServers } from './ice-servers.ts'
 import type { OwnNetwork } from './own-network.ts'
 

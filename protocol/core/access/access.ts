@@ -19,9 +19,7 @@ export interface Access {
   readonly networks?: readonly string[] | undefined
   /** The rooms and topics that the user may join, as names or as prefixes such as `team-*`. */
   readonly rooms?: readonly string[] | undefined
-  /**
-   * The rooms and topics in which the user may receive but not send, as names or prefixes. By default there are none.
-   */
+  /** The rooms and topics in which the user may receive but not send, as names or prefixes. By default there are none. */
   readonly readOnly?: readonly string[] | undefined
   readonly rights?: readonly ('join' | 'send' | 'presence' | 'mail' | 'dht')[] | undefined
   /** When the access ends. For a token, the default is one hour from now. */
@@ -63,10 +61,7 @@ function isObject(value: unknown): value is object {
   return Object.prototype.toString.call(value) === '[object Object]'
 }
 
-/**
- * Explains why a value is not a valid `Access`. Unknown fields are errors, because a misspelt list would allow
- * everything.
- */
+/** Explains why a value is not a valid `Access`. Unknown fields are errors, because a misspelt list would allow everything. */
 export function accessProblem(value: unknown): string | undefined {
   if (!isObject(value)) return 'the access must be an object'
   for (const [name, given] of Object.entries(value)) {

@@ -16,10 +16,7 @@ export interface SocketCaller {
   readonly untilMs?: number | undefined
 }
 
-/**
- * The query parameter that carries the caller as JSON. A header would not work, because partyserver keeps only the URL
- * of a socket.
- */
+/** The query parameter that carries the caller as JSON. A header would not work, because partyserver keeps only the URL of a socket. */
 const PARAMETER = '_waypost'
 
 export function setSocketCaller(url: URL, caller: SocketCaller): void {

@@ -12,9 +12,7 @@ import { equalMacs, type Hash } from '../crypto/suite.ts'
 import { type EdgeKeys, type KeyRing, mac, ringOf } from './keys.ts'
 import { CHALLENGE_LIFETIME_MS, PROOF_OF_WORK_BITS_MAX, PROOF_OF_WORK_PUZZLES } from './limits.ts'
 
-/**
- * Allows for clock skew between the edge's servers. A challenge dated further in the future also counts as `expired`.
- */
+/** Allows for clock skew between the edge's servers. A challenge dated further in the future also counts as `expired`. */
 const CHALLENGE_EARLY_MS = 30_000
 /**
  * A challenge that the client made itself is accepted if its time is within this distance of the edge's. That allows

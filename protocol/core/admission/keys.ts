@@ -1,9 +1,9 @@
 // Derives the edge's keys from its secret: one key for passes, and one key per day for challenges.
 
-import { DAY_MS } from '../base/units.ts'
 import { BoundedMap } from '../base/bounded-map.ts'
 import { Writer } from '../base/bytes.ts'
 import { fromBase64url } from '../base/encoding.ts'
+import { DAY_MS } from '../base/units.ts'
 import { CHALLENGE_KEY_LABEL, EDGE_SECRET_LABEL, PASS_KEY_LABEL } from '../crypto/contexts.ts'
 import { type Hash, SIZES } from '../crypto/suite.ts'
 
@@ -57,19 +57,13 @@ export async function edgeKeys(hash: Hash, secret: Uint8Array): Promise<EdgeKeys
 
 /** The settings that hold the deployment's secrets. */
 export interface PassSecrets {
-  /**
-   * Signs passes and challenges. It must be at least 32 random bytes in base64url, and must never be put in
-   * wrangler.toml.
-   */
+  /** Signs passes and challenges. It must be at least 32 random bytes in base64url, and must never be put in wrangler.toml. */
   readonly PASS_SECRET?: string
   /** The secret from before the last rotation. Keep it until the passes that it signed have expired. */
   readonly PASS_SECRET_PREVIOUS?: string
 }
 
-/**
- * Rejects with a RangeError if a secret is invalid. The error names the setting but omits its value, which may be
- * almost correct.
- */
+/** Rejects with a RangeError if a secret is invalid. The error names the setting but omits its value, which may be almost correct. */
 export async function keyRing(hash: Hash, settings: PassSecrets): Promise<KeyRing> {
   const current = await edgeKeys(hash, requiredSecret('PASS_SECRET', settings.PASS_SECRET))
   const previous = optionalSecret('PASS_SECRET_PREVIOUS', settings.PASS_SECRET_PREVIOUS)

@@ -1,9 +1,6 @@
 // Limits of admission: how much work a pass costs, and how long challenges and passes last.
 
-/**
- * How long a client has to solve a challenge. This is enough for a slow phone that sleeps in between. Older challenges
- * are `expired`.
- */
+/** How long a client has to solve a challenge. This is enough for a slow phone that sleeps in between. Older challenges are `expired`. */
 export const CHALLENGE_LIFETIME_MS = 600_000
 
 /**
@@ -17,20 +14,12 @@ export const FREE_PASSES_PER_HOUR = 20
  * small ones by only a quarter.
  */
 export const PROOF_OF_WORK_PUZZLES = 16
-/**
- * The default number of leading zero bits per puzzle. That makes 2^20 hashes in total, or about a second on one browser
- * thread.
- */
+/** The default number of leading zero bits per puzzle. That makes 2^20 hashes in total, or about a second on one browser thread. */
 export const PROOF_OF_WORK_BITS = 16
-/**
- * 64 times the default work, or about a minute. Anything harder would lock out people without stopping a native solver.
- */
+/** 64 times the default work, or about a minute. Anything harder would lock out people without stopping a native solver. */
 export const PROOF_OF_WORK_BITS_MAX = 22
 
-/**
- * When an isolate issues more passes per second than this, every client must do work. An ordinary traffic spike stays
- * below it.
- */
+/** When an isolate issues more passes per second than this, every client must do work. An ordinary traffic spike stays below it. */
 export const PASSES_PER_SECOND_CALM = 64
 
 /** This is also how long a banned peer may still hold a valid pass. */
@@ -40,4 +29,3 @@ export const PASS_LIFETIME_MS = 3_600_000
  * expires. The jitter keeps clients that joined together from renewing together.
  */
 export const PASS_RENEWAL_MS = 900_000
-

@@ -1,16 +1,22 @@
 // Decides at the edge whether to issue a pass in response to a client's request (pass-request.ts).
 
 import { Reader } from '../base/bytes.ts'
+import { toBase64url } from '../base/encoding.ts'
 import { CONTEXTS } from '../crypto/contexts.ts'
 import { concat, type Hash, SIZES, type Signatures } from '../crypto/suite.ts'
 import { peerIdOf } from '../identity/keys.ts'
-import { audienceOf, EVERY_CAPABILITY, mintPass } from './pass.ts'
-import { checkChallenge, CHALLENGE_BYTES, PROOF_OF_WORK_BYTES, SCOPE, type AdmissionRefusal } from './challenge.ts'
+import {
+  type AdmissionRefusal,
+  CHALLENGE_BYTES,
+  checkChallenge,
+  PROOF_OF_WORK_BYTES,
+  SCOPE,
+} from './challenge.ts'
 import type { KeyRing } from './keys.ts'
-import { PASS_LIFETIME_MS, CHALLENGE_LIFETIME_MS } from './limits.ts'
+import { CHALLENGE_LIFETIME_MS, PASS_LIFETIME_MS } from './limits.ts'
+import { audienceOf, EVERY_CAPABILITY, mintPass } from './pass.ts'
 import { NO_SOCKET } from './pass-request.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from './proof-of-work.ts'
-import { toBase64url } from '../base/encoding.ts'
 
 /**
  * How often one challenge may be submitted, which allows retries after a lost response. Each attempt costs a signature
@@ -60,7 +66,8 @@ export class ReplayCache {
   }
 }
 
-export const PASS_REQUEST_BYTES = CHALLENGE_BYTES + PROOF_OF_WORK_BYTES + SIZES.signaturePublicKey + SIZES.signature
+export const PASS_REQUEST_BYTES =
+  CHALLENGE_BYTES + PROOF_OF_WORK_BYTES + SIZES.signaturePublicKey + SIZES.signature
 
 export interface PassIssuer {
   readonly hash: Hash

@@ -13,7 +13,7 @@
 import { utf8, Writer } from '../base/bytes.ts'
 import { CONTEXTS } from '../crypto/contexts.ts'
 import { concat, type SigningKey } from '../crypto/suite.ts'
-import { type Challenge, CHALLENGE_BYTES, SCOPE } from './challenge.ts'
+import { CHALLENGE_BYTES, type Challenge, SCOPE } from './challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from './limits.ts'
 
 /** The socket binding of a request that does not open a socket. */

@@ -5,19 +5,16 @@
 //
 // These 63 bytes are exactly 84 characters of base64url, so a pass has only one spelling. The expiry is in seconds.
 
-import { equalBytes, Reader, Writer, utf8 } from '../base/bytes.ts'
+import { equalBytes, Reader, utf8, Writer } from '../base/bytes.ts'
 import { fromBase64url, toBase64url } from '../base/encoding.ts'
-import { equalMacs, checkSize, type Hash, SIZES } from '../crypto/suite.ts'
-import { type EdgeKeys, type KeyRing, MAC_BYTES, mac, ringOf } from './keys.ts'
-import type { AdmissionRefusal } from './challenge.ts'
 import { AUDIENCE_LABEL, NETWORK_LABEL } from '../crypto/contexts.ts'
+import { checkSize, equalMacs, type Hash, SIZES } from '../crypto/suite.ts'
+import type { AdmissionRefusal } from './challenge.ts'
+import { type EdgeKeys, type KeyRing, MAC_BYTES, mac, ringOf } from './keys.ts'
 
 const NETWORK_TAG_BYTES = 8
 
-/**
- * Returns the hash of `label ‖ length 2 ‖ origin ‖ length 2 ‖ network`, which identifies the edge and the network that
- * a pass is for.
- */
+/** Returns the hash of `label ‖ length 2 ‖ origin ‖ length 2 ‖ network`, which identifies the edge and the network that a pass is for. */
 export function audienceOf(hash: Hash, origin: string, network: string): Promise<Uint8Array> {
   const [o, n] = [utf8(origin), utf8(network)]
   const named = new Writer(256).bytes(AUDIENCE_LABEL).u16(o.length).bytes(o).u16(n.length).bytes(n)

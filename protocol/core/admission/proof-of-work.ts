@@ -1,14 +1,19 @@
 // The proof of work that slows down anonymous clients: sixteen small hash puzzles over a challenge. A browser needs
 // about a second to solve them, but a native program only 10 ms.
 //
-// nonce 4 × 16, each such that SHA-256(challenge 32 ‖ i 1 ‖ binding 32 ‖ nonce) has the required leading zero bits
+//   nonce 4 × 16, each such that SHA-256(challenge 32 ‖ i 1 ‖ binding 32 ‖ nonce) has the required leading zero bits
 //
 // This file verifies proofs and sets their difficulty. proof-of-work-solver.ts produces them.
 
 import { PROOF_OF_WORK_LABEL } from '../crypto/contexts.ts'
 import type { Hash } from '../crypto/suite.ts'
 import { type Challenge, PROOF_OF_WORK_BYTES } from './challenge.ts'
-import { PROOF_OF_WORK_PUZZLES, PASSES_PER_SECOND_CALM, PROOF_OF_WORK_BITS, PROOF_OF_WORK_BITS_MAX } from './limits.ts'
+import {
+  PASSES_PER_SECOND_CALM,
+  PROOF_OF_WORK_BITS,
+  PROOF_OF_WORK_BITS_MAX,
+  PROOF_OF_WORK_PUZZLES,
+} from './limits.ts'
 
 /** The half-life of the moving average that measures the load. */
 const LOAD_WINDOW_MS = 10_000

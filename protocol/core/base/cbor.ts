@@ -3,10 +3,7 @@
 
 import { WireError } from './bytes.ts'
 
-/**
- * The deepest nesting of arrays and objects. It is enough for any real document, and far too shallow to overflow the
- * stack.
- */
+/** The deepest nesting of arrays and objects. It is enough for any real document, and far too shallow to overflow the stack. */
 const DEPTH_MAX = 200
 
 const [INTEGER, NEGATIVE, BYTES, TEXT, ARRAY, OBJECT, TAG, OTHER] = [0, 1, 2, 3, 4, 5, 6, 7] as const
@@ -233,9 +230,7 @@ function stepTo(parent: object, child: unknown): string {
   return ''
 }
 
-/**
- * Malformed input, including a read past the end, throws a native error, which `decodeCbor` converts to a WireError.
- */
+/** Malformed input, including a read past the end, throws a native error, which `decodeCbor` converts to a WireError. */
 class Decoder {
   readonly #bytes: Uint8Array
   readonly #view: DataView

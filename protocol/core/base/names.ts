@@ -23,10 +23,7 @@ export function roomObjectName(network: string, room: string): string {
   return `${network}/${room}`
 }
 
-/**
- * Returns the network that a room's Durable Object belongs to. Network names contain no slash, so the first slash ends
- * the name.
- */
+/** Returns the network that a room's Durable Object belongs to. Network names contain no slash, so the first slash ends the name. */
 export function networkOfRoom(objectName: string): string {
   return objectName.slice(0, Math.max(0, objectName.indexOf('/')))
 }
@@ -36,16 +33,10 @@ export function isReservedName(text: string): boolean {
   return text.startsWith('waypost/')
 }
 
-/**
- * Prefix of hidden rooms whose name is known only to their members. On a closed edge, the `join` right is enough to
- * enter them.
- */
+/** Prefix of hidden rooms whose name is known only to their members. On a closed edge, the `join` right is enough to enter them. */
 export const MEMBERS_PREFIX = 'waypost/members/'
 
-/**
- * Spreads names over `count` objects. The hash is not keyed, so an attacker can pick a name that lands on a given
- * object.
- */
+/** Spreads names over `count` objects. The hash is not keyed, so an attacker can pick a name that lands on a given object. */
 export function shardOf(name: string, count: number): number {
   let hash = 0
   for (let at = 0; at < name.length; at++) hash = (hash * 131 + name.charCodeAt(at)) % 65_521

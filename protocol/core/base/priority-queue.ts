@@ -17,15 +17,9 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     low: new Queue(),
   }
   readonly #paid: Record<Priority, number> = { critical: 0, high: 0, normal: 0, low: 0 }
-  /**
-   * The total cost of the priority that was served last. An idle priority restarts from this level, so it cannot save
-   * up credit.
-   */
+  /** The total cost of the priority that was served last. An idle priority restarts from this level, so it cannot save up credit. */
   #level = 0
-  /**
-   * The priority that is served next. The choice is fixed until its item is removed, because that item may be partly
-   * sent.
-   */
+  /** The priority that is served next. The choice is fixed until its item is removed, because that item may be partly sent. */
   #next: Priority | undefined
 
   get length(): number {

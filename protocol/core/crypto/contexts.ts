@@ -35,4 +35,3 @@ export const IDENTITY_BACKUP_LABEL = /* @__PURE__ */ utf8('waypost/1 identity ba
 export const PERSISTENT_IDENTITY_LABEL = /* @__PURE__ */ utf8('waypost/1 kept identity')
 export const STORED_PLACES_LABEL = /* @__PURE__ */ utf8('waypost/1 stored places')
 export const STORED_VALUES_LABEL = /* @__PURE__ */ utf8('waypost/1 stored values')
-

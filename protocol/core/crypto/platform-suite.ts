@@ -2,11 +2,11 @@
 // deliberately no JavaScript fallback, because one signature with it would exceed the CPU limit of a Worker on the Free
 // plan.
 
+import { utf8 } from '../base/bytes.ts'
 import { toHex } from '../base/encoding.ts'
 import type { Subtle } from './subtle-crypto.ts'
-import { CryptoError, type Suite, type Hash, type Signatures } from './suite.ts'
+import { CryptoError, type Hash, type Signatures, type Suite } from './suite.ts'
 import { nativeHash, nativeSignatures } from './webcrypto.ts'
-import { utf8 } from '../base/bytes.ts'
 
 const SEED = Uint8Array.from({ length: 32 }, (_, i) => i)
 

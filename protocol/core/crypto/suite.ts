@@ -1,6 +1,5 @@
 // The interfaces of all cryptographic primitives that the protocol uses. webcrypto.ts and noble.ts implement them.
 
-
 /** Compares in constant time, as far as JavaScript allows. */
 export function equalMacs(a: Uint8Array, b: Uint8Array): boolean {
   let difference = a.length ^ b.length
@@ -102,7 +101,7 @@ export class CryptoError extends Error {
 }
 
 export function checkSize(bytes: Uint8Array, size: number): void {
-  if (bytes.length !== size) throw new CryptoError(`${bytes.length} bytes instead of ${size}`)
+  if (bytes.length !== size) throw new CryptoError(`expected ${size} bytes, but got ${bytes.length}`)
 }
 
 export function concat(parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {

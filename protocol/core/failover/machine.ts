@@ -12,8 +12,8 @@
 //    client's IP address.
 
 import { backoffMs } from '../base/backoff.ts'
-import { NEVER } from '../base/units.ts'
 import type { DateOf, Machine, Random } from '../base/machine-interface.ts'
+import { NEVER } from '../base/units.ts'
 import { EDGE_RETURN_MS } from './limits.ts'
 
 /** An edge counts as failed after this many consecutive failures. One could be a lost packet, and two a restart. */
@@ -96,7 +96,6 @@ interface EdgeHealth {
   returnedAtMs: number
   returnAtMs: number
 }
-
 
 export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   readonly #edges: EdgeHealth[]
@@ -261,10 +260,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     if (next !== undefined && index === this.#current) next.testAtMs = nowMs
   }
 
-  /**
-   * Tests the edge immediately, along with the next best one, so that we know in time whether that is a usable
-   * fallback.
-   */
+  /** Tests the edge immediately, along with the next best one, so that we know in time whether that is a usable fallback. */
   #doubt(index: number, nowMs: number): void {
     const edge = this.#at(index)
     if (edge.state === 'failed') return

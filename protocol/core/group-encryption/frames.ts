@@ -4,7 +4,7 @@
 import { utf8 } from '../base/bytes.ts'
 import { concat, type Hash, SIZES } from '../crypto/suite.ts'
 import { BROADCAST_ROOM } from './key-chain.ts'
-import { SEALED_HEADER_BYTES, BROADCAST_BYTES_MAX, LENGTH_BYTES, PADDED_BYTES_MAX } from './limits.ts'
+import { BROADCAST_BYTES_MAX, LENGTH_BYTES, PADDED_BYTES_MAX, SEALED_HEADER_BYTES } from './limits.ts'
 
 const BROADCAST_DROPS = [
   'malformed', // wrong layout, size or padding

@@ -9,13 +9,21 @@
 import { equalBytes, utf8 } from '../base/bytes.ts'
 import { toBase64url } from '../base/encoding.ts'
 import { WaypostError } from '../base/errors.ts'
+import { MIB } from '../base/units.ts'
 import type { Suite } from '../crypto/suite.ts'
 import { wipe } from '../session/handshake/key-schedule.ts'
-import { type BroadcastDrop, readFrame, readService, roomTag, type ServiceMessage, serviceTag, type BroadcastEffect } from './frames.ts'
-import { BufferBudget, BroadcastReceiver } from './receiver.ts'
+import {
+  type BroadcastDrop,
+  type BroadcastEffect,
+  readFrame,
+  readService,
+  roomTag,
+  type ServiceMessage,
+  serviceTag,
+} from './frames.ts'
 import { BROADCAST_BYTES_MAX } from './limits.ts'
+import { BroadcastReceiver, BufferBudget } from './receiver.ts'
 import { BroadcastSender, type RoomContext } from './sender.ts'
-import { MIB } from '../base/units.ts'
 
 /**
  * How many bytes may wait for decryption, which is one second of a socket at its full rate. Further frames are dropped
@@ -85,10 +93,7 @@ export class GroupSession {
     })
   }
 
-  /**
-   * Encrypts a broadcast for everyone who is a member once the earlier calls have run. Throws a `too-large`
-   * WaypostError.
-   */
+  /** Encrypts a broadcast for everyone who is a member once the earlier calls have run. Throws a `too-large` WaypostError. */
   broadcast(data: Uint8Array, nowMs: number): Promise<Effects> {
     if (data.length > BROADCAST_BYTES_MAX)
       throw new WaypostError('too-large', `a broadcast holds at most ${BROADCAST_BYTES_MAX} bytes`)
@@ -96,10 +101,7 @@ export class GroupSession {
     return this.#queue(() => this.#sender.broadcast(ours, nowMs))
   }
 
-  /**
-   * Handles a service message from a member's link. It never rejects, and the link may acknowledge the message once it
-   * resolves.
-   */
+  /** Handles a service message from a member's link. It never rejects, and the link may acknowledge the message once it resolves. */
   receiveService(from: string, bytes: Uint8Array, nowMs: number): Promise<Effects> {
     const ours = bytes.slice()
     return this.#queue(async () => {

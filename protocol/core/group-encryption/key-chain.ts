@@ -1,11 +1,11 @@
 // The hash ratchet behind encrypted broadcasts, as its sender and its receivers hold it. Each step derives the key of
 // one message and the next chain key. A chain key reveals all later keys, but no earlier ones.
 
+import { utf8 } from '../base/bytes.ts'
 import { NO_BYTES } from '../base/units.ts'
 import { type AeadKey, type Hash, SIZES, type Suite } from '../crypto/suite.ts'
 import { expand, wipe } from '../session/handshake/key-schedule.ts'
-import { type BroadcastDrop, type Position, type SealedFrame, KEY_ID_BYTES } from './frames.ts'
-import { utf8 } from '../base/bytes.ts'
+import { type BroadcastDrop, KEY_ID_BYTES, type Position, type SealedFrame } from './frames.ts'
 
 /**
  * How many consecutive lost broadcasts a receiver can skip. Each costs a hash, which adds up to 8 ms in JavaScript or
@@ -121,10 +121,7 @@ export class ReceiverChain {
     return padded ?? 'unopened'
   }
 
-  /**
-   * Resumes with a newer key after too many frames were lost, and takes ownership of that key. Returns false if the key
-   * is not needed.
-   */
+  /** Resumes with a newer key after too many frames were lost, and takes ownership of that key. Returns false if the key is not needed. */
   skipTo(counter: number, key: Uint8Array): boolean {
     if (!this.#lost || this.#erased || counter <= this.#counter) return false
     this.#moveTo(key, counter)
@@ -155,7 +152,6 @@ export class ReceiverChain {
     this.#skipMax = BROADCAST_STEPS_MAX
   }
 }
-
 
 export interface MessageKey {
   readonly key: AeadKey

@@ -1,10 +1,8 @@
 // Size limits of encrypted broadcasts, and limits that several of their modules share.
 
-import { MIB } from '../base/units.ts'
 import { SIZES } from '../crypto/suite.ts'
-import { DEPARTED_GRACE_MS } from '../link/limits.ts'
-import { PAYLOAD_AT } from '../wire/frame-registry.ts'
 import { MESSAGE_BYTES_MAX } from '../wire/batch.ts'
+import { PAYLOAD_AT } from '../wire/frame-registry.ts'
 
 /** The header of a sealed frame: type, key id and counter. */
 export const SEALED_HEADER_BYTES = 13

@@ -2,14 +2,23 @@
 // requests that key. Every frame results in exactly one `deliver` or `drop` effect within `BROADCAST_HELD_MS`.
 
 import { equalBytes, utf8 } from '../base/bytes.ts'
-import { wipe } from '../session/handshake/key-schedule.ts'
-import { type BroadcastDrop, associatedData, type Position, type SealedFrame, type ServiceMessage, writeService, unpad, type BroadcastEffect } from './frames.ts'
-import { BROADCAST_HELD_MS } from './limits.ts'
-import { ReceiverChain } from './key-chain.ts'
-import type { RoomContext } from './sender.ts'
 import { Queue } from '../base/queue.ts'
-import { LINK_OVERHEAD_BYTES, DEPARTED_GRACE_MS } from '../link/limits.ts'
 import { MIB } from '../base/units.ts'
+import { DEPARTED_GRACE_MS, LINK_OVERHEAD_BYTES } from '../link/limits.ts'
+import { wipe } from '../session/handshake/key-schedule.ts'
+import {
+  associatedData,
+  type BroadcastDrop,
+  type BroadcastEffect,
+  type Position,
+  type SealedFrame,
+  type ServiceMessage,
+  unpad,
+  writeService,
+} from './frames.ts'
+import { ReceiverChain } from './key-chain.ts'
+import { BROADCAST_HELD_MS } from './limits.ts'
+import type { RoomContext } from './sender.ts'
 
 /** How many of a sender's keys we retain for late frames, and how many ids of erased keys we remember. */
 export const BROADCAST_GENERATIONS_MAX = 8
@@ -20,15 +29,11 @@ export const BROADCAST_GENERATIONS_MAX = 8
 export const BROADCAST_REPLACED_MS = 5_000
 /** How long a service message waits for the room to announce its sender before it is dropped as `not-a-member`. */
 export const BROADCAST_EARLY_MS = 30_000
-/**
- * How many of a sender's frames may wait for a key. This covers a busy sender's burst while its link is being set up.
- */
+/** How many of a sender's frames may wait for a key. This covers a busy sender's burst while its link is being set up. */
 export const BROADCAST_HELD_MAX = 128
 /** How many bytes may wait in one room. This is half of what one socket can send in a burst. */
 export const BROADCAST_HELD_BYTES_MAX = 4 * MIB
-/**
- * The minimum interval between key requests to the same sender, because the answer can be as slow as the original key.
- */
+/** The minimum interval between key requests to the same sender, because the answer can be as slow as the original key. */
 export const BROADCAST_ASK_AGAIN_MS = 10_000
 /** Messages of a member that left are accepted for this long, because its link may still deliver some. */
 export const BROADCAST_DEPARTED_MS = DEPARTED_GRACE_MS

@@ -2,9 +2,9 @@
 
 import type { Suite } from '../crypto/suite.ts'
 import { wipe } from '../session/handshake/key-schedule.ts'
-import { associatedData, writeFrame, writeService, pad, type BroadcastEffect } from './frames.ts'
-import { BROADCAST_HELD_MS } from './limits.ts'
+import { associatedData, type BroadcastEffect, pad, writeFrame, writeService } from './frames.ts'
 import { SenderChain } from './key-chain.ts'
+import { BROADCAST_HELD_MS } from './limits.ts'
 
 /**
  * A sender replaces its key after this time, or after this many broadcasts (three minutes at the highest rate). That

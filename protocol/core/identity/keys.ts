@@ -1,7 +1,7 @@
 // The keys of a peer's identity. The peer id is the hash of the public signing key.
 
 import { equalBytes } from '../base/bytes.ts'
-import { SESSION_LABEL, IDENTITY_LABEL } from '../crypto/contexts.ts'
+import { IDENTITY_LABEL, SESSION_LABEL } from '../crypto/contexts.ts'
 import { checkSize, type Hash, SIZES, type SigningKey, type Suite } from '../crypto/suite.ts'
 import { SESSION_BYTES } from '../wire/frame-registry.ts'
 

@@ -2,10 +2,7 @@
 
 import { KIB, MIB } from '../base/units.ts'
 
-/**
- * The payload of one link frame. Together with all headers it fills one WebSocket message, because each message has a
- * fixed cost.
- */
+/** The payload of one link frame. Together with all headers it fills one WebSocket message, because each message has a fixed cost. */
 export const FRAGMENT_BYTES_MAX = 64 * KIB - 128
 /**
  * The largest application message. Both peers hold it in memory in full, so larger data needs a stream. Sending more

@@ -15,10 +15,17 @@
 
 import type { DropReason } from '../base/drops.ts'
 import type { Machine } from '../base/machine-interface.ts'
-import type { PathName } from '../base/traffic.ts'
 import type { Priority } from '../base/priority-queue.ts'
-import { encodeInPieces, tryDecode, type Lane, type FrameOf, type LinkDataFrame, type LinkFrame } from '../wire/frames.ts'
+import type { PathName } from '../base/traffic.ts'
 import { LANE, type Rejection } from '../wire/frame-registry.ts'
+import {
+  encodeInPieces,
+  type FrameOf,
+  type Lane,
+  type LinkDataFrame,
+  type LinkFrame,
+  tryDecode,
+} from '../wire/frames.ts'
 import { LINK_OVERHEAD_BYTES, LINK_WINDOW_BYTES, RESEND_MIN_MS } from './limits.ts'
 import type { PathHealth } from './path-health.ts'
 import { type Acknowledgement, ReceivingLane, type UnreadBytes } from './receiver.ts'
@@ -32,10 +39,7 @@ const ACK_SPACING_MS = 10
  * much as a small message.
  */
 const STREAMS_ACK_SPACING_MS = 40
-/**
- * Once this many bytes have arrived, they are acknowledged immediately, so that a fast sender does not stall on a full
- * window.
- */
+/** Once this many bytes have arrived, they are acknowledged immediately, so that a fast sender does not stall on a full window. */
 const ACK_AFTER_BYTES = LINK_WINDOW_BYTES / 2
 
 /** The channels of a direct path: two ordered ones, so that large data does not delay small messages, and one for datagrams. */
@@ -271,7 +275,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     this.#choosePath()
     for (const lane of LANES) {
       const sending = this.#sending[lane]
-      for (const { token } of sending.expire(nowMs)) this.#emit({ kind: 'settled', token, outcome: 'timeout' })
+      for (const { token } of sending.expire(nowMs))
+        this.#emit({ kind: 'settled', token, outcome: 'timeout' })
       this.#pump(sending, nowMs)
       if (!this.#expectsVerdict) this.#acknowledge(lane, nowMs)
     }

@@ -8,7 +8,7 @@ import { RELAY_CENTS } from '../webrtc/paths/limits.ts'
 import { PATHS, PathChoice, type PathPrices } from '../webrtc/paths/path-choice.ts'
 import type { Frame } from '../wire/frames.ts'
 import { FRAGMENT_BYTES_MAX, PATH_SILENCE_MIN_MS, PATH_SILENCE_MS } from './limits.ts'
-import { smoothed, silentAfterMs } from './round-trip.ts'
+import { silentAfterMs, smoothed } from './round-trip.ts'
 
 /** A direct path is pinged after this time of silence. */
 export const PATH_PING_MS = 2_000

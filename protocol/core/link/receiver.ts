@@ -3,8 +3,8 @@
 // On a lane that needs verdicts, an acknowledgement means more than "it arrived". It does not advance past a message
 // until the host has said whether the application will get that message, and it lists the messages that were rejected.
 
-import { concat } from '../crypto/suite.ts'
 import type { DropReason } from '../base/drops.ts'
+import { concat } from '../crypto/suite.ts'
 import type { Rejection } from '../wire/frame-registry.ts'
 import type { LinkDataFrame, RejectedMessage } from '../wire/frames.ts'
 import {
@@ -16,10 +16,7 @@ import {
 
 /** How far ahead of the next expected fragment another may be. A window cannot hold more than this. */
 const AHEAD_MAX = Math.ceil(LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES)
-/**
- * The most fragments in one message. It is four times what the largest message needs, and stops floods of empty
- * fragments.
- */
+/** The most fragments in one message. It is four times what the largest message needs, and stops floods of empty fragments. */
 const PIECES_MAX = 4 * Math.ceil(LINK_MESSAGE_BYTES_MAX / FRAGMENT_BYTES_MAX)
 
 /**
@@ -30,9 +27,7 @@ export interface UnreadBytes {
   bytes: number
 }
 
-/**
- * The most rejections in one acknowledgement. If there are more, the acknowledgement stops just before the next one.
- */
+/** The most rejections in one acknowledgement. If there are more, the acknowledgement stops just before the next one. */
 const REJECTIONS_MAX = 1_024
 
 export interface ReceivedMessage {

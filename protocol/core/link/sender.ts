@@ -1,13 +1,17 @@
 // The sending side of one lane. It splits messages into fragments, and retains them until they are acknowledged.
 
-import { RESEND_MAX_MS } from './limits.ts'
 import type { DropReason } from '../base/drops.ts'
-import type { PathName } from '../base/traffic.ts'
 import { type Priority, PriorityQueue } from '../base/priority-queue.ts'
 import { Queue } from '../base/queue.ts'
+import type { PathName } from '../base/traffic.ts'
 import type { Lane, LinkDataFrame } from '../wire/frames.ts'
-import { FRAGMENT_BYTES_MAX, LINK_OVERHEAD_BYTES, LINK_WINDOW_BYTES, RESEND_MIN_MS } from './limits.ts'
-
+import {
+  FRAGMENT_BYTES_MAX,
+  LINK_OVERHEAD_BYTES,
+  LINK_WINDOW_BYTES,
+  RESEND_MAX_MS,
+  RESEND_MIN_MS,
+} from './limits.ts'
 
 export interface Message {
   /** Identifies the message. The host gets it back when the message is settled. */
@@ -29,10 +33,7 @@ interface Fragment {
   readonly last: boolean
   sentAtMs: number
   via: PathName
-  /**
-   * True if the fragment was resent, in which case its acknowledgement is no valid round-trip sample (Karn's
-   * algorithm).
-   */
+  /** True if the fragment was resent, in which case its acknowledgement is no valid round-trip sample (Karn's algorithm). */
   repeated: boolean
 }
 
@@ -74,9 +75,7 @@ export class SendingLane {
   #resendAtMs: number | undefined
   #recovery: Recovery | undefined
   #unanswered = false
-  /**
-   * A lower bound for the next message timeout. It can be early, because that message may have been acknowledged since.
-   */
+  /** A lower bound for the next message timeout. It can be early, because that message may have been acknowledged since. */
   #soonestMs = Number.POSITIVE_INFINITY
 
   constructor(lane: Lane) {
@@ -288,9 +287,7 @@ export class SendingLane {
   }
 }
 
-/**
- * Only a measured round trip may shorten the timeout. Otherwise everything on a slow path would be sent twice forever.
- */
+/** Only a measured round trip may shorten the timeout. Otherwise everything on a slow path would be sent twice forever. */
 function resendTimeoutFor(roundTripMs: number): number {
   return Math.min(RESEND_MAX_MS, Math.max(RESEND_MIN_MS, 2 * roundTripMs))
 }

@@ -5,22 +5,16 @@
 // whatever the edge has sent, so the machine cannot spin.
 
 import { backoffMs } from '../base/backoff.ts'
-import { NEVER } from '../base/units.ts'
 import { nameOf } from '../base/bytes.ts'
 import type { Random } from '../base/machine-interface.ts'
 import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
+import { NEVER } from '../base/units.ts'
 import { CLOSE_CODE_BASE, KEEP_ALIVE_PING, REFUSAL, type RefusalCode } from '../wire/frame-registry.ts'
 import { LATE_ATTEMPT_MS, PONG_TIMEOUT_MS, RECONNECT_BASE_MS, RECONNECT_MAX_MS } from './limits.ts'
 
-/**
- * An attempt fails if the edge has not accepted the socket within this time, which is twice that of a slow mobile
- * handshake.
- */
+/** An attempt fails if the edge has not accepted the socket within this time, which is twice that of a slow mobile handshake. */
 export const JOIN_TIMEOUT_MS = 10_000
-/**
- * If the edge has been silent for this long after we sent a message, we ping early, so that a sender soon notices a
- * dead edge.
- */
+/** If the edge has been silent for this long after we sent a message, we ping early, so that a sender soon notices a dead edge. */
 const UNANSWERED_MS = 1_000
 /**
  * The shorter timeout that applies after a network change, or after a direct path has gone silent. It equals a slow
@@ -75,10 +69,7 @@ export type SocketInput =
       /** The name of the refusal, optionally followed by a challenge. */
       readonly reason?: string
     }
-  /**
-   * This client has just abandoned another socket to the same object, whose last attempt may still arrive and replace
-   * ours.
-   */
+  /** This client has just abandoned another socket to the same object, whose last attempt may still arrive and replace ours. */
   | { readonly kind: 'preceded' }
   /** The device has changed networks, or has woken from sleep. */
   | { readonly kind: 'networkChanged' }
@@ -117,9 +108,7 @@ export type SocketEnd =
 export interface SocketOwner {
   do(effect: SocketEffect): void
   connect(socket: number, pass: string): void
-  /**
-   * Lets the owner send, in place of a ping, something else that the edge answers immediately. Returns true if it did.
-   */
+  /** Lets the owner send, in place of a ping, something else that the edge answers immediately. Returns true if it did. */
   replacePing?(socket: number): boolean
   /** Asks for the next pass over the socket. */
   wantPass(): void
@@ -142,7 +131,6 @@ const FINAL: readonly (RefusalCode | undefined)[] = [
   'pass-malformed',
   'pass-foreign',
 ] satisfies SocketEnd[]
-
 
 export class ReconnectingSocket {
   readonly #random: Random
@@ -173,10 +161,7 @@ export class ReconnectingSocket {
   /** Until then, an attempt that we abandoned can still reach the edge and replace our newer socket. */
   #lateAttemptUntilMs = 0
 
-  /**
-   * The machine gives up if the edge accepts no socket within `firstWithinMs`. Once one has been accepted, it retries
-   * forever.
-   */
+  /** The machine gives up if the edge accepts no socket within `firstWithinMs`. Once one has been accepted, it retries forever. */
   constructor(random: Random, firstWithinMs: number, owner: SocketOwner) {
     this.#random = random
     this.#firstWithinMs = firstWithinMs
@@ -244,9 +229,7 @@ export class ReconnectingSocket {
     this.#earlyPingAtMs = Math.min(this.#earlyPingAtMs, nowMs + UNANSWERED_MS)
   }
 
-  /**
-   * True in the second half of the ping interval, when it is worth sending the ping early along with another message.
-   */
+  /** True in the second half of the ping interval, when it is worth sending the ping early along with another message. */
   isPingNear(nowMs: number): boolean {
     return this.#pingAtMs - nowMs <= this.#keepAliveMs / 2
   }

@@ -38,9 +38,7 @@ export function readOrigin(metadata: Uint8Array): Origin | undefined {
   return { place: from.u16(), network: (from.u8() << 16) | from.u16(), joinedAtSeconds: from.u32() }
 }
 
-/**
- * A group also tells each member its own origin, in a roster entry with an all-zero session that no endpoint can have.
- */
+/** A group also tells each member its own origin, in a roster entry with an all-zero session that no endpoint can have. */
 export function ownEntry(member: RosterMember): RosterMember {
   return { ...member, session: new Uint8Array(SESSION_BYTES) }
 }

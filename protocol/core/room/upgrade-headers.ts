@@ -5,8 +5,8 @@
 // room, in headers that only the Worker can set, so the room never has to trust the client.
 
 import { fromBase64url, toBase64url } from '../base/encoding.ts'
-import { tryDecode, type JoinFrame, encode } from '../wire/frames.ts'
 import { JOIN_SUBPROTOCOL_PREFIX, PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../wire/frame-registry.ts'
+import { encode, type JoinFrame, tryDecode } from '../wire/frames.ts'
 
 /** Returns the subprotocols that a client offers: the protocol's name, its join, and its pass or its request for one. */
 export function joinSubprotocols(join: JoinFrame, pass: string): string[] {

@@ -1,13 +1,10 @@
 // The frames of streams. Many frames share one message of the lane, so each carries its own length, unlike the frames
 // of a socket. This code is loaded only when streams are used.
 
+import type { Writer } from '../base/bytes.ts'
 import * as t from '../base/codec.ts'
-import { nameOf, Reader, utf8, WireError, type Writer } from '../base/bytes.ts'
 
-/**
- * The type numbers and layouts. These numbers are distinct from those of all other frames. README.md has an example of
- * each.
- */
+/** The type numbers and layouts. These numbers are distinct from those of all other frames. README.md has an example of each. */
 export const STREAM_FRAME = {
   open: 0x50, //          4 stream + 1 length + label
   data: 0x51, //          4 stream + 2 length + bytes

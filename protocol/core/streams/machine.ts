@@ -15,15 +15,14 @@
 //    reading. The link's own acknowledgement proves none of that.
 
 import { unlessMalformed } from '../base/codec.ts'
-import { WireError } from '../base/bytes.ts'
 import type { DropReason } from '../base/drops.ts'
 import type { Machine } from '../base/machine-interface.ts'
-import { type StreamRefusal, decodeStreams, type StreamFrame, type StreamsMessage } from './frames.ts'
+import { KIB, MIB } from '../base/units.ts'
+import { LINK_WINDOW_BYTES } from '../link/limits.ts'
+import { decodeStreams, type StreamFrame, type StreamRefusal } from './frames.ts'
 import { STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 import { MessageBuilder } from './message-builder.ts'
 import { type GrowthPool, Stream } from './stream.ts'
-import { MIB, KIB } from '../base/units.ts'
-import { LINK_WINDOW_BYTES } from '../link/limits.ts'
 
 /**
  * How many streams a peer may have open on a link. Each can fill its initial window, so a hostile peer can occupy 64
@@ -33,10 +32,7 @@ import { LINK_WINDOW_BYTES } from '../link/limits.ts'
 export const STREAMS_MAX = 8_192
 /** How much all windows of a link may grow in total. After that, they keep their size. */
 export const STREAMS_GROWTH_BYTES_MAX = 16 * MIB
-/**
- * How many bytes may be unacknowledged in the lane. This is enough to keep the lane busy, and further data waits in its
- * stream.
- */
+/** How many bytes may be unacknowledged in the lane. This is enough to keep the lane busy, and further data waits in its stream. */
 export const STREAMS_UNSETTLED_BYTES_MAX = LINK_WINDOW_BYTES + 256 * KIB
 /**
  * How many messages may be unacknowledged in the lane. Small writes are sent immediately up to this number, and are
@@ -277,10 +273,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     for (const frame of message.frames) this.#frame(frame)
   }
 
-  /**
-   * Handles a new instance of the peer. It knows none of our old streams, except those that we opened after abandoning
-   * the rest.
-   */
+  /** Handles a new instance of the peer. It knows none of our old streams, except those that we opened after abandoning the rest. */
   #peerInstanceChanged(peer: number): void {
     if (this.#peer !== undefined && this.#isPeerActive) this.#loseAll()
     this.#peer = peer

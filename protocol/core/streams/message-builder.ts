@@ -3,7 +3,15 @@
 
 import { Writer } from '../base/bytes.ts'
 import { Queue } from '../base/queue.ts'
-import { type StreamRefusal, DATA_HEADER_BYTES, END_BYTES, type StreamFrame, writeDataHeader, writeStreamFrame, writeStreamsHeader } from './frames.ts'
+import {
+  DATA_HEADER_BYTES,
+  END_BYTES,
+  type StreamFrame,
+  type StreamRefusal,
+  writeDataHeader,
+  writeStreamFrame,
+  writeStreamsHeader,
+} from './frames.ts'
 import { STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 import type { Stream } from './stream.ts'
 
@@ -102,10 +110,7 @@ export class MessageBuilder {
     }
   }
 
-  /**
-   * Returns false if a control frame did not fit. No data may follow in that case, because a stream's `open` frame must
-   * come first.
-   */
+  /** Returns false if a control frame did not fit. No data may follow in that case, because a stream's `open` frame must come first. */
   #writeControlFrames({ writer, senders, maybeEnded }: Draft): boolean {
     for (let stream = this.#urgent.at(0); stream !== undefined; stream = this.#urgent.at(0)) {
       if (STREAMS_MESSAGE_BYTES_MAX - writer.length < CONTROL_BYTES_MAX) return false

@@ -2,17 +2,15 @@
 
 import type { Writer } from '../base/bytes.ts'
 import { Queue } from '../base/queue.ts'
-import { STREAM_PENDING_BYTES_MAX } from './limits.ts'
 import { KIB } from '../base/units.ts'
 import { LINK_WINDOW_BYTES } from '../link/limits.ts'
+import { STREAM_PENDING_BYTES_MAX } from './limits.ts'
 
 /** The initial window of a stream. It lets a small request be sent without waiting for a round trip. */
 export const STREAM_WINDOW_BYTES_MIN = 8 * KIB
 /** The largest window of a stream: as large as the lane's, so that one stream can use the whole lane. */
 export const STREAM_WINDOW_BYTES_MAX = LINK_WINDOW_BYTES
-/**
- * The window grows by this factor: 8 KiB, 64 KiB, 512 KiB, 2 MiB. A stream reaches full speed after three round trips.
- */
+/** The window grows by this factor: 8 KiB, 64 KiB, 512 KiB, 2 MiB. A stream reaches full speed after three round trips. */
 const STREAM_WINDOW_GROWTH = 8
 
 /** The overhead that is counted for each write, so that a million tiny writes cannot exhaust memory. */

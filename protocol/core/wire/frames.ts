@@ -4,7 +4,18 @@ import { nameOf, WireError } from '../base/bytes.ts'
 import * as t from '../base/codec.ts'
 import { NO_BYTES } from '../base/units.ts'
 import { PEER_ID_BYTES } from '../identity/peer-id.ts'
-import { DECLINE, FRAME, LANE, type Lane, LEFT, PAYLOAD_AT, REFUSAL, REJECTION, SESSION_BYTES, UNDELIVERABLE } from './frame-registry.ts'
+import {
+  DECLINE,
+  FRAME,
+  LANE,
+  type Lane,
+  LEFT,
+  PAYLOAD_AT,
+  REFUSAL,
+  REJECTION,
+  SESSION_BYTES,
+  UNDELIVERABLE,
+} from './frame-registry.ts'
 
 export type { Lane }
 
@@ -139,7 +150,9 @@ export function encode(frame: Frame): Uint8Array<ArrayBuffer> {
 
 /** Returns a data frame as its header and its data, so that the data is not copied. Other frames are a single piece. */
 export function encodeInPieces(frame: Frame): readonly Uint8Array[] {
-  return frame.kind === 'linkData' ? [encode({ ...frame, fragment: NO_BYTES }), frame.fragment] : [encode(frame)]
+  return frame.kind === 'linkData'
+    ? [encode({ ...frame, fragment: NO_BYTES }), frame.fragment]
+    : [encode(frame)]
 }
 
 /** Builds a relay frame without copying the payload, by writing the header into the reserved bytes in front of it. */

@@ -2,10 +2,14 @@
 
 import { afterEach, expect, it, vi } from 'vitest'
 import { SUM_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
-import { audienceOf } from '../../../protocol/core/admission/pass.ts'
 import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_BITS_MAX } from '../../../protocol/core/admission/limits.ts'
-import { encodePassRequest, makeClientChallenge, socketOfRoom } from '../../../protocol/core/admission/pass-request.ts'
+import { audienceOf } from '../../../protocol/core/admission/pass.ts'
+import {
+  encodePassRequest,
+  makeClientChallenge,
+  socketOfRoom,
+} from '../../../protocol/core/admission/pass-request.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'

@@ -5,9 +5,15 @@ import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
 import { PASS_LIFETIME_MS } from '../../../protocol/core/admission/limits.ts'
 import { CAPABILITY, readPass } from '../../../protocol/core/admission/pass.ts'
-import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import { TOKEN_COST, TOKENS_BURST } from '../../../protocol/core/room/server/limits.ts'
-import { CLOSE_CODE_BASE, FRAME, PASS_SUBPROTOCOL_PREFIX, REFUSAL, type RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
+import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
+import {
+  CLOSE_CODE_BASE,
+  FRAME,
+  PASS_SUBPROTOCOL_PREFIX,
+  REFUSAL,
+  type RefusalCode,
+} from '../../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import { newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
 import { offerOf, passFor } from '../../support/passes.ts'

@@ -3,9 +3,13 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { difficulty, PassLoad } from '../../../protocol/core/admission/proof-of-work.ts'
 import { CHALLENGE_LIFETIME_MS } from '../../../protocol/core/admission/limits.ts'
-import { CHALLENGE_TRIES_MAX, SPENT_REMEMBERED_MAX, ReplayCache } from '../../../protocol/core/admission/pass-issuer.ts'
+import {
+  CHALLENGE_TRIES_MAX,
+  ReplayCache,
+  SPENT_REMEMBERED_MAX,
+} from '../../../protocol/core/admission/pass-issuer.ts'
+import { difficulty, PassLoad } from '../../../protocol/core/admission/proof-of-work.ts'
 
 describe('difficulty', () => {
   it.each([

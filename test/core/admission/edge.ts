@@ -1,9 +1,14 @@
 // Fixtures for the admission tests: an edge with a secret, a peer with a key, and proofs of work.
 
-import { audienceOf } from '../../../protocol/core/admission/pass.ts'
-import { type Challenge, makeChallenge, readChallenge, SCOPE } from '../../../protocol/core/admission/challenge.ts'
+import {
+  type Challenge,
+  makeChallenge,
+  readChallenge,
+  SCOPE,
+} from '../../../protocol/core/admission/challenge.ts'
 import { type EdgeKeys, edgeKeys } from '../../../protocol/core/admission/keys.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { audienceOf } from '../../../protocol/core/admission/pass.ts'
 import { decidePass, type PassIssuer, ReplayCache } from '../../../protocol/core/admission/pass-issuer.ts'
 import { encodePassRequest } from '../../../protocol/core/admission/pass-request.ts'
 import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'

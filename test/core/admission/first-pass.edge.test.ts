@@ -3,19 +3,25 @@
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
-import { audienceOf } from '../../protocol/core/admission/pass.ts'
-import { type Challenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
-import { PROOF_OF_WORK_BYTES } from '../../protocol/core/admission/challenge.ts'
+import {
+  type Challenge,
+  PROOF_OF_WORK_BYTES,
+  readChallenge,
+} from '../../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
-import { readPass } from '../../../protocol/core/admission/pass.ts'
-import { encodePassRequest, makeClientChallenge, socketOfRoom } from '../../../protocol/core/admission/pass-request.ts'
+import { audienceOf, readPass } from '../../../protocol/core/admission/pass.ts'
+import {
+  encodePassRequest,
+  makeClientChallenge,
+  socketOfRoom,
+} from '../../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../../protocol/core/admission/proof-of-work.ts'
 import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { peerIdOf, sessionOf } from '../../../protocol/core/identity/keys.ts'
-import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
+import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import type { JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import { joinOf, newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'

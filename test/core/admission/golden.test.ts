@@ -3,12 +3,12 @@
 
 import { createHash, createHmac } from 'node:crypto'
 import { expect, it } from 'vitest'
-import { audienceOf, EVERY_CAPABILITY, mintPass } from '../../../protocol/core/admission/pass.ts'
 import { makeChallenge, readChallenge, SCOPE } from '../../../protocol/core/admission/challenge.ts'
 import { edgeKeys } from '../../../protocol/core/admission/keys.ts'
+import { audienceOf, EVERY_CAPABILITY, mintPass } from '../../../protocol/core/admission/pass.ts'
 import { encodePassRequest } from '../../../protocol/core/admission/pass-request.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
-import { peerIdOf, identityFromRoot } from '../../../protocol/core/identity/keys.ts'
+import { identityFromRoot, peerIdOf } from '../../../protocol/core/identity/keys.ts'
 import { bidForPass } from '../../support/passes.ts'
 import { counting, hash, hex, NETWORK, NOW_MS, ORIGIN, proofOfWorkOf, signatures } from './edge.ts'
 

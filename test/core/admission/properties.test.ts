@@ -2,14 +2,32 @@
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { audienceOf, checkPass, PASS_LENGTH } from '../../../protocol/core/admission/pass.ts'
-import { makeChallenge, readChallenge, CHALLENGE_BYTES, SCOPE, ADMISSION_REFUSALS } from '../../../protocol/core/admission/challenge.ts'
+import {
+  ADMISSION_REFUSALS,
+  CHALLENGE_BYTES,
+  makeChallenge,
+  readChallenge,
+  SCOPE,
+} from '../../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { audienceOf, checkPass, PASS_LENGTH } from '../../../protocol/core/admission/pass.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import { isValidProofOfWork, leadingZeros } from '../../../protocol/core/admission/proof-of-work.ts'
 import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { random } from '../crypto/suites.ts'
-import { counting, decide, deskWith, hash, keysOf, NETWORK, NOW_MS, ORIGIN, proofOfWorkOf, requestOf, signatures } from './edge.ts'
+import {
+  counting,
+  decide,
+  deskWith,
+  hash,
+  keysOf,
+  NETWORK,
+  NOW_MS,
+  ORIGIN,
+  proofOfWorkOf,
+  requestOf,
+  signatures,
+} from './edge.ts'
 
 const keys = await keysOf(1)
 const key = await signatures.signingKey(counting(32))

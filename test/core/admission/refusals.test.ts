@@ -1,9 +1,21 @@
 // Tests every way in which admission can fail, and the reason that each one gives.
 
 import { describe, expect, it } from 'vitest'
-import { audienceOf, CAPABILITY, checkPass, mintPass, readPass } from '../../../protocol/core/admission/pass.ts'
-import { checkChallenge, makeChallenge, readChallenge, type AdmissionRefusal, SCOPE } from '../../../protocol/core/admission/challenge.ts'
+import {
+  type AdmissionRefusal,
+  checkChallenge,
+  makeChallenge,
+  readChallenge,
+  SCOPE,
+} from '../../../protocol/core/admission/challenge.ts'
 import { edgeKeys, parseSecret } from '../../../protocol/core/admission/keys.ts'
+import {
+  audienceOf,
+  CAPABILITY,
+  checkPass,
+  mintPass,
+  readPass,
+} from '../../../protocol/core/admission/pass.ts'
 import { CHALLENGE_TRIES_MAX } from '../../../protocol/core/admission/pass-issuer.ts'
 import { isKeyOf, peerIdOf } from '../../../protocol/core/identity/keys.ts'
 import { random } from '../crypto/suites.ts'

@@ -2,8 +2,8 @@
 
 import { createHmac } from 'node:crypto'
 import { expect, it } from 'vitest'
-import { cachedHmacKeys, nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import { cachedHmacKeys, nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 
 const MESSAGE = new TextEncoder().encode('message')
 const KEYS = [new Uint8Array(), ...[1, 2, 3].map((fill) => new Uint8Array(32).fill(fill))]

@@ -1,8 +1,14 @@
 // Tests the failover machine in virtual time, as edges fail, are tested, and come back into use.
 
 import { describe, expect, it } from 'vitest'
-import { EDGE_PAUSE_MAX_MS, EDGE_RETURN_SPREAD_MS, EDGE_STEADY_MS, FailoverMachine, NEVER } from '../../../protocol/core/failover/machine.ts'
+import { NEVER } from '../../../protocol/core/base/units.ts'
 import { EDGE_RETURN_MS } from '../../../protocol/core/failover/limits.ts'
+import {
+  EDGE_PAUSE_MAX_MS,
+  EDGE_RETURN_SPREAD_MS,
+  EDGE_STEADY_MS,
+  FailoverMachine,
+} from '../../../protocol/core/failover/machine.ts'
 import { seeded } from '../../support/seeded-random.ts'
 
 /** Simulates edges that can be switched on and off. Virtual time jumps from one timer to the next. */

@@ -1,7 +1,15 @@
 // Tests the failover machine one input at a time, to check what it remembers about each edge and when it forgets.
 
 import { describe, expect, it } from 'vitest'
-import { EDGE_DOUBT_MS, EDGE_FAILURES_MAX, EDGE_PAUSE_MIN_MS, EDGE_STEADY_MS, type FailoverInput, FailoverMachine, NEVER } from '../../../protocol/core/failover/machine.ts'
+import { NEVER } from '../../../protocol/core/base/units.ts'
+import {
+  EDGE_DOUBT_MS,
+  EDGE_FAILURES_MAX,
+  EDGE_PAUSE_MIN_MS,
+  EDGE_STEADY_MS,
+  type FailoverInput,
+  FailoverMachine,
+} from '../../../protocol/core/failover/machine.ts'
 
 /** Several edges, of which the first is in use. The clock moves only when a test moves it. */
 class Alone {

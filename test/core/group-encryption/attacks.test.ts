@@ -7,9 +7,14 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { SERVICE, writeFrame, writeService } from '../../../protocol/core/group-encryption/frames.ts'
-import { BROADCAST_ANSWER_AGAIN_MS } from '../../../protocol/core/group-encryption/sender.ts'
-import { BROADCAST_STEPS_MAX, BROADCAST_STEPS_MIN, ReceiverChain, SenderChain } from '../../../protocol/core/group-encryption/key-chain.ts'
+import {
+  BROADCAST_STEPS_MAX,
+  BROADCAST_STEPS_MIN,
+  ReceiverChain,
+  SenderChain,
+} from '../../../protocol/core/group-encryption/key-chain.ts'
 import { SEALED_HEADER_BYTES } from '../../../protocol/core/group-encryption/limits.ts'
+import { BROADCAST_ANSWER_AGAIN_MS } from '../../../protocol/core/group-encryption/sender.ts'
 import { suiteOf } from '../crypto/suites.ts'
 import { flipped } from '../session/handshake/peer-pair.ts'
 import {

@@ -3,10 +3,19 @@
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { BufferBudget, FrameBuffer, BroadcastReceiver, BROADCAST_ASK_AGAIN_MS, BROADCAST_DEPARTED_MS, BROADCAST_EARLY_MS, BROADCAST_HELD_BYTES_MAX, BROADCAST_HELD_MAX } from '../../../protocol/core/group-encryption/receiver.ts'
-import { BROADCAST_BYTES_MAX, BROADCAST_HELD_MS } from '../../../protocol/core/group-encryption/limits.ts'
 import { BROADCAST_OPENING_BYTES_MAX } from '../../../protocol/core/group-encryption/group-session.ts'
 import { BROADCAST_STEPS_MAX, ReceiverChain } from '../../../protocol/core/group-encryption/key-chain.ts'
+import { BROADCAST_BYTES_MAX, BROADCAST_HELD_MS } from '../../../protocol/core/group-encryption/limits.ts'
+import {
+  BROADCAST_ASK_AGAIN_MS,
+  BROADCAST_DEPARTED_MS,
+  BROADCAST_EARLY_MS,
+  BROADCAST_HELD_BYTES_MAX,
+  BROADCAST_HELD_MAX,
+  BroadcastReceiver,
+  BufferBudget,
+  FrameBuffer,
+} from '../../../protocol/core/group-encryption/receiver.ts'
 import { suiteOf } from '../crypto/suites.ts'
 import { carry, carryFrames, carryService, company, idOf, leaves, Member } from './members.ts'
 

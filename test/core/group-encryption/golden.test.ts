@@ -3,8 +3,8 @@
 import { createDecipheriv, createHash, createHmac } from 'node:crypto'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { associatedData, roomTag } from '../../../protocol/core/group-encryption/frames.ts'
-import { BROADCAST_HELD_MS } from '../../../protocol/core/group-encryption/limits.ts'
 import { SenderChain } from '../../../protocol/core/group-encryption/key-chain.ts'
+import { BROADCAST_HELD_MS } from '../../../protocol/core/group-encryption/limits.ts'
 import { digest, fixedSuite, hex } from '../crypto/golden.ts'
 import { company, idBytes, type Member, PLACE } from './members.ts'
 

@@ -4,13 +4,19 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Backend, Suite } from '../../../protocol/core/crypto/suite.ts'
-import { roomOfService } from '../../../protocol/core/group-encryption/group-session.ts'
 import { SERVICE } from '../../../protocol/core/group-encryption/frames.ts'
+import { roomOfService } from '../../../protocol/core/group-encryption/group-session.ts'
 import { BROADCAST_BYTES_MAX } from '../../../protocol/core/group-encryption/limits.ts'
-import { BROADCAST_GENERATION_MAX, BROADCAST_GENERATION_MS } from '../../../protocol/core/group-encryption/sender.ts'
-import { BROADCAST_GENERATIONS_MAX, BROADCAST_REPLACED_MS } from '../../../protocol/core/group-encryption/receiver.ts'
-import { PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  BROADCAST_GENERATIONS_MAX,
+  BROADCAST_REPLACED_MS,
+} from '../../../protocol/core/group-encryption/receiver.ts'
+import {
+  BROADCAST_GENERATION_MAX,
+  BROADCAST_GENERATION_MS,
+} from '../../../protocol/core/group-encryption/sender.ts'
 import { MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/batch.ts'
+import { PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
 import { BACKENDS, suiteOf } from '../crypto/suites.ts'
 import { carry, carryFrames, carryService, company, joins, leaves, Member } from './members.ts'
 
@@ -25,19 +31,22 @@ type Six = [Member, Member, Member, Member, Member, Member]
 const six = async () => (await company(suite, 6)) as Six
 
 describe.each(BACKENDS)('with %s cryptography', (backend) => {
-  it.each([2, 11])('a broadcast to a room of %i members takes one frame, plus one key per member', async (size) => {
-    const members = await company(suites[backend], size)
-    const [alice] = members as Six
-    await alice.says('hello')
-    await alice.says('and again')
-    expect(alice.frames.length).toBe(2)
-    expect(alice.service.length).toBe(size - 1)
-    await carry(alice, members)
-    for (const member of members.slice(1)) {
-      expect(member.said).toEqual(['hello', 'and again'])
-      expect(member.heard[0]).toEqual({ from: alice.id, said: 'hello' })
-    }
-  })
+  it.each([2, 11])(
+    'a broadcast to a room of %i members takes one frame, plus one key per member',
+    async (size) => {
+      const members = await company(suites[backend], size)
+      const [alice] = members as Six
+      await alice.says('hello')
+      await alice.says('and again')
+      expect(alice.frames.length).toBe(2)
+      expect(alice.service.length).toBe(size - 1)
+      await carry(alice, members)
+      for (const member of members.slice(1)) {
+        expect(member.said).toEqual(['hello', 'and again'])
+        expect(member.heard[0]).toEqual({ from: alice.id, said: 'hello' })
+      }
+    },
+  )
 })
 
 describe('broadcast', () => {

@@ -2,10 +2,22 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { readFrame, readService, SERVICE, SERVICE_HEADER_BYTES, type ServiceKind, serviceTag, writeFrame, writeService, CLASSES, pad, unpad } from '../../../protocol/core/group-encryption/frames.ts'
+import {
+  CLASSES,
+  pad,
+  readFrame,
+  readService,
+  SERVICE,
+  SERVICE_HEADER_BYTES,
+  type ServiceKind,
+  serviceTag,
+  unpad,
+  writeFrame,
+  writeService,
+} from '../../../protocol/core/group-encryption/frames.ts'
 import { BROADCAST_BYTES_MAX } from '../../../protocol/core/group-encryption/limits.ts'
-import { PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
 import { MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/batch.ts'
+import { PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
 
 const lengths = fc.oneof(fc.nat(300), fc.nat(BROADCAST_BYTES_MAX))
 const ids = fc.uint8Array({ minLength: 8, maxLength: 8 })

@@ -13,9 +13,14 @@ import {
 import { type LinkEffect, LinkMachine } from '../../../protocol/core/link/machine.ts'
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'
 import { ReceivingLane } from '../../../protocol/core/link/receiver.ts'
-import { encode, type FrameOf, type LinkDataFrame, type LinkFrame } from '../../../protocol/core/wire/frames.ts'
+import {
+  encode,
+  type FrameOf,
+  type LinkDataFrame,
+  type LinkFrame,
+} from '../../../protocol/core/wire/frames.ts'
+import { BEGAN_AT_MS } from '../../sim/simulator.ts'
 import { frameLike } from '../wire/arbitrary.ts'
-import { START_MS } from './simulation.ts'
 
 const DATA: LinkDataFrame = {
   kind: 'linkData',
@@ -39,7 +44,7 @@ const ACK: FrameOf<'linkAck'> = {
 
 class Victim {
   readonly machine = new LinkMachine(1)
-  nowMs = START_MS
+  nowMs = BEGAN_AT_MS
 
   constructor() {
     this.machine.receive({ kind: 'pathUp', path: 'relay' }, this.nowMs)

@@ -1,8 +1,8 @@
 // Tests which path a link uses for its messages, and what happens when that path breaks.
 
 import { describe, expect, it } from 'vitest'
-import { PATH_PING_MS, PATH_PROVING_MS, STREAMS_SILENCE_MS } from '../../../protocol/core/link/path-health.ts'
 import { PATH_SILENCE_MIN_MS, PATH_SILENCE_MS } from '../../../protocol/core/link/limits.ts'
+import { PATH_PING_MS, PATH_PROVING_MS, STREAMS_SILENCE_MS } from '../../../protocol/core/link/path-health.ts'
 import { FAIR, World } from './simulation.ts'
 
 function bothPaths(): World {

@@ -9,8 +9,8 @@ import { type LinkEffect, type LinkInput, LinkMachine } from '../../../protocol/
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'
 import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { decode, encode, type Lane, type LinkFrame } from '../../../protocol/core/wire/frames.ts'
+import { World as Clock } from '../../sim/simulator.ts'
 
-export const START_MS = 1_700_000_000_000
 /** More wakes than this at the same time count as an endless loop. */
 const WAKES_AT_ONCE_MAX = 4
 
@@ -22,14 +22,6 @@ export interface Weather {
 }
 
 export const FAIR: Weather = { delayMs: 20, jitterMs: 0, loss: 0, repeat: 0 }
-
-interface Underway {
-  readonly atMs: number
-  readonly order: number
-  readonly to: Side
-  readonly path: PathName
-  readonly frame: Uint8Array
-}
 
 export interface Delivered {
   readonly lane: Lane
@@ -79,12 +71,12 @@ export class Side {
   woken(nowMs: number): void {
     this.#wakes = nowMs === this.#wokenAtMs ? this.#wakes + 1 : 1
     this.#wokenAtMs = nowMs
-    if (this.#wakes > WAKES_AT_ONCE_MAX) throw new Error(`a spin: woken ${this.#wakes} times at ${nowMs}`)
+    if (this.#wakes > WAKES_AT_ONCE_MAX)
+      throw new Error(`the link was woken ${this.#wakes} times at ${nowMs}`)
   }
 }
 
 export class World {
-  nowMs = START_MS
   readonly a = new Side(100)
   readonly b = new Side(200)
   readonly up: Record<PathName, boolean> = { relay: false, webrtc: false }
@@ -93,12 +85,17 @@ export class World {
   /** Called for each frame before it leaves. Returns false to lose it. */
   passes: (from: Side, frame: LinkFrame, path: PathName) => boolean = () => true
   readonly #random: () => number
-  #underway: Underway[] = []
-  #order = 0
+  readonly #clock = new Clock(0)
+  /** How often each path has broken. A frame that was sent before a break is lost. */
+  readonly #breaks: Record<PathName, number> = { relay: 0, webrtc: 0 }
   #tokens = 0
 
   constructor(random: () => number = () => 0.5) {
     this.#random = random
+  }
+
+  get nowMs(): number {
+    return this.#clock.nowMs
   }
 
   other(side: Side): Side {
@@ -121,7 +118,7 @@ export class World {
   breaks(path: PathName): void {
     if (!this.up[path]) return
     this.up[path] = false
-    this.#underway = this.#underway.filter((each) => each.path !== path)
+    this.#breaks[path]++
     for (const side of [this.a, this.b]) this.give(side, { kind: 'pathDown', path })
   }
 
@@ -133,9 +130,7 @@ export class World {
     return token
   }
 
-  /**
-   * Processes an input as a host would, queueing any inputs that its effects cause until all those effects are done.
-   */
+  /** Processes an input as a host would, queueing any inputs that its effects cause until all those effects are done. */
   give(side: Side, input: LinkInput): void {
     side.inputs.push(input)
     if (side.inputs.length > 1) return
@@ -147,11 +142,15 @@ export class World {
 
   after(ms: number): void {
     const untilMs = this.nowMs + ms
-    for (let next = this.#nextMs(); next <= untilMs; next = this.#nextMs()) {
-      this.nowMs = Math.max(this.nowMs, next)
-      this.#step()
+    for (;;) {
+      const wakeAtMs = Math.min(
+        ...[this.a, this.b].map(({ machine }) => machine.wakeAtMs ?? Number.POSITIVE_INFINITY),
+      )
+      if (Number.isNaN(wakeAtMs)) throw new Error('wakeAtMs is NaN')
+      if (this.#clock.step(Math.min(untilMs, Math.max(this.nowMs, wakeAtMs)))) continue
+      if (wakeAtMs > untilMs) return
+      this.#wake()
     }
-    this.nowMs = untilMs
   }
 
   consumesAll(side: Side): void {
@@ -159,22 +158,7 @@ export class World {
     for (const { lane, bytes } of held) this.give(side, { kind: 'consumed', lane, bytes })
   }
 
-  #nextMs(): number {
-    const wakes = [this.a, this.b].map(({ machine }) => machine.wakeAtMs ?? Number.POSITIVE_INFINITY)
-    let next = Math.min(...wakes)
-    if (Number.isNaN(next)) throw new Error('a wake at no time')
-    for (const { atMs } of this.#underway) next = Math.min(next, atMs)
-    return next
-  }
-
-  #step(): void {
-    const due = this.#underway.filter(({ atMs }) => atMs <= this.nowMs)
-    if (due.length > 0) {
-      this.#underway = this.#underway.filter(({ atMs }) => atMs > this.nowMs)
-      due.sort((x, y) => x.atMs - y.atMs || x.order - y.order)
-      for (const { to, path, frame } of due) this.give(to, { kind: 'frame', path, bytes: frame })
-      return
-    }
+  #wake(): void {
     for (const side of [this.a, this.b]) {
       const { wakeAtMs } = side.machine
       if (wakeAtMs === undefined || wakeAtMs > this.nowMs) continue
@@ -224,13 +208,15 @@ export class World {
     const frame = decode(bytes) as LinkFrame
     from.sent.push(frame)
     if (from.machine.flyingBytes > 4 * LINK_WINDOW_BYTES)
-      throw new Error('more under way than the windows of four lanes hold')
+      throw new Error('more bytes are in flight than the windows of four lanes allow')
     if (!this.up[path] || !this.passes(from, frame, path)) return
     const { delayMs, jitterMs, loss, repeat } = this.weather[path]
     for (const chance of [1, repeat]) {
       if (this.#random() >= chance || this.#random() < loss) continue
-      const atMs = this.nowMs + delayMs + this.#random() * jitterMs
-      this.#underway.push({ atMs, order: this.#order++, to: this.other(from), path, frame: encode(frame) })
+      const [breaks, copy] = [this.#breaks[path], encode(frame)]
+      this.#clock.after(delayMs + this.#random() * jitterMs, () => {
+        if (breaks === this.#breaks[path]) this.give(this.other(from), { kind: 'frame', path, bytes: copy })
+      })
     }
   }
 }

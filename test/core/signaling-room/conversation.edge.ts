@@ -1,7 +1,6 @@
 // Describes a conversation as a list of steps, so that tests can replay it in rooms under different conditions and compare the results.
 
-import { encode } from '../../protocol/core/wire/frames.ts'
-import type { Frame } from '../../../protocol/core/wire/frames.ts'
+import { encode, type Frame } from '../../../protocol/core/wire/frames.ts'
 import { addressOf } from '../../../protocol/core/wire/member-address.ts'
 import { allSettled, RoomSocket } from '../../support/edge/socket.ts'
 

@@ -1,9 +1,8 @@
 // A hostile room member that sends random and corrupted frames.
 
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
-import { encode } from '../../protocol/core/wire/frames.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Frame } from '../../../protocol/core/wire/frames.ts'
+import { encode, type Frame } from '../../../protocol/core/wire/frames.ts'
 import type { Random } from '../../sim/random.ts'
 import { mutatedFrame } from '../../support/edge/mutated-frame.ts'
 import { upgrade } from '../../support/edge/socket.ts'

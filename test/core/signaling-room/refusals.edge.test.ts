@@ -4,10 +4,18 @@
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { METADATA_BYTES_MAX, NAME_LENGTH_MAX, REFUSALS_BURST } from '../../../protocol/core/room/server/limits.ts'
-import { encode } from '../../protocol/core/wire/frames.ts'
-import { CLOSE_CODE_BASE, FRAME, JOIN_SUBPROTOCOL_PREFIX, REFUSAL, type RefusalCode, SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
-import { MESSAGE_BYTES_MAX } from '../../protocol/core/wire/batch.ts'
+import { NAME_LENGTH_MAX } from '../../../protocol/core/base/names.ts'
+import { METADATA_BYTES_MAX, REFUSALS_BURST } from '../../../protocol/core/room/server/limits.ts'
+import { MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/batch.ts'
+import {
+  CLOSE_CODE_BASE,
+  FRAME,
+  JOIN_SUBPROTOCOL_PREFIX,
+  REFUSAL,
+  type RefusalCode,
+  SUBPROTOCOL,
+} from '../../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../../protocol/core/wire/frames.ts'
 import { allSettled, joinOf, newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
 import { offerOf } from '../../support/passes.ts'
 import { deployedWith } from './rooms.edge.ts'

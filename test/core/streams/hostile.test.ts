@@ -10,9 +10,16 @@ import {
   writeStreamFrame,
   writeStreamsHeader,
 } from '../../../protocol/core/streams/frames.ts'
-import { STREAM_REFUSALS_MAX, STREAMS_GROWTH_BYTES_MAX, STREAMS_MAX, STREAMS_UNSETTLED_MESSAGES_MAX, StreamsMachine, type StreamsEffect } from '../../../protocol/core/streams/machine.ts'
-import { STREAM_WINDOW_BYTES_MIN } from '../../../protocol/core/streams/stream.ts'
 import { STREAMS_MESSAGE_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
+import {
+  STREAM_REFUSALS_MAX,
+  STREAMS_GROWTH_BYTES_MAX,
+  STREAMS_MAX,
+  STREAMS_UNSETTLED_MESSAGES_MAX,
+  type StreamsEffect,
+  StreamsMachine,
+} from '../../../protocol/core/streams/machine.ts'
+import { STREAM_WINDOW_BYTES_MIN } from '../../../protocol/core/streams/stream.ts'
 
 /** A streams machine that opens odd streams, so its peer opens even ones. */
 class Victim {

@@ -1,8 +1,8 @@
 // The streams machine over two real links, with one situation in each test.
 
 import { beforeEach, describe, expect, it } from 'vitest'
-import { STREAM_WINDOW_BYTES_MAX, STREAM_WINDOW_BYTES_MIN } from '../../../protocol/core/streams/stream.ts'
 import { STREAMS_MAX } from '../../../protocol/core/streams/machine.ts'
+import { STREAM_WINDOW_BYTES_MAX, STREAM_WINDOW_BYTES_MIN } from '../../../protocol/core/streams/stream.ts'
 import { seeded } from '../link/simulation.ts'
 import { type Known, type Streamer, StreamsWorld } from './simulation.ts'
 

@@ -3,9 +3,15 @@
 // window.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
-import { STREAM_WINDOW_BYTES_MAX } from '../../../protocol/core/streams/stream.ts'
 import { STREAMS_MESSAGE_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
-import { STREAMS_UNSETTLED_BYTES_MAX, StreamsMachine, type Failure, type StreamsEffect, type StreamsInput } from '../../../protocol/core/streams/machine.ts'
+import {
+  type Failure,
+  STREAMS_UNSETTLED_BYTES_MAX,
+  type StreamsEffect,
+  type StreamsInput,
+  StreamsMachine,
+} from '../../../protocol/core/streams/machine.ts'
+import { STREAM_WINDOW_BYTES_MAX } from '../../../protocol/core/streams/stream.ts'
 import { type Side, World } from '../link/simulation.ts'
 
 /**

@@ -4,7 +4,13 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { WireError } from '../../../protocol/core/base/bytes.ts'
-import { framesOf, messagesOf, packMessage, BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/batch.ts'
+import {
+  BATCH_FRAMES_MAX,
+  framesOf,
+  MESSAGE_BYTES_MAX,
+  messagesOf,
+  packMessage,
+} from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 
 /** Returns a frame of this size. It is filled with its number, so that a test can check the order. */

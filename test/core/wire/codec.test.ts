@@ -5,8 +5,15 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { concat } from '../../../protocol/core/crypto/suite.ts'
-import { decode, encode, encodeInPieces, relayInPlace, tryDecode, type Frame } from '../../../protocol/core/wire/frames.ts'
 import { FRAME, type FrameKind, PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  decode,
+  encode,
+  encodeInPieces,
+  type Frame,
+  relayInPlace,
+  tryDecode,
+} from '../../../protocol/core/wire/frames.ts'
 import { anyFrame, bytes, FRAMES, frameLike, KINDS, u32 } from './arbitrary.ts'
 import { toHex } from './notation.ts'
 

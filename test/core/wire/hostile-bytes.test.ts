@@ -11,8 +11,8 @@ import { newestDepartures } from '../../../protocol/core/room/departures.ts'
 import { newMember, packMember, unpackMember } from '../../../protocol/core/room/server/member.ts'
 import { offeredJoin, offersWaypost } from '../../../protocol/core/room/upgrade-headers.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
-import { decode, encode, tryDecode } from '../../../protocol/core/wire/frames.ts'
 import { FRAME, JOIN_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
+import { decode, encode, tryDecode } from '../../../protocol/core/wire/frames.ts'
 import { anyFrame, bytes, frameLike, member } from './arbitrary.ts'
 
 const MARGIN = 70_000 // more than any 16-bit length could reach

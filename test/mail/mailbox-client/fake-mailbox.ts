@@ -3,8 +3,8 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { messagesOf } from '../../../protocol/core/wire/batch.ts'
-import { decode } from '../../../protocol/core/wire/frames.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
+import { decode } from '../../../protocol/core/wire/frames.ts'
 import {
   CURSOR_BYTES,
   decodeMail,

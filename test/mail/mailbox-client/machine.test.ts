@@ -1,11 +1,14 @@
 // The mailbox socket: opening it, keeping it open, closing it, and the frames that it accepts from a mailbox.
 
 import { describe, expect, it } from 'vitest'
-import { JOIN_TIMEOUT_MS, PONG_SUSPECT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { PONG_TIMEOUT_MS, RECONNECT_BASE_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
+import {
+  JOIN_TIMEOUT_MS,
+  PONG_SUSPECT_MS,
+} from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { KEEP_ALIVE_MS } from '../../../protocol/core/room/server/limits.ts'
-import { encode } from '../../../protocol/core/wire/frames.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../../protocol/core/wire/frames.ts'
 import { encodeMail, type MailFrame } from '../../../protocol/mail/frames.ts'
 import {
   MAILBOX_FRAME_BYTES_MAX,

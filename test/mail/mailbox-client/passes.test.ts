@@ -1,9 +1,12 @@
 // The pass that opens a mailbox socket. The client gets a new one if it is refused, and renews it before it expires.
 
 import { describe, expect, it } from 'vitest'
-import { PASS_REFUSALS_MAX, PASS_RENEWAL_RETRY_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
-import { encode } from '../../../protocol/core/wire/frames.ts'
+import {
+  PASS_REFUSALS_MAX,
+  PASS_RENEWAL_RETRY_MS,
+} from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../../protocol/core/wire/frames.ts'
 import { START_MS } from '../../core/reconnecting-socket/fake-edge.ts'
 import { Scene } from './fake-mailbox.ts'
 

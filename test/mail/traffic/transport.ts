@@ -2,8 +2,8 @@
 // workerd, where objects can be evicted.
 
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
-import { decode, type Frame } from '../../../protocol/core/wire/frames.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
+import { decode, type Frame } from '../../../protocol/core/wire/frames.ts'
 import { decodeMail, type MailFrame } from '../../../protocol/mail/frames.ts'
 
 export interface TestRequest {

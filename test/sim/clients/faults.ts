@@ -1,7 +1,7 @@
 // The faults of a schedule, and a record of whom they troubled and when. The checker excuses a failure only if a fault explains it.
 
-import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { PONG_TIMEOUT_MS, RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
+import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { KEEP_ALIVE_MS } from '../../../protocol/core/room/server/limits.ts'
 import type { Random } from '../random.ts'
 import type { Page } from './network.ts'

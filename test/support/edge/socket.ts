@@ -6,13 +6,19 @@ import { exports } from 'cloudflare:workers'
 import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { sessionOf } from '../../../protocol/core/identity/keys.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
-import { decode, encode, type Frame, type JoinFrame, type RosterMember } from '../../../protocol/core/wire/frames.ts'
 import {
   type FrameKind,
   type RefusalCode,
   SESSION_BYTES,
   WIRE_VERSION,
 } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  decode,
+  encode,
+  type Frame,
+  type JoinFrame,
+  type RosterMember,
+} from '../../../protocol/core/wire/frames.ts'
 import { toHex } from '../../core/wire/notation.ts'
 import { describeMember, RosterView } from '../../sim/roster-view.ts'
 import { hash, offerOf } from '../passes.ts'

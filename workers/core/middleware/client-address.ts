@@ -3,8 +3,8 @@
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { cachedHmacKeys, nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import { cachedHmacKeys, nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import type { Env } from '../feature.ts'
 import { settings } from '../settings/settings.ts'
 

@@ -1,8 +1,8 @@
 // Issues a pass to a peer that proves ownership of its key and does any required proof of work. The body has a fixed length (see
 // protocol/core/admission/pass-request.ts), so any other length is refused before parsing.
 
-import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import type { AdmissionRefusal } from '../../../protocol/core/admission/challenge.ts'
+import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import { issuePass } from '../admission.ts'
 import { admitNewcomer, admitPeer, type EdgeContext, type Routes } from '../feature.ts'
 import { counters } from '../metrics/counters.ts'

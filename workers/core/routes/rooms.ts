@@ -5,7 +5,12 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import { concat } from '../../../protocol/core/crypto/suite.ts'
 import { encodeOrigin, GROUP_PREFIX, placeOf } from '../../../protocol/core/room/origin.ts'
-import { GRANT_HEADER, JOIN_HEADER, NEW_PASS_HEADER, REGION_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
+import {
+  GRANT_HEADER,
+  JOIN_HEADER,
+  NEW_PASS_HEADER,
+  REGION_HEADER,
+} from '../../../protocol/core/room/upgrade-headers.ts'
 import { encode, type JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import type { EdgeContext, RoomStub, Routes } from '../feature.ts'
 import { keyedHash } from '../middleware/client-address.ts'

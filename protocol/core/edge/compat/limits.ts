@@ -12,13 +12,16 @@ export interface SocketLimits {
   readonly frames: Rate
   readonly bytes: Rate
   /**
-   * Drops a frame that is too large, too fast or for a slow reader, and keeps the socket. Signaling clients answer strangers by
-   * themselves, so an attacker could otherwise get them closed. `FLOOD` still closes a socket.
+   * If true, a frame that is too large, too fast or addressed to a slow reader is dropped, and the socket stays open.
+   * Signaling clients answer strangers automatically, so an attacker could otherwise get them disconnected. `FLOOD`
+   * still closes a socket.
    */
   readonly dropsExcess: boolean
   /** When the unread bytes of all sockets exceed this, every socket is treated as a slow reader. */
   readonly objectUnreadMax: number
-  /** A socket that sends neither a frame nor a ping for this time, or up to a fifth less, is closed as `vanished`. */
+  /**
+   * A socket that sends neither a frame nor a ping for about this long (up to a fifth less) is closed as `vanished`.
+   */
   readonly silenceMs: number
 }
 

@@ -4,9 +4,7 @@
 export const TRACE_SPANS_MAX = 64
 /** How many requests per second an isolate traces, even during a flood. */
 export const TRACED_PER_SECOND = 20
-/**
- * How many exports an isolate may have in progress, in case the collector hangs. Further ones are dropped and counted.
- */
+/** How many exports an isolate may have in progress, in case the collector hangs. Further ones are dropped and counted. */
 export const TRACE_EXPORTS_MAX = 8
 export const TRACE_EXPORT_TIMEOUT_MS = 5_000
 

@@ -7,10 +7,10 @@
 
 import { equalBytes } from '../../base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'
-import { checkSize, concat, type Hash } from '../../crypto/suite.ts'
 import { IDENTITY_BACKUP_LABEL } from '../../crypto/contexts.ts'
-import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'
+import { checkSize, concat, type Hash } from '../../crypto/suite.ts'
 import { ROOT_SEED_BYTES } from '../keys.ts'
+import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'
 
 const PREFIX = 'waypost-backup-'
 const VERSION_1 = `${PREFIX}1-`
@@ -30,10 +30,7 @@ export async function makeBackup(
   return VERSION_1 + toBase64url(concat([box, await checkOf(storageCrypto.suite.hash, box)]))
 }
 
-/**
- * Returns the root seed, or the reason why the backup cannot be opened. White space is ignored, because mail programs
- * wrap lines.
- */
+/** Returns the root seed, or the reason why the backup cannot be opened. White space is ignored, because mail programs wrap lines. */
 export async function openBackup(
   storageCrypto: StorageCrypto,
   text: string,

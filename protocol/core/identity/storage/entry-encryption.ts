@@ -9,18 +9,15 @@
 // fails to decrypt. An old entry that is restored to its own place does decrypt, because nothing on the device can
 // detect a rollback. IVs are random, so one key may encrypt 2^32 entries, or ten per second for thirteen years.
 
+import { utf8 } from '../../base/bytes.ts'
 import * as t from '../../base/codec.ts'
-import { Reader, utf8, Writer } from '../../base/bytes.ts'
 import { toBase64url } from '../../base/encoding.ts'
-import { concat, SIZES } from '../../crypto/suite.ts'
 import { STORED_PLACES_LABEL, STORED_VALUES_LABEL } from '../../crypto/contexts.ts'
+import { concat, SIZES } from '../../crypto/suite.ts'
 import type { StorageCrypto } from './passphrase-encryption.ts'
 
 export interface EntryEncryption {
-  /**
-   * Returns the place under which a key is stored. For a key that ends in '/', returns the common prefix of all places
-   * below it.
-   */
+  /** Returns the place under which a key is stored. For a key that ends in '/', returns the common prefix of all places below it. */
   placeOf(key: string): Promise<string>
   seal(place: string, entry: Uint8Array): Promise<Uint8Array>
   /** Returns undefined if the entry was not encrypted for this place. */

@@ -10,11 +10,11 @@
 // backup.
 
 import { utf8 } from '../../base/bytes.ts'
+import { PERSISTENT_IDENTITY_LABEL } from '../../crypto/contexts.ts'
 import type { SubtleKey } from '../../crypto/subtle-crypto.ts'
 import { concat, SIZES } from '../../crypto/suite.ts'
-import { PERSISTENT_IDENTITY_LABEL } from '../../crypto/contexts.ts'
-import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'
 import { ROOT_SEED_BYTES } from '../keys.ts'
+import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'
 
 export interface Secrets {
   readonly root: Uint8Array

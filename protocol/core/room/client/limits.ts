@@ -7,26 +7,14 @@ export const TIMEOUT_MAX_MS = 600_000
 
 // ---- room passwords -------------------------------------------------------------------------------
 
-/**
- * How long a newcomer waits for the members' password proofs. After that it ignores silent members, which may have
- * disappeared.
- */
+/** How long a newcomer waits for the members' password proofs. After that it ignores silent members, which may have disappeared. */
 export const PROOF_WAIT_MS = 10_000
-/**
- * After the first valid proof, `join` waits this long for the others. Slower members appear later through a `join`
- * event.
- */
+/** After the first valid proof, `join` waits this long for the others. Slower members appear later through a `join` event. */
 export const OTHER_PROOFS_WAIT_MS = 1_000
 /** The bounds of the backoff for resending an unanswered challenge. */
 export const CHALLENGE_RETRY_MS = 1_000
 export const CHALLENGE_RETRY_MAX_MS = 60_000
-/**
- * The minimum interval between proofs to one member, so that it cannot use up our send rate. Further challenges are
- * dropped.
- */
+/** The minimum interval between proofs to one member, so that it cannot use up our send rate. Further challenges are dropped. */
 export const PROOF_INTERVAL_MS = 500
-/**
- * How many bytes from a member are buffered until its proof arrives, which is enough for a handshake and the first
- * broadcasts.
- */
+/** How many bytes from a member are buffered until its proof arrives, which is enough for a handshake and the first broadcasts. */
 export const UNPROVEN_BYTES_MAX = 65_536

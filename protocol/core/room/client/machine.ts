@@ -6,20 +6,34 @@
 // 2. Nothing is sent on a socket before its welcome and the whole roster have arrived.
 // 3. Every wake at `wakeAtMs` changes the state, whatever the edge has sent, so the machine cannot spin.
 
-import { tryFramesOf } from '../../wire/batch.ts'
-import { equalBytes, WireError } from '../../base/bytes.ts'
+import { equalBytes } from '../../base/bytes.ts'
+import type { DropReason } from '../../base/drops.ts'
 import type { Machine, Random } from '../../base/machine-interface.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
 import { PONG_TIMEOUT_MS } from '../../reconnecting-socket/limits.ts'
-import { ReconnectingSocket, type SocketState, type SocketEffect, type SocketEnd, type SocketInput } from '../../reconnecting-socket/reconnecting-socket.ts'
-import { framesOf } from '../../wire/batch.ts'
-import { encode, relayInPlace, tryDecode, type Frame, type JoinFrame, type FrameOf, type RosterMember, type WelcomeFrame } from '../../wire/frames.ts'
+import {
+  ReconnectingSocket,
+  type SocketEffect,
+  type SocketEnd,
+  type SocketInput,
+  type SocketState,
+} from '../../reconnecting-socket/reconnecting-socket.ts'
+import { tryFramesOf } from '../../wire/batch.ts'
 import { CLOSE_CODE_BASE, REFUSAL, WIRE_VERSION } from '../../wire/frame-registry.ts'
+import {
+  encode,
+  type Frame,
+  type FrameOf,
+  type JoinFrame,
+  type RosterMember,
+  relayInPlace,
+  tryDecode,
+  type WelcomeFrame,
+} from '../../wire/frames.ts'
 import { knowsAllDeparted } from '../departures.ts'
 import { READ_REPORT_BYTES, SWEEPERS } from '../server/limits.ts'
-import { Roster, type RosterChange, type KnownMember } from './roster.ts'
+import { type KnownMember, Roster, type RosterChange } from './roster.ts'
 import { SendQueue } from './send-queue.ts'
-import type { DropReason } from '../../base/drops.ts'
 
 /** The longest wait that a refusal can ask for. */
 const RETRY_AFTER_MAX_MS = 60_000
@@ -43,10 +57,7 @@ export interface RoomClientConfig {
 export type RoomClientInput =
   | SocketInput
   | { readonly kind: 'socketMessage'; readonly socket: number; readonly bytes: Uint8Array }
-  /**
-   * Relays bytes to a member. The machine takes ownership of them, and overwrites the `PAYLOAD_AT` bytes before them in
-   * their buffer.
-   */
+  /** Relays bytes to a member. The machine takes ownership of them, and overwrites the `PAYLOAD_AT` bytes before them in their buffer. */
   | { readonly kind: 'relay'; readonly to: string; readonly payload: Uint8Array }
   | { readonly kind: 'signal'; readonly to: string; readonly payload: Uint8Array }
   /** The room confirms the broadcast by echoing its token, unless the token is 0. */
@@ -54,9 +65,7 @@ export type RoomClientInput =
   | { readonly kind: 'describe'; readonly metadata: Uint8Array }
   /** Our direct link to the member is alive, or no longer is. */
   | { readonly kind: 'linked'; readonly connectionId: string; readonly isLinked: boolean }
-  /**
-   * The member has told us over its link that it has left. We believe it only while the edge does not list the member.
-   */
+  /** The member has told us over its link that it has left. We believe it only while the edge does not list the member. */
   | { readonly kind: 'forget'; readonly connectionId: string }
   /** The page is being closed or put into the back/forward cache. We leave, and join again if it ever runs again. */
   | { readonly kind: 'pageHidden' }
@@ -120,10 +129,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #lastWelcome: WelcomeFrame | undefined
   #hasConnected = false
   #hasJoined = false
-  /**
-   * A member that arrives before this time may have joined while we were offline, and been reconnecting when we
-   * returned.
-   */
+  /** A member that arrives before this time may have joined while we were offline, and been reconnecting when we returned. */
   #offlineUntilMs = Number.NEGATIVE_INFINITY
   #receivedAtMs = Number.NEGATIVE_INFINITY
   /** The room's count of departures, up to the last one that we saw. */
@@ -322,10 +328,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
   }
 
-  /**
-   * A ban ends the room and its links immediately, because the socket's close event can arrive seconds after this
-   * frame.
-   */
+  /** A ban ends the room and its links immediately, because the socket's close event can arrive seconds after this frame. */
   #banned(retryAfterMs: number, nowMs: number): void {
     this.#emit({ kind: 'blocked', retryAfterMs })
     const { socket } = this.#socket

@@ -9,11 +9,11 @@
 // A missing member departs when its grace period ends, unless its direct link is alive. On a closed edge, a direct link does not keep an
 // `absent` member, because a member without a socket cannot renew its access.
 
-import { NEVER } from '../../base/units.ts'
 import { equalBytes } from '../../base/bytes.ts'
 import { toBase64url } from '../../base/encoding.ts'
 import { WaypostError } from '../../base/errors.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
+import { NEVER } from '../../base/units.ts'
 import { type PeerId, peerIdText } from '../../identity/peer-id.ts'
 import { DENIED } from '../../wire/frame-registry.ts'
 import type { AccessFrame, RosterMember } from '../../wire/frames.ts'
@@ -61,7 +61,6 @@ export type RosterChange =
 export function lacks({ access }: Pick<KnownMember, 'access'>, right: number): boolean {
   return ((access?.denied ?? 0) & right) !== 0
 }
-
 
 function deadlineOf({ attendance, isLinked, access, graceUntilMs }: KnownMember): number {
   const isKeptByLink = isLinked && (attendance === 'unconfirmed' || access === undefined)

@@ -5,19 +5,15 @@ import { Queue } from '../../base/queue.ts'
 import { FULL, type Rate, take } from '../../base/token-bucket.ts'
 import { MIB } from '../../base/units.ts'
 import { LINK_OVERHEAD_BYTES } from '../../link/limits.ts'
-import { messagesOf, BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX } from '../../wire/batch.ts'
+import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX, messagesOf } from '../../wire/batch.ts'
 import { FRAME } from '../../wire/frame-registry.ts'
 import { TOKEN_COST } from '../server/limits.ts'
 
 /** Relayed frames are dropped once this many bytes are queued. Their links will resend them. */
 const WAITING_BYTES_MAX = 16 * MIB
-/**
- * The fraction of the room's rate limit that we use. Clocks drift a little, and a refusal costs more than a short wait.
- */
+/** The fraction of the room's rate limit that we use. Clocks drift a little, and a refusal costs more than a short wait. */
 const RATE_SHARE = 0.9
-/**
- * The fraction of the room's burst that we use. After a network stall, a second's worth of messages can arrive at once.
- */
+/** The fraction of the room's burst that we use. After a network stall, a second's worth of messages can arrive at once. */
 const BURST_SHARE = 0.5
 /** The token cost of a full batch of relayed frames. Only a message with a single expensive frame may cost more. */
 const PART_PRICE_MAX = TOKEN_COST.message + TOKEN_COST.batchedFrame * (BATCH_FRAMES_MAX - 1)
@@ -51,10 +47,7 @@ export class SendQueue {
     return this.#bytes
   }
 
-  /**
-   * Sets the rate limits from the room's welcome. Tokens spent on earlier sockets still count, because the room may
-   * remember them.
-   */
+  /** Sets the rate limits from the room's welcome. Tokens spent on earlier sockets still count, because the room may remember them. */
   allow(tokens: Rate, bytes: Rate): void {
     this.#tokens = prudent(tokens)
     this.#bytesRate = prudent(bytes)
@@ -117,10 +110,7 @@ export class SendQueue {
     return this.#urgent.length + this.#relayed.length > 0
   }
 
-  /**
-   * Assembles the next message. Relayed frames are added to urgent ones only if the rate limit would not delay the
-   * message.
-   */
+  /** Assembles the next message. Relayed frames are added to urgent ones only if the rate limit would not delay the message. */
   #nextPart(members: number, nowMs: number): Part {
     const part: Part = { frames: [], from: [], bytes: 1, price: TOKEN_COST.message }
     for (const waiting of this.#urgent) {
@@ -190,9 +180,7 @@ function costOf({ frame }: Waiting): number {
   return frame.length + LINK_OVERHEAD_BYTES
 }
 
-/**
- * Applies the safety margins. The rate is at least 1 per second, because a rate of 0 would lead to an infinite wait.
- */
+/** Applies the safety margins. The rate is at least 1 per second, because a rate of 0 would lead to an infinite wait. */
 function prudent({ perSecond, burst }: Rate): Rate {
   return { perSecond: Math.max(1, perSecond) * RATE_SHARE, burst: Math.max(1, burst) * BURST_SHARE }
 }

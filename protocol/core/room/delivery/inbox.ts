@@ -45,10 +45,7 @@ export type InboxInput<Message> =
   | { readonly kind: 'frameLost'; readonly member: string }
   /** Our socket is lost, so we cannot tell what these members send until they return. */
   | { readonly kind: 'interrupted'; readonly members: readonly string[] }
-  /**
-   * Nothing more will arrive from the member. `isBlocked` means that we want nothing that it sends until we see it
-   * again.
-   */
+  /** Nothing more will arrive from the member. `isBlocked` means that we want nothing that it sends until we see it again. */
   | { readonly kind: 'removed'; readonly member: string; readonly isBlocked: boolean }
   /** We leave the room. The inbox can be used again for the next join. */
   | { readonly kind: 'close' }
@@ -234,9 +231,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
   }
 
-  /**
-   * Delivers the buffered messages before `target`, and continues from there. Returns true if any number was skipped.
-   */
+  /** Delivers the buffered messages before `target`, and continues from there. Returns true if any number was skipped. */
   #skipTo(stream: Stream<Message>, target: number): boolean {
     if (stream.next >= target) return false
     const waiting = [...stream.roomWide.keys()].filter((number) => number < target).sort((a, b) => a - b)

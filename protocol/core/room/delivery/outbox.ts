@@ -58,10 +58,7 @@ export interface LinkMessage {
   readonly serial: number
 }
 
-/**
- * `absent` means that the member answered that it does not share the room with us, and `failed` that it did not answer
- * at all.
- */
+/** `absent` means that the member answered that it does not share the room with us, and `failed` that it did not answer at all. */
 export type LinkOutcome = 'delivered' | 'absent' | 'rejected' | 'failed'
 
 export type OutboxInput =
@@ -71,9 +68,7 @@ export type OutboxInput =
   | { readonly kind: 'cancel'; readonly token: number }
   | { readonly kind: 'added'; readonly member: string }
   | { readonly kind: 'removed'; readonly member: string; readonly hasLeft: boolean }
-  /**
-   * True while the member can be reached only over its direct link, so that frames through the edge do not reach it.
-   */
+  /** True while the member can be reached only over its direct link, so that frames through the edge do not reach it. */
   | { readonly kind: 'linkOnly'; readonly member: string; readonly isLinkOnly: boolean }
   | { readonly kind: 'online'; readonly isOnline: boolean }
   | { readonly kind: 'linkSettled'; readonly message: LinkMessage; readonly outcome: LinkOutcome }
@@ -141,10 +136,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   readonly #members = new Map<string, Member>()
   readonly #former = new BoundedMap<string, Member>(FORMER_MEMBERS_MAX)
   readonly #unsettled = new Map<number, Unsettled>()
-  /**
-   * The frames that the edge has not confirmed yet, oldest first. They stay here even if `#retained` has no room for
-   * them.
-   */
+  /** The frames that the edge has not confirmed yet, oldest first. They stay here even if `#retained` has no room for them. */
   readonly #unconfirmed = new Map<number, RetainedFrame>()
   /** Sends that were made while we were cut off and knew no members. */
   #unsent: Send[] = []
@@ -349,7 +341,12 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   #trim(nowMs: number): void {
     for (let oldest = this.#retained.at(0); oldest !== undefined; oldest = this.#retained.at(0)) {
-      if (oldest.untilMs > nowMs && this.#retained.length <= RETAINED_MAX && this.#retainedBytes <= RETAINED_BYTES_MAX) return
+      if (
+        oldest.untilMs > nowMs &&
+        this.#retained.length <= RETAINED_MAX &&
+        this.#retainedBytes <= RETAINED_BYTES_MAX
+      )
+        return
       this.#retained.shift()
       this.#retainedBytes -= oldest.data.length
     }

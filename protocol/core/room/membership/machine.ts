@@ -93,12 +93,8 @@ const HELD_BYTES_MAX = 32 * MIB
 /** The overhead that is counted for each held message, to cover its bookkeeping. */
 const HELD_OVERHEAD_BYTES = 512
 
-
 export type MemberState = 'arriving' | 'connected' | 'reconnecting' | 'left'
-/**
- * `edge` means that the edge lists the member. `link` means that it does not, but our direct link to the member is
- * alive.
- */
+/** `edge` means that the edge lists the member. `link` means that it does not, but our direct link to the member is alive. */
 export type Reach = 'edge' | 'link' | 'none'
 
 /** Members are identified by their connection ids. */
@@ -112,9 +108,7 @@ export type MembershipInput<Held> =
   /** Our socket is lost, so we do not learn about newcomers. */
   | { readonly kind: 'interrupted' }
   | ReceivedPresence
-  /**
-   * Our presence did not reach the member. `isAbsent` is true if it answered that it does not share this room with us.
-   */
+  /** Our presence did not reach the member. `isAbsent` is true if it answered that it does not share this room with us. */
   | { readonly kind: 'presenceFailed'; readonly member: string; readonly isAbsent: boolean }
   | { readonly kind: 'ownPresenceChanged' }
   /** A message from a sender that is unknown or still arriving. */

@@ -47,17 +47,11 @@ export const SWEEPERS = 16
 
 // ---- send rates -----------------------------------------------------------------------------------
 
-/**
- * The token bucket of each socket. One token pays for about 50 µs of the object's time. Excess messages are dropped as
- * `rate-limited`.
- */
+/** The token bucket of each socket. One token pays for about 50 µs of the object's time. Excess messages are dropped as `rate-limited`. */
 export const TOKENS_PER_SECOND = 100
 export const TOKENS_BURST = 200
 
-/**
- * The bandwidth limit of each socket, which is enough for a 32 Mbit/s uplink. Excess messages are dropped as
- * `rate-limited`.
- */
+/** The bandwidth limit of each socket, which is enough for a 32 Mbit/s uplink. Excess messages are dropped as `rate-limited`. */
 export const BYTES_PER_SECOND = 4 * MIB
 export const BYTES_BURST = 8 * MIB
 
@@ -66,9 +60,7 @@ export const TOKEN_COST = {
   message: 1,
   /** The cost of each additional frame in a batch, measured at an eighth of a separate message. */
   batchedFrame: 1 / 8,
-  /**
-   * The cost per recipient of a broadcast. A broadcast to 1,000 members costs 16 tokens, which allows six per second.
-   */
+  /** The cost per recipient of a broadcast. A broadcast to 1,000 members costs 16 tokens, which allows six per second. */
   delivery: 1 / 64,
   /** The cost of a new pass, which takes two HMACs. A client needs one per hour. */
   pass: 20,
@@ -90,10 +82,7 @@ export const REFUSALS_PER_SECOND = 50
  */
 export const UNREAD_BYTES_MAX = 4 * MIB
 
-/**
- * Joins, leaves and metadata are still sent up to this higher limit, beyond which the socket is closed as
- * `slow-reader`.
- */
+/** Joins, leaves and metadata are still sent up to this higher limit, beyond which the socket is closed as `slow-reader`. */
 export const UNREAD_BYTES_CEILING = 5 * MIB
 
 /** Clients send a read report after this many bytes, which makes 16 reports before `UNREAD_BYTES_MAX` is reached. */

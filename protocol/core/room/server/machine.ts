@@ -12,17 +12,26 @@
 // The host stores the members, in socket attachments at the edge and in memory in the simulator. The machine reads only
 // the members that it needs, so relaying a frame in a room of 1,000 reads just two.
 
-import { NO_BYTES } from '../../base/units.ts'
-import { tryFramesOf } from '../../wire/batch.ts'
-import { equalBytes, WireError } from '../../base/bytes.ts'
+import { equalBytes } from '../../base/bytes.ts'
 import type { DropReason } from '../../base/drops.ts'
 import type { Machine } from '../../base/machine-interface.ts'
 import { take } from '../../base/token-bucket.ts'
-import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
-import { framesOf, MESSAGE_BYTES_MAX } from '../../wire/batch.ts'
-import { encode, tryDecode, type JoinFrame, type RosterMember, type WelcomeFrame } from '../../wire/frames.ts'
-import { ADDRESS_AT, FRAME, type LeftReason, PAYLOAD_AT, type RefusalCode, SERVICE_FEATURE, type UndeliverableReason, WIRE_VERSION, SESSION_BYTES } from '../../wire/frame-registry.ts'
+import { NO_BYTES } from '../../base/units.ts'
 import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
+import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
+import { MESSAGE_BYTES_MAX, tryFramesOf } from '../../wire/batch.ts'
+import {
+  ADDRESS_AT,
+  FRAME,
+  type LeftReason,
+  PAYLOAD_AT,
+  type RefusalCode,
+  SERVICE_FEATURE,
+  SESSION_BYTES,
+  type UndeliverableReason,
+  WIRE_VERSION,
+} from '../../wire/frame-registry.ts'
+import { encode, type JoinFrame, type RosterMember, tryDecode, type WelcomeFrame } from '../../wire/frames.ts'
 import { addressOf } from '../../wire/member-address.ts'
 import { type Departures, newestDepartures, withDeparture } from '../departures.ts'
 import { ORIGIN_BYTES, ownEntry } from '../origin.ts'
@@ -39,10 +48,7 @@ import {
 } from './limits.ts'
 import { describe, type Member, newMember } from './member.ts'
 
-/**
- * Rosters are split into frames of half a message, so that two fit into a batch. The last frame is marked, even if it
- * is empty.
- */
+/** Rosters are split into frames of half a message, so that two fit into a batch. The last frame is marked, even if it is empty. */
 const ROSTER_FRAME_BYTES = 32_000
 const MEMBER_FIXED_BYTES = 4 + PEER_ID_BYTES + SESSION_BYTES + 2
 
@@ -89,9 +95,7 @@ export type RoomInput =
   | { readonly kind: 'disconnect'; readonly member: Member; readonly clean: boolean }
   /** A member has more than `UNREAD_BYTES_CEILING` unread bytes. */
   | { readonly kind: 'slowReader'; readonly member: Member }
-  /**
-   * A feature has closed the member's connection. The member may return after `retryAfterMs`, or never if that is 0.
-   */
+  /** A feature has closed the member's connection. The member may return after `retryAfterMs`, or never if that is 0. */
   | {
       readonly kind: 'close'
       readonly member: Member
@@ -122,7 +126,6 @@ interface RemovalNotice {
   readonly code?: RefusalCode
   readonly retryAfterMs?: number
 }
-
 
 export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   /** A room has no timers. Its members ask it to look for expired members (README.md, presence). */
@@ -265,10 +268,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     }
   }
 
-  /**
-   * Takes the leaving member explicitly, because the host may no longer list a member whose closing socket woke the
-   * object.
-   */
+  /** Takes the leaving member explicitly, because the host may no longer list a member whose closing socket woke the object. */
   #recentDepartures(...leaving: Member[]): Departures {
     this.#departures ??= newestDepartures([...leaving, ...this.#members.all()], this.#nowMs)
     return this.#departures

@@ -4,8 +4,8 @@ import { GRANT_BYTES } from '../../admission/pass.ts'
 import { equalBytes } from '../../base/bytes.ts'
 import { FULL } from '../../base/token-bucket.ts'
 import { concat } from '../../crypto/suite.ts'
-import { SESSION_BYTES } from '../../wire/frame-registry.ts'
 import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
+import { SESSION_BYTES } from '../../wire/frame-registry.ts'
 import type { RosterMember } from '../../wire/frames.ts'
 import { DEPARTED_BYTES, type Departures } from '../departures.ts'
 
@@ -18,10 +18,7 @@ export interface Member extends RosterMember {
   metadata: Uint8Array
   /** The grant of the member's pass, which its next pass inherits (protocol/core/admission/pass.ts). */
   grant: Uint8Array
-  /**
-   * Three token buckets: one for messages, one for bytes, and one for the refusals that we tolerate before removing the
-   * member.
-   */
+  /** Three token buckets: one for messages, one for bytes, and one for the refusals that we tolerate before removing the member. */
   tokensPaidUntilMs: number
   bytesPaidUntilMs: number
   refusalsPaidUntilMs: number
@@ -51,10 +48,7 @@ export function newMember(
   }
 }
 
-/**
- * Replaces the member's metadata, except for the leading origin that the edge wrote. Returns true if the metadata
- * changed.
- */
+/** Replaces the member's metadata, except for the leading origin that the edge wrote. Returns true if the metadata changed. */
 export function describe(member: Member, metadata: Uint8Array, originBytes: number): boolean {
   const before = member.metadata
   member.metadata = concat([before.subarray(0, originBytes), metadata])
@@ -70,10 +64,7 @@ const TIMES_AT = GRANT_AT + GRANT_BYTES
 const DEPARTURES_AT = TIMES_AT + 6 * 8
 const FIXED_BYTES = DEPARTURES_AT + 4 + DEPARTED_BYTES
 
-/**
- * Serializes the member. Nearly every message changes the record, so the previous buffer is reused if it has the right
- * length.
- */
+/** Serializes the member. Nearly every message changes the record, so the previous buffer is reused if it has the right length. */
 export function packMember(member: Member, last?: Uint8Array): Uint8Array {
   const length = FIXED_BYTES + member.metadata.length
   const record = last?.length === length ? last : new Uint8Array(length)

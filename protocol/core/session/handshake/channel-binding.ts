@@ -23,19 +23,14 @@ export interface RelayBinding {
   readonly responder: MemberAddress
 }
 
-/**
- * A data channel, identified by the SHA-256 fingerprints of both DTLS certificates. A TCP connection uses two random
- * tokens instead.
- */
+/** A data channel, identified by the SHA-256 fingerprints of both DTLS certificates. A TCP connection uses two random tokens instead. */
 export interface DtlsBinding {
   readonly kind: 'dtls'
   readonly initiator: Uint8Array
   readonly responder: Uint8Array
 }
 
-/**
- * `initiator` and `responder` refer to the roles in the link's handshake, regardless of which peer opened the channel.
- */
+/** `initiator` and `responder` refer to the roles in the link's handshake, regardless of which peer opened the channel. */
 export type Binding = RelayBinding | DtlsBinding
 
 const TYPE = { relay: 1, dtls: 2 } as const
@@ -43,9 +38,7 @@ const FINGERPRINT_BYTES = 32
 const TEXT_BYTES_MAX = 0xffff
 const ADDRESS_MAX = 0xffff_ffff
 
-/**
- * Returns `type 1 ‖ length 1 ‖ value`. An invalid binding throws, because it can only result from a bug in this client.
- */
+/** Returns `type 1 ‖ length 1 ‖ value`. An invalid binding throws, because it can only result from a bug in this client. */
 export async function encodeBinding(hash: Hash, binding: Binding): Promise<Uint8Array> {
   if (binding.kind === 'relay') return framed(TYPE.relay, await hash.sha256(relayed(binding)))
   for (const fingerprint of [binding.initiator, binding.responder]) {
@@ -64,7 +57,7 @@ function relayed({ network, room, initiator, responder }: RelayBinding): Uint8Ar
   const writer = new Writer()
   for (const text of [network, room]) {
     const bytes = utf8(text)
-    if (bytes.length > TEXT_BYTES_MAX) throw new RangeError('a name is too long')
+    if (bytes.length > TEXT_BYTES_MAX) throw new RangeError('the network or room name is too long')
     writer.u16(bytes.length).bytes(bytes)
   }
   for (const { address, session } of [initiator, responder]) {

@@ -6,9 +6,19 @@ import { equalBytes } from '../../base/bytes.ts'
 import { concat, SIZES, type Suite } from '../../crypto/suite.ts'
 import { type Identity, isKeyOf } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
-import { type Dropped, dropped, eraseSession, makeSession, type Session } from './session.ts'
-import { type BoxKeys, boxKeys, NONCE_0, wipe, type SecretKey, secretKey, NAME, SIGN_INITIATOR, SIGN_RESPONDER } from './key-schedule.ts'
+import {
+  type BoxKeys,
+  boxKeys,
+  NAME,
+  NONCE_0,
+  type SecretKey,
+  SIGN_INITIATOR,
+  SIGN_RESPONDER,
+  secretKey,
+  wipe,
+} from './key-schedule.ts'
 import { type Auth, type M2, RANDOM_BYTES, readAuth, readM2, writeAuth, writeM1, writeM3 } from './layout.ts'
+import { type Dropped, dropped, eraseSession, makeSession, type Session } from './session.ts'
 
 /**
  * An M1 together with its secret key. M1 does not depend on the recipient, so a client can send it to a whole room when

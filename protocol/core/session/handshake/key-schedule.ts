@@ -4,21 +4,19 @@
 // Throughout this folder, independent operations are started in parallel. WebCrypto runs them on other threads, and on
 // a page that has just loaded, the hop between threads takes longer than the operation.
 
-import { concat, type Hash, SIZES, type KemKeyPair, type Suite } from '../../crypto/suite.ts'
-import { LINK_ID_BYTES } from './layout.ts'
 import { utf8 } from '../../base/bytes.ts'
 import { CONTEXTS } from '../../crypto/contexts.ts'
+import { concat, type Hash, type KemKeyPair, SIZES, type Suite } from '../../crypto/suite.ts'
+import { LINK_ID_BYTES } from './layout.ts'
 
 // Labels for domain separation. Each has a single use and is followed by fixed-length data, so no two uses can collide.
 
 /** Begins every transcript, so that a different cipher suite or handshake produces a different one. */
 export const NAME = utf8('waypost/1 link: X-Wing, ML-DSA-65, ChaCha20-Poly1305, SHA-256')
 
-
 /** Each role signs in its own ML-DSA context, so that a signature cannot be reflected to its sender. */
 export const SIGN_RESPONDER = CONTEXTS.handshakeResponder
 export const SIGN_INITIATOR = CONTEXTS.handshakeInitiator
-
 
 /** These derive the keys of both boxes and the master secret from the shared secret. */
 const BOX_RESPONDER = utf8('waypost/1 box responder')
@@ -33,7 +31,6 @@ const LINK_ID = utf8('waypost/1 link id')
 /** These are combined with the path secret and the role, so that a message cannot be reflected to its sender. */
 export const PATH_JOIN = utf8('waypost/1 path join')
 export const PATH_ACCEPT = utf8('waypost/1 path accept')
-
 
 /** These derive the next epoch's secret, and each channel's key and IV, from the current epoch's secret. */
 export const RECORD_STEP = utf8('waypost/1 record step')

@@ -3,11 +3,11 @@
 // records on different paths never share a key.
 
 import { equalBytes, Reader } from '../../base/bytes.ts'
-import { equalMacs, concat, type Suite } from '../../crypto/suite.ts'
+import { concat, equalMacs, type Suite } from '../../crypto/suite.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
-import { type Dropped, dropped, other, type Role, type Session } from './session.ts'
-import { expand, takeSecret, wipe, PATH_ACCEPT, PATH_JOIN } from './key-schedule.ts'
+import { expand, PATH_ACCEPT, PATH_JOIN, takeSecret, wipe } from './key-schedule.ts'
 import { COVERED, HEAD, head, isMessage, LINK_ID_BYTES, RANDOM_BYTES } from './layout.ts'
+import { type Dropped, dropped, other, type Role, type Session } from './session.ts'
 
 /** The number of the path on which the handshake ran. */
 export const FIRST_PATH = 0

@@ -6,9 +6,9 @@ import { equalBytes } from '../../base/bytes.ts'
 import { concat, type Suite } from '../../crypto/suite.ts'
 import { type Identity, peerIdOf } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
-import { type Dropped, dropped, makeSession, type Session } from './session.ts'
-import { type BoxKeys, boxKeys, NONCE_0, wipe, NAME, SIGN_INITIATOR, SIGN_RESPONDER } from './key-schedule.ts'
+import { type BoxKeys, boxKeys, NAME, NONCE_0, SIGN_INITIATOR, SIGN_RESPONDER, wipe } from './key-schedule.ts'
 import { coveredM2, RANDOM_BYTES, readAuth, readM1, readM3, writeAuth } from './layout.ts'
+import { type Dropped, dropped, makeSession, type Session } from './session.ts'
 
 export interface ResponderOptions {
   readonly identity: Identity

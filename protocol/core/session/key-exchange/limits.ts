@@ -10,15 +10,10 @@ import { MESSAGE_BYTES_MAX } from '../../wire/batch.ts'
  */
 export const HANDSHAKES_PER_SECOND = 20
 export const HANDSHAKES_BURST = 50
-/**
- * The rate limit for a single peer, so that it cannot use up the shared limit. It is enough for a page that reloads
- * repeatedly.
- */
+/** The rate limit for a single peer, so that it cannot use up the shared limit. It is enough for a page that reloads repeatedly. */
 export const HANDSHAKES_OF_PEER_PER_SECOND = 1
 export const HANDSHAKES_OF_PEER_BURST = 5
-/**
- * How many records, and how many bytes, a link buffers when they arrive before their keys. Further records are dropped.
- */
+/** How many records, and how many bytes, a link buffers when they arrive before their keys. Further records are dropped. */
 export const HELD_RECORDS_MAX = 64
 export const HELD_RECORDS_BYTES_MAX = MIB
 /**
@@ -32,9 +27,6 @@ export const RECORD_BODY_BYTES_MAX = MESSAGE_BYTES_MAX - 5 - 24
 /** How many datagrams may wait for a new link's keys, and for how long. */
 export const DATAGRAMS_HELD_MAX = 32
 export const DATAGRAMS_HELD_MS = 3_000
-/**
- * Keys are replaced after this time, or after this many bytes in both directions together. Stolen keys are useless from
- * then on.
- */
+/** Keys are replaced after this time, or after this many bytes in both directions together. Stolen keys are useless from then on. */
 export const REKEY_MS = 600_000
 export const REKEY_BYTES = 64 * MIB

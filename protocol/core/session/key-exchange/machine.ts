@@ -16,9 +16,9 @@
 import { backoffMs } from '../../base/backoff.ts'
 import { equalBytes } from '../../base/bytes.ts'
 import type { Machine } from '../../base/machine-interface.ts'
-import type { Role, HandshakeDrop } from '../handshake/session.ts'
 import type { PathName } from '../../base/traffic.ts'
 import type { MessageType } from '../handshake/layout.ts'
+import type { HandshakeDrop, Role } from '../handshake/session.ts'
 
 /** An unanswered handshake message is resent after this time, with exponential backoff up to the maximum. */
 const HANDSHAKE_RESEND_MS = 1_000
@@ -50,10 +50,7 @@ interface KeyExchangeConfig {
 
 /** The result of a task. A task is one part of a handshake, with its keys and its state. */
 export type TaskResult =
-  /**
-   * An M1, M2 or join to send, and to resend until it is answered. `isSent` means that the peer already received it as
-   * our hello.
-   */
+  /** An M1, M2 or join to send, and to resend until it is answered. `isSent` means that the peer already received it as our hello. */
   | { readonly kind: 'send'; readonly bytes: Uint8Array; readonly isSent?: boolean }
   /** A reply to resend, because the peer repeated its own message. */
   | { readonly kind: 'repeat'; readonly bytes: Uint8Array }
@@ -102,10 +99,7 @@ export type KeyExchangeEffect =
   | { readonly kind: 'retire'; readonly session: number }
   /** From now on, records on this path belong to this session and use this path number. */
   | { readonly kind: 'attach'; readonly session: number; readonly path: number; readonly number: number }
-  /**
-   * Records may now be sent on this path. If `first` is set, send one immediately so that the peer can open its side
-   * too.
-   */
+  /** Records may now be sent on this path. If `first` is set, send one immediately so that the peer can open its side too. */
   | { readonly kind: 'open'; readonly path: number; readonly first: boolean }
   | { readonly kind: 'detach'; readonly path: number }
   /** The path is unusable. If it is a direct connection, it must be set up again. */
@@ -243,10 +237,7 @@ class PathKeys {
     }
   }
 
-  /**
-   * Returns false if the message is unexpected: an answer to a join that we did not send, or a join while there is no
-   * session.
-   */
+  /** Returns false if the message is unexpected: an answer to a join that we did not send, or a join while there is no session. */
   receive(
     type: 'join' | 'accept',
     path: PathState,
@@ -370,15 +361,9 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   readonly #paths: PathKeys
   #session: SessionState | undefined
   #dial: Dial | undefined
-  /**
-   * The peer's handshakes, by path. A peer that joins several rooms sends an M1 with each join, but continues only one
-   * of them.
-   */
+  /** The peer's handshakes, by path. A peer that joins several rooms sends an M1 with each join, but continues only one of them. */
   readonly #answers = new Map<number, Answer>()
-  /**
-   * The handshake that produced the session. We keep it so that we can resend M3, until we know that the peer has
-   * received it.
-   */
+  /** The handshake that produced the session. We keep it so that we can resend M3, until we know that the peer has received it. */
   #finished: { readonly task: number; readonly path: number } | undefined
   #isWanted = false
   /** True if the session must be replaced. */
@@ -393,10 +378,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     this.#paths = new PathKeys({ newTask: () => ++this.#tasks, emit: (effect) => this.#emit(effect) })
   }
 
-  /**
-   * True while a handshake or a join is in progress. Records that cannot be decrypted yet may become readable when it
-   * completes.
-   */
+  /** True while a handshake or a join is in progress. Records that cannot be decrypted yet may become readable when it completes. */
   get isBusy(): boolean {
     return this.#dial !== undefined || this.#answers.size > 0 || this.#paths.isJoining
   }

@@ -3,14 +3,11 @@
 // direction step together, so an idle channel does not keep old keys alive.
 
 import { type AeadKey, type Hash, SIZES, type Suite } from '../../crypto/suite.ts'
-import { expand, wipe, RECORD_IV, RECORD_KEY, RECORD_STEP } from '../handshake/key-schedule.ts'
+import { expand, RECORD_IV, RECORD_KEY, RECORD_STEP, wipe } from '../handshake/key-schedule.ts'
 
 /** A record header has four bits each for the generation and the step. */
 const MODULUS = 16
-/**
- * How many steps ahead of us a sender may be. Together with the current step and eight behind it, that fills the four
- * bits.
- */
+/** How many steps ahead of us a sender may be. Together with the current step and eight behind it, that fills the four bits. */
 export const STEPS_AHEAD_MAX = 7
 export const EPOCHS_BEHIND_MAX = 8
 

@@ -7,7 +7,17 @@
 
 import { equalBytes } from '../../base/bytes.ts'
 import { concat, SIZES, type Suite } from '../../crypto/suite.ts'
-import { expand, takeSecret, wipe, type SecretKey, secretKey, REKEY, ROOT, TRAFFIC_INITIATOR, TRAFFIC_RESPONDER } from '../handshake/key-schedule.ts'
+import {
+  expand,
+  REKEY,
+  ROOT,
+  type SecretKey,
+  secretKey,
+  TRAFFIC_INITIATOR,
+  TRAFFIC_RESPONDER,
+  takeSecret,
+  wipe,
+} from '../handshake/key-schedule.ts'
 import { other, type Session } from '../handshake/session.ts'
 import { REKEY_BYTES, REKEY_MS } from '../key-exchange/limits.ts'
 import type { RecordType } from './layout.ts'
@@ -55,10 +65,7 @@ export class KeyUpdater {
     this.#sinceMs = nowMs
   }
 
-  /**
-   * Returns true if a key update is due. Only the initiator makes offers, so two offers never cross. An idle link keeps
-   * its keys.
-   */
+  /** Returns true if a key update is due. Only the initiator makes offers, so two offers never cross. An idle link keeps its keys. */
   due(nowMs: number): boolean {
     if (this.#role !== 'initiator' || !this.#layer.settled || this.#layer.bytes === 0) return false
     return nowMs - this.#sinceMs >= REKEY_MS || this.#layer.bytes >= REKEY_BYTES

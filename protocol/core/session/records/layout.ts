@@ -6,17 +6,11 @@ import { PAYLOAD_AT } from '../../wire/frame-registry.ts'
 
 export const HEADER_BYTES = 8
 export const OVERHEAD_BYTES = HEADER_BYTES + SIZES.tag
-/**
- * A record's buffer reserves this many bytes at the front, so that a relay header can be added without copying the
- * record.
- */
+/** A record's buffer reserves this many bytes at the front, so that a relay header can be added without copying the record. */
 export const RECORD_FRONT_BYTES = PAYLOAD_AT
 export const SEQUENCE_MAX = 2 ** 48 - 1
 
-/**
- * Record types. Numbers are never reused. Handshake messages begin with 'W' (0x57), so they cannot be mistaken for
- * records.
- */
+/** Record types. Numbers are never reused. Handshake messages begin with 'W' (0x57), so they cannot be mistaken for records. */
 export const RECORD = {
   data: 0x01, // link frames
   rekeyOffer: 0x02, // an X-Wing public key

@@ -179,10 +179,7 @@ export class RecordReceiver {
   }
 }
 
-/**
- * The size of the replay window. Relays and data channels reorder far less than this, so an older record counts as
- * lost.
- */
+/** The size of the replay window. Relays and data channels reorder far less than this, so an older record counts as lost. */
 export const WINDOW = 1024
 const WORD = 32
 

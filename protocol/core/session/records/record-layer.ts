@@ -69,10 +69,7 @@ export class RecordLayer {
     return sealed
   }
 
-  /**
-   * Decrypts a record. Invalid input results in a drop, never in a rejection. Do not modify `bytes` before the promise
-   * resolves.
-   */
+  /** Decrypts a record. Invalid input results in a drop, never in a rejection. Do not modify `bytes` before the promise resolves. */
   open(channel: RecordChannel, bytes: Uint8Array, nowMs: number): Promise<OpenedRecord | DroppedRecord> {
     const number = numberOf(channel)
     // Copy a record that is a small part of a large message, so that the message can be garbage-collected.
@@ -140,6 +137,6 @@ export class RecordLayer {
 function numberOf({ path, lane }: RecordChannel): number {
   const good = (value: number, most: number) => Number.isInteger(value) && value >= 0 && value <= most
   if (!good(path, PATH_MAX) || !good(lane, LANE_MAX))
-    throw new RangeError(`there is no channel ${lane} of a path ${path}`)
+    throw new RangeError(`path ${path} or lane ${lane} is out of range`)
   return path * 256 + lane
 }

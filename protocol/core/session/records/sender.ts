@@ -6,9 +6,7 @@ import { nonceOf, RECORD_FRONT_BYTES, type RecordType, SEQUENCE_MAX, writeHeader
 
 /** The keys ratchet forward after this many records, counted over all channels of a direction. */
 export const STEP_RECORDS = 2 ** 14
-/**
- * The keys also ratchet forward after this time, so an attacker who reads our memory can decrypt only the last minute.
- */
+/** The keys also ratchet forward after this time, so an attacker who reads our memory can decrypt only the last minute. */
 export const STEP_MS = 60_000
 
 export class RecordSender {

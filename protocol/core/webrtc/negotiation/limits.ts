@@ -5,9 +5,7 @@ import { KIB, MIB } from '../../base/units.ts'
 /** The largest datagram. Datagrams are not fragmented, so a larger one fails with `too-large`. */
 export const DATAGRAM_BYTES_MAX = 16 * KIB
 
-/**
- * The client stops sending when a data channel has buffered more than the high mark, and resumes below the low mark.
- */
+/** The client stops sending when a data channel has buffered more than the high mark, and resumes below the low mark. */
 export const CHANNEL_HIGH_BYTES = MIB
 export const CHANNEL_LOW_BYTES = 256 * KIB
 

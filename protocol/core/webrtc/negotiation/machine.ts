@@ -12,11 +12,11 @@
 // 4. A failed restart closes an open connection only if that connection was silent or disconnected.
 
 import { backoffMs } from '../../base/backoff.ts'
-import { type Machine, randomU32, type Random } from '../../base/machine-interface.ts'
-import type { FrameOf, SignalFrame } from '../../wire/frames.ts'
-import { FULL, take } from '../../base/token-bucket.ts'
 import type { DropReason } from '../../base/drops.ts'
+import { type Machine, type Random, randomU32 } from '../../base/machine-interface.ts'
+import { FULL, take } from '../../base/token-bucket.ts'
 import type { DeclineReason } from '../../wire/frame-registry.ts'
+import type { FrameOf, SignalFrame } from '../../wire/frames.ts'
 import type { SkipReason } from '../paths/profile.ts'
 
 /** An unanswered offer is resent after this time, because the room's socket may have been reconnecting. */
@@ -171,10 +171,7 @@ function newConnection(id: number, deadlineMs: number): Connection {
   }
 }
 
-/**
- * How many closed connections we remember. A peer has fewer than this in flight, because each takes a round trip or a
- * timeout.
- */
+/** How many closed connections we remember. A peer has fewer than this in flight, because each takes a round trip or a timeout. */
 const OVER_MAX = 8
 const RATE = { perSecond: OFFERS_PER_SECOND, burst: OFFERS_BURST }
 

@@ -3,8 +3,8 @@
 // our profile. Both peers run the functions below on the same two profiles, and so reach the same decision.
 
 import { utf8 } from '../../base/bytes.ts'
-import { isNatType, type NatType, outlookOf } from './nat.ts'
 import { KIB } from '../../base/units.ts'
+import { isNatType, type NatType, outlookOf } from './nat.ts'
 
 /** How many TURN servers a pair of peers measures. */
 const TURN_SERVERS_TIMED = 3
@@ -46,9 +46,7 @@ export interface Profile {
    * example because it has TURN.
    */
   readonly site?: string | undefined
-  /**
-   * Identifies the sender's network provider, and is signed by the edge. It is needed to report the attempt's outcome.
-   */
+  /** Identifies the sender's network provider, and is signed by the edge. It is needed to report the attempt's outcome. */
   readonly ticket?: string | undefined
   /** Set if the sender skips the current attempt. */
   readonly skip?: SkipReason | undefined
@@ -100,10 +98,7 @@ export function attemptKind(own: Profile, peer: Profile): string | undefined {
   return `${own.nat} ${Number.parseInt(peer.ticket, 10)} ${peer.nat}`
 }
 
-/**
- * Returns why the attempt should be skipped, if it should. `hopeless` lists the kinds of attempt that have rarely
- * worked.
- */
+/** Returns why the attempt should be skipped, if it should. `hopeless` lists the kinds of attempt that have rarely worked. */
 export function skipReason(own: Profile, peer: Profile, hopeless: readonly string[]): SkipReason | undefined {
   if (!areApart(own, peer)) return undefined
   const outlook = outlookOf(own.nat ?? 'unknown', peer.nat ?? 'unknown')

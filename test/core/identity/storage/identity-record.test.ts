@@ -14,7 +14,13 @@ import {
   sealedBytes,
   sealSecrets,
 } from '../../../../protocol/core/identity/storage/identity-record.ts'
-import { PASSPHRASE_ROUNDS, PASSPHRASE_ROUNDS_MAX, lockBox, type StorageCrypto, unlockBox } from '../../../../protocol/core/identity/storage/passphrase-encryption.ts'
+import {
+  lockBox,
+  PASSPHRASE_ROUNDS,
+  PASSPHRASE_ROUNDS_MAX,
+  type StorageCrypto,
+  unlockBox,
+} from '../../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import { fixedSuite } from '../../crypto/golden.ts'
 
 const subtle = crypto.subtle as unknown as Subtle

@@ -1,10 +1,21 @@
 // One client in one room, with a simulated room. The room can send anything, and records what the
 // checks of the machine’s invariants need.
 
-import { RoomClientMachine, type RoomClientConfig, type RoomClientEffect, type RoomClientInput } from '../../../../protocol/core/room/client/machine.ts'
+import {
+  type RoomClientConfig,
+  type RoomClientEffect,
+  type RoomClientInput,
+  RoomClientMachine,
+} from '../../../../protocol/core/room/client/machine.ts'
 import { framesOf } from '../../../../protocol/core/wire/batch.ts'
-import { decode, encode, type Frame, type RosterMember, type WelcomeFrame } from '../../../../protocol/core/wire/frames.ts'
 import { FRAME } from '../../../../protocol/core/wire/frame-registry.ts'
+import {
+  decode,
+  encode,
+  type Frame,
+  type RosterMember,
+  type WelcomeFrame,
+} from '../../../../protocol/core/wire/frames.ts'
 import { KeptSocketScene } from '../../reconnecting-socket/fake-edge.ts'
 
 export const WELCOME: WelcomeFrame = {

@@ -3,8 +3,12 @@
 import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../../../protocol/core/base/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
+import {
+  PONG_TIMEOUT_MS,
+  RECONNECT_BASE_MS,
+  RECONNECT_MAX_MS,
+} from '../../../../protocol/core/reconnecting-socket/limits.ts'
 import { JOIN_TIMEOUT_MS } from '../../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
-import { PONG_TIMEOUT_MS, RECONNECT_BASE_MS, RECONNECT_MAX_MS } from '../../../../protocol/core/reconnecting-socket/limits.ts'
 import { KEEP_ALIVE_MS, READ_REPORT_BYTES } from '../../../../protocol/core/room/server/limits.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../../../protocol/core/wire/frame-registry.ts'
 import { START_MS } from '../../reconnecting-socket/fake-edge.ts'

@@ -2,7 +2,10 @@
 // renews it before it expires.
 
 import { describe, expect, it } from 'vitest'
-import { PASS_REFUSALS_MAX, PASS_RENEWAL_RETRY_MS } from '../../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import {
+  PASS_REFUSALS_MAX,
+  PASS_RENEWAL_RETRY_MS,
+} from '../../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../../../protocol/core/wire/frame-registry.ts'
 import { START_MS } from '../../reconnecting-socket/fake-edge.ts'
 import { member, Scene } from './fake-room.ts'

@@ -177,7 +177,9 @@ describe('repairs', () => {
 
   it('tells a member what a newcomer has sent while that member was cut off', () => {
     const room = new Room(0).send('a').ada({ kind: 'added', member: 'bob' })
-    expect(room.bob({ kind: 'joinedWhileOffline', member: 'ada' }).after(1_000).received).toEqual(['(missed)'])
+    expect(room.bob({ kind: 'joinedWhileOffline', member: 'ada' }).after(1_000).received).toEqual([
+      '(missed)',
+    ])
   })
 
   it('keeps every frame whose sender still waits, however large they are together', () => {

@@ -11,9 +11,9 @@ import {
   UNREAD_BYTES_CEILING,
   UNREAD_BYTES_MAX,
 } from '../../../../protocol/core/room/server/limits.ts'
-import { encode, type Frame } from '../../../../protocol/core/wire/frames.ts'
-import { FRAME } from '../../../../protocol/core/wire/frame-registry.ts'
 import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX } from '../../../../protocol/core/wire/batch.ts'
+import { FRAME } from '../../../../protocol/core/wire/frame-registry.ts'
+import { encode, type Frame } from '../../../../protocol/core/wire/frames.ts'
 import { expectAgreement, expectClosed, expectGone, Person, Room } from './members.ts'
 
 function two(room = new Room()) {

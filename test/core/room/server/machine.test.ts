@@ -12,8 +12,8 @@ import {
   ROOM_PEERS_MAX,
 } from '../../../../protocol/core/room/server/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../../protocol/core/webrtc/negotiation/limits.ts'
-import { encode } from '../../../../protocol/core/wire/frames.ts'
 import { REFUSAL } from '../../../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../../../protocol/core/wire/frames.ts'
 import { expectAgreement, expectClosed, expectGone, Person, Room } from './members.ts'
 
 function meeting(room = new Room()) {

@@ -8,8 +8,12 @@ import { KEEP_ALIVE_MS } from '../../../../protocol/core/room/server/limits.ts'
 import type { RoomEffect } from '../../../../protocol/core/room/server/machine.ts'
 import type { Member } from '../../../../protocol/core/room/server/member.ts'
 import { framesOf } from '../../../../protocol/core/wire/batch.ts'
+import {
+  type FrameKind,
+  type LeftReason,
+  WIRE_VERSION,
+} from '../../../../protocol/core/wire/frame-registry.ts'
 import { decode, encode, type Frame, type JoinFrame } from '../../../../protocol/core/wire/frames.ts'
-import { type FrameKind, type LeftReason, WIRE_VERSION } from '../../../../protocol/core/wire/frame-registry.ts'
 import { RoomHost, type RoomSocketPort } from '../../../sim/room-host.ts'
 import { describeMember, RosterView } from '../../../sim/roster-view.ts'
 
@@ -40,9 +44,7 @@ export class Room {
     return this.memberOf(person)?.metadata
   }
 
-  /**
-   * Returns everyone whose socket was welcomed and is open at both ends. Every member’s roster must list exactly these.
-   */
+  /** Returns everyone whose socket was welcomed and is open at both ends. Every member’s roster must list exactly these. */
   present(): Person[] {
     return this.people.filter((person) => person.isHere)
   }

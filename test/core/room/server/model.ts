@@ -3,8 +3,8 @@
 
 import fc from 'fast-check'
 import { UNREAD_BYTES_MAX } from '../../../../protocol/core/room/server/limits.ts'
-import { encode, type Frame } from '../../../../protocol/core/wire/frames.ts'
 import { BATCH_FRAMES_MAX } from '../../../../protocol/core/wire/batch.ts'
+import { encode, type Frame } from '../../../../protocol/core/wire/frames.ts'
 import { frameLike } from '../../wire/arbitrary.ts'
 import { Person, type Room } from './members.ts'
 

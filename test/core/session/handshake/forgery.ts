@@ -4,7 +4,7 @@
 
 import { concat, type KemKeyPair, type Suite } from '../../../../protocol/core/crypto/suite.ts'
 import { type Binding, encodeBinding } from '../../../../protocol/core/session/handshake/channel-binding.ts'
-import { boxKeys, NONCE_0, NAME } from '../../../../protocol/core/session/handshake/key-schedule.ts'
+import { boxKeys, NAME, NONCE_0 } from '../../../../protocol/core/session/handshake/key-schedule.ts'
 import {
   type Auth,
   coveredM2,

@@ -4,7 +4,12 @@
 import type { PathName } from '../../../../protocol/core/base/traffic.ts'
 import type { MessageType } from '../../../../protocol/core/session/handshake/layout.ts'
 import type { Role } from '../../../../protocol/core/session/handshake/session.ts'
-import { KeyExchangeMachine, type KeyExchangeEffect, type KeyExchangeInput, type TaskResult } from '../../../../protocol/core/session/key-exchange/machine.ts'
+import {
+  type KeyExchangeEffect,
+  type KeyExchangeInput,
+  KeyExchangeMachine,
+  type TaskResult,
+} from '../../../../protocol/core/session/key-exchange/machine.ts'
 
 export class Script {
   readonly machine: KeyExchangeMachine

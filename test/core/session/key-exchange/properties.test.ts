@@ -4,7 +4,12 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { HANDSHAKE_DROPS } from '../../../../protocol/core/session/handshake/session.ts'
-import { KeyExchangeMachine, type KeyExchangeEffect, type KeyExchangeInput, type TaskResult } from '../../../../protocol/core/session/key-exchange/machine.ts'
+import {
+  type KeyExchangeEffect,
+  type KeyExchangeInput,
+  KeyExchangeMachine,
+  type TaskResult,
+} from '../../../../protocol/core/session/key-exchange/machine.ts'
 
 type Begun = Extract<KeyExchangeEffect, { kind: 'begin' }>
 const TYPES = ['m1', 'm2', 'm3', 'join', 'accept'] as const

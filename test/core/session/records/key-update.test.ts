@@ -85,9 +85,7 @@ describe('key update', () => {
     expect(busy.alice.rekeying.due(0)).toBe(true)
   })
 
-  /**
-   * Returns what an eavesdropper on the offer and the answer can decrypt, given either the old keys or the new secret.
-   */
+  /** Returns what an eavesdropper on the offer and the answer can decrypt, given either the old keys or the new secret. */
   async function eavesdropped(knows: 'the keys before' | 'the fresh secret') {
     let made: Encapsulated | undefined
     const watched: Kem = {

@@ -1,7 +1,11 @@
 // Tests that a peer cannot exhaust the browser’s connections by sending an endless stream of offers.
 
 import { expect, it } from 'vitest'
-import { OFFERS_BURST, OFFERS_PER_SECOND, NegotiationMachine } from '../../../../protocol/core/webrtc/negotiation/machine.ts'
+import {
+  NegotiationMachine,
+  OFFERS_BURST,
+  OFFERS_PER_SECOND,
+} from '../../../../protocol/core/webrtc/negotiation/machine.ts'
 
 it.each([true, false])('accepts only a few offers at a time during a flood (polite: %s)', (polite) => {
   const machine = new NegotiationMachine({ polite, declineReason: () => undefined, random: () => 0.5 })

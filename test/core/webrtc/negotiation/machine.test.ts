@@ -2,7 +2,12 @@
 // protocol/core/webrtc/negotiation/README.md.
 
 import { describe, expect, it } from 'vitest'
-import { ATTEMPT_RETRY_MS, ATTEMPT_TIMEOUT_MS, RESTART_TIMEOUT_MS, SIGNAL_RESEND_MS } from '../../../../protocol/core/webrtc/negotiation/machine.ts'
+import {
+  ATTEMPT_RETRY_MS,
+  ATTEMPT_TIMEOUT_MS,
+  RESTART_TIMEOUT_MS,
+  SIGNAL_RESEND_MS,
+} from '../../../../protocol/core/webrtc/negotiation/machine.ts'
 import { seeded } from '../../link/simulation.ts'
 import { Pair } from './pair.ts'
 

@@ -2,11 +2,14 @@
 // browser creates descriptions, and accepts them only in the right state. It connects when both
 // ends have accepted each other’s description and the network allows it.
 
-import { NegotiationMachine, type NegotiationEffect, type NegotiationInput } from '../../../../protocol/core/webrtc/negotiation/machine.ts'
+import {
+  type NegotiationEffect,
+  type NegotiationInput,
+  NegotiationMachine,
+} from '../../../../protocol/core/webrtc/negotiation/machine.ts'
 import type { DeclineReason } from '../../../../protocol/core/wire/frame-registry.ts'
 import type { SignalFrame } from '../../../../protocol/core/wire/frames.ts'
-
-export const START_MS = 1_700_000_000_000
+import { World } from '../../../sim/simulator.ts'
 
 /** One RTCPeerConnection. */
 interface Browser {
@@ -41,14 +44,7 @@ export class Party {
   }
 }
 
-interface Event {
-  readonly atMs: number
-  readonly order: number
-  readonly run: () => void
-}
-
 export class Pair {
-  nowMs = START_MS
   readonly polite: Party
   readonly other: Party
   network = true
@@ -57,14 +53,17 @@ export class Pair {
   delayMs = 20
   jitterMs = 0
   readonly #random: () => number
-  #events: Event[] = []
-  #order = 0
+  readonly #clock = new World(0)
   #descriptions = 0
 
   constructor(random: () => number = () => 0.5) {
     this.#random = random
     this.polite = new Party('polite', true, random)
     this.other = new Party('other', false, random)
+  }
+
+  get nowMs(): number {
+    return this.#clock.nowMs
   }
 
   get parties(): readonly [Party, Party] {
@@ -95,20 +94,18 @@ export class Pair {
 
   after(ms: number): void {
     const untilMs = this.nowMs + ms
-    for (let wakes = 0; ; ) {
-      this.#events.sort((x, y) => x.atMs - y.atMs || x.order - y.order)
+    for (let steps = 0; ; ) {
+      const beforeMs = this.nowMs
       const wakeAtMs = Math.min(
         ...this.parties.map(({ machine }) => machine.wakeAtMs ?? Number.POSITIVE_INFINITY),
       )
-      const nextMs = Math.min(wakeAtMs, this.#events[0]?.atMs ?? Number.POSITIVE_INFINITY)
-      if (nextMs > untilMs) break
-      wakes = nextMs > this.nowMs ? 0 : wakes + 1
-      if (wakes > 100) throw new Error('a spin')
-      this.nowMs = Math.max(this.nowMs, nextMs)
-      if ((this.#events[0]?.atMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) this.#events.shift()?.run()
-      else this.#wake()
+      if (!this.#clock.step(Math.min(untilMs, Math.max(beforeMs, wakeAtMs)))) {
+        if (wakeAtMs > untilMs) return
+        this.#wake()
+      }
+      steps = this.nowMs > beforeMs ? 0 : steps + 1
+      if (steps > 100) throw new Error('the machines loop without time passing')
     }
-    this.nowMs = untilMs
   }
 
   give(party: Party, input: NegotiationInput): void {
@@ -126,7 +123,7 @@ export class Pair {
       if (wakeAtMs === undefined || wakeAtMs > this.nowMs) continue
       this.give(party, { kind: 'wake' })
       const after = party.machine.wakeAtMs
-      if (after !== undefined && after <= this.nowMs) throw new Error('woken in vain')
+      if (after !== undefined && after <= this.nowMs) throw new Error('a wake did not change the deadline')
     }
   }
 
@@ -194,7 +191,7 @@ export class Pair {
     const { browser } = party
     if (browser === undefined) throw new Error('an effect without a connection')
     browser.busyUntilMs = Math.max(browser.busyUntilMs, this.nowMs) + 1 + this.#random() * 5
-    this.#at(browser.busyUntilMs, () => {
+    this.#clock.at(browser.busyUntilMs, () => {
       if (browser.over) return
       step(browser)
       this.#look()
@@ -205,7 +202,7 @@ export class Pair {
     const connection = party.browser?.id ?? 0
     this.give(party, { kind: 'described', connection, as, round, sdp })
     for (const each of [1, 30]) {
-      this.#at(this.nowMs + each, () => {
+      this.#clock.after(each, () => {
         this.give(party, { kind: 'candidate', connection, candidate: `${party.name} ${each}` })
       })
     }
@@ -217,7 +214,7 @@ export class Pair {
     if (a.agreed === undefined || a.agreed !== b.agreed || a.candidates === 0 || b.candidates === 0) return
     const { agreed } = a
     if (a.connected === agreed) return
-    this.#at(this.nowMs + 100, () => {
+    this.#clock.after(100, () => {
       if (!this.network || a.over || b.over || a.agreed !== agreed || b.agreed !== agreed) return
       for (const party of this.parties) this.#connect(party, agreed)
     })
@@ -247,7 +244,7 @@ export class Pair {
         [5_000, 'disconnected'],
         [15_000, 'failed'],
       ] as const) {
-        this.#at(this.nowMs + ms, () => {
+        this.#clock.after(ms, () => {
           if (browser.over || browser.connected !== undefined || browser.agreed !== agreed) return
           this.give(party, { kind: 'iceState', connection: browser.id, state })
         })
@@ -264,7 +261,7 @@ export class Pair {
     const theirs = peer?.browser
     if (peer === undefined || theirs?.id !== browser.id || theirs.connected === undefined) return
     theirs.connected = undefined
-    this.#at(this.nowMs + this.delayMs, () => {
+    this.#clock.after(this.delayMs, () => {
       if (!theirs.over) this.give(peer, { kind: 'channelsClosed', connection: theirs.id })
     })
   }
@@ -274,13 +271,9 @@ export class Pair {
     const to = from === this.polite ? this.other : this.polite
     for (const chance of [1, this.repeat]) {
       if (this.#random() >= chance || this.#random() < this.loss) continue
-      this.#at(this.nowMs + this.delayMs + this.#random() * this.jitterMs, () => {
+      this.#clock.after(this.delayMs + this.#random() * this.jitterMs, () => {
         this.give(to, { kind: 'signal', frame })
       })
     }
-  }
-
-  #at(atMs: number, run: () => void): void {
-    this.#events.push({ atMs, order: this.#order++, run })
   }
 }

@@ -3,7 +3,10 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { ATTEMPT_RETRY_MAX_MS, ATTEMPT_TIMEOUT_MS } from '../../../../protocol/core/webrtc/negotiation/machine.ts'
+import {
+  ATTEMPT_RETRY_MAX_MS,
+  ATTEMPT_TIMEOUT_MS,
+} from '../../../../protocol/core/webrtc/negotiation/machine.ts'
 import { seeded } from '../../link/simulation.ts'
 import { anyFrame } from '../../wire/arbitrary.ts'
 import { Pair, type Party } from './pair.ts'

@@ -3,7 +3,15 @@
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
 import { type Candidate, type Gathered, natOf } from '../../../../protocol/core/webrtc/paths/nat.ts'
-import { decodeProfile, encodeProfile, PROFILE_SIGNAL, type Profile, skipReason, fastestServer, serversToTime } from '../../../../protocol/core/webrtc/paths/profile.ts'
+import {
+  decodeProfile,
+  encodeProfile,
+  fastestServer,
+  PROFILE_SIGNAL,
+  type Profile,
+  serversToTime,
+  skipReason,
+} from '../../../../protocol/core/webrtc/paths/profile.ts'
 
 const host: Candidate = { type: 'host', address: 'a.local', port: 50_000, foundation: '1' }
 const mapped = (port: number, foundation = '2', address = '203.0.113.7'): Candidate => ({
