@@ -41,4 +41,3 @@ export const LINK_LINGER_MS = LINK_TTL_MS + 60_000
 export const PATH_SILENCE_MIN_MS = 500
 export const PATH_SILENCE_USUAL_MAX_MS = 900
 export const PATH_SILENCE_MS = 1_500
-export const PATH_SILENCE_MS = 1_500

@@ -97,7 +97,7 @@ export class PathChoice {
     this.#comparisons = 0
   }
 
-  /** Counts data of the application, in either direction. */
+  /** Records application data that was sent or received. */
   carried(bytes: number, nowMs: number): void {
     this.#messages++
     this.#isBusy = nowMs - this.#carriedAtMs < COMPARE_OFTEN_MS
