@@ -23,7 +23,7 @@ const subtle = crypto.subtle as unknown as Subtle
 const NO_RESOURCE = new Uint8Array()
 
 export class ProofVerifier {
-  readonly #hash = nativeHash(subtle, keptHmacKeys(subtle, CACHED_KEYS_MAX))
+  readonly #hash = nativeHash(subtle, cachedHmacKeys(subtle, CACHED_KEYS_MAX))
   readonly #secrets: PassSecrets
   readonly #mailbox: Uint8Array
   #ring: KeyRing | undefined

@@ -62,7 +62,7 @@ export async function joinWithPassword(room: ProtectedRoom, owner: BroadcastOwne
 
 /** A member sends its proof before any message. If we have none, it has sent nothing, unless we were cut off. */
 function mayHaveSent({ state, wasInterrupted, member }: PasswordCheck): boolean {
-  return state === 'asked' ? Boolean(wasInterrupted || member.cameWhileAway) : state !== 'different'
+  return state === 'asked' ? Boolean(wasInterrupted || member.joinedWhileOffline) : state !== 'different'
 }
 
 class PasswordFilter implements RoomListener {

@@ -16,7 +16,7 @@ export const BUDGET_SCALE = text<number>(
 export const DEPLOYMENT_BUDGET = { rows: 70_000, bytes: 400 * MB } as const
 /** What one address, or one user of a closed edge, may write in a day. With the upkeep that docs/operations.md lists, it stays below a tenth of the plan. */
 export const PAYER_BUDGET = { rows: 6_000, bytes: 60 * MB } as const
-/** The rows of metrics that a payer may cause in a day, besides its budget. Above: its reports are coalesced into one row a minute. */
+/** The rows of metrics that a payer may cause in a day, besides its budget. Beyond that, its reports are coalesced into one row a minute. */
 export const METRICS_ALLOWANCE_ROWS = 1_000
 /** Bytes that were written and may not have expired yet. The rest of the plan's storage is left for SQLite's overhead. */
 export const STORED_BYTES_MAX = 4_000 * MB

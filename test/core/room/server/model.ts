@@ -92,7 +92,11 @@ export class Conversation {
         for (let i = 0; i < step.times; i++) person.sendsBytes(this.#bytesOf(step.frame))
         return this.#believe(person, [step.frame])
       case 'batch':
-        person.sends({ kind: 'batch', frames: step.frames.map((frame) => this.#bytesOf(frame)) })
+        // A frame's length must fit into two bytes. A batch with a frame of that length is still too large for the room.
+        person.sends({
+          kind: 'batch',
+          frames: step.frames.map((frame) => this.#bytesOf(frame).subarray(0, 0xffff)),
+        })
         return this.#believe(person, step.frames)
     }
     if (person.view.address !== undefined) this.addresses[step.who]!.push(person.view.address)
