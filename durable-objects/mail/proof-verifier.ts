@@ -4,7 +4,7 @@ import { type KeyRing, keyRing, type PassSecrets } from '../../protocol/core/adm
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
-import { nativeHash, cachedHmacKeys } from '../../protocol/core/crypto/webcrypto.ts'
+import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { mailResource, type Proven, senderSource, verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
 import type { MailRefusal, PutRequest } from '../../protocol/mail/frames.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'

@@ -14,9 +14,8 @@ import * as t from '../core/base/codec.ts'
 import type { DropReason } from '../core/base/drops.ts'
 import { toBase64url } from '../core/base/encoding.ts'
 import { framesOf } from '../core/wire/batch.ts'
-import { encode, tryDecode } from '../core/wire/codec.ts'
 import { WIRE_VERSION } from '../core/wire/frame-registry.ts'
-import type { Frame } from '../core/wire/frames.ts'
+import { encode, type Frame, tryDecode } from '../core/wire/frames.ts'
 import { type EnvelopeFrame, encodeMail, type HelloFrame, type MailFrame, tryDecodeMail } from './frames.ts'
 import {
   MAILBOX_ACK_IDS_MAX,

@@ -3,8 +3,8 @@
 
 import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { encode } from '../../protocol/core/wire/frames.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
+import { encode } from '../../protocol/core/wire/frames.ts'
 import { encodeMail, encodePutRequest, MAIL_FRAME, type MailFrame } from '../../protocol/mail/frames.ts'
 import { MAILBOX_FRAME_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { Random } from '../sim/random.ts'

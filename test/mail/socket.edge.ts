@@ -1,9 +1,16 @@
 // A mailbox socket for edge tests, which keeps the received frames in order.
 
 import { framesOf } from '../../protocol/core/wire/batch.ts'
-import { decode, type Frame } from '../../protocol/core/wire/frames.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
-import { decodeMail, encodeMail, type HelloFrame, MAIL_FRAME, type MailFrame, mailSubprotocols } from '../../protocol/mail/frames.ts'
+import { decode, type Frame } from '../../protocol/core/wire/frames.ts'
+import {
+  decodeMail,
+  encodeMail,
+  type HelloFrame,
+  MAIL_FRAME,
+  type MailFrame,
+  mailSubprotocols,
+} from '../../protocol/mail/frames.ts'
 import { type CloseSeen, upgrade } from '../support/edge/socket.ts'
 import { passFor, type TestPass } from '../support/passes.ts'
 import type { MailOwner } from './participants.ts'

@@ -8,12 +8,24 @@
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { PASSWORD_NONCE_BYTES, PASSWORD_SIGNAL, passwordProof, roomPasswordKey } from '../../../protocol/core/crypto/room-password.ts'
+import {
+  PASSWORD_NONCE_BYTES,
+  PASSWORD_SIGNAL,
+  passwordProof,
+  roomPasswordKey,
+} from '../../../protocol/core/crypto/room-password.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { LINK_OVERHEAD_BYTES } from '../../../protocol/core/link/limits.ts'
-import { CHALLENGE_RETRY_MAX_MS, CHALLENGE_RETRY_MS, OTHER_PROOFS_WAIT_MS, PROOF_INTERVAL_MS, PROOF_WAIT_MS, UNPROVEN_BYTES_MAX } from '../../../protocol/core/room/client/limits.ts'
-import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import {
+  CHALLENGE_RETRY_MAX_MS,
+  CHALLENGE_RETRY_MS,
+  OTHER_PROOFS_WAIT_MS,
+  PROOF_INTERVAL_MS,
+  PROOF_WAIT_MS,
+  UNPROVEN_BYTES_MAX,
+} from '../../../protocol/core/room/client/limits.ts'
 import type { BroadcastReport } from '../../../protocol/core/room/client/machine.ts'
+import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import { nowMs } from '../base/clock.ts'
 import type { BroadcastOwner } from './broadcasts.ts'

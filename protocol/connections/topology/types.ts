@@ -9,7 +9,7 @@ export type Role = 'super' | 'hub' | 'leaf'
 export type Seat = 'near' | 'random' | 'super'
 export type Conduct = 'kept' | 'broken' | 'forged'
 
-/** An entry of a group's roster. The edge states place, network and time (core/origin.ts). */
+/** An entry of a group's roster. The edge states place, network and time (core/room/origin.ts). */
 export interface Member {
   readonly peer: string
   readonly place: number

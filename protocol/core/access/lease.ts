@@ -7,7 +7,7 @@ import { DENIED } from '../wire/frame-registry.ts'
 import { type Access, isReadOnly, type Right, userJson } from './access.ts'
 
 export const ACCESS_LEASE_MS = integer(
-  'on a closed edge, sockets stop working within this time after their token expires or the `authorize` hook refuses them, in ms',
+  'On a closed edge, the longest time that a socket keeps working after its token expires or the `authorize` hook refuses it, in ms',
   { default: 60_000, min: 1_000, max: 3_600_000 },
 )
 

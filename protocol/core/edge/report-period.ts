@@ -11,7 +11,7 @@ export const REPORT_EVERY_MS = 180_000
 export const REPORT_EVERY_MIN_MS = 200
 
 export const REPORT_SETTING = integer(
-  'how often clients report their links, in ms. 0 turns all metrics of networks off',
+  'How often clients report their links, in ms. 0 turns off all network metrics',
   { default: REPORT_EVERY_MS, min: 0, max: 3_600_000 },
 )
 

@@ -3,7 +3,6 @@
 
 import { utf8 } from '../base/bytes.ts'
 import { concat, type Hash, SIZES } from '../crypto/suite.ts'
-import { BROADCAST_ROOM } from './key-chain.ts'
 import { BROADCAST_BYTES_MAX, LENGTH_BYTES, PADDED_BYTES_MAX, SEALED_HEADER_BYTES } from './limits.ts'
 
 const BROADCAST_DROPS = [
@@ -98,6 +97,9 @@ export interface ServiceMessage extends Position {
   readonly kind: ServiceKind
   readonly body: Uint8Array
 }
+
+/** Hashed with the network and the room, so that nothing is valid in another room. */
+const BROADCAST_ROOM = utf8('waypost/1 broadcast room')
 
 /** Returns the hash that identifies a room in service messages without revealing its name. */
 export function roomTag(hash: Hash, network: string, room: string): Promise<Uint8Array> {

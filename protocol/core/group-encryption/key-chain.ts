@@ -15,8 +15,6 @@ import { type BroadcastDrop, KEY_ID_BYTES, type Position, type SealedFrame } fro
 export const BROADCAST_STEPS_MAX = 256
 export const BROADCAST_STEPS_MIN = 8
 
-/** Hashed with the network and the room, so that nothing is valid in another room. */
-export const BROADCAST_ROOM = utf8('waypost/1 broadcast room')
 /** Derives the key of one message from a chain key. */
 const BROADCAST_MESSAGE = utf8('waypost/1 broadcast message')
 /** Derives the next chain key from the current one. */

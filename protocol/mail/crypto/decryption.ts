@@ -11,11 +11,35 @@ import * as t from '../../core/base/codec.ts'
 import { equalMacs, type Suite } from '../../core/crypto/suite.ts'
 import { MAIL_CLOCK_SKEW_MS } from '../limits.ts'
 import { type Dropped, dropped, type MailDrop } from './drops.ts'
-import { ADDRESS, ADDRESS_AT, bodyAt, HEADER, hasSlot, headerAt, INITIAL_MESSAGE, INTRODUCTION_AT, type Outside, openBody, readOutside, SLOT_AT, salted } from './envelope.ts'
+import {
+  ADDRESS,
+  ADDRESS_AT,
+  bodyAt,
+  HEADER,
+  hasSlot,
+  headerAt,
+  INITIAL_MESSAGE,
+  INTRODUCTION_AT,
+  type Outside,
+  openBody,
+  readOutside,
+  SLOT_AT,
+  salted,
+} from './envelope.ts'
 import { acceptSession, addressBox, introductionBox } from './initial-message.ts'
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { isZero } from './layout.ts'
-import { canRemember, canRememberSender, consumePrekey, findOneTime, forgetOldPrekeys, isRemembered, keyPairOf, type Prekeys, type SignedPrekey } from './prekeys.ts'
+import {
+  canRemember,
+  canRememberSender,
+  consumePrekey,
+  findOneTime,
+  forgetOldPrekeys,
+  isRemembered,
+  keyPairOf,
+  type Prekeys,
+  type SignedPrekey,
+} from './prekeys.ts'
 import { closeChain, receivingKey, tagOf, turnSecrets } from './ratchet.ts'
 import type { HeaderKeys, ReceivingChain, Session, SessionRecord } from './session.ts'
 import { newSessionRecord, withSession } from './session-record.ts'

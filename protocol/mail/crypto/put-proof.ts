@@ -8,7 +8,7 @@
 // The mailbox does not have to remember used proofs: a replayed proof comes with the same envelope, which the
 // mailbox recognises by its id.
 
-import { checkChallenge, SCOPE, type AdmissionRefusal } from '../../core/admission/challenge.ts'
+import { type AdmissionRefusal, checkChallenge, SCOPE } from '../../core/admission/challenge.ts'
 import { type KeyRing, mac } from '../../core/admission/keys.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from '../../core/admission/proof-of-work.ts'
 import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
@@ -67,7 +67,7 @@ export async function checkAccess(
 
 /**
  * Returns the resource that a stranger's challenge must name. `audience` is the hash of the origin and the
- * network (protocol/core/admission/audience.ts).
+ * network (protocol/core/admission/pass.ts).
  */
 export function mailResource(hash: Hash, audience: Uint8Array, mailbox: Uint8Array): Promise<Uint8Array> {
   return hash.sha256(PROOF_OF_WORK, audience, mailbox)

@@ -6,7 +6,7 @@ const MB = 1_000_000
 
 /** Each of the four limits below is multiplied by this setting. */
 export const BUDGET_SCALE = text<number>(
-  'multiplies the [storage budgets](operations.md#budgets). 1 fits the Free plan. Above a budget: `quota`',
+  'Multiplier for the [storage budgets](operations.md#budgets). 1 fits the Free plan. Writes beyond a budget fail with `quota`',
   '1',
   'must be a number above 0',
   (given) => (Number(given) > 0 && Number.isFinite(Number(given)) ? Number(given) : undefined),

@@ -8,7 +8,14 @@
 //
 // The whole state is one small value, so a draw costs one written row. The ledger charges that row to the payer too.
 
-import { DEPLOYMENT_BUDGET, KEPT_DAYS_MAX, PAYER_BUDGET, STORED_BYTES_MAX, STORED_RESERVE_BYTES, TYPICAL_WRITE } from './limits.ts'
+import {
+  DEPLOYMENT_BUDGET,
+  KEPT_DAYS_MAX,
+  PAYER_BUDGET,
+  STORED_BYTES_MAX,
+  STORED_RESERVE_BYTES,
+  TYPICAL_WRITE,
+} from './limits.ts'
 
 const DAY_MS = 86_400_000
 

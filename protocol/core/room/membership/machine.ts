@@ -20,8 +20,8 @@
 // 3. While a member lacks our newest presence, or we lack its first, we keep trying. So presence converges.
 // 4. Each held message is released or refused exactly once, and those of one sender keep their order.
 
-import { NEVER, MIB } from '../../base/units.ts'
 import type { Machine } from '../../base/machine-interface.ts'
+import { MIB, NEVER } from '../../base/units.ts'
 import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import type { Rejection } from '../../wire/frame-registry.ts'

@@ -20,21 +20,21 @@ export const DEFAULT_ROOM_CONFIG: RoomConfig = {
 }
 
 export const ROOM_SETTINGS = {
-  ROOM_PEERS_MAX: integer('members in one room. Above: `room-full`', {
+  ROOM_PEERS_MAX: integer('Maximum number of members in a room. Further joins are refused with `room-full`', {
     default: limits.ROOM_PEERS_MAX,
     min: 1,
     max: limits.ROOM_PEERS_CEILING,
   }),
-  PRESENCE_TIMEOUT_MS: integer('how long a room keeps a member that stopped pinging, in ms', {
+  PRESENCE_TIMEOUT_MS: integer('How long a room keeps a member that has stopped pinging, in ms', {
     default: limits.PRESENCE_TIMEOUT_MS,
     min: 1_000,
     max: 600_000,
   }),
   ROOM_TOKENS_PER_SECOND: integer(
-    'tokens that each socket can spend. A message costs one, each further frame in it 1/8, a broadcast 1/64 for each member',
+    'Rate limit of each socket, in tokens per second. A message costs one token, each additional frame in it 1/8, and a broadcast 1/64 per member',
     { default: limits.TOKENS_PER_SECOND, min: 1, max: 1_000_000 },
   ),
-  ROOM_BYTES_PER_SECOND: integer('bytes that each socket can send', {
+  ROOM_BYTES_PER_SECOND: integer('Bandwidth limit of each socket, in bytes per second', {
     default: limits.BYTES_PER_SECOND,
     min: KIB,
     max: 2 ** 30,

@@ -2,8 +2,8 @@
 // both paths at the same moment, so a busy page delays both equally. Pings on the relay cost money, so a link sends
 // none while it is nearly idle, or while the relay could not win. See README.md.
 
-import { NEVER, KIB } from '../../base/units.ts'
 import type { PathName } from '../../base/traffic.ts'
+import { KIB, NEVER } from '../../base/units.ts'
 import { silentAfterMs } from '../../link/round-trip.ts'
 
 /** One percent of packet loss counts as this much additional round-trip time. */
