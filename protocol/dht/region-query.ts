@@ -5,21 +5,11 @@
 import { isRegion, milesBetween, REGIONS, type Region } from '../core/edge/regions.ts'
 import { type Given, text } from '../core/edge/settings/setting-types.ts'
 import { type ShardCall, ShardQuery } from './shard-query.ts'
-import type { ShardTreeCache } from './shard-tree.ts'
+import type { ShardSite, ShardTreeCache } from './shard-tree.ts'
 import type { ShardAnswer, ShardRequest } from './types.ts'
 import { hasResult, isWrite } from './types.ts'
 
 // ---- the regions of a deployment, each of which has its own shards and eventually holds every record
-
-export interface ShardSite {
-  /**
-   * Appears in the names of the site's shards. It is empty for the first region, so that adding regions does not rename
-   * existing shards.
-   */
-  readonly region: Region | ''
-  /** Location hint for the site's Durable Objects. Without one, each object is created near its first caller. */
-  readonly hint: Region | undefined
-}
 
 export const ONE_SITE: readonly ShardSite[] = [{ region: '', hint: undefined }]
 

@@ -2,12 +2,23 @@
 // callers cache the splits that they learn from redirects. Shards never merge, so a view with more splits is always the newer
 // one.
 
+import type { Region } from '../core/edge/regions.ts'
 import { bitOf, bitsOf, ROOTS, rootOf } from './key-space.ts'
-import type { ShardSite } from './region-query.ts'
 import type { Key, Moved } from './types.ts'
 
 /** Most splits that are cached per network, enough for two billion records. Beyond this, the cache is cleared and filled again. */
 const DHT_SPLITS_KNOWN_MAX = 4_096
+
+/** A region that holds a copy of the DHT. */
+export interface ShardSite {
+  /**
+   * Appears in the names of the site's shards. It is empty for the first region, so that adding regions does not rename
+   * existing shards.
+   */
+  readonly region: Region | ''
+  /** Location hint for the site's Durable Objects. Without one, each object is created near its first caller. */
+  readonly hint: Region | undefined
+}
 
 export function leavesBelow(prefix: string, splits: ReadonlySet<string>): string[] {
   if (!splits.has(prefix)) return [prefix]

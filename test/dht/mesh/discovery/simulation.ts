@@ -13,6 +13,7 @@ import {
 } from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import { RoutingTable } from '../../../../protocol/dht/mesh/routing-table.ts'
 import { fnv1a, Random } from '../../../sim/random.ts'
+import { World } from '../../../sim/simulator.ts'
 
 export const MESH = 'mesh'
 const LINK_MS = 1_500
@@ -65,11 +66,11 @@ export class Node {
 }
 
 export class MeetingWorld {
-  nowMs = 1_000
+  readonly #world = new World('discovery')
   readonly nodes = new Map<string, Node>()
   readonly #rooms = new Map<Bits, Set<Node>>()
   readonly #random: Random
-  readonly #later: { readonly atMs: number; readonly act: () => void }[] = []
+
   /** How many pairs in ten cannot connect. */
   readonly #unconnectable: number
   lastLink = 0
@@ -77,6 +78,10 @@ export class MeetingWorld {
   constructor(seed: number, unconnectable = 2) {
     this.#random = new Random(`meeting ${seed}`)
     this.#unconnectable = unconnectable
+  }
+
+  get nowMs(): number {
+    return this.#world.nowMs
   }
 
   arrives(place = this.#random.bytes(32)): Node {
@@ -94,10 +99,7 @@ export class MeetingWorld {
   }
 
   runs(ms: number): void {
-    for (const endMs = this.nowMs + ms; this.nowMs < endMs; this.nowMs += TICK_MS) {
-      const due = this.#later.filter(({ atMs }) => atMs <= this.nowMs)
-      for (const one of due) this.#later.splice(this.#later.indexOf(one), 1)
-      for (const { act } of due) act()
+    for (const endMs = this.nowMs + ms; this.nowMs < endMs; this.#world.runs(TICK_MS)) {
       for (const node of [...this.nodes.values()]) {
         if (this.nowMs % REFRESH_MS < TICK_MS) this.gives(node, { kind: 'wanted', buckets: emptyOf(node) })
         if ((node.meeting.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs)
@@ -154,7 +156,7 @@ export class MeetingWorld {
         node.rooms.set(effect.room, { isKeeper: effect.isKeeper })
         node.roomsMost = Math.max(node.roomsMost, node.rooms.size)
         node.entries++
-        return this.#after(ENTER_MS, () => this.#entered(node, effect.room))
+        return void this.#world.after(ENTER_MS, () => this.#entered(node, effect.room))
       case 'leave':
         return this.#leaves(node, effect.room)
       case 'setKeeper': {
@@ -177,7 +179,7 @@ export class MeetingWorld {
       this.unlinks(node, other)
     } else if (effect.kind === 'connect' && this.#canConnect(node, other)) {
       node.making.add(other)
-      this.#after(LINK_MS, () => {
+      this.#world.after(LINK_MS, () => {
         if (this.nodes.get(other.name) === other && this.nodes.get(node.name) === node)
           this.links(node, other)
       })
@@ -211,10 +213,6 @@ export class MeetingWorld {
     const room = this.#rooms.get(bits)
     if (room?.delete(node) !== true) return
     for (const other of room) this.gives(other, { kind: 'gone', room: bits, peer: node.name })
-  }
-
-  #after(ms: number, act: () => void): void {
-    this.#later.push({ atMs: this.nowMs + ms, act })
   }
 }
 
