@@ -1,8 +1,10 @@
 // Limits what other writers can make this client pay for.
 //
-// A writer adopts an edit that it has applied and that the author has not appended in time, because its own edits may depend on it. It
-// then pays for the entry from its own storage budget, whereas live edits cost their author nothing. So each open document has a daily
-// allowance. Above its bytes, edits of others are applied only when they arrive through the log. Above its entries, adoptions are batched.
+// If an author does not append a live edit in time, a writer that has applied it adopts it: it appends the
+// edit itself, because its own edits may depend on it. The adopter pays for that entry from its storage
+// budget, while the live edit cost its author nothing. So each open document has a daily allowance. Once its
+// bytes are used up, other writers' edits are only applied when they arrive through the log. Once its entries
+// are used up, adoptions are batched.
 
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { ADOPT_BATCH_MS, ADOPT_DELAY_MS, ADOPTED_PER_DAY } from '../../protocol/documents/limits.ts'
@@ -34,7 +36,7 @@ export class Adoption {
     return Math.ceil(nowMs / periodMs) * periodMs + this.#delayMs
   }
 
-  /** Makes the edits that are due by then part of the next append. Returns their bytes. */
+  /** Includes the edits that are due by `dueByMs` in the next append, and returns their total size. */
   adopt(dueByMs: number): number {
     let bytes = 0
     for (const pending of this.#device.pending.values()) {
@@ -45,7 +47,7 @@ export class Adoption {
     return bytes
   }
 
-  /** Like `adopt`, and counts the edits against the allowance. */
+  /** Like `adopt`, but also counts the edits against the allowance. */
   adoptAndCount(dueByMs: number): void {
     const bytes = this.adopt(dueByMs)
     this.#used.bytes += bytes

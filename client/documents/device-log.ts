@@ -27,7 +27,7 @@ export interface LogRow extends LogPosition {
 export interface PendingUpdate {
   readonly update: Uint8Array
   readonly coverage: Coverage
-  /** When this client adopts the edit of another writer. It is 0 for its own edits, and for those that it has adopted. */
+  /** When this client will adopt another writer's edit. 0 for its own edits and for those already adopted. */
   dueAtMs: number
 }
 

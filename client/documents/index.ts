@@ -42,11 +42,14 @@ const SYNC_PERIOD_MS = 10 * 60_000
 const LIST_WAIT_MS = 3_000
 
 /**
- * Opens a document, and resolves with the content that this device has. Only the first opening of a link waits for the edge.
+ * Opens a document, and resolves with the content stored on this device. It only waits for the edge the first
+ * time that you open a document's URL.
  *
- * The document reconnects by itself. If the edge or your `token()` refuses the user, `problem` becomes `refused`, and `error` says why.
+ * The document reconnects automatically. If the edge or your `token()` refuses the user, `problem` becomes
+ * `refused` and `error` says why.
  *
- * @throws {WaypostError} `timeout` after `timeoutMs`, or `not-allowed` if a link does not let this identity in.
+ * @throws {WaypostError} `timeout` after `timeoutMs`, or `not-allowed` if the URL does not grant access to
+ * this identity.
  * @example
  * const notes = await openDocument(waypost, 'notes')
  * notes.doc.getText('body').insert(0, 'Works offline.')
@@ -112,8 +115,8 @@ function persistAfterFirstEdit(doc: Y.Doc): void {
 }
 
 /**
- * Resolves to the documents that this identity has opened on any device, the latest first. It waits up to three seconds for the edge, or
- * half of `timeoutMs` if that is less, and then answers with what this device knows.
+ * Lists the documents that this identity has opened on any device, most recent first. It waits for the edge
+ * for up to three seconds (or half of `timeoutMs`, if that is less), and then returns what this device knows.
  *
  * @example
  * for (const { name, link } of await listDocuments(waypost)) console.log(name ?? link)

@@ -185,7 +185,10 @@ export class LogSync {
     return connection ? this.enqueue(() => this.#sendDue(connection, isUrgent), connection) : this.#tasks
   }
 
-  /** Takes roster entries from a peer. They go to the edge at once, because it takes no edit for a roster that it does not have. */
+  /**
+   * Accepts roster entries from a peer, and uploads them immediately because the edge rejects edits for a
+   * roster version that it does not have.
+   */
   addRoster(entries: readonly Uint8Array[], isAllowed: (entry: LogEntry) => boolean): Promise<void> {
     const { membership } = this.#options
     return this.enqueue(async () => {
@@ -305,7 +308,10 @@ export class LogSync {
     }
   }
 
-  /** The edge disagrees with this client's roster. That is only a problem if it still does without the entries that came from peers. */
+  /**
+   * Handles a roster that conflicts with the edge's. This is only an error if the conflict remains after
+   * dropping the entries that came from peers.
+   */
   #rosterFailure(problem: DocumentProblem): SyncFailure {
     return new SyncFailure(this.#options.membership.dropProvisional() ? undefined : problem)
   }

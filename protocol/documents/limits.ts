@@ -40,7 +40,10 @@ export const CHUNK_BYTES = 128 * KIB
 export const LIVE_BYTES_MAX = 64 * KIB
 /** Maximum number of documents in one `POST /v1/documents/sync`, since each wakes a Durable Object. */
 export const SYNC_DOCUMENTS_MAX = 50
-/** Documents that an isolate checks for one address or user. Further ones count as changed, so each costs its caller a request of its own. */
+/**
+ * How many documents an isolate checks for one address or user. Further ones are reported as changed without
+ * a check, so the caller has to spend a request on each.
+ */
 export const SYNC_RATE: Rate = { perSecond: 200 / 3_600, burst: 200 }
 
 /** The edge waits this long for a member's checkpoint before it asks another member. */

@@ -2,7 +2,7 @@
 // change prekeys or sessions.
 
 /** Why the edge rejected a publication, or a sender rejected a bundle. */
-export const PREKEY_DROPS = [
+const PREKEY_DROPS = [
   'malformed', // wrong layout or length
   'wrong-owner', // its identity key is not the mailbox owner's
   'too-early', // dated in the future
@@ -15,7 +15,7 @@ export const PREKEY_DROPS = [
 export type PrekeyDrop = (typeof PREKEY_DROPS)[number]
 
 /** Why the recipient dropped an envelope. */
-export const MAIL_DROPS = [
+const MAIL_DROPS = [
   'malformed', // unknown size or version, or the decrypted content has the wrong layout
   'not-for-us', // matches no session or prekey: misdirected, forged, or from a deleted session
   'unopened', // matches a session or prekey, but was tampered with and cannot be decrypted

@@ -34,7 +34,7 @@ export async function seal(
 }
 
 /** Encrypts with a given encapsulation, which makes the result deterministic. */
-export async function sealWith(
+async function sealWith(
   suite: Suite,
   { ciphertext, sharedSecret }: Encapsulated,
   plaintext: Uint8Array,

@@ -48,7 +48,7 @@ const ONE_TIME = t.record({
 })
 
 export const readHead = (bytes: Uint8Array) => t.tryDecode(HEAD, bytes)
-export const readOneTime = (bytes: Uint8Array) => t.tryDecode(ONE_TIME, bytes)
+const readOneTime = (bytes: Uint8Array) => t.tryDecode(ONE_TIME, bytes)
 export const writeOneTime = (prekey: t.Infer<typeof ONE_TIME>) => t.encode(ONE_TIME, prekey, ONE_TIME_BYTES)
 
 /** Returns the bytes that the owner signs, without the owner's PeerId. */
@@ -94,7 +94,7 @@ type Checking = { readonly hash: Hash; readonly signatures: Pick<Signatures, 've
  * Checks the owner, the validity period and the signature, cheapest first. Returns undefined if all are
  * valid.
  */
-export async function checkHead(
+async function checkHead(
   { hash, signatures }: Checking,
   head: Head,
   owner: Uint8Array,

@@ -35,13 +35,15 @@ describe('mailbox counters', () => {
     })
   })
 
-  it('reports whether anything has been counted since the last check', () => {
+  it('reports a change when an envelope is stored, but not when a put is refused', () => {
     const { machine } = eventful()
     const { events } = machine.counters
     expect(events).toBeGreaterThan(0)
     machine.counters.all()
     expect(machine.counters.events).toBe(events)
-    machine.counters.note('delivered', 'low')
+    machine.counters.noteRefused('bad-proof-of-work')
+    expect(machine.counters.events).toBe(events)
+    machine.counters.note('accepted', 'low')
     expect(machine.counters.events).toBeGreaterThan(events)
   })
 
