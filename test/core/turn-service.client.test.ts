@@ -132,7 +132,7 @@ describe('credentials of Cloudflare’s TURN service', () => {
     ['answers null', 201, 'null'],
     ['gives no list', 201, { iceServers: server }],
     ['gives an empty list', 201, { iceServers: [] }],
-    ['refused to issue credentials', 201, { iceServers: [{ urls: ['turn:turn.cloudflare.com:3478'] }] }],
+    ['gives no credentials', 201, { iceServers: [{ urls: ['turn:turn.cloudflare.com:3478'] }] }],
     ['gives what browsers block alone', 201, { iceServers: [{ ...server, urls: ['turn:t:53'] }] }],
     ['gives URLs of another kind', 201, { iceServers: [{ ...server, urls: ['https://t'] }] }],
     ['goes on without end', 201, ' '.repeat(TURN_UPSTREAM_BYTES_MAX + 1)],
