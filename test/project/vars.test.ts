@@ -71,7 +71,7 @@ describe('the vars of a configuration file', () => {
     const folder = mkdtempSync(join(tmpdir(), 'waypost-toml-'))
     try {
       const wrong = join(folder, 'wrangler.toml')
-      writeFileSync(wrong, 'name = "w"\ncompatibility_date = "2026-10-23"\n[vars]\nSTAMP_BITS = 99\n')
+      writeFileSync(wrong, 'name = "w"\ncompatibility_date = "2026-10-23"\n[vars]\nPROOF_OF_WORK_BITS = 99\n')
       const check = [join(root, 'scripts', 'check-settings.ts'), wrong]
       const { status, stderr } = spawnSync(process.execPath, check, { encoding: 'utf8' })
       expect([status, stderr]).toEqual([

@@ -80,11 +80,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
   const check = async (c: EdgeContext, next: Next) => {
     const problem = problemOf(c.env)
     if (problem !== undefined) return refuse(c, 500, 'misconfigured', problem)
-    for (const stage of REQUEST_CHECKS) {
-      const refusal = await stage(c)
-      if (refusal !== undefined) return refusal
-    }
-    return shedLoad(c, next)
+    return (await firstRefusal(c)) ?? shedLoad(c, next)
   }
 
   app.use(nameRequest, enter, responseHeaders, check, completeAudit)
@@ -119,6 +115,14 @@ function warmUp(app: Hono<Edge>, checkSettings: (env: Env) => unknown): void {
   app.router.match('GET', '/')
   checkSettings({ PASS_SECRET: 'A'.repeat(43) } as Env)
   prepareSuite()
+}
+
+async function firstRefusal(c: EdgeContext): Promise<Response | undefined> {
+  for (const check of REQUEST_CHECKS) {
+    const refusal = await check(c)
+    if (refusal !== undefined) return refusal
+  }
+  return undefined
 }
 
 async function applyFeatureFilters(c: EdgeContext): Promise<Response | undefined> {
