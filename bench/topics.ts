@@ -5,9 +5,9 @@ import type { Subtle } from '../protocol/core/crypto/subtle-crypto.ts'
 import { nativeSignatures } from '../protocol/core/crypto/webcrypto.ts'
 import { identityFromSeed } from '../protocol/core/identity/keys.ts'
 import { FRAME, KEEP_ALIVE_PING, WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'
-import { type SpeakerKey, TopicSignatures } from '../protocol/topics/crypto/signatures.ts'
+import { type SigningSession, TopicSignatures } from '../protocol/topics/crypto/signatures.ts'
 import { encodeFrames, type TopicFrame } from '../protocol/topics/frames.ts'
-import { SPEAKER_LIFETIME_MS, TOPIC_PING_MS } from '../protocol/topics/limits.ts'
+import { PUBLISHER_KEY_LIFETIME_MS, TOPIC_PING_MS } from '../protocol/topics/limits.ts'
 import { messageHeader } from '../protocol/topics/message.ts'
 import { hash, offerOf } from '../test/support/passes.ts'
 import { abreast, type Benchmark, inTurns, median, QUICK, row, sleep } from './benchmark.ts'
@@ -42,20 +42,20 @@ async function subscribe({ side, port }: Server, slot: number): Promise<Socket> 
   return socket
 }
 
-async function makeSpeaker(): Promise<SpeakerKey> {
+async function makePublisherKey(): Promise<SigningSession> {
   const subtle = crypto.subtle as unknown as Subtle
   const suite = { hash, signatures: nativeSignatures(subtle) }
   const { id: bytes, key } = await identityFromSeed(suite, randomBytes(32))
   const signatures = new TopicSignatures(subtle, suite, { network: 'default', name: 'news', tag: '' })
   // An older key, so that the relay does not send it to all.
-  return signatures.makeSpeaker({ bytes, key }, randomBytes(32), Date.now() + SPEAKER_LIFETIME_MS / 2)
+  return signatures.makePublisherKey({ bytes, key }, randomBytes(32), Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2)
 }
 
 /** Returns a function that sends one message after another, and resolves to the server's CPU µs for a delivery. */
 async function audience(server: Server, size: number): Promise<() => Promise<number>> {
   const sockets = await abreast([...Array(size).keys()], 20, (slot) => subscribe(server, slot))
   const [publisher, ...others] = sockets as [Socket, ...Socket[]]
-  const { speaker, sign } = await makeSpeaker()
+  const { publisherKey, sign } = await makePublisherKey()
   let missing = 0
   let allHeard = () => {}
   for (const socket of others)
@@ -64,9 +64,9 @@ async function audience(server: Server, size: number): Promise<() => Promise<num
     const flags = { priority: 'normal', isReliable: true, isCompressed: false } as const
     const costs: number[] = []
     for (let i = 0; i <= MESSAGES_PER_ROUND; i++) {
-      const message = await sign(messageHeader(speaker.session, Date.now(), flags), randomBytes(BODY_BYTES))
+      const message = await sign(messageHeader(publisherKey.session, Date.now(), flags), randomBytes(BODY_BYTES))
       const frames: TopicFrame[] = [
-        ...(i === 0 ? [{ kind: 'speaker', speaker } as const] : []),
+        ...(i === 0 ? [{ kind: 'publisherKey', publisherKey } as const] : []),
         { kind: 'message', message },
       ]
       const before = cpuMilliseconds(server.pid)

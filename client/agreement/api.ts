@@ -4,24 +4,42 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { CallOptions, Closable, On, PeerId } from '../core/index.ts'
 
 export interface AgreementOptions<Value = unknown> extends CallOptions {
-  /** The agreement to expect, from an invitation. Any other is refused, and none is founded. */
+  /**
+   * The id of the agreement to expect, usually from an invitation. If it is set, any other agreement is
+   * refused and no new one is founded.
+   */
   readonly id?: string
-  /** The first members. An agreement that was founded with others is refused. Without it, the founder is the only first member. */
+  /**
+   * The initial members. An agreement that was founded with different members is refused. By default, the
+   * founder is the only initial member.
+   */
   readonly members?: readonly PeerId[]
-  /** Says whether we vote for another member's proposal. It may ask the user. Default: yes, except to a network's `supernodes`. */
+  /**
+   * Decides whether we vote for another member's proposal, for example by asking the user. By default we
+   * approve everything except changes to a network's `supernodes`.
+   */
   approve?(proposal: OpenProposal<Value | readonly PeerId[]>): boolean | Promise<boolean>
 }
 
 export interface Agreement<Value = unknown> extends Closable {
-  /** The hash of the founding. Proofs are checked against it. */
+  /** The hash of the founding record. Pass it to `verifyDecision` to check a proof. */
   readonly id: string
-  /** `halted` while too few members can be reached. Decisions stay readable. */
+  /**
+   * The state is `halted` while too few members are reachable for a quorum. Existing decisions stay readable.
+   */
   readonly state: 'ready' | 'halted' | 'closed'
   /** The peers that vote. */
   readonly members: readonly PeerId[]
-  /** Resolves when the value is final. Rejects with `declined` if another proposal for the key wins. After `timeout` it can still become final. */
+  /**
+   * Proposes a value for a key, and resolves once the members have made it final.
+   *
+   * @throws {WaypostError} `declined` if another proposal for the key wins. After a `timeout`, the proposal
+   * may still become final.
+   * @example
+   * const decision = await agreement.propose('winner', 'ada')
+   */
   propose(key: string, value: Value, options?: CallOptions): Promise<Decision<Value>>
-  /** Proposes the whole new list of members, at most 500. The old members decide. */
+  /** Proposes a complete new list of up to 500 members. The current members vote on it. */
   updateMembers(members: readonly PeerId[], options?: CallOptions): Promise<Decision<readonly PeerId[]>>
   /** Returns the newest decision for a key. */
   get(key: string): Decision<Value> | undefined
@@ -29,11 +47,14 @@ export interface Agreement<Value = unknown> extends Closable {
 }
 
 export interface AgreementEvents<Value = unknown> {
-  /** Also for the key `members`. */
+  /** Emitted for every decision, including changes to `members`. */
   decision(decision: Decision<Value | readonly PeerId[]>): void
-  /** `error` says why an agreement closed that we did not close. */
+  /** If the agreement closed without our asking, `error` gives the reason. */
   state(state: Agreement['state'], error?: WaypostError): void
-  /** The edge has lied, or is full. `evidence` has two offers that it signed for one number, or is empty. */
+  /**
+   * The edge has misbehaved, or its storage for this agreement is full. If it signed two conflicting offers,
+   * `evidence` holds both.
+   */
   problem(error: WaypostError, evidence: readonly Uint8Array[]): void
 }
 
@@ -42,7 +63,7 @@ export interface Proposal<Value = unknown> {
   readonly key: string
   readonly value: Value
   readonly proposer: PeerId
-  /** By the proposer's clock, which may be wrong. */
+  /** The time on the proposer's clock, which may be wrong. */
   readonly time: Date
 }
 
@@ -52,13 +73,16 @@ export interface OpenProposal<Value = unknown> extends Proposal<Value> {
 }
 
 export interface VerifiedDecision<Value = unknown> extends Proposal<Value> {
-  /** Decisions count from 1. A higher number is newer. */
+  /** Decisions are numbered consecutively, starting at 1. */
   readonly number: number
 }
 
 export interface Decision<Value = unknown> extends VerifiedDecision<Value> {
-  /** For `verifyDecision(proof, agreement.id)`. */
+  /** A proof that anyone can check offline with `verifyDecision(proof, agreement.id)`. */
   readonly proof: Uint8Array<ArrayBuffer>
-  /** Returns a shorter proof, for `verifyDecision(proof, id)`. `id` is that of an earlier `members` decision. */
+  /**
+   * Returns a shorter proof that starts at an earlier `members` decision with this id. Check it with
+   * `verifyDecision(proof, id)`.
+   */
   proofSince(id: string): Uint8Array<ArrayBuffer>
 }

@@ -1,4 +1,3 @@
-// Turns vertices and certificates into what applications see, and builds the proofs.
 
 import { encodeProof } from '../../protocol/agreement/crypto/signatures.ts'
 import { copyOfValue } from '../../protocol/agreement/crypto/wire.ts'
@@ -10,7 +9,10 @@ export function proposalOf(vertex: Vertex): Proposal {
   return { id, key, value: copyOfValue(vertex), proposer, time: new Date(timeMs) }
 }
 
-/** `all` has the certificates in the order of their numbers. */
+/**
+ * Converts a certificate into the application's view of a decision. `all` holds every certificate, ordered by
+ * number.
+ */
 export function decisionOf(
   founding: Vertex,
   all: readonly Certificate[],

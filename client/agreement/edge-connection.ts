@@ -1,18 +1,19 @@
-// Keeps the socket to an agreement's log open.
 
-import { decodeEdgeFrame, type Welcome } from '../../protocol/agreement/crypto/wire.ts'
+import { tryDecode } from '../../protocol/core/base/codec.ts'
+import { EDGE_FRAME, type EdgeFrame } from '../../protocol/agreement/crypto/wire.ts'
 import { AGREEMENT_PING_MS } from '../../protocol/agreement/limits.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { FRAME, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
 import type { FeatureHost, FeatureSocket } from '../core/index.ts'
 
 export interface EdgeListener {
-  received(frame: Welcome | readonly Uint8Array[]): void
+  received(frame: EdgeFrame): void
   lost(): void
-  /** The last call. */
+  /** The socket has closed for good. No further calls follow. */
   ended(error: WaypostError): void
 }
 
+/** Creates the reconnecting socket to the agreement's log at the edge. */
 export function edgeConnection(
   host: FeatureHost,
   room: string,
@@ -24,29 +25,20 @@ export function edgeConnection(
     path,
     room,
     received: (bytes) => {
-      // After reconnecting, we would only send the refused proposal again.
+      // Reconnecting is pointless, because we would just resend the refused proposal.
       if (bytes[0] === FRAME.refusal && bytes[1] === REFUSAL.quota) {
         socket.close()
         return listener.ended(
           new WaypostError('quota', 'the edge cannot store the agreement, because a quota is used up'),
         )
       }
-      const frame = tryDecode(bytes)
-      if (frame === undefined) return
-      if (!Array.isArray(frame)) socket.accepted(AGREEMENT_PING_MS, frame.pass)
+      const frame = tryDecode(EDGE_FRAME, bytes)
+      if (frame === undefined) return // Other refusals are followed by a close with the same code.
+      if (frame.kind === 'welcome') socket.accepted(AGREEMENT_PING_MS, frame.pass)
       listener.received(frame)
     },
     lost: () => listener.lost(),
     ended: (error) => listener.ended(error),
   })
   return socket
-}
-
-/** A refusal is a frame of the core. The close that follows it says the same. */
-function tryDecode(bytes: Uint8Array): Welcome | Uint8Array[] | undefined {
-  try {
-    return decodeEdgeFrame(bytes)
-  } catch {
-    return undefined
-  }
 }

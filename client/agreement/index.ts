@@ -1,5 +1,6 @@
 // `waypost/agreement`: final decisions of the members of a room or a network, with proofs that verify offline.
 
+import { within } from '../core/index.ts'
 import { checkProof, passwordTag } from '../../protocol/agreement/crypto/signatures.ts'
 import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -19,7 +20,7 @@ import {
 import type { Agreement, AgreementOptions, VerifiedDecision } from './api.ts'
 import { proposalOf } from './decisions.ts'
 import { OpenAgreement, type Place } from './open-agreement.ts'
-import { checkMembers, isPeerList, within } from './proposals.ts'
+import { checkMembers, isPeerList, timeoutError } from './proposals.ts'
 
 export type {
   Agreement,
@@ -36,13 +37,20 @@ type AnyRoom = Pick<Room, 'name' | 'state' | 'on'>
 /** The open agreements of each client, by room. */
 const clients = new WeakMap<FeatureHost, Map<string, OpenAgreement>>()
 
-/** Opens the agreement of a room, and founds it if the room has none. For a client, it opens the agreement of its network. */
+/**
+ * Opens a room's agreement, founding it if the room has none. If you pass the client instead of a room, it
+ * opens the network-wide agreement.
+ *
+ * @example
+ * const agreement = await openAgreement(room, { members: [waypost.id, friend.id] })
+ * agreement.on('decision', ({ key, value }) => console.log(key, value))
+ */
 export async function openAgreement<Value = unknown>(
   of: AnyRoom | Waypost,
   options: AgreementOptions<Value> = {},
 ): Promise<Agreement<Value>> {
   checkOptions('openAgreement', options, ['id', 'members', 'approve', 'timeoutMs', 'signal'])
-  // An id that is missing by mistake must not accept any agreement.
+  // An `id` that is undefined by mistake must not make us accept whichever agreement exists.
   if ('id' in options) checkId('openAgreement', options.id)
   if (options.members !== undefined) checkMembers('openAgreement', options.members)
   if (typeof (options.approve ?? checkId) !== 'function')
@@ -59,12 +67,12 @@ export async function openAgreement<Value = unknown>(
   const open = agreementsOf(host)
   const name = room?.name ?? NETWORK_ROOM
   if (open.has(name))
-    throw new RangeError(`openAgreement: the agreement of '${name}' is open already; close it first`)
+    throw new RangeError(`openAgreement: the agreement of '${name}' is already open; close it first`)
   const place =
     room === undefined
       ? networkPlace(of as Waypost, host)
       : roomPlace(room, (error) => void agreement.close(error))
-  // A large room has no link to most members, so no link changes when they come or go.
+  // In a large room we have no link to most members, so link events alone would miss their joins and leaves.
   const stops = (['join', 'leave'] as const).map((event) => room?.on(event, () => agreement.updateState()))
   const release = () => {
     for (const stop of stops) stop?.()
@@ -74,16 +82,25 @@ export async function openAgreement<Value = unknown>(
   const agreement = new OpenAgreement(host, { ...place, tag, release }, options as AgreementOptions)
   open.set(name, agreement)
   try {
-    const hint = () =>
-      (agreement.edge.cause as Error | undefined)?.message ?? 'A long history needs a larger `timeoutMs`.'
-    return (await within('opening the agreement', agreement.start(), options, hint)) as Agreement<Value>
+const what = 'opening the agreement'
+const late = () => {
+const cause = agreement.edge.cause as Error | undefined
+return timeoutError(what, options, cause?.message ?? 'A long history needs a larger `timeoutMs`.')
+}
+return (await within(what, { ...options, closed: host.signal, late }, () => agreement.start())) as Agreement<Value>
   } catch (error) {
     await agreement.close()
     throw error
   }
 }
 
-/** Checks a proof without any connection. `id` is that of the agreement, or the one given to `proofSince`. Rejects with `unverified`. */
+/**
+ * Verifies a decision's proof offline. `id` is the agreement's id, or the id that was passed to `proofSince`.
+ *
+ * @throws {WaypostError} `unverified` if the proof is invalid.
+ * @example
+ * const { key, value } = await verifyDecision(decision.proof, agreement.id)
+ */
 export async function verifyDecision<Value = unknown>(
   proof: Uint8Array,
   id: string,
@@ -92,13 +109,13 @@ export async function verifyDecision<Value = unknown>(
   checkId('verifyDecision', id)
   const certificate = await checkProof(await openSuite(), proof.slice(), id)
   if (certificate === undefined)
-    throw new WaypostError('unverified', 'this is no valid proof for this agreement')
+    throw new WaypostError('unverified', 'the proof is not valid for this agreement')
   return { ...proposalOf(certificate.vertex), number: certificate.number } as VerifiedDecision<Value>
 }
 
 function checkId(what: string, id: unknown): void {
   if (typeof id !== 'string' || !/^[\w-]{43}$/.test(id))
-    throw new TypeError(`${what}: id must be the \`id\` of an agreement, 43 characters`)
+    throw new TypeError(`${what}: id must be the \`id\` of an agreement, which has 43 characters`)
 }
 
 async function tagOf({ suite, network }: FeatureHost, room: string, password: string): Promise<string> {
@@ -110,7 +127,7 @@ function roomPlace(room: AnyRoom, closed: (error?: WaypostError) => void): Omit<
   const access = accessOf(room, 'openAgreement')
   return {
     name: room.name,
-    tabs: () => access.members,
+    endpoints: () => access.members,
     requireSend: access.requireSend,
     enforce({ key }, ledger) {
       if (key.startsWith('ban/'))
@@ -122,12 +139,14 @@ function roomPlace(room: AnyRoom, closed: (error?: WaypostError) => void): Omit<
 
 function networkPlace(waypost: Waypost, host: FeatureHost): Omit<Place, 'tag'> {
   host.edges.forgetRefusal()
-  const room = host.rooms.join(NETWORK_ROOM, Number.POSITIVE_INFINITY) // The agreement's own timeout ends it.
+  // Joining needs no timeout of its own, because `openAgreement` has one.
+  const room = host.rooms.join(NETWORK_ROOM, Number.POSITIVE_INFINITY)
   return {
     name: NETWORK_ROOM,
-    tabs: () => room.members,
+    endpoints: () => room.members,
     enforce({ key, value }) {
-      // A modified client may have proposed an invalid list. The call fails only if its code cannot be loaded.
+      // A modified client may have proposed an invalid list. `configure` fails only if its code cannot be
+      // loaded.
       if (key === 'supernodes')
         configure(waypost, { supernodes: isPeerList(value) ? value : [] }).catch(
           host.reportFailure('applying the supernodes'),

@@ -1,5 +1,8 @@
-// Runs the member machine in a client: checks what arrives, signs votes, and stores what it signed. One task runs at a time.
+// Hosts the member machine in a client. It verifies incoming messages, signs votes, and stores what it has
+// signed. Tasks run one at a time.
 
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import * as t from '../../protocol/core/base/codec.ts'
 import { checkMessage, signBallot, signersOf } from '../../protocol/agreement/crypto/signatures.ts'
 import { decodeMessage, encodeMessage } from '../../protocol/agreement/crypto/wire.ts'
 import { type Epoch, Ledger } from '../../protocol/agreement/ledger.ts'
@@ -27,17 +30,20 @@ import {
 } from '../core/index.ts'
 
 export type Report =
-  | Extract<MemberEffect, { kind: 'ask' | 'decided' | 'closed' | 'accuse' }>
+  | Extract<MemberEffect, { kind: 'requestApproval' | 'decided' | 'closed' | 'accuse' }>
   | Extract<Message, { kind: 'head' }>
 
 export interface MemberOwner {
-  /** The other tabs in the room. */
-  tabs(): readonly Endpoint[]
+  /** The other endpoints in the room. */
+  endpoints(): readonly Endpoint[]
   send(to: Endpoint | typeof EDGE, bytes: Uint8Array): void
   report(report: Report): void
-  /** A task failed, most likely the storage. The member has stopped. */
+  /** A task failed, most likely a storage write. The member has stopped voting. */
   failed(cause: unknown): void
 }
+
+/** The stored form of a `VotingRecord`. `voted` and `lock` are empty if the record has none. */
+const RECORD = t.record({ number: t.u32, round: t.u32, voted: t.sized(t.text, t.u8), lock: t.rest })
 
 export class Member {
   readonly machine: MemberMachine
@@ -46,7 +52,7 @@ export class Member {
   readonly #host: FeatureHost
   readonly #owner: MemberOwner
   readonly #storage: Storage
-  /** The number of the last decision that was read from the storage. */
+  /** The number of the last decision that was loaded from storage. */
   #loaded = 0
   readonly #unchecked = new Map<string, number>()
   #queue: Promise<unknown> = Promise.resolve()
@@ -60,12 +66,12 @@ export class Member {
     this.#storage = storageBelow(host.storage, `${founding.id}/`)
     this.machine = new MemberMachine(host.self.id, new Ledger(founding), Math.random)
     this.signers = this.machine.ledger.epoch
-    this.#inTurn(() => this.#drawSigners().then(() => this.#loadDecisions()))
-    // Tabs of one identity share their key. Only the tab with the lock votes.
+    this.#enqueue(() => this.#drawSigners().then(() => this.#loadDecisions()))
+    // Tabs with the same identity share a key, so only the tab that holds this lock may vote.
     this.#storage.lock('voting').then((unlock) => {
       if (this.#isClosed) return unlock()
       this.#unlock = unlock
-      this.#inTurn(async () => {
+      this.#enqueue(async () => {
         await this.#loadDecisions()
         await this.#dispatch({ kind: 'restore', record: await this.#loadRecord() })
       })
@@ -73,7 +79,7 @@ export class Member {
   }
 
   dispatch(input: MemberInput): void {
-    this.#inTurn(() => this.#dispatch(input))
+    this.#enqueue(() => this.#dispatch(input))
   }
 
   receive(from: string, bytes: Uint8Array): void {
@@ -81,7 +87,7 @@ export class Member {
     const waiting = this.#unchecked.get(from) ?? 0
     if (from !== EDGE && waiting >= UNCHECKED_FRAMES_MAX) return this.#host.dropped('rate-limited')
     this.#unchecked.set(from, waiting + 1)
-    this.#inTurn(async () => {
+    this.#enqueue(async () => {
       const left = (this.#unchecked.get(from) ?? 1) - 1
       if (left === 0) this.#unchecked.delete(from)
       else this.#unchecked.set(from, left)
@@ -93,7 +99,7 @@ export class Member {
     })
   }
 
-  /** Resolves when another tab may vote. */
+  /** Resolves once the voting lock has been released to other tabs. */
   async close(): Promise<void> {
     this.#isClosed = true
     await this.#queue
@@ -101,7 +107,7 @@ export class Member {
     this.#unlock?.()
   }
 
-  #inTurn(task: () => Promise<void>): void {
+  #enqueue(task: () => Promise<void>): void {
     this.#queue = this.#queue
       .then(() => (this.#isClosed ? undefined : task()))
       .catch((cause) => {
@@ -144,7 +150,7 @@ export class Member {
     const isFor = (peer: string) =>
       to === peer || to === EVERYONE || (to === MEMBERS && ledger.epoch.has(peer))
     const bytes = encodeMessage(message)
-    for (const tab of this.#owner.tabs()) if (isFor(tab.id)) this.#owner.send(tab, bytes)
+    for (const endpoint of this.#owner.endpoints()) if (isFor(endpoint.id)) this.#owner.send(endpoint, bytes)
     if (isFor(self)) this.dispatch({ kind: 'message', from: self, message })
   }
 
@@ -166,12 +172,13 @@ export class Member {
       await this.#storage.commit(new Map([[`decisions/${certificate.number}`, encodeMessage(certificate)]]))
   }
 
-  /** Also finds those that another tab has stored meanwhile. */
+  /** Loads stored decisions, including any that another tab has stored in the meantime. */
   async #loadDecisions(): Promise<void> {
     const after = `decisions/${this.machine.ledger.number - 1}`
     for (const [, bytes] of await this.#storage.list('decisions/', { after })) {
       const message = (await decodeMessage(this.#host.suite.hash, bytes)) as Certificate
-      // Another tab may have stored a later checkpoint. Its certificates do not follow these members.
+      // Another tab may have stored a later checkpoint, whose certificates were not signed by our current
+      // members.
       if (message.votes.length !== this.machine.ledger.epoch.signaturesFor('commit')) return
       this.#loaded = message.number
       await this.#dispatch({ kind: 'message', from: EDGE, message })
@@ -179,17 +186,15 @@ export class Member {
   }
 
   #saveRecord({ number, round, voted = '', lock }: VotingRecord): Promise<void> {
-    const writer = new Writer().u32(number).u32(round).u8(voted.length).text(voted)
-    if (lock !== undefined) writer.bytes(encodeMessage(lock))
-    return this.#storage.commit(new Map([['record', writer.done()]]))
+const record = { number, round, voted, lock: lock === undefined ? NO_BYTES : encodeMessage(lock) }
+return this.#storage.commit(new Map([['record', t.encode(RECORD, record)]]))
   }
 
   async #loadRecord(): Promise<VotingRecord> {
     const bytes = await this.#storage.get('record')
     if (bytes === undefined) return { number: 0, round: 0 }
-    const reader = new Reader(bytes)
-    const [number, round, voted] = [reader.u32(), reader.u32(), reader.text(reader.u8()) || undefined]
-    const lock = reader.remaining > 0 ? await decodeMessage(this.#host.suite.hash, reader.rest()) : undefined
-    return { number, round, voted, lock: lock as Certificate | undefined }
+const { number, round, voted, lock } = t.decode(RECORD, bytes)
+const certificate = lock.length > 0 ? await decodeMessage(this.#host.suite.hash, lock) : undefined
+return { number, round, voted: voted || undefined, lock: certificate as Certificate | undefined }
   }
 }

@@ -1,4 +1,5 @@
-// An agreement that this client has open. It finds or founds the agreement at the edge, and connects the member to the application.
+// An agreement that this client has open. It loads or founds the agreement at the edge, and exposes the member
+// through the public API.
 
 import { isSignedFor, roomHash, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { decodeVertex, encodeMessage, idBytes, type Welcome } from '../../protocol/agreement/crypto/wire.ts'
@@ -29,12 +30,15 @@ export interface Place {
   readonly name: string
   /** Derived from the room's password. Empty without one. */
   readonly tag: string
-  tabs(): readonly Endpoint[]
-  /** Throws if this user may only read. The edge never makes such a user a member of a network's agreement. */
+  endpoints(): readonly Endpoint[]
+  /**
+   * Throws if this user has read-only access. Networks need no check, because the edge never makes such a
+   * user a member.
+   */
   requireSend?(): void
-  /** Acts on a new decision: a room hides banned peers, and a network takes its supernodes. */
+  /** Applies a new decision: a room hides banned peers, and a network adopts the new supernodes. */
   enforce(decision: Decision, ledger: Ledger): void
-  /** The agreement has closed. */
+  /** Called when the agreement has closed. */
   release(): void
 }
 
@@ -46,7 +50,7 @@ export class OpenAgreement {
   readonly #opening = Promise.withResolvers<Agreement>()
   readonly #listeners = new Listeners<AgreementEvents>('agreement', ['decision', 'state', 'problem'])
   readonly #newest = new Map<string, Decision>()
-  /** Undefined until the founding is known. */
+  /** Undefined until we have the founding record. */
   #parts: { readonly member: Member; readonly proposals: Proposals } | undefined
   #frames: Promise<unknown> = Promise.resolve()
   #state: Agreement['state'] = 'halted'
@@ -58,20 +62,20 @@ export class OpenAgreement {
     this.#host = host
     this.#place = place
     this.#options = options
-    const inTurn = (task: () => unknown) => {
+    const enqueue = (task: () => unknown) => {
       this.#frames = this.#frames
         .then(() => this.#state !== 'closed' && task())
         .catch((error) => this.close(error))
     }
     this.edge = edgeConnection(host, place.name, place.tag, {
       received: (frame) =>
-        inTurn(() => ('edge' in frame ? this.#welcomed(frame) : this.#receiveBatch(frame))),
-      lost: () => inTurn(() => this.#setConnected(false)),
+        enqueue(() => (frame.kind === 'welcome' ? this.#welcomed(frame) : this.#receiveBatch(frame.messages))),
+      lost: () => enqueue(() => this.#setConnected(false)),
       ended: (error) => void this.close(error),
     })
   }
 
-  /** Resolves when all decisions that the edge has are verified. */
+  /** Resolves once all decisions stored at the edge have been verified. */
   start(): Promise<Agreement> {
     this.edge.start()
     return this.#opening.promise
@@ -86,19 +90,19 @@ export class OpenAgreement {
 
   /** Users without the right `send` only follow the decisions. */
   get #voters(): readonly Endpoint[] {
-    return this.#place.tabs().filter((tab) => !lacks(tab, DENIED.send))
+    return this.#place.endpoints().filter((endpoint) => !lacks(endpoint, DENIED.send))
   }
 
   updateState(): void {
     const member = this.#parts?.member
     if (member === undefined || this.#state === 'closed') return
     const { epoch } = member.machine.ledger
-    const reached = this.#voters.filter((tab) => this.#isConnected || this.#host.links.of(tab)?.isReachable)
+    const reached = this.#voters.filter((endpoint) => this.#isConnected || this.#host.links.of(endpoint)?.isReachable)
     const present = [...new Set([this.#host.self.id, ...reached.map(({ id }) => id)])]
     const hasQuorum =
       present.filter((peer) => epoch.has(peer)).length >= epoch.quorum &&
       present.filter((peer) => member.signers.has(peer)).length >= epoch.signaturesFor('commit')
-    this.#become(hasQuorum && (this.#isConnected || !epoch.isLarge) ? 'ready' : 'halted')
+    this.#setState(hasQuorum && (this.#isConnected || !epoch.isLarge) ? 'ready' : 'halted')
   }
 
   close(error?: WaypostError): Promise<void> {
@@ -106,14 +110,14 @@ export class OpenAgreement {
     const reason = error ?? new WaypostError('closed', 'the agreement is closed', { hint: 'Open it again.' })
     this.#closing = this.#parts?.member.close() ?? Promise.resolve()
     this.#place.release()
-    this.#become('closed', error)
+    this.#setState('closed', error)
     this.edge.close()
     this.#parts?.proposals.close(reason)
     this.#opening.reject(reason)
     return this.#closing
   }
 
-  #become(state: Agreement['state'], error?: WaypostError): void {
+  #setState(state: Agreement['state'], error?: WaypostError): void {
     if (state === this.#state) return
     this.#state = state
     this.#listeners.emit('state', state, error)
@@ -160,9 +164,9 @@ export class OpenAgreement {
     }
     const error = new WaypostError(
       'unverified',
-      `the edge has ${founding ? 'another' : 'no'} agreement for '${this.#place.name}'`,
+      `the edge has ${founding ? 'a different' : 'no'} agreement for '${this.#place.name}'`,
       {
-        hint: 'Check `id` and `members`. If they are right, a stranger founded first, the agreement was deleted, or the edge lies.',
+        hint: 'Check `id` and `members`. If they are correct, a stranger founded the agreement first, it was deleted, or the edge is misbehaving.',
       },
     )
     if (this.#parts === undefined) throw error
@@ -170,7 +174,10 @@ export class OpenAgreement {
     this.#listeners.emit('problem', error, [])
   }
 
-  /** A stranger that founded first could forge proofs, whatever members it added later. */
+  /**
+   * Checks the initial members, because a stranger who founded the agreement first could forge proofs even
+   * after adding other members.
+   */
   #hasFirstMembers({ value }: Vertex): boolean {
     const { members } = this.#options
     return (
@@ -182,10 +189,10 @@ export class OpenAgreement {
   #begin(founding: Vertex): { member: Member; proposals: Proposals } {
     const prefix = idBytes(founding.id)
     const member = new Member(this.#host, founding, {
-      tabs: () => this.#place.tabs(),
+      endpoints: () => this.#place.endpoints(),
       send: (to, bytes) => {
         if (to === EDGE) this.edge.send(bytes)
-        // The machine repeats what gets lost.
+        // A failed send is harmless, because the machine resends whatever gets lost.
         else
           this.#host
             .send(to, concat([prefix, bytes]), { priority: 'high', mayHandshake: true })
@@ -202,8 +209,8 @@ export class OpenAgreement {
   #report(member: Member, proposals: Proposals, report: Report): void {
     const { ledger, decisions } = member.machine
     switch (report.kind) {
-      case 'ask':
-        return void proposals.ask(report.vertex)
+      case 'requestApproval':
+        return void proposals.requestApproval(report.vertex)
       case 'closed':
         return proposals.refused(report.vertex, report.objection)
       case 'head':
@@ -216,7 +223,7 @@ export class OpenAgreement {
       case 'accuse': {
         const problem = `the edge signed two offers for decision ${report.offers[0].number}`
         const error = new WaypostError('unverified', problem, {
-          hint: 'Decisions are still safe. Tell the operator of the edge.',
+          hint: 'Decisions are still safe. Report this to the operator of the edge.',
         })
         return void this.#listeners.emit('problem', error, report.offers.map(encodeMessage))
       }
@@ -234,10 +241,10 @@ export class OpenAgreement {
   #api({ machine: { ledger } }: Member, proposals: Proposals): Agreement {
     const open = this
     const close = () => this.close()
-    const propose = (what: string, key: string, value: unknown, limits: CallOptions = {}) => {
-      checkOptions(what, limits, ['timeoutMs', 'signal'])
+    const propose = (what: string, key: string, value: unknown, callOptions: CallOptions = {}) => {
+      checkOptions(what, callOptions, ['timeoutMs', 'signal'])
       this.#place.requireSend?.()
-      return proposals.propose(key, value, limits)
+      return proposals.propose(key, value, callOptions)
     }
     return {
       id: ledger.founding.id,
@@ -247,12 +254,12 @@ export class OpenAgreement {
       get members() {
         return ledger.epoch.members.filter((peer) => !ledger.isOfNetwork || peer !== ledger.edge)
       },
-      propose: async (key, value, limits) => {
+      propose: async (key, value, callOptions) => {
         checkProposal(key, value)
-        return propose('propose', key, value, limits)
+        return propose('propose', key, value, callOptions)
       },
-      updateMembers: async (members, limits) =>
-        propose('updateMembers', 'members', checkMembers('updateMembers', members), limits) as Promise<
+      updateMembers: async (members, callOptions) =>
+        propose('updateMembers', 'members', checkMembers('updateMembers', members), callOptions) as Promise<
           Decision<string[]>
         >,
       get: (key) => this.#newest.get(key),
@@ -265,6 +272,6 @@ export class OpenAgreement {
 
 function fullError(): WaypostError {
   const hint =
-    'Raise AGREEMENT_BYTES_MAX at the edge. Until then, only an agreement of up to 64 members goes on.'
-  return new WaypostError('too-large', 'the edge stores no more decisions of this agreement', { hint })
+    'Raise AGREEMENT_BYTES_MAX at the edge. Until then, only agreements of up to 64 members can keep deciding.'
+  return new WaypostError('too-large', 'the edge has reached its storage limit for this agreement', { hint })
 }

@@ -1,5 +1,7 @@
-// The application's side of proposals: checks its own, waits for their decisions, and asks it about those of others.
+// The application's side of proposals: validates its proposals, waits for their decisions, and asks it to
+// approve those of other members.
 
+import { within } from '../core/index.ts'
 import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { encodeValue, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { isRuleKey, type Objection } from '../../protocol/agreement/ledger.ts'
@@ -20,14 +22,14 @@ import type { AgreementOptions, Decision } from './api.ts'
 import { proposalOf } from './decisions.ts'
 import type { Member } from './member.ts'
 
-/** Returns the members as a vertex lists them. */
+/** Validates a list of members, and returns it in canonical order. */
 export function checkMembers(what: string, members: readonly string[]): string[] {
   if (!Array.isArray(members)) throw new TypeError(`${what}: members must be an array of peer ids`)
   for (const peer of members) checkPeerId(peer)
   const sorted = sortPeers(members)
   if (sorted.length === 0 || sorted.length > MEMBERS_MAX)
     throw new RangeError(
-      `${what}: an agreement has 1 to ${MEMBERS_MAX} members, not ${sorted.length}; other peers can read it without being members`,
+      `${what}: an agreement must have 1 to ${MEMBERS_MAX} members, not ${sorted.length}; other peers can read it without being members`,
     )
   return sorted
 }
@@ -48,33 +50,8 @@ export function checkProposal(key: string, value: unknown): void {
     })
 }
 
-/** Settles as the promise does, unless the time runs out or the signal aborts first. */
-export async function within<Result>(
-  what: string,
-  promise: Promise<Result>,
-  limits: CallOptions,
-  hint: string | (() => string),
-): Promise<Result> {
-  const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = limits
-  const { promise: ended, reject } = Promise.withResolvers<never>()
-  const abort = () => reject(new WaypostError('aborted', `${what} was aborted`, { cause: signal?.reason }))
-  const timer = setTimeout(
-    () =>
-      reject(
-        new WaypostError('timeout', `${what} took more than ${timeoutMs} ms`, {
-          hint: typeof hint === 'string' ? hint : hint(),
-        }),
-      ),
-    timeoutMs,
-  )
-  signal?.addEventListener('abort', abort)
-  if (signal?.aborted) abort()
-  try {
-    return await Promise.race([promise, ended])
-  } finally {
-    clearTimeout(timer)
-    signal?.removeEventListener('abort', abort)
-  }
+export function timeoutError(what: string, { timeoutMs = DEFAULT_TIMEOUT_MS }: CallOptions, hint: string) {
+  return new WaypostError('timeout', `${what} took more than ${timeoutMs} ms`, { hint })
 }
 
 function errorOf(objection: Objection | undefined, key: string): Error {
@@ -88,10 +65,10 @@ function errorOf(objection: Objection | undefined, key: string): Error {
   if (objection === 'restricted')
     return refused(
       `this peer may not propose '${key}'`,
-      'In a room, the owner and moderators may. The edge lists the members of a network.',
+      'In a room, only the owner and moderators may propose this key. In a network, only the edge proposes the members.',
     )
   return new WaypostError('declined', `another proposal for '${key}' won`, {
-    hint: 'Read it with `get`, and propose again if you still want to.',
+    hint: 'Read the winning value with `get`, and propose again if necessary.',
   })
 }
 
@@ -102,27 +79,27 @@ export class Proposals {
   readonly #approver = new Listeners<{ approve: Required<AgreementOptions>['approve'] }>('agreement', [
     'approve',
   ])
-  /** By vertex. */
+  /** Pending `propose` calls, keyed by vertex id. */
   readonly #waiting = new Map<string, PromiseWithResolvers<Decision>>()
   readonly #asked = new Map<string, AbortController>()
   #count = 0
-  #closed: WaypostError | undefined
+  readonly #closing = new AbortController()
 
   constructor(host: FeatureHost, member: Member, approve: AgreementOptions['approve']) {
     this.#host = host
     this.#member = member
-    // Otherwise any one member could change the topologies of a whole network.
+    // Supernodes need explicit approval, or a single member could change the topology of the whole network.
     this.#approver.add('approve', approve ?? (({ key }) => !this.#namesSupernodes(key)))
   }
 
-  async propose(key: string, value: unknown, limits: CallOptions): Promise<Decision> {
+  async propose(key: string, value: unknown, callOptions: CallOptions): Promise<Decision> {
     const { suite, self } = this.#host
     const { ledger } = this.#member.machine
     if (this.#namesSupernodes(key) && !isPeerList(value))
       throw new TypeError("propose: the key 'supernodes' takes an array of peer ids")
     if (this.#count >= openProposalsMax(ledger.epoch.members.length))
-      throw new WaypostError('queue-full', `${this.#count} proposals of this peer are open`, {
-        hint: 'Await them first.',
+      throw new WaypostError('queue-full', `this peer already has ${this.#count} open proposals`, {
+        hint: 'Wait for them to be decided before proposing more.',
       })
     const draft = { agreement: ledger.founding.id, timeMs: Date.now(), seen: ledger.number - 1, key, value }
     let id = ''
@@ -130,23 +107,29 @@ export class Proposals {
     try {
       const vertex = await signVertex(suite.hash, self.key, draft)
       const objection = ledger.objection(vertex)
-      if (this.#closed !== undefined || objection !== undefined) throw this.#closed ?? errorOf(objection, key)
+const closed = this.#closing.signal
+closed.throwIfAborted()
+if (objection !== undefined) throw errorOf(objection, key)
       const decision = Promise.withResolvers<Decision>()
       id = vertex.id
       this.#waiting.set(id, decision)
-      if (!limits.signal?.aborted) this.#member.dispatch({ kind: 'propose', vertex })
-      const hint = 'Too few members are online, or approve it. It can still become final.'
-      return await within(`deciding '${key}'`, decision.promise, limits, hint)
+const what = `deciding '${key}'`
+      const hint = 'Too few members are online or have approved the proposal. It may still become final.'
+      return await within(what, { ...callOptions, closed, late: () => timeoutError(what, callOptions, hint) }, () => {
+this.#member.dispatch({ kind: 'propose', vertex })
+return decision.promise
+})
     } finally {
       this.#count--
       this.#waiting.delete(id)
     }
   }
 
-  async ask(vertex: Vertex): Promise<void> {
+  async requestApproval(vertex: Vertex): Promise<void> {
     const { self, ledger } = this.#member.machine
     this.#abortQuestions()
-    // In a room the edge has no such right. It could name a member's key as its own.
+    // Only a network's member list is approved automatically. In a room, the edge could pose as a member to
+    // abuse that.
     const isNetworkList = ledger.isOfNetwork && vertex.key === 'members'
     if (vertex.proposer !== self && !isNetworkList) {
       const asking = new AbortController()
@@ -170,8 +153,7 @@ export class Proposals {
   }
 
   close(error: WaypostError): void {
-    this.#closed = error
-    for (const { reject } of this.#waiting.values()) reject(error)
+    this.#closing.abort(error)
     this.#abortQuestions()
   }
 
@@ -181,7 +163,7 @@ export class Proposals {
 
   #abortQuestions(): void {
     for (const [id, asking] of this.#asked) {
-      if (this.#closed === undefined && this.#member.machine.ledger.open.has(id)) continue
+      if (!this.#closing.signal.aborted && this.#member.machine.ledger.open.has(id)) continue
       this.#asked.delete(id)
       asking.abort()
     }

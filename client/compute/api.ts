@@ -3,67 +3,103 @@
 import type { CallOptions, Closable, Contact, On, Transfer } from '../core/index.ts'
 
 export interface ComputeOptions {
-  /** Starts a Web Worker whose script calls `serve`. Without it, this page computes no tasks, but can hand some out. */
+  /**
+   * Starts a Web Worker whose script calls `serve`. Without it, this page runs no tasks itself, but can still
+   * distribute them to peers.
+   */
   readonly worker?: () => Worker
-  /** How many workers run at most. They start when tasks come. Default: half of the processor's cores. */
+  /** The maximum number of workers, which are started on demand. Default: half of the CPU cores. */
   readonly workers?: number
 }
 
 export interface Compute extends Closable {
-  /** The other tabs of the room that have opened compute. */
+  /** The other peers in the room that have opened compute. */
   readonly peers: readonly ComputePeer[]
   /**
-   * Averages with the peers that call it within 2 s, with the same name, length and compression. The default is made for training, and
-   * scales outliers down: 1, 2 and 9 give 1.67. `compress: false` gives the exact mean.
-   * A peer that joins later gets the group's average, and counts from its second call.
+   * Averages a vector with the peers that call `average` within 2 s using the same name, length and
+   * compression.
+   *
+   * The default is designed for model training and scales outliers down, so 1, 2 and 9 give 1.67. Pass
+   * `compress: false` for the exact mean. A peer that joins later receives the group's average, and
+   * contributes from its second call on.
+   *
+   * @example
+   * weights = await compute.average(weights, { name: 'model' })
    */
   average(
     vector: Float32Array | readonly number[],
     options?: AverageOptions,
   ): Promise<Float32Array<ArrayBuffer>>
   /**
-   * Runs the task of this name for each input, in the workers of all peers. Resolves to the results, in the order of the inputs.
-   * It times out when no result has arrived for 30 seconds. For slower tasks pass `timeoutMs`, which limits the whole call instead.
+   * Runs the named task on each input, spread over the workers of all peers. Resolves to the results in the
+   * order of the inputs.
+   *
+   * The call times out when no result has arrived for 30 seconds. For slower tasks, pass `timeoutMs`, which
+   * limits the whole call instead.
+   *
+   * @example
+   * const squares = await compute.map([1, 2, 3], 'square')
    */
   map<Result = unknown>(
     inputs: readonly unknown[],
     task: string,
     options?: MapOptions<Result>,
   ): Promise<Result[]>
-  /** Stores up to four million values, and resolves to their CID. Three other peers then have them, or all if there are fewer. */
+  /**
+   * Saves a checkpoint of up to four million values. Resolves to its CID once three other peers have a copy,
+   * or all peers if there are fewer.
+   */
   save(vector: Float32Array | readonly number[], options?: CallOptions): Promise<string>
-  /** Rejects with `not-found` while all peers that hold the checkpoint are away. */
+  /** Loads a checkpoint. Rejects with `not-found` if all peers that hold it are offline. */
   load(cid: string, options?: Transfer): Promise<Float32Array<ArrayBuffer>>
   readonly on: On<ComputeEvents>
 }
 
 export interface ComputePeer extends Contact {
-  /** As in `room.peers`. */
+  /** The same connection id as in `room.peers`. */
   readonly connectionId: string
   /** 0 if the peer computes no tasks. */
   readonly workers: number
 }
 
 export interface AverageOptions extends CallOptions {
-  /** Tells vectors apart, such as two models. Calls with different names can run at the same time. */
+  /**
+   * Distinguishes vectors, such as the weights of two models. Calls with different names can run
+   * concurrently.
+   */
   readonly name?: string
-  /** 'int8', the default, sends a quarter of the bytes and resists malicious peers. 'top' sends a fiftieth. `false` gives the exact mean. */
+  /**
+   * 'int8', the default, sends a quarter of the bytes and resists malicious peers. 'top' sends about 2% of
+   * them. `false` gives the exact mean.
+   */
   readonly compress?: 'int8' | 'top' | false
 }
 
 export interface MapOptions<Result = unknown> extends Transfer {
-  /** How many peers must return the same result, unless our own worker computed it. 1 trusts all peers. Default: 2. */
+  /**
+   * How many peers must return the same result, unless our own worker computed it. Use 1 to trust every peer.
+   * Default: 2.
+   */
   readonly copies?: number
-  /** Keeps results on this device until the job is done. After a reload, the same call goes on. It needs an `identity`. */
+  /**
+   * Names the job so that its results are saved on this device, and the same call resumes after a reload. It
+   * requires a persistent `identity`.
+   */
   readonly job?: string
-  /** Called as results come, in any order. If a peer is caught lying, its results are replaced, and this is called again for them. */
+  /**
+   * Called for each result as it arrives, in any order. If a peer is caught cheating, its results are
+   * recomputed and reported again.
+   */
   readonly onResult?: (result: Result, info: ResultInfo) => void
 }
 
 export interface ResultInfo {
-  /** Of the input. */
+  /** The index of the input. */
   readonly index: number
-  /** Undefined if our own worker computed it, or if it is from before a reload. */
+  /**
+   * The peer that computed the result. Undefined if our own worker did, or if the result was saved before a
+   * reload.
+   */
   readonly from: ComputePeer | undefined
 }
 
@@ -72,20 +108,23 @@ export interface ComputeEvents {
   round(round: Round): void
   /** A peer has opened or closed compute. */
   peers(peers: readonly ComputePeer[]): void
-  /** A peer returned a wrong result, and gets no more tasks of this call. If all peers do, the task is not deterministic. */
+  /**
+   * A peer returned a wrong result, and gets no more tasks from this call. If this happens to every peer, the
+   * task is probably not deterministic.
+   */
   mismatch(info: { readonly from: ComputePeer; readonly task: string; readonly index: number }): void
 }
 
 export interface Round {
   readonly name: string
-  /** The same on all peers of the group. */
+  /** The round number, which is the same on all peers of the group. */
   readonly number: number
-  /** The size of the group, this tab included. */
+  /** The size of the group, including this client. */
   readonly peers: number
-  /** Bytes of values that this tab sent. */
+  /** How many bytes of vector data this client sent. */
   readonly bytes: number
-  /** The time of the call, with the wait for the other peers. */
+  /** The duration of the call, including the wait for other peers. */
   readonly ms: number
-  /** An exact mean goes round a ring if that avoids slow relays. */
+  /** An exact mean uses a ring if that avoids slow relayed links. */
   readonly schedule: 'butterfly' | 'ring'
 }

@@ -1,4 +1,4 @@
-// `compute.average`: runs the averaging machine (protocol/compute/averaging).
+// Implements `compute.average` by hosting the averaging machine (protocol/compute/averaging).
 
 import { encodeValues } from '../../protocol/compute/averaging/compression.ts'
 import { Averaging } from '../../protocol/compute/averaging/machine.ts'
@@ -80,7 +80,8 @@ export class Averages {
     this.#calls.delete(effect.tag)
     if (effect.kind === 'resolve') {
       this.#listeners.emit('round', { name: call.name, ...effect.report })
-      // A round without peers needs no event. A training loop would then freeze the page, and never notice a newcomer.
+      // A round without peers completes without any I/O. Yield to the event loop, or a training loop would
+      // freeze the page and never notice new peers.
       if (effect.report.peers === 1) return void setTimeout(call.resolve, 0, effect.vector)
       return call.resolve(effect.vector)
     }

@@ -25,9 +25,9 @@ export function vectorOf(call: string, values: unknown, bytesMax: number): Vecto
   return vector
 }
 
-export function checkCount(what: string, count: number, most: number): void {
-  if (!Number.isInteger(count) || count < 1 || count > most)
-    throw new RangeError(`${what} must be a whole number from 1 to ${most}`)
+export function checkCount(what: string, count: number, max: number): void {
+  if (!Number.isInteger(count) || count < 1 || count > max)
+    throw new RangeError(`${what} must be a whole number from 1 to ${max}`)
 }
 
 export async function hashOf({ suite }: FeatureHost, ...parts: readonly Uint8Array[]): Promise<string> {

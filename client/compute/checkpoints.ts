@@ -1,12 +1,14 @@
-// `compute.save` and `compute.load`: vectors in the DHT, with copies on other peers of the room.
+// Implements `compute.save` and `compute.load`. Checkpoints are stored in the DHT and replicated to other
+// peers in the room.
 
+import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
 import type { Vector } from '../../protocol/compute/averaging/types.ts'
 import {
   CHECKPOINT_BYTES_MAX,
   CHECKPOINT_COPIES,
   CHECKPOINTS_BYTES_MAX,
-  KEEP_MS,
+  REPLICATION_TIMEOUT_MS,
 } from '../../protocol/compute/limits.ts'
 import { equalBytes, utf8, Writer } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -24,19 +26,22 @@ import { type Dht, openDht } from '../dht/index.ts'
 import { vectorOf } from './calls.ts'
 import type { Peers } from './peers.ts'
 
-/** Begins each checkpoint. So a peer cannot have us keep, and later delete, other content of the DHT. */
+/**
+ * Prefixes every checkpoint, so that a peer cannot trick us into storing, and later deleting, other DHT
+ * content.
+ */
 const MAGIC = utf8('waypost/float32\n')
 
-/** A checkpoint on this device. `owner` saved it. */
-type Kept = readonly [cid: string, owner: string, bytes: number]
+/** A checkpoint stored on this device. `owner` is the peer that saved it. */
+type StoredCheckpoint = readonly [cid: string, owner: string, bytes: number]
 
 export class Checkpoints {
   readonly #host: FeatureHost
   readonly #peers: Peers
   readonly #dht: Dht
-  /** Answers that `save` waits for. */
-  readonly #asked = new Set<{ readonly peer: string; readonly cid: string; answer(isKept: boolean): void }>()
-  /** Each peer's downloads run one after the other. A peer can have a few waiting. */
+  /** Replication requests whose answers `save` is waiting for. */
+  readonly #requests = new Set<{ readonly peer: string; readonly cid: string; answer(isStored: boolean): void }>()
+  /** Downloads run one at a time for each peer, with a short queue. */
   readonly #downloads = new Map<string, { last: Promise<unknown>; count: number }>()
 
   constructor(host: FeatureHost, peers: Peers, waypost: Waypost) {
@@ -44,15 +49,15 @@ export class Checkpoints {
     this.#peers = peers
     this.#dht = openDht(waypost)
     peers.onFrame((from, frame) => {
-      if (frame.kind === 'keep') this.#keepFor(from, frame.cid)
-      if (frame.kind !== 'kept') return
-      for (const { peer, cid, answer } of this.#asked)
-        if (peer === from && cid === frame.cid) answer(frame.isKept)
+      if (frame.kind === 'replicate') this.#replicateFor(from, frame.cid)
+      if (frame.kind !== 'replicated') return
+      for (const { peer, cid, answer } of this.#requests)
+        if (peer === from && cid === frame.cid) answer(frame.isStored)
     })
     peers.onChange((name, isPresent) => {
-      for (const { peer, answer } of this.#asked) if (peer === name && !isPresent) answer(false)
+      for (const { peer, answer } of this.#requests) if (peer === name && !isPresent) answer(false)
     })
-    // After a reload, the DHT serves what it has stored only once it is used.
+    // After a reload, the DHT starts serving its stored content only on first use, so trigger that now.
     this.#list()
       .then(([first]) => first && this.#dht.providers(first[0]))
       .catch(host.reportFailure('serving stored checkpoints'))
@@ -70,7 +75,7 @@ export class Checkpoints {
       const failed: string[] = []
       const copy = async () => {
         for (let peer = others.shift(); peer !== undefined; peer = others.shift()) {
-          if (await this.#ask(peer, cid, limits.signal)) return true
+          if (await this.#requestReplica(peer, cid, limits.signal)) return true
           failed.push(peer)
         }
         return false
@@ -78,7 +83,7 @@ export class Checkpoints {
       const copies = await Promise.all(Array.from({ length: CHECKPOINT_COPIES }, copy))
       if (copies.includes(false) && failed.some((peer) => this.#peers.infoOf(peer)))
         throw new WaypostError('declined', `save: too few peers stored the checkpoint ${cid}`, {
-          hint: 'It is on this device. Save it again for more copies.',
+          hint: 'The checkpoint is stored on this device. Save it again to make more copies.',
         })
       return cid
     })
@@ -94,7 +99,10 @@ export class Checkpoints {
     })
   }
 
-  /** Without `timeoutMs`, each step has its own limit: the DHT times out when it stalls, and a peer has `KEEP_MS` to make its copy. */
+  /**
+   * Without `timeoutMs`, each step has its own limit: the DHT times out when it stalls, and a peer has
+   * `REPLICATION_TIMEOUT_MS` to make its copy.
+   */
   #within<Result>(
     what: string,
     { timeoutMs, signal }: CallOptions,
@@ -105,7 +113,7 @@ export class Checkpoints {
   }
 
   async #fetch(cid: string, limits: CallOptions, onProgress?: Transfer['onProgress']): Promise<Uint8Array> {
-    const refuse = () => new RangeError(`load: ${cid} is no checkpoint; use a CID that save() returned`)
+    const refuse = () => new RangeError(`load: ${cid} is not a checkpoint; use a CID that save() returned`)
     try {
       const bytes = await this.#dht.get(cid, {
         ...limits,
@@ -118,36 +126,34 @@ export class Checkpoints {
       return bytes
     } catch (cause) {
       if ((cause as WaypostError).code !== 'peer-unreachable') throw cause
-      throw new WaypostError('not-found', `load: all peers that hold ${cid} are away`, { cause })
+      throw new WaypostError('not-found', `load: all peers that hold ${cid} are offline`, { cause })
     }
   }
 
   /** Resolves to false if the peer refuses, leaves, or takes too long. */
-  async #ask(peer: string, cid: string, signal: AbortSignal): Promise<boolean> {
+  async #requestReplica(peer: string, cid: string, signal: AbortSignal): Promise<boolean> {
     signal.throwIfAborted()
     if (this.#peers.infoOf(peer) === undefined) return false
     const { promise, resolve: answer } = Promise.withResolvers<boolean>()
     const question = { peer, cid, answer }
-    const timer = setTimeout(answer, KEEP_MS, false)
     signal.addEventListener('abort', () => answer(false))
-    this.#asked.add(question)
-    this.#peers.send(peer, { kind: 'keep', cid })
-    const isKept = await promise
-    clearTimeout(timer)
-    this.#asked.delete(question)
-    return isKept
+    this.#requests.add(question)
+    this.#peers.send(peer, { kind: 'replicate', cid })
+    const isStored = await withDeadline(promise, REPLICATION_TIMEOUT_MS, () => false)
+    this.#requests.delete(question)
+    return isStored
   }
 
-  #keepFor(peer: string, cid: string): void {
+  #replicateFor(peer: string, cid: string): void {
     const owner = this.#peers.infoOf(peer)?.id
-    const answer = (isKept: boolean) => this.#peers.send(peer, { kind: 'kept', cid, isKept })
+    const answer = (isStored: boolean) => this.#peers.send(peer, { kind: 'replicated', cid, isStored })
     const downloads = this.#downloads.get(peer) ?? { last: Promise.resolve(), count: 0 }
     if (owner === undefined || downloads.count >= 8) return answer(false)
     const keep = async (limits: CallOptions) => this.#store(await this.#fetch(cid, limits), owner, limits)
     this.#downloads.set(peer, downloads)
     downloads.count++
     downloads.last = downloads.last
-      .then(() => this.#within('keep', { timeoutMs: KEEP_MS }, keep))
+      .then(() => this.#within('replicate', { timeoutMs: REPLICATION_TIMEOUT_MS }, keep))
       .then(
         () => answer(true),
         (error) => {
@@ -158,33 +164,36 @@ export class Checkpoints {
       .then(() => --downloads.count === 0 && this.#downloads.delete(peer))
   }
 
-  /** Makes room first. It deletes the oldest checkpoint of the owner that has most bytes here. */
+  /**
+   * Stores a checkpoint. To make room, it evicts the oldest checkpoints of whichever owner uses the most
+   * space.
+   */
   async #store(bytes: Uint8Array, owner: string, limits: CallOptions): Promise<string> {
     const { storage } = this.#host
     if (bytes.length <= DHT_VALUE_BYTES_MAX) throw new RangeError('the edge stores small checkpoints')
     const unlock = await storage.lock('checkpoints')
     try {
-      const kept = await this.#list()
-      const sizeOf = (list: readonly Kept[]) => list.reduce((sum, [, , size]) => sum + size, 0)
-      const used = ([, one]: Kept) =>
-        sizeOf(kept.filter(([, other]) => other === one)) + (one === owner ? bytes.length : 0)
-      while (sizeOf(kept) + bytes.length > CHECKPOINTS_BYTES_MAX) {
-        const evicted = kept.reduce((a, b) => (used(b) > used(a) ? b : a))
-        kept.splice(kept.indexOf(evicted), 1)
+      const stored = await this.#list()
+      const sizeOf = (list: readonly StoredCheckpoint[]) => list.reduce((sum, [, , size]) => sum + size, 0)
+      const used = ([, one]: StoredCheckpoint) =>
+        sizeOf(stored.filter(([, other]) => other === one)) + (one === owner ? bytes.length : 0)
+      while (sizeOf(stored) + bytes.length > CHECKPOINTS_BYTES_MAX) {
+        const evicted = stored.reduce((a, b) => (used(b) > used(a) ? b : a))
+        stored.splice(stored.indexOf(evicted), 1)
         await this.#dht.forget(evicted[0])
       }
       const cid = await this.#dht.put(bytes, limits)
-      if (!kept.some(([other]) => other === cid)) kept.push([cid, owner, bytes.length])
-      await storage.commit(new Map([['checkpoints', encodeCbor(kept, 'checkpoints')]]))
+      if (!stored.some(([other]) => other === cid)) stored.push([cid, owner, bytes.length])
+      await storage.commit(new Map([['checkpoints', encodeCbor(stored, 'checkpoints')]]))
       return cid
     } finally {
       unlock()
     }
   }
 
-  /** The oldest first. */
-  async #list(): Promise<Kept[]> {
+  /** Returns the stored checkpoints, oldest first. */
+  async #list(): Promise<StoredCheckpoint[]> {
     const bytes = await this.#host.storage.get('checkpoints')
-    return bytes === undefined ? [] : [...(decodeCbor(bytes) as readonly Kept[])]
+    return bytes === undefined ? [] : [...(decodeCbor(bytes) as readonly StoredCheckpoint[])]
   }
 }

@@ -1,4 +1,4 @@
-// `waypost/compute`: the pages of a room average vectors, share out tasks, and keep checkpoints.
+// `waypost/compute`: lets the pages in a room average vectors, distribute tasks and store checkpoints.
 
 import { WORKERS_MAX } from '../../protocol/compute/limits.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -23,7 +23,13 @@ export type {
   Round,
 } from './api.ts'
 
-/** Resolves when the members that have opened compute are known. It closes with the room. */
+/**
+ * Opens compute in a room, and resolves once it knows which other members have done so. It closes when the
+ * room does.
+ *
+ * @example
+ * const compute = await openCompute(room, { worker: () => new Worker('tasks.js', { type: 'module' }) })
+ */
 export async function openCompute<Presence extends object>(
   room: Room<Presence>,
   options: ComputeOptions = {},

@@ -1,4 +1,4 @@
-// `compute.map`: runs a job machine (protocol/compute/tasks) for each call.
+// Implements `compute.map` by hosting one job machine (protocol/compute/tasks) per call.
 
 import type { Frame } from '../../protocol/compute/frames.ts'
 import { DATA_BYTES_MAX, PEERS_MAX, STUCK_MS } from '../../protocol/compute/limits.ts'
@@ -65,7 +65,7 @@ export class Jobs {
     checkCount('map: copies', copies, PEERS_MAX)
     if (job !== undefined && typeof job !== 'string') throw new TypeError('map: job must be a string')
     if (job !== undefined && !this.#host.isPersistent)
-      throw new TypeError("map: `job` keeps results with an identity; use connect(edge, { identity: 'me' })")
+      throw new TypeError("map: `job` needs a persistent identity to save its results; use connect(edge, { identity: 'me' })")
     const inputs = Array.from(values, (value, i) => encodeCbor([value], `map: inputs[${i}]`))
     const large = inputs.findIndex(({ length }) => length > DATA_BYTES_MAX)
     if (large >= 0)
@@ -105,9 +105,12 @@ export class Jobs {
     const job = randomU32(Math.random)
     const request = { kind: 'task', job, name: task } as const
     const { promise, resolve, reject } = Promise.withResolvers<void>()
-    /** The peers that got tasks. They may have left when their results are judged. */
+    /**
+     * The peers that were given tasks. We remember them because they may have left by the time their results
+     * are judged.
+     */
     const helpers = new Map<string, ComputePeer | undefined>()
-    // Progress counts only what a reload would find.
+    // Report progress only after saving, so that it never counts results that a reload would lose.
     const record = (index: number, data?: Uint8Array) => {
       const fraction = results.size / inputs.length
       const written = saved?.set(index, data) ?? Promise.resolve()
@@ -165,7 +168,7 @@ export class Jobs {
   }
 }
 
-/** A result that is no value counts as an error of the task. */
+/** Treats a result that is not valid CBOR as an error thrown by the task. */
 function checked(frame: Frame<'result'>): Frame<'result'> {
   try {
     decodeCbor(frame.data)

@@ -1,6 +1,7 @@
-// The members of a room that have opened compute, and the frames between them. Members greet each
-// other with a message. All other frames travel on streams.
+// Tracks which room members have opened compute, and carries the frames between them. Members greet each other
+// with an ordinary message, and all other frames travel on streams.
 
+import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { Link } from '../../protocol/compute/averaging/types.ts'
 import { encodeFrame, type Frame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
 import {
@@ -27,10 +28,13 @@ import {
 import type { ComputePeer } from './api.ts'
 import { readFrames, writeFrame } from './frame-stream.ts'
 
-/** The streams to a peer, each with its share of the bandwidth. */
+/** The streams that we open to each peer, and the bandwidth class of each. */
 const SHARES = { averages: 'bulk', data: 'bulk', heartbeats: 'telemetry', control: 'control' } as const
 type StreamName = keyof typeof SHARES
-/** `drop` must follow the tasks that it ends. Other frames use `control`. */
+/**
+ * `drop` shares a stream with the tasks, so that it cannot overtake them. Frames that are not listed use
+ * `control`.
+ */
 const STREAM_OF: Partial<Record<Frame['kind'], StreamName>> = {
   values: 'averages',
   base: 'data',
@@ -39,15 +43,18 @@ const STREAM_OF: Partial<Record<Frame['kind'], StreamName>> = {
   drop: 'data',
   heartbeat: 'heartbeats',
 }
-/** Bytes that wait for one peer. Above: the peer does not read, and is removed until it greets again. */
+/**
+ * The most bytes queued for one peer. A peer that exceeds it is not reading, and is removed until it greets
+ * us again.
+ */
 const UNSENT_BYTES_MAX = 4 * FRAME_BYTES_MAX
-/** `close` waits this long for peers to get what was sent. */
+/** How long `close` waits for queued frames to be delivered. */
 const FLUSH_MS = 5_000
 
 interface Peer {
-  readonly tab: Endpoint
+  readonly endpoint: Endpoint
   readonly info: ComputePeer
-  /** Of both directions. */
+  /** The incoming and outgoing streams. */
   readonly streams: Set<WaypostStream>
   readonly writers: Map<StreamName, WritableStreamDefaultWriter<Uint8Array>>
   unsentBytes: number
@@ -64,7 +71,7 @@ export class Peers {
   readonly room: string
   readonly workers: number
   list: readonly ComputePeer[] = []
-  /** When a piece of a large frame last came. */
+  /** When a chunk of a large frame last arrived. */
   progressAtMs = 0
   readonly #host: FeatureHost
   readonly #access: RoomAccess
@@ -83,7 +90,7 @@ export class Peers {
     const rooms = Peers.#roomsOf(host)
     if (rooms.get(room.name)?.closed.aborted === false)
       throw new TypeError(
-        `openCompute: compute is open in '${room.name}' already; use that object, or close it`,
+        `openCompute: compute is already open in '${room.name}'; use that object, or close it`,
       )
     rooms.set(room.name, this)
     const update = () => this.#update()
@@ -93,7 +100,8 @@ export class Peers {
       room.on('leave', update),
       room.on('state', (state) => state === 'closed' && this.close()),
     ]
-    // A frozen page runs no code, so the others must not wait for it. It greets them again when it resumes.
+    // A frozen page runs no code, so it says goodbye to keep the others from waiting. It greets them again
+    // when it resumes.
     globalThis.document?.addEventListener('freeze', () => this.#sayGoodbye(), { signal: this.closed })
     this.closed.addEventListener('abort', () => {
       clearInterval(timer)
@@ -141,19 +149,14 @@ export class Peers {
   }
 
   /** Resolves when all members have answered, or after `HELLO_MS`. */
-  greet(): Promise<void> {
-    return new Promise((resolve) => {
-      const timer = setTimeout(resolve, HELLO_MS)
-      const check = () => {
-        if (this.#peers.size < this.#members.length) return
-        clearTimeout(timer)
-        resolve()
-      }
-      this.onChange(check)
-      this.#update()
-      check()
-    })
-  }
+greet(): Promise<void> {
+const { promise, resolve } = Promise.withResolvers<void>()
+const check = () => this.#peers.size >= this.#members.length && resolve()
+this.onChange(check)
+this.#update()
+check()
+return withDeadline(promise, HELLO_MS, () => {})
+}
 
   infoOf(name: string): ComputePeer | undefined {
     return this.#peers.get(name)?.info
@@ -161,7 +164,7 @@ export class Peers {
 
   linkTo(name: string): Link {
     const peer = this.#peers.get(name)
-    const link = peer && this.#host.links.of(peer.tab)
+    const link = peer && this.#host.links.of(peer.endpoint)
     const kbps = Math.round(peer?.link?.rateKbps ?? 0)
     return { isRelayed: link?.heardAtMs === undefined, roundTripMs: link?.roundTripMs ?? 0, kbps }
   }
@@ -179,29 +182,25 @@ export class Peers {
     const hint = 'Open it again.'
     this.#closing.abort(new WaypostError('closed', `compute in '${this.room}' is closed`, { hint }))
     const writers = [...this.#peers.values()].flatMap((peer) => [...peer.writers.values()])
-    const { promise: flushed, resolve } = Promise.withResolvers()
-    const timer = setTimeout(resolve, FLUSH_MS)
-    void Promise.allSettled(writers.map((writer) => writer.close())).then(resolve)
-    await flushed
-    clearTimeout(timer)
+await withDeadline(Promise.allSettled(writers.map((writer) => writer.close())), FLUSH_MS, () => {})
     this.#sayGoodbye()
     const rooms = Peers.#roomsOf(this.#host)
     if (rooms.get(this.room) === this) rooms.delete(this.room)
   }
 
   get #members(): readonly Endpoint[] {
-    return this.#access.members.filter((tab) => !lacks(tab, DENIED.send))
+    return this.#access.members.filter((endpoint) => !lacks(endpoint, DENIED.send))
   }
 
   /** Removes peers that have left the room, and greets new members. */
   #update(): void {
-    const members = new Map(this.#members.map((tab) => [tab.connectionId, tab]))
+    const members = new Map(this.#members.map((endpoint) => [endpoint.connectionId, endpoint]))
     for (const [name, peer] of this.#peers) if (!members.has(name)) this.#remove(peer)
     for (const name of this.#greeted) if (!members.has(name)) this.#greeted.delete(name)
-    for (const [name, tab] of members) {
+    for (const [name, endpoint] of members) {
       if (this.#greeted.has(name)) continue
       this.#greeted.add(name)
-      this.#say(tab, 'question')
+      this.#sendHello(endpoint, 'question')
     }
   }
 
@@ -209,28 +208,28 @@ export class Peers {
     return { kind: 'hello', room: this.room, says, workers: this.workers }
   }
 
-  #say(tab: Endpoint, says: Frame<'hello'>['says']): void {
-    this.#host.send(tab, encodeFrame(this.#hello(says))).catch(() => this.#greeted.delete(tab.connectionId))
+  #sendHello(endpoint: Endpoint, says: Frame<'hello'>['says']): void {
+    this.#host.send(endpoint, encodeFrame(this.#hello(says))).catch(() => this.#greeted.delete(endpoint.connectionId))
   }
 
   #sayGoodbye(): void {
     for (const peer of [...this.#peers.values()]) {
-      this.#say(peer.tab, 'goodbye')
+      this.#sendHello(peer.endpoint, 'goodbye')
       this.#remove(peer)
     }
   }
 
   #receiveHello({ id, connectionId }: Endpoint, { says, workers }: Frame<'hello'>): void {
-    const tab = this.#members.find((member) => member.connectionId === connectionId && member.id === id)
+    const endpoint = this.#members.find((member) => member.connectionId === connectionId && member.id === id)
     const known = this.#peers.get(connectionId)
     if (this.closed.aborted) return
-    if (tab === undefined) return this.#host.dropped('not-a-member')
+    if (endpoint === undefined) return this.#host.dropped('not-a-member')
     if (says === 'goodbye') return known && this.#remove(known)
     if (known === undefined && this.#peers.size + 1 >= PEERS_MAX) return this.#host.dropped('too-large')
-    if (says === 'question') this.#say(tab, 'answer')
+    if (says === 'question') this.#sendHello(endpoint, 'answer')
     if (known !== undefined) return
-    const info = { ...contactOf(tab), connectionId, workers: Math.min(workers, WORKERS_MAX) }
-    this.#peers.set(connectionId, { tab, info, streams: new Set(), writers: new Map(), unsentBytes: 0 })
+    const info = { ...contactOf(endpoint), connectionId, workers: Math.min(workers, WORKERS_MAX) }
+    this.#peers.set(connectionId, { endpoint, info, streams: new Set(), writers: new Map(), unsentBytes: 0 })
     this.#changed(connectionId, true)
   }
 
@@ -261,24 +260,27 @@ export class Peers {
   }
 
   #openStream(peer: Peer, name: StreamName): WritableStreamDefaultWriter<Uint8Array> {
-    const stream = this.#host.openStream(peer.tab, { share: SHARES[name] })
+    const stream = this.#host.openStream(peer.endpoint, { share: SHARES[name] })
     const writer = stream.writable.getWriter()
     peer.streams.add(stream)
     peer.writers.set(name, writer)
-    // A stream can be faster than our answer to the peer's greeting.
+    // Start with a hello, because the stream may overtake our answer to the peer's greeting.
     Promise.all([writeFrame(writer, this.#hello('answer')), writer.closed]).catch(() => this.#remove(peer))
-    // A held link stays direct, and tells its rate.
+    // Holding the link keeps it direct, and gives us its measured rate.
     if (name === 'averages')
-      peer.held = hold(this.#access.waypost, peer.tab).then(
+      peer.held = hold(this.#access.waypost, peer.endpoint).then(
         (link) => (peer.link = link),
         this.#host.reportFailure('holding a link'),
       )
     return writer
   }
 
-  /** Resets the streams, so that the peer also knows that frames may be lost. The next update greets it again. */
+  /**
+   * Resets the streams, so that the peer also learns that frames may have been lost. The next update greets
+   * it again.
+   */
   #remove(peer: Peer): void {
-    const name = peer.tab.connectionId
+    const name = peer.endpoint.connectionId
     if (this.#peers.get(name) !== peer) return
     this.#peers.delete(name)
     this.#greeted.delete(name)

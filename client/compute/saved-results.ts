@@ -1,11 +1,11 @@
-// The results of an unfinished job on this device, so that `map` goes on after a reload.
 
-import { JOB_KEPT_MS } from '../../protocol/compute/limits.ts'
+import { JOB_RETENTION_MS } from '../../protocol/compute/limits.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import type { FeatureHost, Storage } from '../core/index.ts'
 import { hashOf } from './calls.ts'
 
+/** Saves the results of an unfinished job on this device, so that `map` can resume after a reload. */
 export class SavedResults {
   readonly #storage: Storage
   readonly #id: string
@@ -17,7 +17,10 @@ export class SavedResults {
     this.#id = id
   }
 
-  /** The id covers the task and its inputs, so a call with other inputs finds no results. Deletes expired jobs. */
+  /**
+   * Opens a job's results and deletes expired jobs. The id covers the task and its inputs, so a call with
+   * different inputs starts afresh.
+   */
   static async open(
     host: FeatureHost,
     call: readonly unknown[],
@@ -26,7 +29,7 @@ export class SavedResults {
     const { storage } = host
     const id = `job-${await hashOf(host, utf8(JSON.stringify(call)), encodeCbor(inputs, 'inputs'))}`
     for (const [key, value] of await storage.list('jobs/'))
-      if (Date.now() - Number(decodeCbor(value)[0]) > JOB_KEPT_MS)
+      if (Date.now() - Number(decodeCbor(value)[0]) > JOB_RETENTION_MS)
         await new SavedResults(storage, key.slice('jobs/'.length)).delete()
     await storage.commit(new Map([[`jobs/${id}`, encodeCbor([Date.now()], 'time')]]))
     return new SavedResults(storage, id)
@@ -37,7 +40,7 @@ export class SavedResults {
     return new Map(entries.map(([key, data]) => [Number(key.split('/')[2]), data]))
   }
 
-  /** Resolves when the change is on the disk. Changes that come during a commit share the next one. */
+  /** Resolves once the change is on disk. Changes made during a commit are batched into the next one. */
   set(index: number, data: Uint8Array | undefined): Promise<void> {
     if (this.#changes.size === 0)
       this.#writing = this.#writing.then(() => {

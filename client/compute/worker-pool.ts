@@ -1,4 +1,4 @@
-// Runs the tasks of all peers, and our own, in this page's Web Workers. Peers take turns.
+// Runs our own tasks and those of other peers in this page's Web Workers, serving the peers round-robin.
 
 import type { Frame } from '../../protocol/compute/frames.ts'
 import {
@@ -14,7 +14,10 @@ import type { Peers } from './peers.ts'
 
 type Task = Frame<'task'> & { readonly from: string }
 
-/** What `serve` posts. The application may post messages of its own. */
+/**
+ * The messages that `serve` posts. The `waypost` field distinguishes them from the application's own
+ * messages.
+ */
 type WorkerMessage =
   | { readonly waypost: 'serving'; readonly names: readonly string[] }
   | { readonly waypost: 'done'; readonly data: Uint8Array }
@@ -33,7 +36,7 @@ export class WorkerPool {
   readonly #startWorker: () => Worker
   readonly #size: number
   readonly #threads = new Set<Thread>()
-  /** The waiting tasks of each peer. The first peer is next. No list is empty. */
+  /** Each peer's queued tasks, in round-robin order. Empty queues are removed. */
   readonly #queues = new Map<string, Task[]>()
   #heartbeat: Alarm | undefined
 
@@ -62,7 +65,7 @@ export class WorkerPool {
     this.#next()
   }
 
-  /** A running task can only be stopped together with its worker. */
+  /** Cancels the matching tasks. A running task can only be stopped by terminating its worker. */
   #drop(isDropped: (task: Task) => boolean): void {
     for (const [peer, queue] of this.#queues) {
       const kept = queue.filter((task) => !isDropped(task))
@@ -113,7 +116,7 @@ export class WorkerPool {
       if (message?.waypost === undefined || !this.#threads.has(thread)) return
       if (message.waypost === 'done') this.#finish(thread, 'done', message.data)
       else if (message.waypost === 'threw') {
-        // Peers get no stack, because it shows paths of this page.
+        // Stack traces are not sent to peers, because they reveal this page's file paths.
         const stack = thread.task?.from === this.#peers.self ? (message.stack ?? '') : ''
         const text = stack.startsWith(message.message) ? stack : `${message.message}\n${stack}`
         this.#finish(thread, 'threw', text.trim())
@@ -142,7 +145,7 @@ export class WorkerPool {
     if (task.from === this.#peers.self) return
     thread.timer = setTimeout(() => {
       this.#terminate(thread)
-      this.#finish(thread, 'declined', `a peer gives a task at most ${PEER_TASK_MS_MAX / 1_000} s`)
+      this.#finish(thread, 'declined', `a peer stopped the task after ${PEER_TASK_MS_MAX / 1_000} s`)
       this.#next()
     }, PEER_TASK_MS_MAX)
   }

@@ -3,15 +3,20 @@
 import { DATA_BYTES_MAX } from '../../protocol/compute/limits.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 
-/** TypeScript lets a method, unlike a function, declare a narrower input. */
+/** Declared as a method because TypeScript then allows implementations with a narrower input type. */
 interface Task {
   run(input: unknown): unknown
 }
 
-/** Functions by name. Their inputs come from peers, so check them. */
+/** Task functions by name. Their inputs come from other peers, so validate them. */
 export type Tasks = Readonly<Record<string, Task['run']>>
 
-/** Offers these tasks to the peers of the room. Call it once, in the script of the worker. */
+/**
+ * Offers these tasks to the peers in the room. Call it once, in the worker's script.
+ *
+ * @example
+ * serve({ square: (x) => x * x })
+ */
 export function serve(tasks: Tasks): void {
   if (typeof document !== 'undefined' || typeof postMessage !== 'function')
     throw new TypeError('serve: call it in a Web Worker, and pass that worker to openCompute')

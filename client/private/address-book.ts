@@ -1,5 +1,7 @@
-// This user's address with its secrets, and the addresses of its contacts. Both are stored.
+// Stores this user's private address together with its secrets, and the addresses of its contacts.
 
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { type KemKeyPair, SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -13,17 +15,16 @@ import type { FeatureHost } from '../core/index.ts'
 interface OwnState {
   readonly salt: Uint8Array
   readonly accessKey: Uint8Array
-  /** The newest first. */
+  /** Newest first. */
   readonly prekeys: readonly { readonly seed: Uint8Array; readonly madeAtMs: number }[]
   readonly ranking: readonly PeerId[]
   readonly endSeconds: number
 }
 
 const [OWN, CONTACT] = ['own', 'contact/']
-const DAY_MS = 86_400_000
-/** A prekey is kept until the last mail to its last address has expired. */
-const PREKEY_KEPT_MS = MAIL_PREKEY_ROTATION_MS + ADDRESS_DAYS * DAY_MS + MAIL_TTL_MS
-/** Above this, the least recently used contact is forgotten. */
+/** A prekey is retained until all mail to the last address that used it has expired. */
+const PREKEY_RETENTION_MS = MAIL_PREKEY_ROTATION_MS + ADDRESS_DAYS * DAY_MS + MAIL_TTL_MS
+/** The most contacts that are stored. Beyond that, the least recently used one is evicted. */
 const CONTACTS_MAX = 1_000
 
 export class AddressBook {
@@ -31,7 +32,7 @@ export class AddressBook {
   address: PrivateAddress | undefined
   prekeys: readonly KemKeyPair[] = []
   own: OwnState
-  readonly contacts = new Map<PeerId, PrivateAddress>()
+  readonly contacts = new BoundedMap<PeerId, PrivateAddress>(CONTACTS_MAX, (_, id) => this.forget(id))
   readonly #host: FeatureHost
   #updating: Promise<unknown> = Promise.resolve()
 
@@ -59,7 +60,10 @@ export class AddressBook {
     return book
   }
 
-  /** Makes a new address if a part of it has changed, or if it is a day old. Its secrets are stored before it is used. */
+  /**
+   * Issues a new address if any part of it has changed, or if it is a day old. The secrets are stored before
+   * the address is used.
+   */
   update(
     nowMs: number,
     changes: { delivery?: PeerId | undefined; ranking?: readonly PeerId[]; renew?: boolean } = {},
@@ -71,7 +75,7 @@ export class AddressBook {
       const isOld = this.prekeys.length === 0 || endSeconds - this.own.endSeconds > DAY_MS / 1_000
       const isNew = isOld || renew || delivery !== this.address?.delivery
       if (!isNew && ranking === this.own.ranking) return
-      const prekeys = this.own.prekeys.filter(({ madeAtMs }) => nowMs - madeAtMs < PREKEY_KEPT_MS)
+      const prekeys = this.own.prekeys.filter(({ madeAtMs }) => nowMs - madeAtMs < PREKEY_RETENTION_MS)
       if (isOld && nowMs - (prekeys[0]?.madeAtMs ?? 0) > MAIL_PREKEY_ROTATION_MS)
         prekeys.unshift({ seed: suite.random(SIZES.kemSeed), madeAtMs: nowMs })
       const own = {
@@ -100,15 +104,15 @@ export class AddressBook {
     return updated
   }
 
-  /** Call this only with an address that its owner has signed, or sent over its link. */
+  /**
+   * Records a contact's address. Call this only with an address that its owner has signed or sent over an
+   * authenticated link.
+   */
   learn(address: PrivateAddress): void {
     const known = this.contacts.get(address.id)
     const newest = this.newest(address)
-    this.contacts.delete(address.id)
     this.contacts.set(address.id, newest)
     if (newest !== known) this.#store(address.id, encodeAddress(address))
-    const [oldest] = this.contacts.keys()
-    if (this.contacts.size > CONTACTS_MAX) this.forget(oldest as PeerId)
   }
 
   forget(id: PeerId): void {
@@ -116,7 +120,7 @@ export class AddressBook {
     this.#store(id, undefined)
   }
 
-  /** Returns a later address of the same mailbox, if its owner has sent one. */
+  /** Returns the newest known address of the same mailbox, which may be the given one. */
   newest(address: PrivateAddress): PrivateAddress {
     const known = address.id === this.address?.id ? this.address : this.contacts.get(address.id)
     return known?.mailbox === address.mailbox && known.endSeconds >= address.endSeconds ? known : address

@@ -11,48 +11,68 @@ import type {
   Receipt,
 } from '../core/index.ts'
 
-/** `timeoutMs` and `signal` limit the opening. */
+/** `timeoutMs` and `signal` apply to opening the routes. */
 export interface PrivateRoutesOptions extends CallOptions {
-  /** Also forward the cells of others. With `true`, the edge chooses the layer. Default: true in Node, false in browsers. */
+  /**
+   * Whether to also act as a hop and forward other users' cells. With `true`, the edge chooses the layer.
+   * Default: true in Node, false in browsers.
+   */
   readonly hop?: boolean | 'entry' | 'middle' | 'delivery'
-  /** Hops whose owners you know. Messages then leave only through an entry hop of this list. They are preferred for delivery too. */
+  /**
+   * Hops whose operators you trust. If any are given, the entry hop must be one of them, and they are also
+   * preferred as delivery hops.
+   */
   readonly trustedHops?: readonly PeerId[]
-  /** Exchanges addresses with the members of our rooms that do so too. A peer with our address can find out when we send. Default: false. */
+  /**
+   * Whether to exchange addresses with room members that also set this option. A peer that has our address
+   * can find out when we send. Default: false.
+   */
   readonly shareAddress?: boolean
 }
 
 export interface PrivateRoutes extends Closable {
-  /** The same name gives the same channel. */
+  /** Opens a named channel. Calling it again with the same name returns the same channel. */
   channel<Message = unknown, Reply = unknown>(
     name: string,
     options?: ChannelOptions<Message>,
   ): PrivateChannel<Message, Reply>
-  /** Resolves to a text that lets others write to us for 30 days. With `renew`, our mailbox refuses all earlier addresses. Times out like `send`. */
+  /**
+   * Resolves to an address that lets others write to us for 30 days. With `renew`, our mailbox stops
+   * accepting all earlier addresses. It has the same timeout as `send`.
+   */
   address(options?: CallOptions & { readonly renew?: boolean }): Promise<string>
   status(): PrivateStatus
 }
 
 export interface PrivateStatus {
-  /** False while messages wait for more hops or users, or for a route. */
+  /** False while messages cannot be sent, because there are too few hops or users, or no working route. */
   readonly isReady: boolean
   readonly hops: number
   readonly users: number
-  /** The layer in which this client is a hop. Undefined also if the directory has no place for it. */
+  /**
+   * The layer in which this client serves as a hop. Undefined if it is not a hop, or if the directory has no
+   * free slot for it.
+   */
   readonly layer: 'entry' | 'middle' | 'delivery' | undefined
 }
 
 export interface PrivateSendOptions extends CallOptions {
-  /** An address. Or a peer that has written to us, or that has shared its address in a room. */
+  /** The recipient's address, or a peer that has written to us or shared its address in a room. */
   readonly to: string | Contact
 }
 
 export interface PrivateChannel<Message = unknown, Reply = unknown> {
   /**
-   * Resolves with `via: 'relay'` when the peer has the message, or with `via: 'mailbox'`. The default timeout is 4 minutes.
-   * Rejects with `too-few-peers`, `not-found`, `too-large`, `queue-full`, `timeout`, `aborted` or `closed`.
+   * Sends a message. Resolves with `via: 'relay'` once the peer has received it, or with `via: 'mailbox'`
+   * once it is stored for the peer. The default timeout is 4 minutes.
+   *
+   * @throws {WaypostError} `too-few-peers`, `not-found`, `too-large`, `queue-full`, `timeout`, `aborted` or
+   * `closed`.
+   * @example
+   * await routes.channel('tips').send('Check the March invoices.', { to: address })
    */
   send(message: Message, options: PrivateSendOptions): Promise<Receipt>
-  /** Resolves with what a listener of the peer returns. Both must be online. */
+  /** Sends a request, and resolves to the value that the peer's listener returns. Both peers must be online. */
   request(message: Message, options: PrivateSendOptions): Promise<Reply>
   readonly on: On<Pick<ChannelEvents<Message, Reply, Contact>, 'message'>>
 }

@@ -1,5 +1,5 @@
-// The channels of private routes. They are the client's ordinary channels, with private routes in
-// place of links, and without streams and files.
+// The channels of private routes. They reuse the client's ordinary channels, but send over private routes
+// instead of links, and support neither streams nor files.
 
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -26,7 +26,7 @@ import type { PrivateChannel, PrivateSendOptions } from './api.ts'
 import type { RoutesContext } from './context.ts'
 import type { RunningUser } from './user.ts'
 
-/** Stands for the tab of a request or a reply. */
+/** Stands in for the endpoint that a request or reply is addressed to. */
 interface Recipient extends Endpoint {
   readonly address: PrivateAddress
   readonly isReply: boolean
@@ -75,7 +75,7 @@ export class PrivateChannels {
       request: async (message, given) =>
         request(message, checked('request', given)).catch((error: unknown) => {
           throw error instanceof WaypostError && error.code === 'timeout'
-            ? this.#user.lateError('request')
+            ? this.#user.timeoutError('request')
             : error
         }),
       on: (event, listener) =>
@@ -87,7 +87,7 @@ export class PrivateChannels {
     return channel
   }
 
-  /** Returns a promise while the application works on the message. */
+  /** Returns a promise if the application handles the message asynchronously. */
   receive({ from, data }: EnvelopeBody, via: Via): Promise<unknown> | undefined {
     try {
       const values = decodeCbor(data).slice(1)
@@ -106,7 +106,10 @@ export class PrivateChannels {
     }
   }
 
-  /** Not async, so that a reply that is too large throws at once. Then the peer's request fails. */
+  /**
+   * Deliberately not async, so that an oversized reply throws synchronously, which makes the peer's request
+   * fail.
+   */
   #send(
     data: Uint8Array,
     { to, ...limits }: SendOptions & { readonly to?: To },
@@ -115,7 +118,7 @@ export class PrivateChannels {
     if (data.length > PRIVATE_MESSAGE_BYTES_MAX)
       throw new WaypostError(
         'too-large',
-        `a private message has at most ${PRIVATE_MESSAGE_BYTES_MAX} bytes with its channel, not ${data.length}`,
+        `a private message may have at most ${PRIVATE_MESSAGE_BYTES_MAX} bytes including its channel name, but this one has ${data.length}`,
         {
           hint: 'Send large data over a normal link.',
         },

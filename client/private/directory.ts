@@ -1,5 +1,5 @@
-// This client's copy of the directory of hops, and the edge's clock. The client reads the whole
-// list at a fixed rate, whatever it sends or receives.
+// This client's copy of the hop directory, and its estimate of the edge's clock. The client polls the whole
+// list at a fixed rate, so its requests reveal nothing about what it sends or receives.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -14,7 +14,7 @@ export interface KeyedHop extends ListedHop {
   readonly keys: readonly HopKey[]
 }
 
-/** A list, from the tick in which all users switch to it. */
+/** One version of the hop list, with the tick at which all users switch to it. */
 interface View {
   readonly fromTick: number
   readonly hops: readonly KeyedHop[]
@@ -26,7 +26,7 @@ const OPEN_AGAIN_MS = 1_000
 export class Directory {
   tickMs = 0
   keyTicks = 0
-  /** The newest list. Hops link by it, before users send by it. */
+  /** The newest list. Hops use it to set up their links before users start routing by it. */
   hops: readonly KeyedHop[] = []
   /** Called with the ids of envelopes that mailboxes have stored. */
   onStored: (ids: readonly string[]) => void = () => {}
@@ -38,7 +38,7 @@ export class Directory {
   #sinceMs = 0
   #answeredAtMs = 0
 
-  /** The time of the edge, for machines. */
+  /** A clock for the machines that runs on the edge's time. */
   readonly time: Time = {
     nowMs: () => nowMs() + this.#aheadMs,
     setAlarm: (atMs, ring) => ({ atMs, cancel: setAlarm(atMs - this.#aheadMs, ring).cancel }),
@@ -49,7 +49,7 @@ export class Directory {
     this.#closed = closed
   }
 
-  /** Asks until the edge answers or refuses. */
+  /** Retries until the edge either answers or refuses. */
   static async open(host: FeatureHost, closed: AbortSignal): Promise<Directory> {
     const directory = new Directory(host, closed)
     while (directory.tickMs === 0)
@@ -78,11 +78,12 @@ export class Directory {
     return nowMs() - this.#answeredAtMs < (POLL_TICKS + 2) * this.tickMs
   }
 
-  /** Repeats the work until the routes close. After a failure, the next run tries again. */
+  /** Runs `work` periodically until the routes close. A failure is reported, and does not stop later runs. */
   every(ticks: number, work: () => Promise<unknown> | undefined, afterTicks = 0): void {
     let isBusy = false
     const run = async () => {
-      // Late alarms must not add up, or a client would skip a list.
+      // Schedule from the planned time, because accumulated drift would make the client skip a version of the
+      // list.
       const nextMs = alarm.atMs + ticks * this.tickMs
       alarm = setAlarm(nextMs > nowMs() ? nextMs : nowMs() + ticks * this.tickMs, run)
       if (isBusy) return
@@ -105,7 +106,7 @@ export class Directory {
     return this.#viewAt(tick).hops.filter(({ id }) => this.keyOf(id, tick) !== undefined)
   }
 
-  /** Returns a hash of those hops and their keys. */
+  /** Returns a hash of the hops and keys in use at this tick. */
   digestAt(tick: number): Uint8Array {
     return this.#viewAt(tick).digest
   }
@@ -123,7 +124,7 @@ export class Directory {
       !(list.keyTicks >= 1 && list.keyTicks === (this.keyTicks || list.keyTicks)) ||
       !Number.isSafeInteger(list.atMs)
     )
-      throw new RangeError('invalid list of hops')
+      throw new RangeError('the edge returned an invalid list of hops')
     // The edge read its clock between our request and its answer.
     this.#aheadMs = Math.min(Math.max(this.#aheadMs, list.atMs - nowMs()), list.atMs - askedAtMs)
     this.#answeredAtMs = nowMs()
@@ -148,7 +149,8 @@ export class Directory {
   async #withKeys({ records, ...hop }: ListedHop): Promise<KeyedHop> {
     const known = this.hops.find(({ id, recordsAtMs }) => id === hop.id && recordsAtMs === hop.recordsAtMs)
     if (records.length === 0) {
-      if (known === undefined) this.#sinceMs = 0 // Another edge has answered. Ask it for everything.
+      // A different edge must have answered, so request all records next time.
+      if (known === undefined) this.#sinceMs = 0
       return { ...hop, records, recordsAtMs: known?.recordsAtMs ?? -1, keys: known?.keys ?? [] }
     }
     const read = (record: string) =>
@@ -158,7 +160,10 @@ export class Directory {
   }
 }
 
-/** Requests a route below /v1/private. With a body it is a POST. All of them are background work, which `openPrivateRoutes` resumes. */
+/**
+ * Calls a route under /v1/private, with POST if there is a body. These are background requests, which
+ * `openPrivateRoutes` resumes after a refusal.
+ */
 export async function requestEdge<Answer>(
   host: FeatureHost,
   path: string,

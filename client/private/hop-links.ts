@@ -1,5 +1,5 @@
-// The links between users and hops. Each hop has a hidden room, which its users and the hops
-// before it join. A link is direct where that works. Otherwise the room relays it.
+// Manages the links between users and hops. Each hop has a hidden room, which is joined by its users and by
+// the hops of the previous layer. Links are direct where possible, and relayed by the room otherwise.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { JOIN_WITHIN_MS } from '../../protocol/core/room/client/limits.ts'
@@ -8,8 +8,8 @@ import type { Endpoint, FeatureHost, SelectiveRoom } from '../core/index.ts'
 
 interface HopRoom {
   readonly room: SelectiveRoom
-  /** The hop's tab. A direct link to it outlasts the room's socket. */
-  tab?: Endpoint
+  /** The hop's endpoint. A direct link to it outlasts the room's socket. */
+  endpoint?: Endpoint
   isInterrupted: boolean
 }
 
@@ -27,7 +27,10 @@ export class HopLinks {
     closed.addEventListener('abort', () => this.#leaveOthers([]))
   }
 
-  /** Names the hops whose rooms one role of this client needs. Each call also repairs their links. */
+  /**
+   * Sets the hops that this client needs to reach in one of its roles. Each call also repairs any broken
+   * links to them.
+   */
   want(role: 'user' | 'hop', hops: readonly PeerId[]): void {
     if (this.#closed.aborted) return
     this.#wanted[role] = hops
@@ -36,32 +39,32 @@ export class HopLinks {
   }
 
   reaches(hop: PeerId): boolean {
-    const tab = this.#rooms.get(hop)?.tab
-    return tab !== undefined && this.#host.links.of(tab)?.isReachable === true
+    const endpoint = this.#rooms.get(hop)?.endpoint
+    return endpoint !== undefined && this.#host.links.of(endpoint)?.isReachable === true
   }
 
   isInterrupted(hop: PeerId): boolean {
     return this.#rooms.get(hop)?.isInterrupted === true
   }
 
-  /** A frame that cannot leave now is lost. It would be too late for its tick. */
+  /** A frame that cannot be sent immediately is dropped, because it would miss its tick anyway. */
   send(to: PeerId, frame: RouteFrame): void {
     if (this.#closed.aborted) return
-    const tab = this.#rooms.get(to)?.tab ?? this.#rooms.get(this.#host.self.id)?.room.tabOf(to)
-    this.#host.send(tab ?? to, encodeRouteFrame(frame), { priority: 'high' }).catch(() => {})
+    const endpoint = this.#rooms.get(to)?.endpoint ?? this.#rooms.get(this.#host.self.id)?.room.tabOf(to)
+    this.#host.send(endpoint ?? to, encodeRouteFrame(frame), { priority: 'high' }).catch(() => {})
   }
 
-  #connect({ room, tab }: HopRoom): void {
-    if (tab !== undefined) room.connect(tab)
+  #connect({ room, endpoint }: HopRoom): void {
+    if (endpoint !== undefined) room.connect(endpoint)
   }
 
   #leaveOthers(kept: readonly PeerId[]): void {
     const { links } = this.#host
-    for (const [hop, { room, tab }] of this.#rooms) {
+    for (const [hop, { room, endpoint }] of this.#rooms) {
       if (kept.includes(hop)) continue
       room.leave()
       this.#rooms.delete(hop)
-      if (tab !== undefined && links.of(tab)?.isUsed === false) links.close(tab)
+      if (endpoint !== undefined && links.of(endpoint)?.isUsed === false) links.close(endpoint)
     }
   }
 
@@ -73,7 +76,7 @@ export class HopLinks {
       joinTimeoutMs: JOIN_WITHIN_MS,
       keepsLinks: true,
       accept: async (member) => {
-        if (!isOwn && member.id === hop) joined.tab = member
+        if (!isOwn && member.id === hop) joined.endpoint = member
         return isOwn || member.id === hop
       },
       joined: () => this.#connect(joined),
@@ -81,7 +84,7 @@ export class HopLinks {
         joined.isInterrupted = isInterrupted
       },
       memberLeft: ({ connectionId }) => {
-        if (connectionId === joined.tab?.connectionId && !joined.isInterrupted) this.onGone(hop)
+        if (connectionId === joined.endpoint?.connectionId && !joined.isInterrupted) this.onGone(hop)
       },
       closed: () => void this.#rooms.delete(hop),
     })

@@ -1,5 +1,5 @@
-// Runs a hop (protocol/private/hop): keeps its keys, its entry in the directory and its links.
-// Only clients that forward load this.
+// Hosts the hop machine (protocol/private/hop), and maintains the hop's keys, directory entry and links. Only
+// clients that act as hops load this module.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type KemKeyPair, SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -16,11 +16,11 @@ import { type RoutesContext, secureRandom } from './context.ts'
 import { requestEdge } from './directory.ts'
 
 export class RunningHop {
-  /** Undefined while the directory has no place for this hop. */
+  /** Undefined while the directory has no free slot for this hop. */
   layer: Layer | undefined
   readonly #context: RoutesContext
   readonly #wanted: Layer | undefined
-  /** By period. They are never stored. */
+  /** The hop's keys by period. They are never written to storage. */
   readonly #keys = new Map<number, { readonly pair: KemKeyPair; readonly record: string }>()
   #machine: HopMachine | undefined
   #runner: MachineRunner<HopInput, HopEffect> | undefined
@@ -57,7 +57,10 @@ export class RunningHop {
     if (layer !== this.layer && !closed.aborted) this.#run(LAYERS.find((each) => each === layer))
   }
 
-  /** Returns the records to publish. The next key is published a sixth of a period early: ten minutes of an hour. */
+  /**
+   * Returns the key records to publish. The next key is published a sixth of a period early, which is ten
+   * minutes by default.
+   */
   async #rotateKeys(): Promise<string[]> {
     const { host, directory } = this.#context
     const { tick, keyTicks } = directory

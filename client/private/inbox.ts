@@ -1,6 +1,7 @@
-// Receives messages, from the delivery hop and from the mailbox. Each reaches the application
-// once. The mailbox keeps an envelope until the application has handled its message.
+// Receives messages from the delivery hop and from the mailbox, and delivers each to the application once. The
+// mailbox retains an envelope until the application has handled its message.
 
+import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { Reader, Writer } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
@@ -12,13 +13,13 @@ import type { RoutesContext } from './context.ts'
 import { requestEdge } from './directory.ts'
 
 export interface InboxListener {
-  /** Returns a promise while the application works on the message. */
+  /** Returns a promise if the application handles the message asynchronously. */
   message(body: EnvelopeBody, via: Via): Promise<unknown> | undefined
   owesReceipt(body: EnvelopeBody): void
   receipt(body: EnvelopeBody): void
 }
 
-/** By sender and id: when the latest copy of each message was sent. */
+/** When the latest copy of each message was sent, keyed by sender and message id. */
 export type SeenMessages = Map<string, number>
 
 interface MailboxPage {
@@ -27,10 +28,13 @@ interface MailboxPage {
 }
 
 const SEEN = 'seen/'
-/** Above this, the oldest message is forgotten, and a hop that kept its envelope could repeat it. */
+/**
+ * The most message ids that are remembered. Once an id is evicted, a hop that saved the envelope could replay
+ * it.
+ */
 const SEEN_MAX = 4_096
-/** No mailbox keeps an envelope for longer. An older one is a replay. */
-const AGE_MAX_MS = MAIL_TTL_MS + 86_400_000
+/** No mailbox stores an envelope for this long, so an older one must be a replay. */
+const AGE_MAX_MS = MAIL_TTL_MS + DAY_MS
 
 export class Inbox {
   /** The access key that the mailbox has, as far as this client knows. */
@@ -64,7 +68,7 @@ export class Inbox {
     return body
   }
 
-  /** Resolves when the application has handled the message, and that is stored. */
+  /** Resolves once the application has handled the message and that fact has been stored. */
   async receive(body: EnvelopeBody, via: Via): Promise<unknown> {
     const { host, directory, closed } = this.#context
     closed.throwIfAborted()
@@ -75,7 +79,8 @@ export class Inbox {
     if (body.kind === 'receipt') return this.#listener.receipt(body)
     const key = `${SEEN}${body.from.id}.${toBase64url(body.id)}`
     const seenAtMs = this.#seen.get(key)
-    // A hop that repeats an envelope gets no receipt. It could watch where the receipts arrive.
+    // Do not send a receipt for a replayed envelope, because the hop that replayed it could watch where the
+    // receipts go.
     if (seenAtMs !== undefined && seenAtMs >= body.sentAtMs) host.dropped('replayed')
     else {
       this.#seen.set(key, body.sentAtMs)
@@ -94,8 +99,10 @@ export class Inbox {
     this.#handling.delete(key)
   }
 
-  /** Sets the access key if it is new, deletes what is handled, and reads the next envelopes. */
-  async visitMailbox(): Promise<void> {
+  /**
+   * Updates the mailbox's access key if it has changed, deletes handled envelopes, and fetches the next page.
+   */
+  async syncMailbox(): Promise<void> {
     const { host, closed } = this.#context
     const { salt, accessKey } = this.#book.own
     const handled = this.#handled.slice(0, MAILBOX_DELETES_MAX)
@@ -109,12 +116,12 @@ export class Inbox {
       const body = await this.open(fromBase64url(envelope) ?? new Uint8Array())
       Promise.resolve(body && this.receive(body, 'mailbox')).then(
         () => this.#handled.push(id),
-        () => {}, // The next run of the client reads it again.
+        () => {}, // The envelope stays in the mailbox, so the next session reads it again.
       )
     }
   }
 
-  /** Another edge has another mailbox. */
+  /** Called when the client switches to another edge, which has a separate mailbox. */
   edgeMoved(): void {
     this.accessKey = undefined
     this.#cursor = undefined

@@ -1,4 +1,5 @@
-// `waypost/private`: messages through three other peers, so that observers cannot tell who writes to whom.
+// `waypost/private`: sends messages through three other peers, so that observers cannot tell who writes to
+// whom.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { checkPeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -8,7 +9,7 @@ import { AddressBook } from './address-book.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
 import { Directory } from './directory.ts'
 import { Inbox } from './inbox.ts'
-import { startRoutes } from './routes.ts'
+import { Routes } from './routes.ts'
 
 export type {
   PrivateChannel,
@@ -20,7 +21,15 @@ export type {
 
 const OPEN_TIMEOUT_MS = 20_000
 
-/** From now on the client sends and receives one cell in every tick, until it is closed. One tab of an identity can do so at a time. */
+/**
+ * Opens private routes. From then on, the client sends and receives one cell per tick until the routes are
+ * closed. Only one tab per identity can have them open at a time.
+ *
+ * @example
+ * const { channels, address, status } = await openPrivateRoutes(waypost)
+ * routes.channel('tips').on('message', (text) => console.log(text))
+ * const address = await routes.address()
+ */
 export async function openPrivateRoutes(
   waypost: Waypost,
   options: PrivateRoutesOptions = {},
@@ -49,7 +58,7 @@ export async function openPrivateRoutes(
   const hint = 'Close them there first.'
   let late = new WaypostError(
     'timeout',
-    'openPrivateRoutes: this identity has them open already, here or in another tab',
+    'openPrivateRoutes: this identity already has private routes open, here or in another tab',
     { hint },
   )
   const open = async () => {
@@ -57,7 +66,7 @@ export async function openPrivateRoutes(
     if (closed.aborted) unlock()
     closed.throwIfAborted()
     closed.addEventListener('abort', unlock)
-    late = new WaypostError('edge-unreachable', 'openPrivateRoutes: the edge gave no list of hops')
+    late = new WaypostError('edge-unreachable', 'openPrivateRoutes: the edge did not return a list of hops')
     const [directory, book, seen] = await Promise.all([
       Directory.open(host, closed),
       AddressBook.open(host),
@@ -66,7 +75,7 @@ export async function openPrivateRoutes(
     const hopCode = hop === false ? undefined : await import('./hop.ts')
     closed.throwIfAborted()
     const wanted = typeof hop === 'string' ? hop : undefined
-    return startRoutes({
+    return new Routes({
       host,
       closed,
       directory,
@@ -80,7 +89,8 @@ export async function openPrivateRoutes(
   }
   try {
     const routes = await within('openPrivateRoutes', { timeoutMs, signal, closed, late: () => late }, open)
-    return { ...routes, close, [Symbol.asyncDispose]: close }
+    const channel = ((name, options) => channels.open(name, options)) as PrivateRoutes['channel']
+return { channel, address, status, close, [Symbol.asyncDispose]: close }
   } catch (error) {
     await close()
     throw error

@@ -1,6 +1,3 @@
-// Puts the parts of private routes together, and gives each frame to its part. Also keeps this
-// user's address current, and tells it to the peers that need it.
-
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { isReservedName } from '../../protocol/core/base/names.ts'
@@ -34,19 +31,18 @@ export interface RoutesSetup extends Omit<RoutesContext, 'links'> {
   readonly Hop: typeof RunningHop | undefined
 }
 
-/** Correspondents that hear of a new address at once. The others learn it from their next receipt. */
+/**
+ * How many recent correspondents are notified of a new address immediately. The others learn it from their
+ * next receipt.
+ */
 const NOTIFIED_MAX = 8
 
-export function startRoutes(setup: RoutesSetup): Pick<PrivateRoutes, 'channel' | 'address' | 'status'> {
-  const { channels, address, status } = new Routes(setup)
-  return {
-    channel: ((name, options) => channels.open(name, options)) as PrivateRoutes['channel'],
-    address,
-    status,
-  }
-}
 
-class Routes {
+/**
+ * Assembles the parts of private routes, and routes each incoming frame to the right part. It also keeps this
+ * user's address up to date, and sends it to the peers that need it.
+ */
+export class Routes {
   readonly channels: PrivateChannels
   readonly #context: RoutesContext
   readonly #book: AddressBook
@@ -54,10 +50,10 @@ class Routes {
   readonly #hop: RunningHop | undefined
   readonly #inbox: Inbox
   readonly #sharesAddress: boolean
-  /** The peers that we heard from last by a private route. */
+  /** The peers that most recently wrote to us over a private route. */
   #correspondents: readonly PeerId[] = []
   /** Members of the application's rooms that have our address. */
-  #told = new Set<string>()
+  #sharedWith = new Set<string>()
   #announced: PrivateAddress | undefined
   #nextTick = Promise.withResolvers<void>()
 
@@ -72,17 +68,17 @@ class Routes {
     this.#inbox = new Inbox(context, book, seen, {
       message: (body, via) => this.channels.receive(body, via),
       owesReceipt: ({ from, id }) => {
-        this.#heardFrom(from.id)
+        this.#noteCorrespondent(from.id)
         this.#user.sendReceipt(from, id)
       },
       receipt: (body) => {
-        this.#heardFrom(body.from.id)
-        this.#user.receiptCame(body)
+        this.#noteCorrespondent(body.from.id)
+        this.#user.onReceipt(body)
       },
     })
     host.onMessage((from, bytes) => closed.aborted || this.#receive(from, bytes))
     host.edges.on('moved', () => this.#inbox.edgeMoved())
-    directory.every(POLL_TICKS, () => this.#inbox.visitMailbox())
+    directory.every(POLL_TICKS, () => this.#inbox.syncMailbox())
     directory.every(1, () => this.#updateAddress())
   }
 
@@ -103,16 +99,17 @@ class Routes {
         await this.#nextTick.promise
       return toBase64url(encodeAddress(this.#book.address))
     }
-    const late = () => this.#user.lateError('address')
+    const late = () => this.#user.timeoutError('address')
     return within('address', { timeoutMs, signal, closed, late }, usable)
   }
 
-  #receive(tab: Endpoint, bytes: Uint8Array): void {
-    const [from, frame] = [tab.id, tryDecodeRouteFrame(bytes)]
+  #receive(endpoint: Endpoint, bytes: Uint8Array): void {
+    const [from, frame] = [endpoint.id, tryDecodeRouteFrame(bytes)]
     if (frame === undefined) return this.#context.host.dropped('malformed')
-    if (frame.kind === 'address') return this.#addressCame(from, frame.address)
+    if (frame.kind === 'address') return this.#onAddress(from, frame.address)
     if (frame.kind === 'status') return this.#user.runner.dispatch({ ...frame, from })
-    // Our delivery hop may also use us as its entry hop. Then its own cells name a next hop.
+    // Our delivery hop may also be a user with us as its entry hop. The cells that it sends as a user name a
+    // next hop.
     if (frame.kind === 'cell' && frame.next === undefined && from === this.#user.machine.hopAt('delivery'))
       return void this.#delivered(from, frame).catch(this.#context.host.reportFailure('receiving a cell'))
     void this.#hop?.receive(from, frame)
@@ -129,7 +126,7 @@ class Routes {
     if (body !== undefined) await this.#inbox.receive(body, 'relay')
   }
 
-  #heardFrom(peer: PeerId): void {
+  #noteCorrespondent(peer: PeerId): void {
     this.#correspondents = [peer, ...this.#correspondents.filter((other) => other !== peer)].slice(
       0,
       NOTIFIED_MAX,
@@ -144,13 +141,14 @@ class Routes {
     return all.filter(({ peer, via }) => via !== undefined && !isBlocked(peer)).map(({ peer }) => peer)
   }
 
-  #addressCame(from: PeerId, bytes: Uint8Array): void {
+  #onAddress(from: PeerId, bytes: Uint8Array): void {
     const address = tryDecodeAddress(bytes)
     if (address?.id !== from || !this.#roomMembers().includes(from))
       return this.#context.host.dropped('unexpected')
-    // The peer may have opened its routes after we sent ours. A repeated address is its answer to ours.
+    // Resend our address, because the peer may have opened its routes after we first sent it. A repeated
+    // address is just its reply to ours.
     const known = this.#book.contacts.get(from)
-    if (known?.endSeconds !== address.endSeconds) this.#told.delete(from)
+    if (known?.endSeconds !== address.endSeconds) this.#sharedWith.delete(from)
     this.#book.learn(address)
   }
 
@@ -171,13 +169,13 @@ class Routes {
     if (address === undefined) return
     if (address !== this.#announced) {
       this.#announced = address
-      this.#told.clear()
+      this.#sharedWith.clear()
       for (const contact of this.#correspondents.map((peer) => contacts.get(peer)))
         if (contact !== undefined) this.#user.sendReceipt(contact)
     }
     const members = new Set(this.#roomMembers())
     for (const peer of members)
-      if (!this.#told.has(peer)) links.send(peer, { kind: 'address', address: encodeAddress(address) })
-    this.#told = members
+      if (!this.#sharedWith.has(peer)) links.send(peer, { kind: 'address', address: encodeAddress(address) })
+    this.#sharedWith = members
   }
 }

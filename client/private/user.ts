@@ -1,6 +1,7 @@
-// Runs the user's machine (protocol/private/sender): encrypts its cells, and follows each message
-// until its recipient or a mailbox has it.
+// Hosts the sender machine (protocol/private/sender). It encrypts the user's cells, and tracks each message
+// until the recipient or a mailbox has it.
 
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -38,12 +39,11 @@ interface Item extends Outgoing {
   readonly resolve?: (via: Via) => void
 }
 
-const EMPTY = new Uint8Array()
 
 export class RunningUser {
   readonly machine: SenderMachine<Item>
   readonly runner: MachineRunner<SenderInput<Item>, SenderEffect<Item>>
-  /** Only this client can make a loop with it. */
+  /** A secret that marks our own loops, so that nobody else can forge one. */
   readonly loopId: Uint8Array
   readonly #context: RoutesContext
   readonly #book: AddressBook
@@ -85,7 +85,7 @@ export class RunningUser {
     const { promise, resolve } = Promise.withResolvers<Via>()
     const item = this.#add({ ...message, resolve, deadlineMs: Number.POSITIVE_INFINITY }, this.#messages)
     try {
-      const late = () => this.lateError('send')
+      const late = () => this.timeoutError('send')
       return await within('send', { timeoutMs, signal, closed, late }, () => promise)
     } finally {
       this.#messages.delete(item)
@@ -93,32 +93,35 @@ export class RunningUser {
     }
   }
 
-  /** Every envelope has our address. So a receipt for no message tells a contact the new one. */
+  /**
+   * Every envelope carries our current address, so a receipt without a message id serves to announce a new
+   * address.
+   */
   sendReceipt(to: PrivateAddress, id: Uint8Array = new Uint8Array(BODY_ID_BYTES)): void {
     const { host, directory } = this.#context
     if (this.#receipts.size >= PRIVATE_OUTBOX_MAX) return host.dropped('too-much-held')
     const deadlineMs = directory.time.nowMs() + 2 * RETRY_TICKS * directory.tickMs
-    this.#add({ kind: 'receipt', id, to, data: EMPTY, deadlineMs }, this.#receipts)
+    this.#add({ kind: 'receipt', id, to, data: NO_BYTES, deadlineMs }, this.#receipts)
   }
 
-  receiptCame({ from, id }: EnvelopeBody): void {
+  onReceipt({ from, id }: EnvelopeBody): void {
     for (const item of this.#messages)
       if (item.to.id === from.id && equalBytes(item.id, id)) item.resolve?.('relay')
   }
 
-  /** Says why a call did not finish in time. */
-  lateError(what: string): WaypostError {
+  /** Returns an error that explains why a call timed out. */
+  timeoutError(what: string): WaypostError {
     const { directory } = this.#context
     const { hops, users, isEnough } = censusOf(directory.usable())
     if (!directory.isFresh)
-      return new WaypostError('edge-unreachable', `${what}: the edge gives no list of hops`)
+      return new WaypostError('edge-unreachable', `${what}: the edge is not returning the list of hops`)
     if (!isEnough)
       return new WaypostError(
         'too-few-peers',
-        `Private routes need ${HOPS_MIN} hops and ${USERS_MIN} users; ${hops} and ${users} are here`,
+        `Private routes need ${HOPS_MIN} hops and ${USERS_MIN} users, but the network has ${hops} and ${users}`,
       )
     if (this.#trusted.length > 0 && this.machine.hopAt('entry') === undefined)
-      return new WaypostError('too-few-peers', `${what}: no hop of \`trustedHops\` is an entry hop now`, {
+      return new WaypostError('too-few-peers', `${what}: none of \`trustedHops\` is currently an entry hop`, {
         hint: "Start one of them with `hop: 'entry'`.",
       })
     const hint = 'Try again with a longer `timeoutMs`, or ask the peer for a new address.'
@@ -157,7 +160,8 @@ export class RunningUser {
     const { tick, delivery, middle } = order
     const [middleKey, deliveryKey] = [directory.keyOf(middle, tick), directory.keyOf(delivery, tick)]
     if (middleKey === undefined || deliveryKey === undefined) return
-    // An address with an invalid prekey must not make us skip a tick. An observer would see that.
+    // Fall back on cover if the address has an invalid prekey, because an observer would notice a skipped
+    // tick.
     const payload = (await this.#payloadOf(order).catch(host.reportFailure('sealing a message'))) ?? {
       kind: 'cover',
     }
@@ -177,7 +181,7 @@ export class RunningUser {
     const to = item === undefined ? from : this.#book.newest(item.to)
     const kind = item === undefined ? 'loop' : item.kind === 'receipt' ? 'receipt' : 'message'
     const sentAtMs = tick * this.#context.directory.tickMs
-    const body = { kind, id: item?.id ?? this.loopId, sentAtMs, from, data: item?.data ?? EMPTY } as const
+    const body = { kind, id: item?.id ?? this.loopId, sentAtMs, from, data: item?.data ?? NO_BYTES } as const
     const envelope = await sealPrivateEnvelope(suite, self.key, to, body)
     if (envelope === undefined) return undefined
     if (load === 'loop' || load.way === 'user') return { kind: 'user', mailbox: to.mailbox, envelope }

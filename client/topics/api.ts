@@ -4,31 +4,44 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { GossipSettings } from '../../protocol/topics/gossip/limits.ts'
 import type { CallOptions, ChannelOptions, Closable, Contact, On, SendOptions } from '../core/index.ts'
 
-/** `timeoutMs` and `signal` limit the opening. Messages that fail the `schema` are not delivered and not passed on. */
+/**
+ * `timeoutMs` and `signal` apply to opening the topic. Messages that fail the `schema` are neither delivered
+ * nor forwarded.
+ */
 export interface TopicOptions<Message> extends ChannelOptions<Message>, CallOptions {
-  /** Encrypts the messages. Another password is another topic. Without one, the edge and every subscriber can read them. */
+  /**
+   * Encrypts the messages. The same name with a different password is a different topic. Without a password,
+   * the edge and every subscriber can read the messages.
+   */
   readonly password?: string
-  /** Timing of the repair between subscribers. The defaults suit the internet. */
+  /**
+   * Tunes how subscribers recover lost messages from each other. The defaults suit typical internet
+   * connections.
+   */
   readonly gossip?: Partial<GossipSettings>
 }
 
 export interface Topic<Message = unknown> extends Closable {
   readonly name: string
-  /** While it is 'reconnecting', messages travel between subscribers. */
+  /** While the state is 'reconnecting', messages still travel over direct links between subscribers. */
   readonly state: 'joined' | 'reconnecting' | 'closed'
-  /** Subscribers, this tab included. Above ten it is an estimate. */
+  /** The number of subscribers, including this client. Above ten, it is an estimate. */
   readonly size: number
   /**
-   * Sends to all other subscribers. Resolves when the relay has taken the message. Without the relay, direct links deliver it at once, but the
-   * call keeps waiting. Rejects with `not-allowed`, `rate-limited`, `too-large`, `aborted` or `closed`, or after 30 s with `timeout`, which
-   * means that the outcome is unknown.
+   * Publishes a message to all other subscribers, and resolves once the relay has accepted it. If the relay
+   * is unreachable, direct links deliver the message immediately, but the call keeps waiting.
+   *
+   * @throws {WaypostError} `not-allowed`, `rate-limited`, `too-large`, `aborted` or `closed`. After 30 s it
+   * rejects with `timeout`, which means that the outcome is unknown.
+   * @example
+   * await news.send('The doors open at eight.')
    */
   send(message: Message, options?: SendOptions): Promise<void>
   readonly on: On<TopicEvents<Message>>
 }
 
 export interface TopicEvents<Message> {
-  /** Each message comes once. One that neighbours repaired may come after later ones. */
+  /** Each message is delivered once. A message that was recovered from a neighbour may arrive out of order. */
   message(message: Message, info: TopicMessageInfo): void
   /**
    * Messages may have been lost to this subscriber, for example during a long outage. Reload whatever state you derive from them.
@@ -44,8 +57,11 @@ export interface TopicEvents<Message> {
 
 export interface TopicMessageInfo {
   readonly from: Contact
-  /** Milliseconds since 1970, by the edge's clock as the sender knows it. It rises with each message of a tab. */
+  /**
+   * When the message was sent, in milliseconds since 1970 on the edge's clock. It increases with each message
+   * from the same client.
+   */
   readonly sentAt: number
-  /** 'direct': another subscriber brought it. */
+  /** 'direct' means that another subscriber delivered the message. */
   readonly via: 'relay' | 'direct'
 }

@@ -1,5 +1,6 @@
-// Turns the application's values into signed messages, and checks what others signed.
-// A body is CBOR, compressed if that pays, then encrypted if the topic has a password.
+// Turns the application's values into signed messages, and verifies the messages of other publishers. A
+// message body is CBOR, which is compressed if that saves space, and then encrypted if the topic has a
+// password.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -7,20 +8,20 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
-import { type SpeakerKey, TopicSignatures, userOf } from '../../protocol/topics/crypto/signatures.ts'
+import { type SigningSession, TopicSignatures, userOf } from '../../protocol/topics/crypto/signatures.ts'
 import type { Verdict } from '../../protocol/topics/gossip/types.ts'
-import { BODY_BYTES_MAX, RELAYED_AHEAD_MAX_MS, SPEAKER_LIFETIME_MS } from '../../protocol/topics/limits.ts'
+import { BODY_BYTES_MAX, RELAYED_AHEAD_MAX_MS, PUBLISHER_KEY_LIFETIME_MS } from '../../protocol/topics/limits.ts'
 import {
   type MessageFlags,
   messageHeader,
   partsOf,
-  type Speaker,
+  type PublisherKey,
   type TopicMessage,
 } from '../../protocol/topics/message.ts'
 import type { Contact, FeatureHost, Schema } from '../core/index.ts'
 import { compress, decompress } from './compression.ts'
 
-/** A key is replaced this long before it expires. */
+/** A publisher key is replaced this long before it expires. */
 const RENEWAL_MS = 60_000
 
 export interface Checked {
@@ -33,10 +34,13 @@ export class TopicCodec {
   readonly #cipher: TopicCipher
   readonly #schema: Schema<unknown> | undefined
   readonly #signatures: TopicSignatures
-  /** The keys of the closed edges that have welcomed us. On an open edge the list is empty, and every peer may speak. */
+  /**
+   * The public keys of the closed edges that have admitted us. On an open edge the list is empty, and any
+   * peer may publish.
+   */
   readonly #edgeKeys: Uint8Array[] = []
-  readonly #users = new WeakMap<Speaker, Omit<Contact, 'id'>>()
-  #key: SpeakerKey | undefined
+  readonly #users = new WeakMap<PublisherKey, Omit<Contact, 'id'>>()
+  #key: SigningSession | undefined
   #lastTimeMs = 0
 
   constructor(host: FeatureHost, name: string, cipher: TopicCipher, schema: Schema<unknown> | undefined) {
@@ -47,9 +51,9 @@ export class TopicCodec {
     this.#signatures = new TopicSignatures(crypto.subtle as unknown as Subtle, host.suite, topic)
   }
 
-  /** Of our own messages. */
+  /** The session id that our own messages carry. */
   get session(): string | undefined {
-    return this.#key?.speaker.session
+    return this.#key?.publisherKey.session
   }
 
   trust(edgeKey: Uint8Array): void {
@@ -57,19 +61,22 @@ export class TopicCodec {
       this.#edgeKeys.unshift(edgeKey)
   }
 
-  /** Call it for one message after another. `nowMs` is the edge's time. Rejects with `too-large`. */
+  /**
+   * Calls must not overlap. `nowMs` is on the edge's clock. Rejects with `too-large` if the body does not
+   * fit.
+   */
   async sign(
     plain: Uint8Array,
     flags: Omit<MessageFlags, 'isCompressed'>,
     compressFromBytes: number,
     nowMs: number,
     previousId?: string,
-  ): Promise<{ readonly speaker: Speaker; readonly message: TopicMessage }> {
+  ): Promise<{ readonly publisherKey: PublisherKey; readonly message: TopicMessage }> {
     const compressed = plain.length >= compressFromBytes ? await compress(plain) : undefined
     const key = await this.#keyAt(nowMs)
     this.#lastTimeMs = Math.max(nowMs, this.#lastTimeMs + 1)
     const header = messageHeader(
-      key.speaker.session,
+      key.publisherKey.session,
       this.#lastTimeMs,
       {
         ...flags,
@@ -79,45 +86,47 @@ export class TopicCodec {
     )
     const body = await this.#cipher.seal(header, compressed ?? plain)
     if (body.length > BODY_BYTES_MAX) throw tooLarge(plain.length)
-    return { speaker: key.speaker, message: await key.sign(header, body) }
+    return { publisherKey: key.publisherKey, message: await key.sign(header, body) }
   }
 
-  async checkSpeaker(speaker: Speaker): Promise<Checked> {
-    if (!(await this.#signatures.isSpeaker(speaker))) return { verdict: 'forged' }
+  async checkPublisherKey(publisherKey: PublisherKey): Promise<Checked> {
+    if (!(await this.#signatures.isPublisherKey(publisherKey))) return { verdict: 'forged' }
     for (const edgeKey of this.#edgeKeys) {
-      if (!(await this.#signatures.isEndorsed(speaker, edgeKey))) continue
-      this.#users.set(speaker, JSON.parse(userOf(speaker)))
+      if (!(await this.#signatures.isEndorsed(publisherKey, edgeKey))) continue
+      this.#users.set(publisherKey, JSON.parse(userOf(publisherKey)))
       return { verdict: 'valid' }
     }
     return { verdict: this.#edgeKeys.length === 0 ? 'valid' : 'invalid' }
   }
 
-  async checkMessage(speaker: Speaker, message: TopicMessage): Promise<Checked> {
-    if (!(await this.#signatures.isMessageOf(speaker, message))) return { verdict: 'forged' }
+  async checkMessage(publisherKey: PublisherKey, message: TopicMessage): Promise<Checked> {
+    if (!(await this.#signatures.isMessageOf(publisherKey, message))) return { verdict: 'forged' }
     const { header, body } = partsOf(message)
     const opened = await this.#cipher.open(header, body)
     if (opened === undefined) return { verdict: 'invalid' }
-    // A copy, because the application may change bytes in its value, and neighbours get the original.
+    // Decode from a copy, because the application may modify byte arrays in the value while we still forward
+    // the original.
     const [value] = decodeCbor(message.isCompressed ? await decompress(opened) : opened.slice())
     const result = (await this.#schema?.['~standard'].validate(value)) ?? { value }
     const checked = result as { readonly value?: unknown; readonly issues?: unknown }
     return checked.issues === undefined ? { verdict: 'valid', value: checked.value } : { verdict: 'invalid' }
   }
 
-  contactOf(speaker: Speaker): Contact {
-    return { ...this.#users.get(speaker), id: speaker.peer }
+  contactOf(publisherKey: PublisherKey): Contact {
+    return { ...this.#users.get(publisherKey), id: publisherKey.peer }
   }
 
-  async #keyAt(nowMs: number): Promise<SpeakerKey> {
-    // Our clock was ahead, and the relay has set it back. Times of one key must not fall.
+  async #keyAt(nowMs: number): Promise<SigningSession> {
+    // If our clock was ahead and the relay has corrected it, we need a new key, because a key's timestamps
+    // must never decrease.
     const wasAhead = this.#lastTimeMs > nowMs + RELAYED_AHEAD_MAX_MS
-    if (this.#key !== undefined && !wasAhead && nowMs < this.#key.speaker.expiresAtMs - RENEWAL_MS)
+    if (this.#key !== undefined && !wasAhead && nowMs < this.#key.publisherKey.expiresAtMs - RENEWAL_MS)
       return this.#key
     const { self, suite } = this.#host
-    this.#key = await this.#signatures.makeSpeaker(
+    this.#key = await this.#signatures.makePublisherKey(
       self,
       suite.random(SIZES.signatureSeed),
-      nowMs + SPEAKER_LIFETIME_MS,
+      nowMs + PUBLISHER_KEY_LIFETIME_MS,
     )
     this.#lastTimeMs = 0
     return this.#key
@@ -129,7 +138,7 @@ export function tooLarge(bytes: number): WaypostError {
     'too-large',
     `send: the message has ${bytes} bytes; a topic allows ${BODY_BYTES_MAX} after compression`,
     {
-      hint: 'Send less at once, or `put` it into the DHT and send its address.',
+      hint: 'Send smaller messages, or `put` the data into the DHT and send its address.',
     },
   )
 }

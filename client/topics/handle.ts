@@ -1,10 +1,12 @@
-// The `Topic` that one call of `openTopic` returns. Handles of one topic share its socket and links, and close separately.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { Listeners } from '../core/index.ts'
 import type { Topic, TopicEvents, TopicMessageInfo } from './api.ts'
 
-/** Messages that wait for the first listener. Above this, the oldest is dropped, and the topic emits `missed`. */
+/**
+ * The most messages that are buffered until the first listener is added. Beyond that, the oldest is dropped
+ * and the topic emits `missed`.
+ */
 const WAITING_MAX = 100
 
 export interface SharedTopic extends Pick<Topic, 'name' | 'state' | 'size' | 'send'> {
@@ -12,6 +14,10 @@ export interface SharedTopic extends Pick<Topic, 'name' | 'state' | 'size' | 'se
   release(handle: TopicHandle): Promise<void>
 }
 
+/**
+ * Backs the `Topic` that one call of `openTopic` returns. Handles of the same topic share a subscription, but
+ * close independently.
+ */
 export class TopicHandle {
   readonly api: Topic
   readonly listeners = new Listeners<TopicEvents<unknown>>('topic', ['message', 'missed', 'size', 'state'])
@@ -54,7 +60,7 @@ export class TopicHandle {
       this.#waiting.shift()
       this.#hasMissed = true
     }
-    // Without a listener for messages, each further one would repeat `missed`.
+    // Wait for a message listener. Otherwise, every further message would emit `missed` again.
     if (this.listeners.has('message')) this.#deliverWaiting()
   }
 
@@ -82,5 +88,5 @@ export class TopicHandle {
 }
 
 export function closedError(name: string): WaypostError {
-  return new WaypostError('closed', `the topic '${name}' is closed`, { hint: 'Open it again.' })
+  return new WaypostError('closed', `the topic '${name}' is closed`, { hint: 'Call `openTopic` again.' })
 }

@@ -19,7 +19,7 @@ const clients = new WeakMap<FeatureHost, Map<string, Subscription>>()
 /**
  * Subscribes to a topic. Resolves once the relay has accepted the subscription; from then on, the client reconnects by itself.
  *
- * Each call returns a handle of its own. The subscription ends when all handles are closed.
+ * Each call returns a separate handle. The subscription ends when all handles are closed.
  *
  * @throws {WaypostError} `edge-unreachable` if the relay has not answered within `timeoutMs` (default: 30 s), and `not-allowed` if
  * the token does not cover this topic.
@@ -59,7 +59,7 @@ export async function openTopic<Message = unknown>(
   const abortion = Promise.withResolvers<never>()
   const abort = () => abortion.reject(aborted())
   signal?.addEventListener('abort', abort)
-  // Each caller has its own deadline. The subscription keeps trying for as long as one of them waits.
+  // Each caller has its own deadline. The subscription keeps trying for as long as any caller is waiting.
   const alarm = setAlarm(deadlineMs, () => abortion.reject(subscription.relay.unreachableError()))
   try {
     await Promise.race([subscription.opened, abortion.promise])
@@ -98,11 +98,11 @@ function checkArguments(name: string, options: TopicOptions<unknown>): void {
   // A password that is missing by mistake must not make the topic public.
   if ('password' in options && (typeof password !== 'string' || password === ''))
     throw new TypeError(
-      'openTopic: password must be a string that is not empty; leave it out for a public topic',
+      'openTopic: password must be a non-empty string; omit it for a public topic',
     )
   if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function')
     throw new TypeError(
-      'openTopic: schema must be a Standard Schema, as those of Zod, Valibot and ArkType are',
+      'openTopic: schema must be a Standard Schema, such as one from Zod, Valibot or ArkType',
     )
   checkOptions('openTopic: gossip', gossip, Object.keys(GOSSIP_DEFAULTS))
   for (const [setting, value] of Object.entries(gossip ?? {}))

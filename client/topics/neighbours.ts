@@ -1,8 +1,9 @@
-// The links of a topic. The feature `connections` chooses them in the groups that the relay names.
-// Its code loads after the relay's welcome, so the first message does not wait for it.
+// Manages a topic's direct links. The relay assigns each subscriber to groups, and the `connections` feature
+// picks neighbours from those groups. That feature is loaded after the relay's welcome, so it does not delay
+// the first message.
 //
-// Any linked peer that knows the name of the overlay can become a neighbour, and read the topic. So on a closed edge that name includes the
-// key from the relay's welcome, which only subscribers that the edge has admitted get.
+// Any linked peer that knows the overlay's name can become a neighbour and read the topic. On a closed edge,
+// the name therefore includes the key from the relay's welcome, which only admitted subscribers receive.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
@@ -14,7 +15,7 @@ import type { Endpoint, Waypost } from '../core/index.ts'
 
 export interface NeighbourPorts {
   readonly waypost: Waypost
-  /** Differs for each topic of the client. */
+  /** The overlay's name, which is unique among this client's topics. */
   readonly name: string
   readonly closed: AbortSignal
   dispatch(input: GossipInput): void
@@ -28,9 +29,9 @@ const COMPRESS_FROM_BYTES = 512
 
 export class Neighbours {
   readonly #ports: NeighbourPorts
-  readonly #tabs = new Map<string, Endpoint>()
+  readonly #endpoints = new Map<string, Endpoint>()
   #overlay: Overlay | undefined
-  /** Empty on an open edge. It changes with the edge's secret, and the overlay changes with it. */
+  /** Empty on an open edge. When the edge's secret is rotated, this key changes and we join a new overlay. */
   #edgeKey = ''
   #joinedKey = ''
   #isJoining = false
@@ -53,14 +54,14 @@ export class Neighbours {
   }
 
   fromRelay(frame: TopicFrame): void {
-    this.#updateCarrier()
+    this.#updateForwarding()
     if (frame.kind === 'welcome') this.#edgeKey = toBase64url(frame.edgeKey)
     if (frame.kind === 'size') {
       this.#size = frame.size
       this.#overlay?.setSize(frame.size)
       if (this.#groups !== undefined && needsOtherGroups(frame.size, this.#groups.count)) this.#regroupLater()
     } else if (frame.kind === 'groups') {
-      // A relay that has restarted counts too few subscribers at first. So we keep our groups for now.
+      // A relay that has just restarted undercounts its subscribers, so we keep our current groups for now.
       if (!this.#wantsGroups) return this.#regroupLater()
       this.#wantsGroups = false
       this.#groups = { ...frame, count: groupCount(this.#size) }
@@ -68,15 +69,15 @@ export class Neighbours {
     void this.#enterGroups(frame.kind === 'groups')
   }
 
-  /** `ownSession` tells our messages from those that we carry. */
+  /** `ownSession` distinguishes our own messages from those that we forward. */
   send(to: string, frames: readonly TopicFrame[], ownSession: string | undefined): void {
-    const tab = this.#tabs.get(to)
+    const endpoint = this.#endpoints.get(to)
     const [first] = frames
-    if (tab === undefined || first === undefined) return
+    if (endpoint === undefined || first === undefined) return
     const message = 'message' in first ? first.message : undefined
     const priority: Priority = message?.priority ?? 'high'
     const forOthers = message !== undefined && message.session !== ownSession
-    void this.#overlay?.send(tab, encodeFrames(frames), {
+    void this.#overlay?.send(endpoint, encodeFrames(frames), {
       priority,
       forOthers,
       reliable: message?.isReliable ?? true,
@@ -84,23 +85,24 @@ export class Neighbours {
   }
 
   report(neighbour: string, conduct: Conduct): void {
-    const tab = this.#tabs.get(neighbour)
-    if (tab !== undefined) this.#overlay?.report(tab, conduct)
+    const endpoint = this.#endpoints.get(neighbour)
+    if (endpoint !== undefined) this.#overlay?.report(endpoint, conduct)
   }
 
-  /** A lone subscriber joins no group. The second one brings a new size. */
+  /** A lone subscriber joins no group. This method runs again when the relay reports a new size. */
   async #enterGroups(haveChanged: boolean): Promise<void> {
     if (this.#overlay !== undefined && this.#joinedKey !== this.#edgeKey) {
       this.#overlay.leave()
       this.#overlay = undefined
-      for (const tab of this.#tabs.values()) this.#use(tab, false)
+      for (const endpoint of this.#endpoints.values()) this.#use(endpoint, false)
     }
     if (this.#overlay === undefined) {
       if (this.#isJoining || this.#groups === undefined || this.#size < 2 || this.#ports.closed.aborted)
         return
       this.#isJoining = true
       this.#overlay = await this.#join().catch(() => {
-        // The code did not load. The relay alone delivers until the answer to `wantGroups` makes us try again.
+        // The overlay code failed to load. The relay delivers everything until we retry with the next `groups`
+        // frame.
         this.#ports.dropped('links-unavailable')
         this.#regroupLater()
         return undefined
@@ -117,30 +119,31 @@ export class Neighbours {
     const { waypost, name, dispatch, dropped } = this.#ports
     this.#joinedKey = this.#edgeKey
     return joinOverlay(waypost, name + (this.#edgeKey && `/${this.#edgeKey}`), {
-      neighbour: (tab, isNeighbour) => this.#use(tab, isNeighbour),
-      // No message queues for a silent neighbour, and no sender waits for it. If it recovers, both sides catch up.
-      suspected: (tab) => this.#use(tab, false),
-      recovered: (tab) => this.#use(tab, true),
+      neighbour: (endpoint, isNeighbour) => this.#use(endpoint, isNeighbour),
+      // Stop using an unresponsive neighbour, so that nothing queues up for it. If it recovers, both sides
+      // catch up.
+      suspected: (endpoint) => this.#use(endpoint, false),
+      recovered: (endpoint) => this.#use(endpoint, true),
       message: ({ connectionId: from }, bytes) => {
         const frames = decodeFrames(bytes)
         if (frames === undefined) return dropped('malformed')
-        this.#updateCarrier()
+        this.#updateForwarding()
         dispatch({ kind: 'frames', from, frames })
       },
     })
   }
 
-  #use(tab: Endpoint, isUsed: boolean): void {
-    const neighbour = tab.connectionId
-    if (isUsed) this.#tabs.set(neighbour, tab)
-    else this.#tabs.delete(neighbour)
-    this.#updateCarrier()
+  #use(endpoint: Endpoint, isUsed: boolean): void {
+    const neighbour = endpoint.connectionId
+    if (isUsed) this.#endpoints.set(neighbour, endpoint)
+    else this.#endpoints.delete(neighbour)
+    this.#updateForwarding()
     this.#ports.dispatch(
-      isUsed ? { kind: 'linked', neighbour, peer: tab.id } : { kind: 'unlinked', neighbour },
+      isUsed ? { kind: 'linked', neighbour, peer: endpoint.id } : { kind: 'unlinked', neighbour },
     )
   }
 
-  #updateCarrier(): void {
+  #updateForwarding(): void {
     if (this.#overlay === undefined || this.#overlay.isCarrier === this.#isCarrier) return
     this.#isCarrier = this.#overlay.isCarrier
     this.#ports.dispatch({ kind: 'carrier', isCarrier: this.#isCarrier })

@@ -1,4 +1,5 @@
-// The application's `send`: checks its arguments, signs messages in order, and waits for the answer to each.
+// Implements `Topic.send`: validates the arguments, signs messages in order, and waits for the relay to
+// confirm each one.
 
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -24,7 +25,10 @@ export class Publisher {
   readonly #ports: PublisherPorts
   readonly #answers = new Map<string, PromiseWithResolvers<void>>()
   readonly #pending = new Set<PromiseWithResolvers<void>>()
-  /** Our last confirmed reliable message and those after it that may still succeed. The next message names the newest as its predecessor. */
+  /**
+   * The ids of our last confirmed reliable message and of later ones that may still succeed. The next message
+   * names the newest as its predecessor.
+   */
   #chain: string[] = []
   #signed: Promise<unknown> = Promise.resolve()
   #paidUntilMs = FULL
@@ -89,17 +93,17 @@ export class Publisher {
       answer?.reject(
         new WaypostError(
           'timeout',
-          `send: the relay refused the message as out of date; this device slept, or its clock disagreed with the edge's`,
-          { hint: 'The client corrects its clock by itself. Send the message again.' },
+          `send: the relay refused the message as stale; this device was asleep, or its clock disagrees with the edge's`,
+          { hint: 'The client corrects its clock automatically. Send the message again.' },
         ),
       )
     else
       answer?.reject(
-        new WaypostError(reason, `send: this user may only listen to ${topic}`, { hint: READ_ONLY_HINT }),
+        new WaypostError(reason, `send: this user has read-only access to ${topic}`, { hint: READ_ONLY_HINT }),
       )
   }
 
-  /** Resolves when all messages that were sent so far have their answer. */
+  /** Resolves once every message sent so far has been confirmed or has failed. */
   flush(): Promise<unknown> {
     return Promise.allSettled([...this.#pending].map(({ promise }) => promise))
   }
@@ -114,7 +118,7 @@ export class Publisher {
     if (!paid.ok)
       throw new WaypostError(
         'rate-limited',
-        `send: a tab may send ${PUBLISH_RATE.perSecond} messages or kilobytes a second to a topic`,
+        `send: each client may send at most ${PUBLISH_RATE.perSecond} messages or kilobytes a second to a topic`,
         {
           retryAfterMs: paid.retryAfterMs,
         },
@@ -123,7 +127,7 @@ export class Publisher {
   }
 }
 
-const READ_ONLY_HINT = "Its access needs the right 'send', and must not list the topic in `readOnly`."
+const READ_ONLY_HINT = "The user's access must include the right 'send', and must not list the topic in `readOnly`."
 
 function timedOut(timeoutMs: number): WaypostError {
   return new WaypostError(

@@ -1,5 +1,6 @@
 // Keeps the socket to a topic's relay open.
 
+import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
@@ -10,7 +11,7 @@ export interface RelayListener {
   received(frames: readonly TopicFrame[]): void
   answered?(pingedAtMs: number): void
   lost(): void
-  /** The last call. */
+  /** The socket has closed for good. No further calls follow. */
   ended(error: WaypostError): void
 }
 
@@ -19,15 +20,18 @@ export interface RelayTarget {
   readonly tag: string
 }
 
-/** If the device's date and the monotonic clock drift further apart, the device may have slept. */
+/**
+ * If the wall clock and the monotonic clock drift apart by more than this, the device has probably been
+ * asleep.
+ */
 const SLEEP_MIN_MS = 5_000
-/** How long a publisher then waits for the edge's time. Without an edge, it goes on with the time that it has. */
+/** How long a publisher waits for the edge's time after a sleep, before it falls back on its own estimate. */
 const TIME_WAIT_MS = 10_000
 
 export class RelaySocket {
   readonly #listener: RelayListener
   readonly #socket: FeatureSocket
-  /** The device's date minus the monotonic clock, at the last welcome. */
+  /** The wall clock minus the monotonic clock, as of the last welcome. */
   #skewMs = wallClockMs() - nowMs()
   #endTimeWait: (() => void) | undefined
 
@@ -49,25 +53,24 @@ export class RelaySocket {
     this.#socket.reconnect()
   }
 
-  /** Drops the frames while there is no socket. */
+  /** Frames are dropped while the socket is not connected. */
   send(frames: readonly TopicFrame[]): void {
     if (this.#socket.isAccepted) this.#socket.send(encodeFrames(frames))
   }
 
   /**
-   * Resolves when messages can be dated. The monotonic clock may stand still while the device sleeps, and the relay would refuse
-   * a message that is dated before the sleep. The welcome on a new socket tells the time again. Call it for one message after another.
+   * Resolves once it is safe to timestamp a message. The monotonic clock may stop while the device sleeps,
+   * and the relay would then refuse our messages as stale. After a sleep we therefore reconnect, because the
+   * welcome carries the edge's time. Calls must not overlap.
    */
   async checkTime(): Promise<void> {
     const skewMs = wallClockMs() - nowMs()
     if (Math.abs(skewMs - this.#skewMs) < SLEEP_MIN_MS) return
     this.#skewMs = skewMs
     const { promise, resolve } = Promise.withResolvers<void>()
-    const timer = setTimeout(resolve, TIME_WAIT_MS)
     this.#endTimeWait = resolve
     this.reconnect()
-    await promise
-    clearTimeout(timer)
+    await withDeadline(promise, TIME_WAIT_MS, () => {})
   }
 
   /** Returns the error for a caller that has waited too long for the first welcome. */
@@ -81,8 +84,9 @@ export class RelaySocket {
   }
 
   receive(bytes: Uint8Array): void {
-    // A relay refuses only before it closes. If the client never wrote to the socket, workerd 1.20261208.1
-    // reports that close ten seconds late. Most subscribers only listen, so the refusal counts as the close.
+    // A relay sends a refusal only just before it closes the socket. If the client has never written to the
+    // socket, workerd 1.20261208.1 reports that close ten seconds late. Most subscribers never write, so we
+    // treat the refusal itself as the close.
     if (this.#socket.isAccepted && bytes[0] === FRAME.refusal) return this.#socket.refused(bytes[1] ?? 0)
     const frames = decodeFrames(bytes, 'relay')
     if (frames?.[0]?.kind === 'welcome') this.#welcomed(frames[0])

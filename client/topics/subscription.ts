@@ -1,5 +1,6 @@
 // An open topic. It hosts the gossip machine, and connects it to the relay, the neighbours and the application.
 
+import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
 import type { TopicFrame } from '../../protocol/topics/frames.ts'
@@ -22,7 +23,7 @@ import { Neighbours } from './neighbours.ts'
 import { Publisher } from './publisher.ts'
 import { RelaySocket } from './relay-socket.ts'
 
-/** How long `close` waits for messages that are on their way. */
+/** How long `close` waits for pending messages to be confirmed. */
 const FLUSH_TIMEOUT_MS = 1_000
 
 export class Subscription implements SharedTopic {
@@ -30,7 +31,7 @@ export class Subscription implements SharedTopic {
   readonly schema: TopicOptions<unknown>['schema']
   state: Topic['state'] = 'reconnecting'
   size = 0
-  /** Resolves when the relay has told the size. */
+  /** Resolves when the relay has reported the topic's size. */
   readonly opened: Promise<void>
   readonly closed: AbortSignal
   readonly relay: RelaySocket
@@ -43,7 +44,7 @@ export class Subscription implements SharedTopic {
   readonly #handles = new Set<TopicHandle>()
   readonly #opening = Promise.withResolvers<void>()
   readonly #closing = new AbortController()
-  /** Checks run one after another, so that messages keep their order. */
+  /** Signature checks run sequentially, so that messages stay in order. */
   #checks: Promise<unknown> = Promise.resolve()
 
   constructor(waypost: Waypost, name: string, cipher: TopicCipher, options: TopicOptions<unknown>) {
@@ -117,12 +118,9 @@ export class Subscription implements SharedTopic {
 
   async release(handle: TopicHandle): Promise<void> {
     this.#handles.delete(handle)
-    const endIfUnused = () => this.#handles.size === 0 && this.end()
-    if (this.#handles.size > 0) return
-    const timer = setTimeout(endIfUnused, FLUSH_TIMEOUT_MS)
-    await this.#publisher.flush()
-    clearTimeout(timer)
-    endIfUnused()
+if (this.#handles.size > 0) return
+await withDeadline(this.#publisher.flush(), FLUSH_TIMEOUT_MS, () => {})
+if (this.#handles.size === 0) this.end()
   }
 
   #fromRelay(frames: readonly TopicFrame[]): void {
@@ -150,8 +148,8 @@ export class Subscription implements SharedTopic {
         this.#checks = this.#checks.then(() => this.#check(effect))
         return
       case 'deliver': {
-        if (this.#host.isBlocked(effect.speaker.peer)) return
-        const from = this.#codec.contactOf(effect.speaker)
+        if (this.#host.isBlocked(effect.publisherKey.peer)) return
+        const from = this.#codec.contactOf(effect.publisherKey)
         const sentAt = timeOf(effect.message.id, this.#gossip.edgeTime(nowMs()))
         const via = effect.from === RELAY ? 'relay' : 'direct'
         for (const handle of this.#handles) handle.deliver(effect.value, { from, sentAt, via })
@@ -171,11 +169,11 @@ export class Subscription implements SharedTopic {
   }
 
   async #check(check: Check): Promise<void> {
-    const { speaker, message } = check
+    const { publisherKey, message } = check
     let checked: Checked = { verdict: 'valid' }
     try {
-      if (message === undefined) checked = await this.#codec.checkSpeaker(speaker)
-      else if (!this.#gossip.hasSeen(message.id)) checked = await this.#codec.checkMessage(speaker, message)
+      if (message === undefined) checked = await this.#codec.checkPublisherKey(publisherKey)
+      else if (!this.#gossip.hasSeen(message.id)) checked = await this.#codec.checkMessage(publisherKey, message)
     } catch {
       // The body does not decode, or the schema threw. The machine counts that as a dropped message.
       checked = { verdict: 'invalid' }

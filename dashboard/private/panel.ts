@@ -1,4 +1,5 @@
-// How many hops and users the private routes of a network have. The panel must show nothing else.
+// Shows how many hops and users a network's private routes have. To protect users, the panel must show nothing
+// more.
 
 import { make, setText } from '../dom.ts'
 import { numberOr } from '../edge/json.ts'
@@ -10,12 +11,12 @@ function counted(value: unknown, noun: string): string {
 }
 
 export class PrivatePanel {
-  readonly #said = make('p', { class: 'empty', role: 'status' }, 'Asking…')
+  readonly #status = make('p', { class: 'empty', role: 'status' }, 'Loading…')
   readonly element = make(
     'section',
     { class: 'panel wide-panel', id: 'private-panel', 'aria-labelledby': 'private-title' },
     make('h2', { id: 'private-title' }, 'Private routes'),
-    this.#said,
+    this.#status,
   )
 
   async refresh(network: string, signal: AbortSignal): Promise<void> {
@@ -26,8 +27,8 @@ export class PrivatePanel {
       signal,
     })
     if (signal.aborted) return
-    // Most edges do not enable private routes. That is no problem to show, and no reason to ask again.
+    // Most edges do not enable private routes. In that case, hide the panel and stop polling.
     this.element.hidden = 'failure' in answer && answer.failure.code === 'disabled'
-    setText(this.#said, 'failure' in answer ? `This cannot be shown: ${answer.failure.words}` : answer.value)
+    setText(this.#status, 'failure' in answer ? `Could not load private routes: ${answer.failure.words}` : answer.value)
   }
 }

@@ -1,4 +1,4 @@
-// The topics of a network, the largest first.
+// Lists a network's topics, largest first.
 
 import type { TopicSummary } from '../../protocol/topics/summary.ts'
 import { make, setText } from '../dom.ts'
@@ -18,12 +18,12 @@ interface TopicList {
 
 export class TopicsPanel {
   readonly element: HTMLElement
-  readonly #said = make('p', { class: 'empty', role: 'status' }, 'Loading…')
+  readonly #status = make('p', { class: 'empty', role: 'status' }, 'Loading…')
   readonly #rows = make('tbody', { id: 'topic-rows' })
   readonly #table: HTMLElement
 
   constructor() {
-    const heads = ['Name', 'Subscribers', 'Messages a second', 'Shape', 'Reported'].map(columnHead)
+    const heads = ['Name', 'Subscribers', 'Messages/s', 'Topology', 'Last report'].map(columnHead)
     this.#table = scrollRegion(
       'List of topics',
       make('table', {}, make('thead', {}, make('tr', {}, ...heads)), this.#rows),
@@ -33,7 +33,7 @@ export class TopicsPanel {
       'section',
       { class: 'panel wide-panel', id: 'topics-panel', 'aria-labelledby': 'topics-title' },
       make('h2', { id: 'topics-title' }, 'Topics'),
-      this.#said,
+      this.#status,
       this.#table,
     )
   }
@@ -49,17 +49,17 @@ export class TopicsPanel {
   #show({ atMs, topics, total }: TopicList): void {
     const shown = topics.slice(0, SHOWN_MAX)
     const which =
-      total > shown.length ? `The largest ${count(shown.length)} of ${count(total)}.` : 'The largest first.'
+      total > shown.length ? `Showing the largest ${count(shown.length)} of ${count(total)}.` : 'Sorted by size.'
     setText(
-      this.#said,
-      total === 0 ? 'No topic has subscribers.' : `${which} The rate counts what the edge relays.`,
+      this.#status,
+      total === 0 ? 'No topic has subscribers.' : `${which} Rates include only messages that the edge relays.`,
     )
     this.#table.hidden = total === 0
     this.#rows.replaceChildren(...shown.map((topic) => row(topic, atMs)))
   }
 
   #failed({ words }: Failure): void {
-    setText(this.#said, `This cannot be shown: ${words}`)
+    setText(this.#status, `Could not load topics: ${words}`)
     this.#table.hidden = true
   }
 }

@@ -1,7 +1,10 @@
-// One object for each agreement. It holds the sockets for stored-log.ts, and passes bans on to the room.
+// The Durable Object of one agreement. It manages the sockets for stored-log.ts, and forwards bans to the
+// room.
 
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { encode } from '../../protocol/core/base/codec.ts'
 import { NEW_AGREEMENT_COST } from '../../protocol/agreement/cost.ts'
-import { encodeWelcome, isSync } from '../../protocol/agreement/crypto/wire.ts'
+import { EDGE_FRAME, isSync } from '../../protocol/agreement/crypto/wire.ts'
 import type { Entry } from '../../protocol/agreement/ledger.ts'
 import {
   AGREEMENT_FRAME_BYTES_MAX,
@@ -44,7 +47,7 @@ interface Attachment extends Omit<Caller, 'pass'> {
   readonly userId: string | undefined
 }
 
-/** Rows of bans that the room does not have yet. */
+/** The key prefix of bans that have not been forwarded to the room yet. */
 const UNSENT = 'unsent/'
 const RETRY_MS = 2_000
 
@@ -68,7 +71,10 @@ export class AgreementLog extends SocketObject<LogSettings> {
     send: (socket, frame) => this.sockets.send(socket, frame),
     overflowed: (socket) => this.sockets.close(socket, 'slow-reader'),
   })
-  /** These leave when their task ends. So the room enforces a ban before its members learn of it. */
+  /**
+   * Broadcasts are held until the current task ends, so that the room enforces a ban before its members learn
+   * of it.
+   */
   readonly #broadcasts: [frame: Uint8Array, to: Peers | undefined][] = []
   readonly #budget = new Budget(this.env, Date.now)
   #log: StoredLog | undefined
@@ -82,7 +88,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   protected async accept(newcomer: Newcomer): Promise<Refusal | undefined> {
     if (!StoredLog.exists(this.ctx.storage.kv))
       await this.#budget.pay(newcomer.caller.payer, NEW_AGREEMENT_COST)
-    return this.#inTurn(async (log) => {
+    return this.#enqueue(async (log) => {
       const { pass, ...caller } = JSON.parse(newcomer.headers.get(CALLER_HEADER) ?? '') as Caller
       const attachment = { ...caller, userId: userIdOf(newcomer.lease) }
       if (this.#isBanned(attachment)) return { code: 'not-allowed', retryAfterMs: 0 }
@@ -101,7 +107,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     if (typeof message === 'string') return void this.sockets.close(socket, 'malformed')
     if (message.byteLength > AGREEMENT_FRAME_BYTES_MAX) return void this.sockets.close(socket, 'too-large')
     if (!this.sockets.spendOrClose(socket, AGREEMENT_RATE, AGREEMENT_FRAME_COST + message.byteLength)) return
-    return this.#inTurn((log) => this.#receive(log, socket, new Uint8Array(message))).catch((error) => {
+    return this.#enqueue((log) => this.#receive(log, socket, new Uint8Array(message))).catch((error) => {
       if (quotaProblemOf(error) === undefined) throw error
       this.sockets.close(socket, 'quota')
     })
@@ -109,8 +115,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
   /** Called by the Worker for an administrator. */
   erase(): Promise<void> {
-    return this.#inTurn(async () => {
-      await this.#tellRoom(this.#allBans().map(([key]) => [key, false]))
+    return this.#enqueue(async () => {
+      await this.#notifyRoom(this.#allBans().map(([key]) => [key, false]))
       for (const socket of this.sockets.all.keys()) this.sockets.close(socket, 'edge-busy')
       await deleteEverything(this.ctx.storage)
       this.#alarm.rang()
@@ -121,18 +127,21 @@ export class AgreementLog extends SocketObject<LogSettings> {
   override async alarm(): Promise<void> {
     this.#alarm.rang()
     this.sockets.closeExpired()
-    if (this.#unsentBans().length > 0) await this.#inTurn(() => this.#sendBans())
+    if (this.#unsentBans().length > 0) await this.#enqueue(() => this.#sendBans())
     if (this.#isOfNetwork && this.sockets.all.size > 0) await this.#listMembers()
   }
 
-  /** Runs tasks one after another, because checking a signature lets other events in. */
-  #inTurn<Result>(task: (log: StoredLog) => Promise<Result>): Promise<Result> {
+  /**
+   * Runs tasks one at a time, because other events could otherwise interleave while a signature is being
+   * checked.
+   */
+  #enqueue<Result>(task: (log: StoredLog) => Promise<Result>): Promise<Result> {
     const done = this.#queue.then(async () => {
       const result = await task(this.#log ?? (await this.#open()))
       for (const [frame, to] of this.#broadcasts.splice(0)) this.#broadcast(frame, to)
       return result
     })
-    // After a failure, the memory may differ from the storage. The next task reads it again.
+    // After a failure, the in-memory state may differ from storage, so the next task reloads it.
     this.#queue = done.catch(() => {
       this.#log = undefined
     })
@@ -150,8 +159,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
       decided: (vertex) => this.#decided(vertex),
     })
     if (this.#isOfNetwork && this.#log.ledger === undefined) await this.#log.foundNetwork()
-    // Rooms are in no backup. After a restore, this gives the room its bans again.
-    await this.#tellRoom(this.#allBans()).catch(() => {})
+    // Rooms are not backed up, so resend all bans in case the edge has been restored.
+    await this.#notifyRoom(this.#allBans()).catch(() => {})
     return this.#log
   }
 
@@ -165,11 +174,12 @@ export class AgreementLog extends SocketObject<LogSettings> {
       for (const each of this.sockets.all.keys()) this.#welcome(each, log, '')
       return
     }
-    // A user who may only read can still be listed as a member. Its client then votes, and that is no offence.
+    // A read-only user can still be listed as a member, in which case its client votes. Ignore the vote, but
+    // keep the socket.
     if (!isSync(bytes) && !this.#maySend(socket)) return
-    // After a restart all peers ask at once, and their answers would not fit into the memory.
+    // After a restart all peers sync at once, and the responses would not all fit in memory.
     if (isSync(bytes) && this.#outbox.isBusy(socket))
-      return this.#outbox.retry(socket, () => this.#inTurn((again) => this.#receive(again, socket, bytes)))
+      return this.#outbox.retry(socket, () => this.#enqueue((again) => this.#receive(again, socket, bytes)))
     const number = log.ledger.number
     const answer = await log.receive(peer, bytes, payer)
     if (answer === undefined) return this.sockets.close(socket, 'malformed')
@@ -201,15 +211,15 @@ export class AgreementLog extends SocketObject<LogSettings> {
   async #sendBans(): Promise<void> {
     const changes = this.#unsentBans()
     try {
-      await this.#tellRoom(changes)
+      await this.#notifyRoom(changes)
       for (const [key] of changes) this.ctx.storage.kv.delete(UNSENT + key)
     } catch {
       this.#alarm.noLaterThan(Date.now() + RETRY_MS)
     }
   }
 
-  async #tellRoom(changes: BanChanges): Promise<void> {
-    // The agreement of a password has its tag in its name, and no room enforces its bans.
+  async #notifyRoom(changes: BanChanges): Promise<void> {
+    // The name of a password-protected agreement includes its tag. No room enforces such an agreement's bans.
     if (changes.length > 0 && !this.#name.includes('\n'))
       await this.env.ROOMS.getByName(this.#name).callFeature('agreement', changes)
   }
@@ -223,7 +233,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     if (Date.now() < dueAtMs) return this.#alarm.noLaterThan(dueAtMs)
     this.ctx.storage.kv.put('listAtMs', Date.now() + this.#listEveryMs)
     this.#alarm.noLaterThan(Date.now() + this.#listEveryMs)
-    await this.#inTurn(async (log) => {
+    await this.#enqueue(async (log) => {
       this.sockets.sweep()
       const connected = [...this.sockets.all]
         .filter(([socket]) => this.#maySend(socket))
@@ -252,10 +262,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
   }
 
   #welcome(socket: WebSocket, { edge, ledger }: StoredLog, pass: string): void {
-    this.sockets.send(
-      socket,
-      encodeWelcome({ edge, pass, founding: ledger?.founding.bytes ?? new Uint8Array() }),
-    )
+const founding = ledger?.founding.bytes ?? NO_BYTES
+this.sockets.send(socket, encode(EDGE_FRAME, { kind: 'welcome', edge, pass, founding }))
   }
 
   #broadcast(frame: Uint8Array, to: Peers | undefined): void {

@@ -1,4 +1,4 @@
-// The Durable Object class of agreements, and their bans at rooms.
+// The Durable Object class of agreements, and the hook that enforces their bans in rooms.
 
 import type { ObjectFeature } from '../core/feature.ts'
 import { enforceBans } from './room-bans.ts'

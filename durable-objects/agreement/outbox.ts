@@ -1,5 +1,6 @@
-// Paces the frames of a log. The platform copies a frame for each socket, and 400 certificates would not fit into the memory.
-// So a large frame waits until other sockets have read theirs.
+// Paces the frames that an agreement's log sends. The platform copies a frame for each socket, and 400 copies
+// of a large certificate would not fit in memory. A large frame therefore waits until other sockets have read
+// theirs.
 
 import { OUTBOX } from '../../protocol/agreement/limits.ts'
 
@@ -7,7 +8,7 @@ interface OutboxOwner {
   /** Returns the address of the socket, or undefined if it is closed. */
   sourceOf(socket: WebSocket): string | undefined
   send(socket: WebSocket, frame: Uint8Array): void
-  /** Too many bytes wait for this socket. */
+  /** Too many bytes are queued for this socket. */
   overflowed(socket: WebSocket): void
 }
 
@@ -25,7 +26,7 @@ export class Outbox {
   readonly #receivers = new WeakMap<Uint8Array, WeakSet<WebSocket>>()
   readonly #retries = new Map<WebSocket, () => unknown>()
   #unread: Unread[] = []
-  /** The sums of `#unread`, in all and for each address. */
+  /** The bytes in `#unread`, in total and per address. */
   #total = 0
   readonly #ofSource = new Map<string, number>()
   #timer: ReturnType<typeof setTimeout> | undefined
@@ -53,7 +54,7 @@ export class Outbox {
     return this.#queues.has(socket) || this.#isFull(this.#owner.sourceOf(socket) ?? '')
   }
 
-  /** Runs the task when the socket is no longer busy. It replaces an earlier task for this socket. */
+  /** Runs the task once the socket is no longer busy, replacing any earlier task for that socket. */
   retry(socket: WebSocket, task: () => unknown): void {
     this.#retries.set(socket, task)
     this.#checkLater()

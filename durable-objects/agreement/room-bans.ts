@@ -1,5 +1,6 @@
-// Enforces the bans of an agreement in its room. The log has checked their certificates. The room stores them, so a join asks no other object.
-// The edge cannot tell who knows a password. So it enforces bans only in rooms that take none.
+// Enforces an agreement's bans in its room. The log has already verified their certificates, and the room
+// stores them so that a join needs no call to another object. The edge cannot tell who knows a password, so it
+// enforces bans only in rooms that do not accept one.
 
 import { type RoomLists, settingOfRoom } from '../../protocol/agreement/settings.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
@@ -7,21 +8,23 @@ import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { PASSWORD_MARK } from '../../protocol/core/wire/frame-registry.ts'
 import type { ObservedRoom, Refusal, RoomObserver } from '../core/feature.ts'
 
-/** Keys such as `ban/carol`, each with true for a ban and false for its end. */
+/** Keys such as `ban/carol`, each with true to impose the ban or false to lift it. */
 export type BanChanges = readonly (readonly [key: string, isBanned: boolean])[]
 
 const BANNED: Refusal = { code: 'not-allowed', retryAfterMs: 0 }
 const NO_PASSWORDS: Refusal = {
   ...BANNED,
   detail:
-    'a room of AGREEMENT_ROOMS takes no password; add it to the setting AGREEMENT_PASSWORD_ROOMS of the edge',
+    'rooms in AGREEMENT_ROOMS cannot have a password; add the room to the setting AGREEMENT_PASSWORD_ROOMS of the edge',
 }
 
 export function userIdOf(lease: Lease | undefined): string | undefined {
   return lease && (JSON.parse(lease.user) as { userId?: string }).userId
 }
 
-/** Returns undefined for rooms that have no bans at the edge. They never touch their storage. */
+/**
+ * Returns undefined for rooms whose bans the edge does not enforce, so that those rooms never touch storage.
+ */
 export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
   const name = (room.ctx.id.name ?? '').slice(room.network.length + 1)
   if (settingOfRoom(room.env as RoomLists, name) !== 'AGREEMENT_ROOMS') return undefined

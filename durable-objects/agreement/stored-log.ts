@@ -1,6 +1,9 @@
-// Runs the edge's machine of one agreement on the storage of its object, and signs with the edge's key.
-// The platform holds back messages until earlier writes are on disk. So a decision that a client receives is stored.
+// Hosts the log machine of one agreement on the object's storage, and signs with the edge's key. The platform
+// holds back outgoing messages until earlier writes are on disk, so any decision that a client receives has
+// been stored.
 
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { costOfFounding, costOfMessage } from '../../protocol/agreement/cost.ts'
 import {
   checkMessage,
@@ -34,7 +37,7 @@ export type Peers = Pick<Epoch, 'has'>
 
 export interface LogOwner {
   readonly kv: SyncKvStorage
-  /** The network and the room. */
+  /** The object's name, made of the network and the room. */
   readonly name: string
   readonly bytesMax: number
   readonly budget: Budget
@@ -48,18 +51,20 @@ interface Head {
   readonly bytes: number
 }
 
-/** A network has one of these rows for each key. `signed` is the decision as the edge certifies it, once a newcomer has asked. */
+/**
+ * Points to the newest decision for a key in a network's agreement. `signed` caches the edge's checkpoint
+ * certificate for it.
+ */
 interface Newest {
   readonly number: number
   readonly signed?: Uint8Array
 }
 
-const NO_ANSWER = new Uint8Array()
 const newestRow = (number: number) => `newest/${`${number}`.padStart(10, '0')}`
 
 export class StoredLog {
   /** The id of the edge's key for this agreement. */
-  readonly edge: string
+  readonly edge: PeerId
   readonly #owner: LogOwner
   readonly #key: SigningKey
   #machine: LogMachine | undefined
@@ -80,7 +85,7 @@ export class StoredLog {
     return log
   }
 
-  private constructor(owner: LogOwner, edge: string, key: SigningKey) {
+  private constructor(owner: LogOwner, edge: PeerId, key: SigningKey) {
     this.#owner = owner
     this.edge = edge
     this.#key = key
@@ -91,7 +96,10 @@ export class StoredLog {
     return this.#machine?.ledger
   }
 
-  /** Takes the first founding vertex that a peer sends. Resolves to false if the bytes are not a valid one of that peer. */
+  /**
+   * Accepts the first founding vertex that any peer sends. Resolves to false unless the bytes are a valid
+   * founding signed by that peer.
+   */
   async found(peer: string, bytes: Uint8Array, payer?: Payer): Promise<boolean> {
     const message = await decodeMessage(suite.hash, bytes).catch(() => undefined)
     if (message?.kind !== 'proposal') return false
@@ -105,7 +113,7 @@ export class StoredLog {
     return true
   }
 
-  /** The edge is the only member of a network's agreement until it has a first list. */
+  /** Founds a network's agreement. The edge is its only member until it proposes the first list. */
   async foundNetwork(): Promise<void> {
     const agreement = await roomHash(suite.hash, this.#owner.name)
     const draft = { agreement, timeMs: Date.now(), seen: 0, key: 'founding', value: [this.edge, this.edge] }
@@ -119,20 +127,26 @@ export class StoredLog {
     if ([...open.values()].some((each) => each.key === 'members' && `${each.value}` === `${value}`)) return
     const draft = { agreement: founding.id, timeMs: Date.now(), seen: number - 1, key: 'members', value }
     const vertex = await signVertex(suite.hash, this.#key, draft)
-    await this.#give(
+    await this.#dispatch(
       this.edge,
       number > 1 ? { kind: 'proposal', vertex } : await this.#certify(number, vertex),
     )
   }
 
-  /** The edge can do this only in a network, as the one member of its founding. */
+  /**
+   * Certifies a decision with the edge's signature alone. That is valid only in a network, where the edge is
+   * the sole founding member.
+   */
   async #certify(number: number, vertex: Vertex): Promise<Certificate> {
     const ballot = { phase: 'commit', number, round: 0, vertex: vertex.id } as const
     const vote = await this.#sign(ballot, new Epoch((this.ledger as Ledger).founding))
     return { ...vote, kind: 'certificate', vertex, votes: [vote] }
   }
 
-  /** Resolves to a part of the checkpoint. The head after it makes the newcomer ask for more. */
+  /**
+   * Resolves to one page of the checkpoint. If there are more, the trailing `head` message prompts the peer
+   * to request them.
+   */
   async #checkpointFrom(first: number, isSigner: boolean): Promise<readonly Uint8Array[]> {
     const { kv } = this.#owner
     const last = kv.get<Entry>('entry/members')?.number ?? 0
@@ -153,10 +167,13 @@ export class StoredLog {
     return [...messages, ...(isComplete ? this.#since(last + 1, isSigner) : [this.#headMessage()])]
   }
 
-  /** Resolves to the frame for the sender, which may be empty. Resolves to undefined if its frame is malformed or forged. Calls must not overlap. */
+  /**
+   * Handles a peer's frame, and resolves to the reply, which may be empty. Resolves to undefined if the frame
+   * is malformed or forged. Calls must not overlap.
+   */
   async receive(from: string, bytes: Uint8Array, payer?: Payer): Promise<Uint8Array | undefined> {
     const message = await checkMessage(suite, this.ledger as Ledger, bytes)
-    if (typeof message === 'string') return message === 'other-number' ? NO_ANSWER : undefined
+    if (typeof message === 'string') return message === 'other-number' ? NO_BYTES : undefined
     if (message.kind === 'sync') {
       const isSigner = (await this.#signers()).has(from)
       return encodeBatch(
@@ -165,14 +182,14 @@ export class StoredLog {
           : this.#since(message.number, isSigner),
       )
     }
-    if (message.kind === 'proposal' && message.vertex.proposer !== from) return NO_ANSWER
+    if (message.kind === 'proposal' && message.vertex.proposer !== from) return NO_BYTES
     const { budget } = this.#owner
     const cost = costOfMessage(message, bytes.length, (this.ledger as Ledger).epoch)
     if (cost !== undefined) await budget.pay(payer, cost)
-    const effects = await this.#give(from, message)
+    const effects = await this.#dispatch(from, message)
     if (cost !== undefined && !effects.some(({ kind }) => kind.startsWith('store')))
       budget.refund(payer, cost)
-    if (!effects.some(({ kind }) => kind === 'sendLock')) return NO_ANSWER
+    if (!effects.some(({ kind }) => kind === 'sendLock')) return NO_BYTES
     this.#lockFrame ??= encodeBatch([this.#owner.kv.get<Uint8Array>('lock') as Uint8Array])
     return this.#lockFrame
   }
@@ -224,27 +241,24 @@ export class StoredLog {
       this.#head.number,
       new Epoch(kv.get<Vertex>('epoch') ?? founding),
     )
-    // A log from before checkpoints lacks their rows.
-    if (ledger.isOfNetwork && kv.get(newestRow(ledger.number - 1)) === undefined)
-      for (const [, { number }] of [...kv.list<Entry>({ prefix: 'entry/' })])
-        kv.put(newestRow(number), { number })
     const open = [...kv.list<Vertex>({ prefix: 'open/' })].map(([, vertex]) => vertex)
     for (const vertex of open.sort((a, b) => a.timeMs - b.timeMs)) ledger.open.set(vertex.id, vertex)
     const offered = kv.get<OfferRecord>('offer')
     this.#machine = new LogMachine(ledger, offered)
-    // The object may have slept while its sockets stayed open. A head makes members repeat their approvals and votes.
+    // The object may have hibernated with its sockets open. A `head` message makes members resend their
+    // approvals and votes.
     if (open.length > 0) this.#owner.send(encodeBatch([this.#headMessage()]))
     if (offered?.ballot.number === ledger.number)
-      await this.#give(this.edge, await this.#sign(offered.ballot))
+      await this.#dispatch(this.edge, await this.#sign(offered.ballot))
   }
 
-  async #give(from: string, message: Message): Promise<readonly LogEffect[]> {
+  async #dispatch(from: string, message: Message): Promise<readonly LogEffect[]> {
     if (this.#isFull) return []
     const signers = await this.#signers()
     const effects = (this.#machine as LogMachine).receive({ kind: 'message', from, message }, Date.now())
     for (const effect of effects) {
-      // A vote is the last effect. So all writes of one input are one transaction.
-      if (effect.kind === 'vote') await this.#give(this.edge, await this.#sign(effect.ballot))
+      // A vote is always the last effect, so this `await` never splits one input's writes across transactions.
+      if (effect.kind === 'vote') await this.#dispatch(this.edge, await this.#sign(effect.ballot))
       else if (effect.kind !== 'sendLock') this.#perform(effect, signers)
     }
     return effects

@@ -1,4 +1,5 @@
-// The Bookkeeper service that lists the hops of one network. It knows nothing about users but their number.
+// The Bookkeeper service that lists the hops of one network. It knows nothing about users except how many
+// there are.
 
 import { eq } from 'drizzle-orm'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
@@ -44,7 +45,8 @@ export class HopDirectory implements HopDirectoryService {
   /** Leaves out the records and envelope ids from before `sinceMs`. */
   list(sinceMs: number): HopList {
     const rows = this.#current()
-    // All readers of one round get the same hops. Otherwise a hop could give each a key of its own.
+    // Everyone gets the same list during a round. Otherwise a hop could identify users by giving each a
+    // different key.
     const roundOf = (atMs: number) => Math.floor(atMs / (POLL_TICKS * this.#settings.PRIVATE_TICK_MS))
     if (roundOf(Date.now()) !== roundOf(this.#frozen.atMs)) this.#freeze(rows)
     return {
@@ -57,7 +59,10 @@ export class HopDirectory implements HopDirectoryService {
     }
   }
 
-  /** Lists a hop, or renews its entry. Returns undefined if no layer has a place for it. */
+  /**
+   * Registers a hop or renews its entry, and returns its layer. Returns undefined if no layer has a free slot
+   * for it.
+   */
   renew(
     peer: Pick<Hop, 'id' | 'asn' | 'country'>,
     { layer: wanted, users, records }: HopApplication,
@@ -68,8 +73,8 @@ export class HopDirectory implements HopDirectoryService {
       .map(({ hop }) => hop)
       .filter(({ id }) => id !== peer.id)
     const { hop: known, stored = [] } = this.#rows.get(peer.id) ?? {}
-    const keepsPlace = known?.asn === peer.asn && (wanted ?? known.layer) === known.layer
-    const layer = keepsPlace ? known.layer : layerFor(others, peer.asn, wanted)
+    const keepsSlot = known?.asn === peer.asn && (wanted ?? known.layer) === known.layer
+    const layer = keepsSlot ? known.layer : layerFor(others, peer.asn, wanted)
     if (layer === undefined) return undefined
     const nowMs = Date.now()
     const recordsAtMs = known?.records.join() === records.join() ? known.recordsAtMs : nowMs
@@ -82,7 +87,10 @@ export class HopDirectory implements HopDirectoryService {
     return layer
   }
 
-  /** Tells all readers that a mailbox has an envelope. Its sender is among them. */
+  /**
+   * Publishes that an envelope has been stored. The sender sees this when it polls the list, like everyone
+   * else.
+   */
   stored(hop: PeerId, id: string): void {
     const row = this.#rows.get(hop)
     if (row?.hop.layer !== 'delivery') return
@@ -92,7 +100,10 @@ export class HopDirectory implements HopDirectoryService {
     })
   }
 
-  /** The round is stored, because the object may sleep between two readers. An empty list is not, so that reading alone stores nothing. */
+  /**
+   * Fixes the list for this round. It is stored because the object may be evicted between requests. An empty
+   * list is not stored, so reads alone never cause writes.
+   */
   #freeze(rows: readonly Row[]): void {
     const set = { one: 1, atMs: Date.now(), hops: rows.map(({ hop }) => hop) }
     if (rows.length > 0)

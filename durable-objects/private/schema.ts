@@ -7,7 +7,7 @@ export const hops = sqliteTable('hops', {
   id: text().primaryKey(),
   renewedAtMs: integer().notNull(),
   hop: text({ mode: 'json' }).$type<ListedHop>().notNull(),
-  /** Envelopes that the hop has put into mailboxes lately. */
+  /** Envelopes that the hop has recently put into mailboxes. */
   stored: text({ mode: 'json' }).$type<readonly { readonly id: string; readonly atMs: number }[]>().notNull(),
 })
 

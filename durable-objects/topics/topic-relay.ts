@@ -1,5 +1,6 @@
-// One relay object of a topic. It gives the relay machine (protocol/topics/relay/machine.ts) its sockets,
-// its calls to other objects, and the verification of signatures.
+// The Durable Object behind one node of a topic's relay tree. It hosts the relay machine
+// (protocol/topics/relay/machine.ts), and provides its sockets, its calls to other relay objects and signature
+// verification.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { type PassSecrets, requiredSecret } from '../../protocol/core/admission/keys.ts'
@@ -20,8 +21,8 @@ import {
 import { type RelayKeys, relayKeys } from '../../protocol/topics/crypto/relay-keys.ts'
 import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
-import { PEER_BATCH_MAX, RELAYED_AHEAD_MAX_MS, SPEAKER_LIFETIME_MS } from '../../protocol/topics/limits.ts'
-import type { Speaker } from '../../protocol/topics/message.ts'
+import { PEER_BATCH_MAX, RELAYED_AHEAD_MAX_MS, PUBLISHER_KEY_LIFETIME_MS } from '../../protocol/topics/limits.ts'
+import type { PublisherKey } from '../../protocol/topics/message.ts'
 import {
   CRASH_CHECK_MS,
   RELAY_CALL_TIMEOUT_MS,
@@ -81,7 +82,7 @@ export class TopicRelay extends SocketObject<Settings> {
   })
   readonly #calls = new Set<Promise<unknown>>()
   #keys: RelayKeys | undefined
-  /** Frames are handled one after another, although verification is asynchronous. */
+  /** Frames are handled strictly in order, even though verification is asynchronous. */
   #handled: Promise<unknown> = Promise.resolve()
   #timer: { readonly atMs: number; readonly id: ReturnType<typeof setTimeout> } | undefined
 
@@ -92,8 +93,9 @@ export class TopicRelay extends SocketObject<Settings> {
     this.sockets = new LeasedSockets(ctx, env, {
       version: 1,
       silenceMs: TOPIC_SILENCE_MS,
-      // The machine does not know a socket whose close event woke the object. Its attachment may carry the replay log and its speakers.
-      onClose: (socket, attachment) => this.#give({ kind: 'leave', socket, attachment }),
+      // If a close event woke the object, the machine has never seen that socket. Pass on its attachment,
+      // which may hold the replay log and publisher keys.
+      onClose: (socket, attachment) => this.#dispatch({ kind: 'leave', socket, attachment }),
     })
     const stored = ctx.storage.kv.get<StoredTree>(TREE_KEY)
     this.#topic = topic
@@ -114,7 +116,7 @@ export class TopicRelay extends SocketObject<Settings> {
     return this.#machine.subscribers.size
   }
 
-  /** Answers 307 if the newcomer belongs to another object. */
+  /** Responds with 307 if the new subscriber should connect to another relay object. */
   protected async accept(upgrade: Newcomer): Promise<Answer> {
     const { headers, caller, lease, socket } = upgrade
     const keys = await this.#loadKeys()
@@ -124,21 +126,21 @@ export class TopicRelay extends SocketObject<Settings> {
     const isAdmitted = this.sockets.admits(caller)
     const redirect = this.#machine.place(newcomer, nowMs)
     if (redirect !== undefined) {
-      this.#give({ kind: 'wake' })
+      this.#dispatch({ kind: 'wake' })
       return new Response(null, {
         status: 307,
         headers: { [RELAY_HEADER.redirect]: JSON.stringify(redirect) },
       })
     }
     if (!isAdmitted) return BUSY
-    const { peer, tab, region, pass } = newcomer
+    const { peer, connectionId, region, pass } = newcomer
     const address = caller.address ?? peer
-    const subscriber = { peer, tab, region, address, joinedAtMs: nowMs, paidUntilMs: 0 }
-    // The id of the lease begins with the node, so that the Worker finds this object for a renewal.
-    this.sockets.add(upgrade, subscriber, { leaseId: `${this.#machine.tree.node}:${tab}` })
+    const subscriber = { peer, connectionId, region, address, joinedAtMs: nowMs, paidUntilMs: 0 }
+    // The lease id starts with the node name, so that the Worker can route renewals to this object.
+    this.sockets.add(upgrade, subscriber, { leaseId: `${this.#machine.tree.node}:${connectionId}` })
     const edgeKey = lease === undefined ? new Uint8Array() : keys.edgeKey.publicKey
     sendTo(socket, encodeFrames([{ kind: 'welcome', nowMs, node: this.#machine.tree.node, edgeKey, pass }]))
-    this.#give({ kind: 'join', socket, subscriber, outside: newcomer.redirect?.outside })
+    this.#dispatch({ kind: 'join', socket, subscriber, outside: newcomer.redirect?.outside })
     return undefined
   }
 
@@ -147,8 +149,9 @@ export class TopicRelay extends SocketObject<Settings> {
     this.sockets.closeExpired()
     this.#sweep()
     const earlier = new Set(this.#calls)
-    this.#give({ kind: 'call', call })
-    // Without subscribers, only the caller can notice if we crash before we have passed this on.
+    this.#dispatch({ kind: 'call', call })
+    // An object without subscribers cannot detect its own crash, so it keeps the caller waiting until it has
+    // forwarded the call.
     if (this.#machine.subscribers.size === 0)
       await Promise.all([...this.#calls].filter((each) => !earlier.has(each)))
     return this.#machine.replyTo(call, Date.now())
@@ -172,7 +175,7 @@ export class TopicRelay extends SocketObject<Settings> {
   override alarm(): void {
     this.#alarm.rang()
     this.sockets.closeExpired()
-    this.#give({ kind: 'wake' })
+    this.#dispatch({ kind: 'wake' })
   }
 
   async #handle(socket: WebSocket, frames: readonly TopicFrame[]): Promise<void> {
@@ -180,30 +183,34 @@ export class TopicRelay extends SocketObject<Settings> {
       if (!this.#machine.subscribers.has(socket)) return
       const lease = this.sockets.leaseOf(socket)
       const maySend = ((lease?.denied ?? 0) & DENIED.send) === 0
-      const verify = this.#give({ kind: 'frame', socket, frame, maySend })
+      const verify = this.#dispatch({ kind: 'frame', socket, frame, maySend })
       if (verify !== undefined) await this.#verify(verify, lease)
     }
   }
 
-  async #verify({ socket, speaker, message }: Verify, lease: Lease | undefined): Promise<void> {
+  async #verify({ socket, publisherKey, message }: Verify, lease: Lease | undefined): Promise<void> {
     const signatures = this.#signatures
     const isGenuine = await (message === undefined
-      ? signatures.isSpeaker(speaker)
-      : signatures.isMessageOf(speaker, message))
+      ? signatures.isPublisherKey(publisherKey)
+      : signatures.isMessageOf(publisherKey, message))
     if (!isGenuine) return this.sockets.close(socket, 'malformed')
     const allowed =
-      message === undefined && lease !== undefined ? await this.#endorsed(speaker, lease) : speaker
-    if (allowed !== undefined) this.#give({ kind: 'verified', socket, speaker: allowed, message })
+      message === undefined && lease !== undefined ? await this.#endorsed(publisherKey, lease) : publisherKey
+    if (allowed !== undefined) this.#dispatch({ kind: 'verified', socket, publisherKey: allowed, message })
   }
 
-  /** A closed edge signs the socket's own speaker. It accepts another peer's only with such a signature. */
-  async #endorsed(speaker: Speaker, lease: Lease): Promise<Speaker | undefined> {
+  /**
+   * A closed edge endorses the socket's own publisher key. It accepts another peer's key only if that key is
+   * already endorsed.
+   */
+  async #endorsed(publisherKey: PublisherKey, lease: Lease): Promise<PublisherKey | undefined> {
     const { edgeKey } = await this.#loadKeys()
-    if (speaker.peer !== lease.peer)
-      return (await this.#signatures.isEndorsed(speaker, edgeKey.publicKey)) ? speaker : undefined
-    // A key for a later hour would outlast the user's access by more than its lifetime.
-    if (speaker.expiresAtMs > Date.now() + SPEAKER_LIFETIME_MS + RELAYED_AHEAD_MAX_MS) return undefined
-    return this.#signatures.endorse(speaker, edgeKey, lease.user)
+    if (publisherKey.peer !== lease.peer)
+      return (await this.#signatures.isEndorsed(publisherKey, edgeKey.publicKey)) ? publisherKey : undefined
+    // Refuse keys that are dated in the future, because they would let the user publish long after losing
+    // access.
+    if (publisherKey.expiresAtMs > Date.now() + PUBLISHER_KEY_LIFETIME_MS + RELAYED_AHEAD_MAX_MS) return undefined
+    return this.#signatures.endorse(publisherKey, edgeKey, lease.user)
   }
 
   async #loadKeys(): Promise<RelayKeys> {
@@ -217,7 +224,7 @@ export class TopicRelay extends SocketObject<Settings> {
   }
 
   /** Returns the verification that the machine asks for, if any. */
-  #give(input: RelayInput<WebSocket>): Verify | undefined {
+  #dispatch(input: RelayInput<WebSocket>): Verify | undefined {
     const nowMs = Date.now()
     let verify: Verify | undefined
     for (const effect of this.#machine.receive(input, nowMs))
@@ -236,7 +243,7 @@ export class TopicRelay extends SocketObject<Settings> {
     if (this.#timer !== undefined) clearTimeout(this.#timer.id)
     const wake = () => {
       this.#timer = undefined
-      this.#give({ kind: 'wake' })
+      this.#dispatch({ kind: 'wake' })
     }
     this.#timer = atMs === undefined ? undefined : { atMs, id: setTimeout(wake, Math.ceil(atMs - nowMs)) }
   }
@@ -269,11 +276,14 @@ export class TopicRelay extends SocketObject<Settings> {
     }
   }
 
-  /** Tries twice. After that, the machine sees to it that the subscribers behind that object are told. */
+  /**
+   * Tries the call twice. If both attempts fail, the machine arranges to notify the subscribers behind that
+   * object of the loss.
+   */
   async #call(node: string, call: RelayCall): Promise<void> {
     const relay = (stub: RelayStub) => withDeadline(stub.relay(call), RELAY_CALL_TIMEOUT_MS)
     const tally = await this.#relays.call(node, relay).catch(() => undefined)
-    this.#give({ kind: 'reply', from: node, call, tally })
+    this.#dispatch({ kind: 'reply', from: node, call, tally })
   }
 
   #sweep(): void {

@@ -1,4 +1,3 @@
-// Reports a topic to the metrics service. Only the root does, and only when an event has woken it anyway.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import type { TopicAddress } from '../../protocol/topics/address.ts'
@@ -7,14 +6,21 @@ import { hasDrifted } from '../../protocol/topics/relay/tree.ts'
 import { TOPIC_LISTED_MS, type TopicSummary } from '../../protocol/topics/summary.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 
-/** A rate is measured over this time at least, which is also how long an idle object stays awake. */
+/**
+ * The shortest window for measuring the message rate. It equals the time for which an idle object stays in
+ * memory.
+ */
 const WINDOW_MIN_MS = 10_000
 
+/**
+ * Reports a topic to the metrics service. Only the root object reports, and only when an event has woken it
+ * anyway.
+ */
 export class TopicReporter {
   readonly #reporter: MetricsReporter
   readonly #topic: TopicAddress
   #last: TopicSummary | undefined
-  /** The start of the time over which the rate is measured. */
+  /** The start of the current measurement window. */
   #window = { atMs: Date.now(), messages: 0 }
 
   constructor(env: MetricsEnv, topic: TopicAddress) {
@@ -26,16 +32,16 @@ export class TopicReporter {
     })
   }
 
-  /** Reports once in each period, after waking, and when the tree changes its shape or a tenth of its size. */
+  /** Reports once per period, after waking, and whenever the tree changes shape or its size changes by 10%. */
   observe({ tree, messages }: Relay<WebSocket>, payer: Payer, nowMs: number): void {
     const { size, objects, regions } = tree
     const { everyMs } = this.#reporter
     const last = this.#last
     if (last?.objects === objects && !hasDrifted(size, last.size) && nowMs - last.reportedAtMs < everyMs)
       return
-    const [passedMs, leastMs] = [nowMs - this.#window.atMs, Math.min(WINDOW_MIN_MS, everyMs)]
-    const messagesPerSecond = ((messages - this.#window.messages) * 1_000) / Math.max(passedMs, leastMs)
-    if (passedMs >= leastMs) this.#window = { atMs: nowMs, messages }
+    const [passedMs, windowMinMs] = [nowMs - this.#window.atMs, Math.min(WINDOW_MIN_MS, everyMs)]
+    const messagesPerSecond = ((messages - this.#window.messages) * 1_000) / Math.max(passedMs, windowMinMs)
+    if (passedMs >= windowMinMs) this.#window = { atMs: nowMs, messages }
     const { name, tag } = this.#topic
     this.#last = {
       name,

@@ -1,5 +1,5 @@
-// What the messages of an agreement cost in storage (protocol/core/edge/budget/machine.ts). A proposal pays for its whole decision, so
-// that votes are free and need no draw from the budget.
+// The storage cost of an agreement's messages (see protocol/core/edge/budget/machine.ts). A proposal pays for
+// its whole decision up front, so votes never have to draw on the budget.
 
 import { SIZES } from '../core/crypto/suite.ts'
 import { KEPT_DAYS_MAX } from '../core/edge/budget/limits.ts'
@@ -9,12 +9,15 @@ import type { Message } from './types.ts'
 
 const cost = (rows: number, bytes: number): Cost => ({ rows, bytes, keptDays: KEPT_DAYS_MAX })
 
-/** The edge's key, the founding, and an entry in the list of backups. */
+/** Covers the edge's key, the founding record and an entry in the backup catalog. */
 export const NEW_AGREEMENT_COST = cost(8, 24_576)
-/** The proposal, its offers and lock, the decision, the entry with its index, the head, a ban, and the deletions among these. */
+/**
+ * Covers the proposal, its offers and lock, the decision, the key's entry and index, the head, a ban, and the
+ * related deletions.
+ */
 const DECISION_ROWS = 16
 
-/** Returns undefined for a message that writes nothing of its own. `length` is the size of its frame. */
+/** Returns undefined for a message that causes no extra writes. `length` is the size of its frame in bytes. */
 export function costOfMessage(message: Message, length: number, epoch: Epoch): Cost | undefined {
   // A value is stored in the decision and in its entry.
   if (message.kind === 'proposal')

@@ -1,14 +1,15 @@
-// The decisions and the open proposals, with the fixed rules for proposals. The edge and each peer keep one.
+// Tracks an agreement's decisions and open proposals, and enforces the rules on who may propose what. The edge
+// and every peer each have a ledger.
 
 import { isPeerId } from '../core/identity/peer-id.ts'
 import { openProposalsMax, SIGNERS_MAX, TWO_PHASE_MEMBERS_MAX } from './limits.ts'
 import type { Phase, Vertex } from './types.ts'
 
-/** The members from one `members` vertex to the next. */
+/** A period with a fixed set of members, which lasts from one `members` decision to the next. */
 export class Epoch {
-  /** Of the vertex that began it. */
+  /** The id of the vertex that began the epoch. */
   readonly id: string
-  /** In ascending order. */
+  /** Sorted by peer id. */
   readonly members: readonly string[]
   readonly #set: ReadonlySet<string>
 
@@ -26,12 +27,15 @@ export class Epoch {
     return this.members.length > TWO_PHASE_MEMBERS_MAX
   }
 
-  /** Over two thirds of the members. */
+  /** The smallest number that is more than two thirds of the members. */
   get quorum(): number {
     return quorumOf(this.members.length)
   }
 
-  /** Returns the number of signatures in a certificate. Only the drawn signers commit. */
+  /**
+   * Returns how many signatures a certificate needs. Commits need fewer in a large agreement, because only
+   * the drawn signers commit.
+   */
   signaturesFor(phase: Phase): number {
     return phase === 'offer'
       ? 1
@@ -43,11 +47,11 @@ export class Epoch {
 
 export const quorumOf = (count: number): number => Math.floor((2 * count) / 3) + 1
 
-/** Returns true if the rules read the values of this key. */
+/** Returns true if the built-in rules depend on this key's value. */
 export const isRuleKey = (key: string): boolean =>
   key === 'owner' || key.startsWith('ban/') || key.startsWith('role/')
 
-/** The newest decision for a key. It has a value only if the rules read it. */
+/** The newest decision for a key. The value is included only if the rules depend on it. */
 export interface Entry {
   readonly number: number
   readonly value: unknown
@@ -65,9 +69,9 @@ export class Ledger {
   readonly founding: Vertex
   readonly edge: string
   epoch: Epoch
-  /** The number that is being decided. The founding has 0. */
+  /** The number of the decision in progress. The founding is number 0. */
   number: number
-  /** By id, in the order in which they came. */
+  /** Open proposals, keyed by id in order of arrival. */
   readonly open = new Map<string, Vertex>()
   readonly #entries: Entries
 
@@ -79,14 +83,15 @@ export class Ledger {
     this.#entries = entries
   }
 
-  /** The edge founds the agreement of a network, and proposes its members. */
+  /** True for a network's agreement, which the edge founds and whose members the edge proposes. */
   get isOfNetwork(): boolean {
     return this.founding.proposer === this.edge
   }
 
   /**
-   * True until a network's ledger has a list of members. The edge is its only signer so far, and certifies a *checkpoint*: the newest
-   * decision for each key, and last the current list. So a newcomer skips the earlier lists.
+   * True until a network's ledger has a member list. Until then the edge is the only signer, and may certify
+   * a *checkpoint*: the newest decision for each key, followed by the current member list. A checkpoint lets
+   * a new peer skip all earlier lists.
    */
   get takesCheckpoint(): boolean {
     return this.isOfNetwork && this.epoch.id === this.founding.id
@@ -110,8 +115,8 @@ export class Ledger {
   }
 
   /**
-   * Opens a vertex, unless the rules forbid it. A proposer at its limit loses its oldest vertex other than `kept`, and that
-   * vertex is returned.
+   * Adds an open proposal, unless the rules forbid it. If the proposer is over its limit, its oldest proposal
+   * other than `kept` is evicted and returned.
    */
   add(vertex: Vertex, kept?: string): Vertex | undefined {
     if (this.open.has(vertex.id) || this.objection(vertex) !== undefined) return undefined
@@ -149,7 +154,7 @@ export class Ledger {
   }
 }
 
-/** How many members of a network may come or go at once. */
+/** How many of a network's members may be added or removed in one decision. */
 export const changesMax = (members: number): number => Math.max(1, Math.floor(members / 10))
 
 function isValid(key: string, value: unknown): boolean {

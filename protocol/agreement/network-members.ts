@@ -10,7 +10,10 @@ export interface Applicant {
   readonly connectedForMs: number
 }
 
-/** Returns the next list, or undefined if it stays. `members` is empty before the first list. */
+/**
+ * Returns the next member list, or undefined if it should not change. `members` is empty before the first
+ * list.
+ */
 export function nextMembers(
   members: readonly string[],
   connected: readonly Applicant[],
@@ -32,7 +35,7 @@ export function nextMembers(
     counts.set(group, count + 1)
   }
   if (members.length === 0) return wanted.size < NETWORK_MEMBERS_MIN ? undefined : [...wanted]
-  // Absent members go first, because they bring the agreement closer to a halt.
+  // Remove absent members first, because each of them brings the agreement closer to losing its quorum.
   const going = members.filter((peer) => !wanted.has(peer)).slice(0, members.length - NETWORK_MEMBERS_MIN)
   const coming = [...wanted].filter((peer) => !members.includes(peer))
   const changes = [...going, ...coming].slice(0, changesMax(members.length))

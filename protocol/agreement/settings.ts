@@ -13,7 +13,7 @@ export interface Caller {
   readonly peer: string
   /** A keyed hash of the caller's address block. Empty if addresses are not limited. */
   readonly block: string
-  /** The pass that the caller was given just now, or empty. */
+  /** The pass that was just issued to the caller, or an empty string. */
   readonly pass: string
 }
 
@@ -25,23 +25,23 @@ const roomList = (purpose: string) =>
 
 export const AGREEMENT_SETTINGS = {
   AGREEMENT_ROOMS: roomList(
-    `rooms without a password that may have an agreement, separated by commas: \`vote-*, board\`. \`${NETWORK_ROOM}\` is the network's own`,
+    `Comma-separated rooms without a password that may have an agreement, such as \`vote-*, board\`. Add \`${NETWORK_ROOM}\` for the network-wide agreement`,
   ),
   AGREEMENT_PASSWORD_ROOMS: roomList(
-    'rooms that may have a password and an agreement. The edge enforces no bans in them. This list wins over `AGREEMENT_ROOMS`',
+    'Rooms that may have both a password and an agreement. The edge does not enforce their bans. Takes precedence over `AGREEMENT_ROOMS`',
   ),
-  AGREEMENT_BYTES_MAX: integer('bytes of decisions that the edge stores for one agreement', {
+  AGREEMENT_BYTES_MAX: integer('Maximum bytes of decisions that the edge stores for one agreement', {
     default: 256 * MIB,
     min: 10_000,
     max: 8_000 * MIB,
   }),
   AGREEMENT_MEMBER_AGE_MS: integer(
-    "a peer that is connected this long may become a member of the network's agreement, in ms. The edge proposes a list twelve times in this time",
+    "Time in ms for which a peer must be connected to become a member of the network's agreement. The edge reviews the list twelve times per period",
     { default: 3_600_000, min: 1_000, max: 604_800_000 },
   ),
 }
 
-/** A pattern that ends in `*` matches all rooms that begin alike, except Waypost's own rooms. */
+/** A pattern that ends in `*` matches every room with that prefix, except Waypost's reserved rooms. */
 export function mayAgree(patterns: readonly string[], room: string): boolean {
   const isPrefix = (each: string) => each.endsWith('*') && room.startsWith(each.slice(0, -1))
   return patterns.includes(room) || (!isReservedName(room) && patterns.some(isPrefix))
@@ -56,7 +56,10 @@ export function settingOfRoom(env: RoomLists, room: string): keyof RoomLists | u
   )
 }
 
-/** Each password of a room has its own agreement. The tag follows a line break, which no room's name has. */
+/**
+ * Each password of a room has its own agreement. The tag follows a line break, which cannot occur in a room
+ * name.
+ */
 export function agreementObjectName(network: string, room: string, tag: string): string {
   return roomObjectName(network, room) + (tag && `\n${tag}`)
 }

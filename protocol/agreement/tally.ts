@@ -1,8 +1,8 @@
-// A leader counts the approvals of members, and their votes. The edge leads first, then members do.
 
 import type { Epoch, Ledger } from './ledger.ts'
 import type { Certificate, Phase, Vertex, Vote } from './types.ts'
 
+/** Counts which open proposals each member approves. Used by whoever leads the round. */
 export class Approvals {
   readonly #ofMember = new Map<string, ReadonlySet<string>>()
   readonly #counts = new Map<string, number>()

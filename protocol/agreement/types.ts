@@ -1,4 +1,5 @@
-// The messages of an agreement. Hosts check all signatures before a machine gets a message, and sign what it asks for.
+// The messages of an agreement. Hosts verify all signatures before passing a message to a machine, and sign
+// whatever the machine asks for.
 
 /** A signed proposal. */
 export interface Vertex {
@@ -6,12 +7,15 @@ export interface Vertex {
   readonly id: string
   readonly agreement: string
   readonly proposer: string
-  /** By the proposer's clock. No decision depends on it. */
+  /** The time on the proposer's clock. No decision depends on it. */
   readonly timeMs: number
   /** The number of the newest decision that the proposer knew. */
   readonly seen: number
   readonly key: string
-  /** A list of peers if the key is `members`. For `founding`, the edge comes before them. Values of the application stay encoded. */
+  /**
+   * For `members`, a list of peers. For `founding`, the edge followed by the members. Application values stay
+   * CBOR-encoded.
+   */
   readonly value: unknown
   readonly bytes: Uint8Array
 }
@@ -36,7 +40,10 @@ export interface Vote extends Ballot, Signed {
   readonly kind: 'vote'
 }
 
-/** An offer has the signature of one leader. A quorum of `prepare` is a lock. The `commit` of over two thirds of the signers is final. */
+/**
+ * Signatures on one ballot. An offer is signed by the leader, a quorum of `prepare` votes forms a lock, and
+ * `commit` votes from over two thirds of the signers are final.
+ */
 export interface Certificate extends Omit<Ballot, 'vertex'> {
   readonly kind: 'certificate'
   readonly vertex: Vertex
@@ -57,17 +64,15 @@ export type Message =
   | Certificate
   | Status
   | { readonly kind: 'proposal'; readonly vertex: Vertex }
-  /** Asks for all that happened from this number on. */
+  /** Requests everything from this decision number onwards. */
   | { readonly kind: 'sync'; readonly number: number; readonly takesCheckpoint?: boolean }
-  /** Ends the edge's answer to `sync`, with the number that the edge is deciding. */
+  /** Ends the edge's response to `sync`, and carries the number of the decision in progress. */
   | { readonly kind: 'head'; readonly number: number; readonly isFull: boolean }
 
 /** The round of the edge's last offer for a number, in a large agreement. */
 export const FINAL_ROUND = 2 ** 31
 
-/** Addresses besides the ids of peers. `MEMBERS` and `EVERYONE` include the sender. */
+/** Destinations other than peer ids. `MEMBERS` and `EVERYONE` include the sender. */
 export const EDGE = 'edge'
 export const MEMBERS = 'members'
 export const EVERYONE = 'everyone'
-
-export const NEVER = Number.POSITIVE_INFINITY

@@ -13,7 +13,7 @@ export interface Hop {
   /** The autonomous system and the country, as the edge sees them. 0 and '' if unknown. */
   readonly asn: number
   readonly country: string
-  /** By the hop's own word. */
+  /** The number of users, as reported by the hop itself. */
   readonly users: number
 }
 
@@ -34,7 +34,7 @@ export interface HopApplication {
 export interface HopList {
   /** The clock of the edge, by which all peers count ticks. */
   readonly atMs: number
-  /** When the edge froze this list of hops. */
+  /** When the edge fixed this version of the list. */
   readonly frozenAtMs: number
   readonly tickMs: number
   /** How many ticks a key lasts. */
@@ -49,21 +49,21 @@ export function hopsIn<Each extends Hop>(hops: readonly Each[], layer: Layer): E
 }
 
 /**
- * Returns the smallest layer that has a place for a new hop. One autonomous system gets a third
- * of a layer, and always one place.
+ * Returns the smallest layer with a free slot for a new hop. One autonomous system may hold up to a third of
+ * a layer, and always at least one slot.
  */
 export function layerFor(hops: readonly Hop[], asn: number, wanted?: Layer): Layer | undefined {
-  const hasPlace = (layer: Layer) => {
+  const hasSlot = (layer: Layer) => {
     const listed = hopsIn(hops, layer)
     const ofAsn = listed.filter((hop) => asn !== 0 && hop.asn === asn).length
     return listed.length < LAYER_HOPS_MAX && (ofAsn === 0 || 3 * (ofAsn + 1) <= listed.length + 1)
   }
-  const open = (wanted === undefined ? LAYERS : [wanted]).filter(hasPlace)
+  const open = (wanted === undefined ? LAYERS : [wanted]).filter(hasSlot)
   return open.sort((a, b) => hopsIn(hops, a).length - hopsIn(hops, b).length)[0]
 }
 
 export interface Census {
-  /** Hops that count for the minimum: up to three in each layer. */
+  /** The hops that count towards the minimum, which is up to three per layer. */
   readonly hops: number
   readonly users: number
   readonly isEnough: boolean

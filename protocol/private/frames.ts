@@ -5,6 +5,9 @@
 //   status  3 ‖ users 2 ‖ digests 64 ‖ hop 32 …      entry hop to user, with the middle hops that it reaches
 //   end     4 ‖ tick 4                  entry hop to middle hop, after the cells of a tick
 
+import { concat } from '../core/base/bytes.ts'
+import { peerIdCodec } from '../core/identity/peer-id.ts'
+import * as t from '../core/base/codec.ts'
 import { type Reader, WireError, Writer } from '../core/base/bytes.ts'
 import { SIZES } from '../core/crypto/suite.ts'
 import { PEER_ID_BYTES, type PeerId, parsePeerId, peerIdText } from '../core/identity/peer-id.ts'
@@ -20,85 +23,50 @@ export const MIDDLE_BOX_BYTES = SEAL_BYTES + PEER_ID_BYTES + DELIVERY_BOX_BYTES
 export const CELL_BYTES = 1 + 4 + PEER_ID_BYTES + MIDDLE_BOX_BYTES
 export const MAILBOX_SALT_BYTES = 16
 
-export interface Cell {
-  readonly kind: 'cell'
-  /** The tick in which the user sent it. */
-  readonly tick: number
-  /** Only a user names the next hop. */
-  readonly next?: PeerId | undefined
-  /** After decoding, it includes the zeros that fill the cell. */
-  readonly box: Uint8Array
-}
+const digest = t.bytes(SIZES.hash)
 
-export interface EntryStatus {
-  readonly kind: 'status'
-  readonly users: number
-  /** Hashes of the entry hop's list of hops, in this tick and in the next. */
-  readonly digests: readonly [Uint8Array, Uint8Array]
-  readonly middles: readonly PeerId[]
-}
+const FRAME = t.union(
+  {
+    cell: {
+      /** The tick in which the user sent the cell. */
+      tick: t.u32,
+      /** Only the cell from a user to its entry hop names the next hop. Later cells have zeros here. */
+      next: t.mapped(
+        t.bytes(PEER_ID_BYTES),
+        (bytes): PeerId | undefined => (isZero(bytes) ? undefined : peerIdText(bytes)),
+        (id) => (id ? parsePeerId(id) : new Uint8Array(PEER_ID_BYTES)),
+      ),
+      /** Padded with zeros, so that all cells have the same size. The decoded box includes the padding. */
+      box: t.mapped(t.bytes(MIDDLE_BOX_BYTES), (box) => box, (box) => concat([box, new Uint8Array(MIDDLE_BOX_BYTES - box.length)])),
+    },
+    hello: { salt: t.bytes(MAILBOX_SALT_BYTES) },
+    status: {
+      users: t.u16,
+      /** Hashes of the entry hop's list of hops for this tick and for the next. */
+      digests: t.mapped(t.record({ now: digest, next: digest }), ({ now, next }) => [now, next] as const, ([now, next]) => ({ now, next })),
+      middles: t.list(peerIdCodec, { max: LAYER_HOPS_MAX }),
+    },
+    end: { tick: t.u32 },
+    /** Sent between peers that share a room. */
+    address: { address: t.rest },
+  },
+  { first: 1 },
+)
+type Decoded = t.Infer<typeof FRAME>
 
-export type RouteFrame =
-  | Cell
-  | { readonly kind: 'hello'; readonly salt: Uint8Array }
-  | EntryStatus
-  | { readonly kind: 'end'; readonly tick: number }
-  /** Between peers that share a room: 5 ‖ address. */
-  | { readonly kind: 'address'; readonly address: Uint8Array }
-
-const TYPE = { cell: 1, hello: 2, status: 3, end: 4, address: 5 } as const
+export type Cell = Omit<Extract<Decoded, { kind: 'cell' }>, 'next'> & { readonly next?: PeerId | undefined }
+export type EntryStatus = Extract<Decoded, { kind: 'status' }>
+export type RouteFrame = Cell | Exclude<Decoded, { kind: 'cell' }>
 
 export function encodeRouteFrame(frame: RouteFrame): Uint8Array {
-  const to = new Writer(frame.kind === 'cell' ? CELL_BYTES : undefined).u8(TYPE[frame.kind])
-  switch (frame.kind) {
-    case 'cell':
-      to.u32(frame.tick).bytes(frame.next ? parsePeerId(frame.next) : new Uint8Array(PEER_ID_BYTES))
-      to.bytes(frame.box)
-      return to.bytes(new Uint8Array(CELL_BYTES - to.length)).done()
-    case 'hello':
-      return to.bytes(frame.salt).done()
-    case 'status':
-      to.u16(frame.users).bytes(frame.digests[0]).bytes(frame.digests[1])
-      for (const hop of frame.middles) to.bytes(parsePeerId(hop))
-      return to.done()
-    case 'end':
-      return to.u32(frame.tick).done()
-    case 'address':
-      return to.bytes(frame.address).done()
-  }
+  return t.encode(FRAME, frame as Decoded, frame.kind === 'cell' ? CELL_BYTES : undefined)
 }
 
 export function tryDecodeRouteFrame(bytes: Uint8Array): RouteFrame | undefined {
-  return parsed(bytes, (from): RouteFrame => {
-    switch (from.u8()) {
-      case TYPE.cell: {
-        const [tick, next, box] = [from.u32(), from.bytes(PEER_ID_BYTES), from.bytes(MIDDLE_BOX_BYTES)]
-        return { kind: 'cell', tick, next: isZero(next) ? undefined : peerIdText(next), box }
-      }
-      case TYPE.hello:
-        return { kind: 'hello', salt: from.bytes(MAILBOX_SALT_BYTES) }
-      case TYPE.status: {
-        const users = from.u16()
-        const digests = [from.bytes(SIZES.hash), from.bytes(SIZES.hash)] as const
-        const middles: PeerId[] = []
-        while (from.remaining > 0 && middles.length < LAYER_HOPS_MAX) middles.push(readId(from))
-        return { kind: 'status', users, digests, middles }
-      }
-      case TYPE.end:
-        return { kind: 'end', tick: from.u32() }
-      case TYPE.address:
-        return { kind: 'address', address: from.rest() }
-      default:
-        throw new WireError('unknown-type')
-    }
-  })
+  return t.tryDecode(FRAME, bytes)
 }
 
-export function readId(from: Reader): PeerId {
-  return peerIdText(from.bytes(PEER_ID_BYTES))
-}
-
-/** A delivery hop sends zeros as cover. An envelope begins with a ciphertext. */
+/** A delivery hop sends zeros as cover traffic, whereas a real envelope begins with a ciphertext. */
 export function isCover(envelope: Uint8Array): boolean {
   return isZero(envelope.subarray(0, SIZES.hash))
 }

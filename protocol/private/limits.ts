@@ -1,61 +1,76 @@
-// The numbers of private routes. Times are in ticks, so that they keep their proportions if a
-// test shortens the tick.
+// The parameters of private routes. Times are in ticks, so that they keep their proportions when a test
+// shortens the tick.
 
-// ---- the network ----------------------------------------------------------------------------------
 
-/** With fewer hops in a layer, or fewer users, messages wait. Then they fail as `too-few-peers`. */
+/**
+ * While a layer has fewer hops than this, or the network fewer users, messages wait and eventually fail with
+ * `too-few-peers`.
+ */
 export const LAYER_HOPS_MIN = 3
 export const USERS_MIN = 20
-/** More hops would mix fewer cells each. Above: the directory lists no further hop. */
+/** The most hops that the directory lists per layer. With more hops, each would mix fewer cells. */
 export const LAYER_HOPS_MAX = 8
-/** Users of one hop: 1.5 and 7.5 Mbit/s each way. Above: the hop ignores new users. */
+/** The most users per hop, which take 1.5 or 7.5 Mbit/s in each direction. A full hop ignores new users. */
 export const HOP_USERS_MAX = { browser: 50, server: 250 } as const
 
-// ---- the directory --------------------------------------------------------------------------------
 
 /** Every peer reads the directory this often, and every hop renews its entry. */
 export const POLL_TICKS = 6
 /** The directory forgets a hop that has missed three renewals. */
 export const LISTED_TICKS = 3 * POLL_TICKS
 /**
- * The edge freezes the list for `POLL_TICKS`. Users switch to it this long after that time began: all in
- * the same tick, so that a hop cannot tell them apart by their lists. By then the hops have linked.
+ * The edge fixes the list for `POLL_TICKS` at a time. Users switch to a new list this long after its round
+ * began, by which time the hops have linked up. They all switch in the same tick, so that a hop cannot tell
+ * them apart by their lists.
  */
 export const WARM_UP_TICKS = POLL_TICKS + 2
-/** A hop keeps its old key this long, for the cells that are on their way. */
+/** A hop retains its previous key for this long, to open cells that are still in transit. */
 export const OLD_KEY_TICKS = 4
 
-// ---- hops -----------------------------------------------------------------------------------------
-
-/** An entry hop drops a tick with fewer users, and a middle hop one with fewer entry hops. */
-export const TICK_USERS_MIN = 3
-export const TICK_ENTRIES_MIN = 2
-/** Cells that a hop accepts from another hop in one tick. Above: `rate-limited`. */
-export const HOP_CELLS_MAX = HOP_USERS_MAX.server
-/** A hop gives the place of a silent user to another one after this time. */
-export const USER_IDLE_TICKS = 12
-/** Envelopes that wait for one user, who gets one a tick. Above: `too-much-held`. */
-export const USER_QUEUE_MAX = 6
-/** Envelopes that a hop puts into mailboxes in one tick. Above: `rate-limited`. */
-export const TICK_PUTS_MAX = 16
-
-// ---- users ----------------------------------------------------------------------------------------
 
 /**
- * A cell leaves at a random moment between these parts of its tick. The time before is for
- * encrypting it, because a message takes longer than cover. The time after is for slow links.
+ * An entry hop drops a tick's cells if they come from fewer users than this, and a middle hop if they come
+ * from fewer entry hops.
+ */
+export const TICK_USERS_MIN = 3
+export const TICK_ENTRIES_MIN = 2
+/**
+ * The most cells that a hop accepts from another hop in one tick. Further cells are dropped as
+ * `rate-limited`.
+ */
+export const HOP_CELLS_MAX = HOP_USERS_MAX.server
+/** A hop frees a silent user's slot after this long. */
+export const USER_IDLE_TICKS = 12
+/**
+ * The most envelopes queued for one user, who receives one per tick. Further envelopes are dropped as
+ * `too-much-held`.
+ */
+export const USER_QUEUE_MAX = 6
+/**
+ * The most envelopes that a hop puts into mailboxes in one tick. Further envelopes are dropped as
+ * `rate-limited`.
+ */
+export const TICK_PUTS_MAX = 16
+
+
+/**
+ * A cell is sent at a random moment between these fractions of its tick. The time before allows for
+ * encryption, which takes longer for a message than for cover. The time after allows for slow links.
  */
 export const LEAVE_FROM = 0.05
 export const LEAVE_UNTIL = 0.7
-/** Cards of each delivery hop in a deck. Further messages to its users wait for the next deck. */
-export const CARDS_OF_HOP = 4
-/** Without a receipt, a message is sent again after this time. After twice that, it is mailed. */
+/**
+ * How many slots each delivery hop gets per cycle of the schedule. Further messages via that hop wait for the
+ * next cycle.
+ */
+export const SLOTS_PER_HOP = 4
+/** A message without a receipt is resent after this long, and goes to the mailbox after twice as long. */
 export const RETRY_TICKS = 12
 /** The default timeout of `send`. It leaves time for a second attempt at the mailbox. */
 export const SEND_TICKS = 4 * RETRY_TICKS
 /** A user replaces an entry or delivery hop that is silent for longer. */
 export const SILENT_TICKS = 3
-/** A loop is a cell to its own sender. It is lost if it is not back after this time. */
+/** A loop is a cell that a user sends to itself. It counts as lost if it has not returned after this long. */
 export const LOOP_TICKS = 4
 /** A user avoids a hop that lost more than 4 of its last 20 loops. */
 export const LOOPS_JUDGED = 20
@@ -63,10 +78,15 @@ export const LOOPS_LOST_MAX = 4
 /** How long a user avoids a hop that lost cells, and one that was silent or had too few users. */
 export const AVOID_TICKS = { lossy: 720, absent: 24 } as const
 
-/** A message with the name of its channel, as CBOR. Above: `too-large`. */
+/**
+ * The largest message, measured as CBOR together with its channel name. A larger one fails with `too-large`.
+ */
 export const PRIVATE_MESSAGE_BYTES_MAX = 7_000
-/** Messages that wait to be sent or acknowledged. Above: `queue-full`. Receipts have as many places. */
+/**
+ * The most messages waiting to be sent or acknowledged before `send` fails with `queue-full`. Receipts have a
+ * separate queue of the same size.
+ */
 export const PRIVATE_OUTBOX_MAX = 100
 export const ADDRESS_DAYS = 30
-/** Envelopes that a user deletes at one visit of its mailbox. The others wait for the next. */
+/** The most envelopes that a user deletes in one mailbox request. The rest wait for the next request. */
 export const MAILBOX_DELETES_MAX = 128

@@ -1,4 +1,4 @@
-// Random choices of hops and senders. Their `Random` must be unpredictable: it hides routes.
+// Random choices for hops and senders. The `Random` source must be unpredictable, because it hides the routes.
 
 import type { Random } from '../core/base/machine-interface.ts'
 

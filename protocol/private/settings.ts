@@ -5,20 +5,20 @@ import { isPeerId } from '../core/identity/peer-id.ts'
 
 export const PRIVATE_SETTINGS = {
   PRIVATE_TICK_MS: integer(
-    'how often each user of private routes sends a cell. Shorter is faster, and costs more bandwidth. Open pages must reload after a change',
+    'Interval in ms at which each user of private routes sends a cell. Shorter ticks lower latency but use more bandwidth. Open pages must reload after a change',
     { default: 5_000, min: 100, max: 60_000 },
   ),
   PRIVATE_HOPS: text(
-    'the only peers that may be hops of private routes, as ids with commas. Without it, any peer may',
+    'Comma-separated ids of the only peers that may be hops of private routes. If empty, any peer may',
     '',
-    'must be peer ids with commas',
+    'must be a comma-separated list of peer ids',
     (given) => {
       const ids = given.split(/[\s,]+/).filter(Boolean)
       return ids.every(isPeerId) ? ids : undefined
     },
   ),
   PRIVATE_KEY_TICKS: integer(
-    'ticks after which the hops of private routes change their keys. Open pages must reload after a change',
+    'Number of ticks after which hops rotate their keys. Open pages must reload after a change',
     {
       default: 720,
       min: 24,

@@ -1,14 +1,14 @@
 // The names of a topic and of its relay objects.
 //
-// The relay objects of a topic are nodes of a tree. The root is '', a region is 'weur', and their
-// children are '.1' or 'weur.3.1'. So the name of a node tells its parent and its place.
+// A topic's relay objects form a tree. The root is named '', a regional node is named like 'weur', and their
+// descendants like '.1' or 'weur.3.1'. A node's name therefore identifies both its parent and its region.
 
 import { isRegion, REGIONS, type Region } from '../core/edge/regions.ts'
 
 export interface TopicAddress {
   readonly network: string
   readonly name: string
-  /** Derived from the password, so each password gives another topic. Empty for a public topic. */
+  /** Derived from the password, so that each password yields a different topic. Empty for a public topic. */
   readonly tag: string
 }
 
@@ -18,9 +18,9 @@ const NODE = new RegExp(`^(${REGIONS.join('|')})?(\\.[1-6]){0,8}$`)
 
 /** Headers between the Worker and a relay object. */
 export const RELAY_HEADER = {
-  /** Of an upgrade: a `Newcomer` as URL-encoded JSON. */
+  /** Sent with an upgrade request: a `Newcomer` as URL-encoded JSON. */
   newcomer: 'X-Waypost-Newcomer',
-  /** Of the answer 307: a `Redirect` as JSON. */
+  /** Sent with a 307 response: a `Redirect` as JSON. */
   redirect: 'X-Waypost-Redirect',
 } as const
 
@@ -33,7 +33,10 @@ export function parentOf(node: string): string | undefined {
   return node === ROOT ? undefined : node.slice(0, Math.max(0, node.lastIndexOf('.')))
 }
 
-/** Returns undefined for the root and its children, which begin near their first subscriber. */
+/**
+ * Returns undefined for nodes outside a regional subtree, which Cloudflare places near their first
+ * subscriber.
+ */
 export function regionOfNode(node: string): Region | undefined {
   const [region = ''] = node.split('.')
   return isRegion(region) ? region : undefined

@@ -1,15 +1,16 @@
-// A rate limit for a whole topic that cuts the busiest senders first.
+// A topic-wide rate limit that throttles the busiest senders first.
 //
-// All senders share one token bucket. When it is empty, quiet senders may overdraw it by one more burst.
-// A sender is quiet while it stays below half of an equal share. Busy senders wait until the debt is paid.
+// All senders share one token bucket. When the bucket is empty, quiet senders may overdraw it by one extra
+// burst, while busy senders must wait until the debt is repaid. A sender counts as quiet while it uses less
+// than half of its fair share.
 
 import { FULL, type Rate, take } from '../core/base/token-bucket.ts'
 
-/** Above this, the sender that was silent longest is forgotten. */
+/** The most senders that are tracked. Beyond that, the least recently active one is evicted. */
 const SENDERS_MAX = 4_096
-/** A sender counts for the equal share this long after its last message. */
+/** A sender counts towards the fair share for this long after its last message. */
 const ACTIVE_MS = 10_000
-/** The messages that a quiet sender may send at once while the topic is at its limit. */
+/** How many messages a quiet sender may send in a burst while the topic is at its limit. */
 const QUIET_BURST = 10
 
 interface Sender {
@@ -19,7 +20,7 @@ interface Sender {
 
 export class FairRate {
   readonly #rate: Rate
-  /** The sender that was silent longest comes first. */
+  /** Ordered from least to most recently active. */
   readonly #senders = new Map<string, Sender>()
   #paidUntilMs = FULL
 
@@ -37,7 +38,10 @@ export class FairRate {
     return 0
   }
 
-  /** Counts a message that another object admitted. It leaves half of the overdraft to quiet senders here. */
+  /**
+   * Charges for a message that another relay object admitted. Half of the overdraft stays reserved for this
+   * object's quiet senders.
+   */
   count(cost: number, nowMs: number): void {
     const { perSecond, burst } = this.#rate
     const taken = take(this.#paidUntilMs, { perSecond, burst: 1.5 * burst }, cost, nowMs)

@@ -2,36 +2,51 @@
 
 import type { Rate } from '../core/base/token-bucket.ts'
 
-/** The body of a message, after compression and encryption. A frame's length has 16 bits. Above: `too-large`. */
+/**
+ * The largest message body after compression and encryption. It must fit into a frame, whose length field has
+ * 16 bits.
+ */
 export const BODY_BYTES_MAX = 60 * 1_024
-/** A body after decompression. Subscribers drop a message that inflates further. */
+/** The largest body after decompression. Subscribers drop messages that inflate beyond it. */
 export const INFLATED_BYTES_MAX = 2 ** 20
-/** A speaker key is valid this long. A forger must break Ed25519 within this time. */
-export const SPEAKER_LIFETIME_MS = 3_600_000
-/** Speakers that a relay object or a subscriber remembers, at 5.3 kB each. A forgotten one is requested again. */
-export const SPEAKERS_MAX = 1_000
-/** The relay refuses older messages. So a publisher resends a message for this long at most. */
+/** A publisher key is valid this long. A forger must break Ed25519 within this time. */
+export const PUBLISHER_KEY_LIFETIME_MS = 3_600_000
+/**
+ * How many publisher keys (5.3 kB each) a relay object or subscriber caches. An evicted key is requested
+ * again when needed.
+ */
+export const PUBLISHER_KEYS_MAX = 1_000
+/** The relay refuses messages older than this, so publishers stop resending at the same age. */
 export const RELAYED_AGE_MAX_MS = 60_000
 /** The relay refuses messages that are dated further ahead. Publishers take their time from the relay. */
 export const RELAYED_AHEAD_MAX_MS = 15_000
 /**
- * How far back a relay object replays messages to a subscriber that reconnects. A subscriber asks from its last proof that the
- * old socket worked, which can be a whole ping period before an outage. This covers that period, an outage of 30 s and the
- * longest wait before the next attempt. Above: `missed`.
+ * How far back a relay object replays messages to a subscriber that reconnects. A subscriber requests
+ * everything since its last proof that the old socket worked, which can be a whole ping period before the
+ * outage. This value covers that period, an outage of 30 s and the longest reconnect delay. A longer absence
+ * leads to `missed`.
  */
 export const REPLAY_MS = 90_000
-/** Below this size the relay lists the subscribers, and a publisher with a link to each uses the links. */
+/**
+ * In topics below this size, subscribers are told the exact size, and publishers also send over their direct
+ * links.
+ */
 export const SMALL_TOPIC_BELOW = 10
-/** The messages of one publisher. Above: `rate-limited`. */
+/** The rate limit of a single publisher. Exceeding it fails with `rate-limited`. */
 export const PUBLISH_RATE: Rate = { perSecond: 100, burst: 200 }
 /** A subscriber pings its relay this often. The platform answers without waking the object. */
 export const TOPIC_PING_MS = 30_000
-/** Ids in one `have` or `want`. A longer frame is malformed. */
+/** The most ids in one `have` or `want` frame. A longer frame is malformed. */
 export const IDS_MAX = 64
-/** One message of a peer, to the relay or to a neighbour. This bounds the work of decoding it, which comes before any rate limit. */
+/**
+ * Limits one batch of frames from a peer. This bounds the cost of decoding, which happens before any rate
+ * limit applies.
+ */
 export const PEER_BATCH_MAX = { bytes: 512 * 1_024, frames: 512, lists: 16 } as const
 
-/** Rates count a message once for each kilobyte, so that they bound bytes too. */
+/**
+ * Rate limits charge one unit per kilobyte, and at least one per message, so that they also limit bandwidth.
+ */
 export function costOf({ bytes }: { readonly bytes: Uint8Array }): number {
   return Math.max(1, bytes.length / 1_024)
 }

@@ -1,30 +1,31 @@
-// The two signed things of a topic: a speaker, and its messages.
+// The formats of publisher keys and of the messages that they sign. Numbers are sizes in bytes.
 //
-//   speaker  session 8, peer 32, expiry 8, Ed25519 key 32, identity key 1952, ML-DSA signature 3309
+//   key      session 8, peer 32, expiry 8, Ed25519 key 32, identity key 1952, ML-DSA signature 3309
 //            on a closed edge also: the edge's signature 64, the user as JSON
 //   message  session 8, time 4, flags 1, id of the previous message 12, body, Ed25519 signature 64
 //
-// Session and time are the id of a message. The time is the edge's, in ms modulo 2^32, and always rises.
-// The previous message is the last reliable one of the same tab, so that subscribers can notice gaps. Zeros mean that there is none.
+// Session and time form the message id. The time is on the edge's clock, in ms modulo 2^32, and always increases.
+// The previous message is the client's last reliable one, which lets subscribers detect gaps. All zeros means none.
 
+import { fromHex, toHex } from '../core/base/encoding.ts'
 import { Reader, WireError } from '../core/base/bytes.ts'
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { SIZES } from '../core/crypto/suite.ts'
 import { type PeerId, peerIdText } from '../core/identity/peer-id.ts'
-import { BODY_BYTES_MAX, SPEAKERS_MAX } from './limits.ts'
+import { BODY_BYTES_MAX, PUBLISHER_KEYS_MAX } from './limits.ts'
 
-export const SPEAKER_SESSION_BYTES = 8
-export const ID_BYTES = SPEAKER_SESSION_BYTES + 4
+export const SESSION_ID_BYTES = 8
+export const ID_BYTES = SESSION_ID_BYTES + 4
 export const ED25519 = { publicKey: 32, signature: 64 } as const
-/** Session, peer, expiry and key: the part of a speaker that the identity and the edge sign. */
-export const CLAIM_BYTES = SPEAKER_SESSION_BYTES + SIZES.hash + 8 + ED25519.publicKey
-/** Without the edge's part. */
-export const SPEAKER_BYTES = CLAIM_BYTES + SIZES.signaturePublicKey + SIZES.signature
+/** Session, peer, expiry and key: the part of a publisher key that the identity and the edge sign. */
+export const CLAIM_BYTES = SESSION_ID_BYTES + SIZES.hash + 8 + ED25519.publicKey
+/** The size of a publisher key without the edge's endorsement. */
+export const PUBLISHER_KEY_BYTES = CLAIM_BYTES + SIZES.signaturePublicKey + SIZES.signature
 const PREVIOUS_AT = ID_BYTES + 1
 const BODY_AT = PREVIOUS_AT + ID_BYTES
 const FLAG = { priority: 3, unreliable: 4, compressed: 8 } as const
 
-export interface Speaker {
+export interface PublisherKey {
   readonly session: string
   readonly peer: PeerId
   readonly expiresAtMs: number
@@ -44,13 +45,13 @@ export interface TopicMessage extends MessageFlags {
   readonly bytes: Uint8Array
 }
 
-/** Throws WireError. Checks no signature. */
-export function parseSpeaker(bytes: Uint8Array): Speaker {
-  if (bytes.length < SPEAKER_BYTES) throw new WireError('truncated')
-  if (bytes.length > SPEAKER_BYTES + 1_024) throw new WireError('trailing')
+/** Parses without verifying the signature. Throws a WireError for malformed input. */
+export function parsePublisherKey(bytes: Uint8Array): PublisherKey {
+  if (bytes.length < PUBLISHER_KEY_BYTES) throw new WireError('truncated')
+  if (bytes.length > PUBLISHER_KEY_BYTES + 1_024) throw new WireError('trailing')
   const reader = new Reader(bytes)
   return {
-    session: toHex(reader.bytes(SPEAKER_SESSION_BYTES)),
+    session: toHex(reader.bytes(SESSION_ID_BYTES)),
     peer: peerIdText(reader.bytes(SIZES.hash)),
     expiresAtMs: reader.u64(),
     key: reader.bytes(ED25519.publicKey),
@@ -58,7 +59,7 @@ export function parseSpeaker(bytes: Uint8Array): Speaker {
   }
 }
 
-/** Throws WireError. Checks no signature. */
+/** Parses without verifying the signature. Throws a WireError for malformed input. */
 export function parseMessage(bytes: Uint8Array): TopicMessage {
   const bodyBytes = bytes.length - BODY_AT - ED25519.signature
   if (bodyBytes < 0 || bodyBytes > BODY_BYTES_MAX) throw new WireError('bad-value')
@@ -83,7 +84,7 @@ export function messageHeader(
 ): Uint8Array {
   const header = new Uint8Array(BODY_AT)
   header.set(fromHex(session))
-  new DataView(header.buffer).setUint32(SPEAKER_SESSION_BYTES, timeMs % 2 ** 32)
+  new DataView(header.buffer).setUint32(SESSION_ID_BYTES, timeMs % 2 ** 32)
   header[ID_BYTES] =
     PRIORITIES.indexOf(flags.priority) |
     (flags.isReliable ? 0 : FLAG.unreliable) |
@@ -92,41 +93,26 @@ export function messageHeader(
   return header
 }
 
-/** Returns the id of the reliable message that the same tab sent before this one, if there is one. */
+/** Returns the id of the reliable message that the same client sent before this one, if there is one. */
 export function previousIdOf({ bytes }: TopicMessage): string | undefined {
   const id = bytes.subarray(PREVIOUS_AT, BODY_AT)
   return id.some((byte) => byte !== 0) ? toHex(id) : undefined
 }
 
 export function sessionOf(id: string): string {
-  return id.slice(0, 2 * SPEAKER_SESSION_BYTES)
+  return id.slice(0, 2 * SESSION_ID_BYTES)
 }
 
 export function partsOf({ bytes }: TopicMessage): { header: Uint8Array; body: Uint8Array } {
   return { header: bytes.subarray(0, BODY_AT), body: bytes.subarray(BODY_AT, -ED25519.signature) }
 }
 
-/** Returns the time in an id. Of all times with these 32 bits, it is the nearest to `nowMs`. */
+/**
+ * Recovers the full timestamp from the 32 bits in an id, by choosing the matching time that is closest to
+ * `nowMs`.
+ */
 export function timeOf(id: string, nowMs: number): number {
   const wholeMs = Math.floor(nowMs)
-  return wholeMs + ((Number.parseInt(id.slice(2 * SPEAKER_SESSION_BYTES), 16) - wholeMs) | 0)
+  return wholeMs + ((Number.parseInt(id.slice(2 * SESSION_ID_BYTES), 16) - wholeMs) | 0)
 }
 
-/** Adds an entry as the newest. A full table forgets its oldest. */
-export function rememberSpeaker<Entry>(speakers: Map<string, Entry>, session: string, entry: Entry): void {
-  speakers.delete(session)
-  speakers.set(session, entry)
-  if (speakers.size > SPEAKERS_MAX) speakers.delete(speakers.keys().next().value as string)
-}
-
-const HEX = /* @__PURE__ */ Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, '0'))
-
-export function toHex(bytes: Uint8Array): string {
-  const pairs: string[] = []
-  for (const byte of bytes) pairs.push(HEX[byte] as string)
-  return pairs.join('')
-}
-
-export function fromHex(text: string): Uint8Array {
-  return Uint8Array.from(text.match(/../g) ?? [], (pair) => Number.parseInt(pair, 16))
-}

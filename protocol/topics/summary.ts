@@ -1,18 +1,18 @@
-// The report of a topic's root, for the dashboard.
+// The summary that a topic's root object reports for the dashboard.
 
 export interface TopicSummary {
   readonly name: string
   readonly hasPassword: boolean
   readonly size: number
   readonly messagesPerSecond: number
-  /** Relay objects. */
+  /** The number of relay objects. */
   readonly objects: number
-  /** Regions with an object of their own, besides the root's. */
+  /** The regions that have their own relay object, not counting the root's. */
   readonly regions: readonly string[]
   readonly reportedAtMs: number
 }
 
-/** A list has the largest topics of a network, at most this many. */
+/** The most topics that are listed per network. The largest come first. */
 export const TOPICS_LISTED_MAX = 200
-/** A topic without an event for this long is no longer listed. Its next event lists it again. */
+/** A topic that has been idle for this long drops off the list until its next event. */
 export const TOPIC_LISTED_MS = 24 * 3_600_000

@@ -157,6 +157,6 @@ it("approve: is asked in a room, also if the edge names the proposer's key as it
   const given: unknown[] = []
   const member = { machine: { self: cy, ledger }, give: (input: unknown) => given.push(input) }
   const proposals = new Proposals(undefined as never, member as never, () => false)
-  await proposals.ask({ ...vertex, proposer: bob })
+  await proposals.requestApproval({ ...vertex, proposer: bob })
   expect(given).toEqual([])
 })

@@ -2,7 +2,7 @@
 
 import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
 import type { Compress } from '../../protocol/compute/averaging/types.ts'
-import { PASSED_OVER_MS } from '../../protocol/compute/limits.ts'
+import { SKIP_COORDINATOR_MS } from '../../protocol/compute/limits.ts'
 import { Random } from '../sim/random.ts'
 import { accuracyOf, Learner } from './model.ts'
 import { AveragingWorld, hashOf, type Node, type Outcome } from './world.ts'
@@ -81,7 +81,7 @@ export function withLosses(seed: number, rounds: number): { faults: string[]; ki
       loop(sim.add(), [])
     }
     isCalm = true
-    sim.world.runs(PASSED_OVER_MS)
+    sim.world.runs(SKIP_COORDINATOR_MS)
     runs(4)
     const number = latest() - 1
     const last = sim.all.flatMap(

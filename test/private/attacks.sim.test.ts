@@ -36,7 +36,7 @@ const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
   drivingAway: [LOOPS, 'lost.length - ofWorst', 'lost.length'],
   drivingAwayByFlood: [LOOPS, 'loop.others++', '{}'],
   lyingEntry: [SENDER, "Math.max(2, hopsIn(hops, 'middle').length / 2)", '1'],
-  countingDestinations: ['private/sender/deck.ts', 'this.#cards.filter((card) => hops.includes(card))', '[]'],
+  countingDestinations: ['private/sender/deck.ts', 'this.#slots.filter((slot) => hops.includes(slot))', '[]'],
   sybils: ['private/directory.ts', 'ofAsn === 0', 'true'],
   operatorsHops: ['private/sender/hop-choice.ts', "end === 'entry' && trusted.length > 0", 'false'],
   markedKeys: [SENDER, 'equalBytes(digest, own)', 'true'],

@@ -45,7 +45,7 @@ async function attacker(name: string, access: Access) {
   return { socket, frames, state, codec, ...signed }
 }
 
-it('closed edge: a listener sees the user of a speaker, and may not send', async () => {
+it('closed edge: a listener sees the user of a publisher key, and may not send', async () => {
   const name = newRoom()
   const viewer = await subscribe(edge.url, name, {}, as({ readOnly: ['room *'] }))
   const host = await subscribe(edge.url, name, {}, as({ userId: 'ada', claims: { role: 'host' } }))
@@ -57,25 +57,25 @@ it('closed edge: a listener sees the user of a speaker, and may not send', async
   expect(await codeOf(subscribe(edge.url, name, {}, as({ rooms: ['other'] })))).toBe('not-allowed')
 })
 
-it('uninvited publisher: neither an accomplice’s relay nor a subscriber accepts its speaker', async () => {
+it('uninvited publisher: neither an accomplice’s relay nor a subscriber accepts its publisher key', async () => {
   const name = newRoom()
-  const { speaker, message } = await attacker(name, { readOnly: [name] })
+  const { publisherKey, message } = await attacker(name, { readOnly: [name] })
   const { socket, frames, codec } = await attacker(name, {})
   socket.send([
-    { kind: 'speaker', speaker },
+    { kind: 'publisherKey', publisherKey },
     { kind: 'message', message },
   ])
-  await expect.poll(() => frames.at(-1)?.kind).toBe('wantSpeaker')
+  await expect.poll(() => frames.at(-1)?.kind).toBe('wantPublisherKey')
   codec.trust((frames[0] as Extract<TopicFrame, { kind: 'welcome' }>).edgeKey)
-  expect(await codec.checkSpeaker(speaker)).toEqual({ verdict: 'invalid' })
+  expect(await codec.checkPublisherKey(publisherKey)).toEqual({ verdict: 'invalid' })
 })
 
 it('forged message: the relay closes the socket, and passes nothing on', async () => {
   const name = newRoom()
   const bob = await attacker(name, {})
-  const { socket, state, speaker, message } = await attacker(name, {})
+  const { socket, state, publisherKey, message } = await attacker(name, {})
   socket.send([
-    { kind: 'speaker', speaker },
+    { kind: 'publisherKey', publisherKey },
     { kind: 'message', message: parseMessage(message.bytes.with(partsOf(message).header.length, 0)) },
   ])
   await expect.poll(() => state.losses).toBe(1)

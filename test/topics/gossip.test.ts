@@ -11,13 +11,13 @@ import {
   type Verdict,
 } from '../../protocol/topics/gossip/types.ts'
 import { BEGAN_AT_MS } from '../sim/simulator.ts'
-import { isForged, type ToyOptions, toyMessage, toyPeer, toySpeaker } from './toy-messages.ts'
+import { isForged, type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
 
-/** A subscriber with the neighbours a, b and c, of which b wants bodies. It knows the speaker. */
+/** A subscriber with the neighbours a, b and c, of which b wants bodies. It knows the publisher key. */
 function subscriber(verdict: Verdict = 'valid') {
   const machine = new Gossip({ settings: GOSSIP_DEFAULTS, random: () => 0.5 })
   const clock = { nowMs: BEGAN_AT_MS }
-  const speaker = toySpeaker(0, clock.nowMs)
+  const publisherKey = toyPublisherKey(0, clock.nowMs)
   const effects: GossipEffect[] = []
   const give = (input: GossipInput) => {
     for (const effect of machine.receive(input, clock.nowMs)) {
@@ -43,7 +43,7 @@ function subscriber(verdict: Verdict = 'valid') {
     RELAY,
     { kind: 'welcome', nowMs: clock.nowMs, node: '', edgeKey: new Uint8Array(), pass: '' },
     { kind: 'size', size: 100 },
-    { kind: 'speaker', speaker },
+    { kind: 'publisherKey', publisherKey },
   )
   for (const [i, neighbour] of ['a', 'b', 'c'].entries()) {
     give({ kind: 'linked', neighbour, peer: toyPeer(i + 1) })
@@ -51,7 +51,7 @@ function subscriber(verdict: Verdict = 'valid') {
   }
   effects.length = 0
   return {
-    ...{ machine, speaker, clock, give, hear, wait },
+    ...{ machine, publisherKey, clock, give, hear, wait },
     /** Replaces the socket. The edge's clock shows `edgeMs`, and the relay replays these frames. */
     reconnect: (edgeMs: number, ...replay: TopicFrame[]) => {
       give({ kind: 'relayLost' })
@@ -59,7 +59,7 @@ function subscriber(verdict: Verdict = 'valid') {
       hear(RELAY, ...replay, { kind: 'replayed' })
     },
     next: (options?: ToyOptions) =>
-      ({ kind: 'message', message: toyMessage(speaker, ++clock.nowMs, options) }) as const,
+      ({ kind: 'message', message: toyMessage(publisherKey, ++clock.nowMs, options) }) as const,
     of: (kind: GossipEffect['kind']) => effects.filter((effect) => effect.kind === kind),
     sent: () =>
       effects.flatMap((each) =>
@@ -76,14 +76,14 @@ it('gossip: sends the body to a neighbour that wants bodies, and the id to the o
 })
 
 it('forged message: blames its carrier, is not passed on, and does not block the real one', () => {
-  const { speaker, hear, of, sent } = subscriber()
-  hear('a', { kind: 'message', message: toyMessage(speaker, BEGAN_AT_MS, { isForged: true }) })
+  const { publisherKey, hear, of, sent } = subscriber()
+  hear('a', { kind: 'message', message: toyMessage(publisherKey, BEGAN_AT_MS, { isForged: true }) })
   expect([of('conduct'), of('deliver'), sent()]).toMatchObject([
     [{ neighbour: 'a', conduct: 'forged' }],
     [],
     [],
   ])
-  hear('c', { kind: 'message', message: toyMessage(speaker, BEGAN_AT_MS) })
+  hear('c', { kind: 'message', message: toyMessage(publisherKey, BEGAN_AT_MS) })
   expect(of('deliver')).toHaveLength(1)
 })
 
@@ -140,25 +140,25 @@ it('light peer: delivers messages, and passes on neither bodies nor ids', () => 
 })
 
 it('critical message: takes the relay and the links at once', () => {
-  const { speaker, give, next, sent } = subscriber()
-  give({ kind: 'publish', speaker, message: next({ priority: 'critical' }).message })
-  expect(sent()).toEqual(['speaker', 'message', 'unrelayed a', 'unrelayed b', 'unrelayed c'])
+  const { publisherKey, give, next, sent } = subscriber()
+  give({ kind: 'publish', publisherKey, message: next({ priority: 'critical' }).message })
+  expect(sent()).toEqual(['publisherKey', 'message', 'unrelayed a', 'unrelayed b', 'unrelayed c'])
 })
 
 it('swallowed message: goes to the neighbours if the relay took it and none of them hears of it', () => {
-  const { speaker, give, hear, wait, next, sent } = subscriber()
+  const { publisherKey, give, hear, wait, next, sent } = subscriber()
   const frame = next()
-  give({ kind: 'publish', speaker, message: frame.message })
+  give({ kind: 'publish', publisherKey, message: frame.message })
   hear(RELAY, frame)
   wait(2_000)
   expect(sent()).toContain('unrelayed a')
 })
 
 it('send without the relay: takes the links at once, and resolves only when the relay has the message', () => {
-  const { speaker, clock, give, hear, wait, reconnect, next, of, sent } = subscriber()
+  const { publisherKey, clock, give, hear, wait, reconnect, next, of, sent } = subscriber()
   const { message } = next()
   give({ kind: 'relayLost' })
-  give({ kind: 'publish', speaker, message })
+  give({ kind: 'publish', publisherKey, message })
   expect(sent()).toContain('unrelayed a')
   for (const from of ['a', 'b', 'c']) hear(from, { kind: 'have', ids: [message.id] })
   wait(20_000)
@@ -169,12 +169,12 @@ it('send without the relay: takes the links at once, and resolves only when the 
 })
 
 it('small topic: the first message on the links does not overtake one that takes the relay', () => {
-  const { speaker, give, hear, next, of } = subscriber()
+  const { publisherKey, give, hear, next, of } = subscriber()
   const [first, second, third] = [next(), next(), next()]
   hear(RELAY, { kind: 'size', size: 2 })
-  for (const { message } of [first, second]) give({ kind: 'publish', speaker, message })
+  for (const { message } of [first, second]) give({ kind: 'publish', publisherKey, message })
   hear(RELAY, first)
-  give({ kind: 'publish', speaker, message: third.message })
+  give({ kind: 'publish', publisherKey, message: third.message })
   const toA = of('send').flatMap((effect) =>
     effect.kind === 'send' && effect.to === 'a' ? effect.frames : [],
   )
@@ -211,9 +211,9 @@ it.each([
 })
 
 it('predecessor of a message: is not missing if it is from before the subscription, or was delivered long ago', () => {
-  const { speaker, hear, wait, next, of } = subscriber()
+  const { publisherKey, hear, wait, next, of } = subscriber()
   wait(2_000)
-  const first = next({ previousId: toyMessage(speaker, BEGAN_AT_MS - 1).id })
+  const first = next({ previousId: toyMessage(publisherKey, BEGAN_AT_MS - 1).id })
   hear(RELAY, first)
   wait(10 * AGE_MAX_MS)
   hear(RELAY, next({ previousId: first.message.id }))
@@ -226,24 +226,24 @@ it.each([
   ['is reported if the key never comes', false, [0, 1]],
 ])('message of an unknown publisher: %s', (_, doesKeyCome, expected) => {
   const { clock, hear, wait, of } = subscriber()
-  const speaker = toySpeaker(7, clock.nowMs)
-  hear(RELAY, { kind: 'message', message: toyMessage(speaker, clock.nowMs) })
+  const publisherKey = toyPublisherKey(7, clock.nowMs)
+  hear(RELAY, { kind: 'message', message: toyMessage(publisherKey, clock.nowMs) })
   wait(8_000)
-  if (doesKeyCome) hear(RELAY, { kind: 'speaker', speaker })
+  if (doesKeyCome) hear(RELAY, { kind: 'publisherKey', publisherKey })
   wait(REPAIR_MS)
   expect([of('deliver').length, of('missed').length]).toEqual(expected)
 })
 
 it('clock that jumps a day ahead: causes neither a duplicate nor a loss', () => {
-  const { speaker, clock, give, hear, wait, reconnect, next, of } = subscriber()
+  const { publisherKey, clock, give, hear, wait, reconnect, next, of } = subscriber()
   const [before, after] = [next(), next()]
   const edgeMs = clock.nowMs
   hear(RELAY, before)
   clock.nowMs += 86_400_000
   give({
     kind: 'publish',
-    speaker: toySpeaker(9, clock.nowMs),
-    message: toyMessage(toySpeaker(9, 0), clock.nowMs),
+    publisherKey: toyPublisherKey(9, clock.nowMs),
+    message: toyMessage(toyPublisherKey(9, 0), clock.nowMs),
   })
   give({ kind: 'pong', pingedAtMs: clock.nowMs })
   hear(RELAY, after)
@@ -255,7 +255,7 @@ it('clock that jumps a day ahead: causes neither a duplicate nor a loss', () => 
     to: RELAY,
     frames: [{ kind: 'resume', sinceMs: BEGAN_AT_MS }],
   })
-  expect(of('deliver')).toMatchObject([before, after].map(({ message }) => ({ speaker, message })))
+  expect(of('deliver')).toMatchObject([before, after].map(({ message }) => ({ publisherKey, message })))
   expect(of('missed')).toEqual([])
 })
 

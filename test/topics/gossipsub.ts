@@ -18,7 +18,7 @@ import { Random } from '../sim/random.ts'
 import { promisesKept } from '../sim/simulator.ts'
 import type { LongRunOptions, LongRunResult } from '../support/long-run.ts'
 import { TimeWheel, WheelAlarm } from './simulation/time-wheel.ts'
-import { toyMessage, toyPeer, toySpeaker } from './toy-messages.ts'
+import { toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
 
 const MESSAGES = 60
 const PUBLISHERS = 2
@@ -68,7 +68,7 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
         outcome.latencies.push(wheel.nowMs - timeOf(effect.message.id, wheel.nowMs))
       if (effect.kind !== 'send') continue
       const { to, frames } = effect
-      outcome[frames[0]?.kind === 'speaker' ? 'keyBytes' : 'bytes'] += encodeFrames(frames).length
+      outcome[frames[0]?.kind === 'publisherKey' ? 'keyBytes' : 'bytes'] += encodeFrames(frames).length
       wheel.after(graph.delayMs(node, Number(to)), () =>
         give(Number(to), { kind: 'frames', from: `${node}`, frames }),
       )
@@ -86,13 +86,13 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
   }
   wheel.run(1_000)
   outcome.bytes = 0
-  const speakers = Array.from({ length: PUBLISHERS }, (_, node) => toySpeaker(node, wheel.nowMs))
+  const publisherKeys = Array.from({ length: PUBLISHERS }, (_, node) => toyPublisherKey(node, wheel.nowMs))
   for (let i = 0; i < MESSAGES; i++) {
-    const speaker = speakers[i % PUBLISHERS] as (typeof speakers)[0]
+    const publisherKey = publisherKeys[i % PUBLISHERS] as (typeof publisherKeys)[0]
     give(i % PUBLISHERS, {
       kind: 'publish',
-      speaker,
-      message: toyMessage(speaker, wheel.nowMs, { bodyBytes: BODY_BYTES }),
+      publisherKey,
+      message: toyMessage(publisherKey, wheel.nowMs, { bodyBytes: BODY_BYTES }),
     })
     wheel.run(1_000)
   }

@@ -9,7 +9,7 @@ import { identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import { relayObjectName } from '../../protocol/topics/address.ts'
 import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
-import { SPEAKER_LIFETIME_MS } from '../../protocol/topics/limits.ts'
+import { PUBLISHER_KEY_LIFETIME_MS } from '../../protocol/topics/limits.ts'
 import { messageHeader } from '../../protocol/topics/message.ts'
 import { HIBERNATED_LOG_BYTES_MAX } from '../../protocol/topics/relay/limits.ts'
 import { ask, ORIGIN } from '../support/edge/request.ts'
@@ -36,7 +36,7 @@ async function subscriber(name: string, continent: string, peer = newPeer()) {
   return { socket, got, last, send: (...frames: TopicFrame[]) => socket.send(encodeFrames(frames)) }
 }
 
-it('regions: get objects of their own, which pass on messages and speakers after they all slept', async () => {
+it('regions: get objects of their own, which pass on messages and publisher keys after they all slept', async () => {
   const topic = { network: 'default', name: 'world', tag: '' }
   const crowd = async (continent: string, count: number) => {
     const all: Awaited<ReturnType<typeof subscriber>>[] = []
@@ -50,28 +50,28 @@ it('regions: get objects of their own, which pass on messages and speakers after
 
   const { id: bytes, key } = await identityFromSeed(suite, newPeer())
   const signatures = new TopicSignatures(subtle, suite, topic)
-  const { speaker, sign } = await signatures.makeSpeaker(
+  const { publisherKey, sign } = await signatures.makePublisherKey(
     { bytes, key },
     newPeer(),
-    Date.now() + SPEAKER_LIFETIME_MS / 2,
+    Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
   )
   const publisher = await subscriber(topic.name, 'EU', bytes)
   const others = [...home, ...europe, ...oceania]
   const publish = async (...before: TopicFrame[]) => {
     const frame = {
       kind: 'message',
-      message: await sign(messageHeader(speaker.session, Date.now(), FLAGS), bytes),
+      message: await sign(messageHeader(publisherKey.session, Date.now(), FLAGS), bytes),
     } as const
     publisher.send(...before, frame)
     await expect.poll(() => others.map(({ last }) => last('message'))).toEqual(others.map(() => frame))
   }
-  await publish({ kind: 'speaker', speaker })
+  await publish({ kind: 'publisherKey', publisherKey })
   const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespace }
   for (const node of ['weur', 'oc', ''])
     await evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, node)))
   await publish()
-  oceania[0]?.send({ kind: 'wantSpeaker', session: speaker.session })
-  await expect.poll(() => oceania[0]?.last('speaker')).toEqual({ kind: 'speaker', speaker })
+  oceania[0]?.send({ kind: 'wantPublisherKey', session: publisherKey.session })
+  await expect.poll(() => oceania[0]?.last('publisherKey')).toEqual({ kind: 'publisherKey', publisherKey })
   expect(home[0]?.last('size')).toMatchObject({ size: 12 })
 })
 
@@ -79,21 +79,21 @@ it('replay: survives hibernation, also when the socket that carried it closes me
   const topic = { network: 'default', name: 'quiet', tag: '' }
   const { id: bytes, key } = await identityFromSeed(suite, newPeer())
   const signatures = new TopicSignatures(subtle, suite, topic)
-  const { speaker, sign } = await signatures.makeSpeaker(
+  const { publisherKey, sign } = await signatures.makePublisherKey(
     { bytes, key },
     newPeer(),
-    Date.now() + SPEAKER_LIFETIME_MS / 2,
+    Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
   )
   const oldest = await subscriber(topic.name, 'NA')
   const publisher = await subscriber(topic.name, 'NA', bytes)
   const sinceMs = Date.now()
-  // The publisher's attachment will have to hold both its speaker and a full log.
+  // The publisher's attachment will have to hold both its publisher key and a full log.
   const body = new Uint8Array(HIBERNATED_LOG_BYTES_MAX - 200)
   const frame = {
     kind: 'message',
-    message: await sign(messageHeader(speaker.session, sinceMs, FLAGS), body),
+    message: await sign(messageHeader(publisherKey.session, sinceMs, FLAGS), body),
   } as const
-  publisher.send({ kind: 'speaker', speaker }, frame)
+  publisher.send({ kind: 'publisherKey', publisherKey }, frame)
   await expect.poll(() => oldest.last('message')).toEqual(frame)
   const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespace }
   const hibernate = () => evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, '')))
@@ -118,28 +118,28 @@ it.each([
   const signatures = new TopicSignatures(subtle, suite, topic)
   const publisher = async () => {
     const { id: bytes, key } = await identityFromSeed(suite, newPeer())
-    const made = await signatures.makeSpeaker({ bytes, key }, newPeer(), Date.now() + SPEAKER_LIFETIME_MS / 2)
+    const made = await signatures.makePublisherKey({ bytes, key }, newPeer(), Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2)
     return { ...made, ...(await subscriber(topic.name, 'NA', bytes)) }
   }
   const [staying, visitor] = [await publisher(), await publisher()]
-  const { speaker } = visitor
+  const { publisherKey } = visitor
   const message = await visitor.sign(
-    messageHeader(speaker.session, Date.now(), FLAGS),
+    messageHeader(publisherKey.session, Date.now(), FLAGS),
     new Uint8Array(bodyBytes),
   )
-  visitor.send({ kind: 'speaker', speaker }, { kind: 'message', message })
+  visitor.send({ kind: 'publisherKey', publisherKey }, { kind: 'message', message })
   await expect.poll(() => staying.last('message')).toBeDefined()
   if (leavesAsleep) await hibernate()
   visitor.socket.close(1000)
   await expect.poll(() => staying.last('size')).toMatchObject({ size: 1 })
   await hibernate()
   const back = await subscriber(topic.name, 'NA')
-  back.send({ kind: 'wantSpeaker', session: speaker.session }, { kind: 'resume', sinceMs: Date.now() })
+  back.send({ kind: 'wantPublisherKey', session: publisherKey.session }, { kind: 'resume', sinceMs: Date.now() })
   await expect.poll(() => back.last('replayed')).toBeDefined()
-  expect(back.last('speaker')?.kind).toBe('speaker')
+  expect(back.last('publisherKey')?.kind).toBe('publisherKey')
   // The attachment that carries the log must still have room for a key of its own.
-  const own = await staying.sign(messageHeader(staying.speaker.session, Date.now(), FLAGS), new Uint8Array(1))
-  staying.send({ kind: 'speaker', speaker: staying.speaker }, { kind: 'message', message: own })
+  const own = await staying.sign(messageHeader(staying.publisherKey.session, Date.now(), FLAGS), new Uint8Array(1))
+  staying.send({ kind: 'publisherKey', publisherKey: staying.publisherKey }, { kind: 'message', message: own })
   await expect.poll(() => back.last('message')).toEqual({ kind: 'message', message: own })
 })
 

@@ -9,9 +9,9 @@ import { TOPIC_SETTINGS } from '../../protocol/topics/relay/limits.ts'
 import { Relay } from '../../protocol/topics/relay/machine.ts'
 import type { RelayInput } from '../../protocol/topics/relay/types.ts'
 import { BEGAN_AT_MS } from '../sim/simulator.ts'
-import { type ToyOptions, toyMessage, toyPeer, toySpeaker } from './toy-messages.ts'
+import { type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
 
-/** Sockets are numbers. Socket 0 has introduced its speaker. */
+/** Sockets are numbers. Socket 0 has introduced its publisher key. */
 function relayOf(sockets: number) {
   const unread = new Map<number, number>()
   const machine = new Relay<number>({
@@ -23,7 +23,7 @@ function relayOf(sockets: number) {
   const got = Array.from({ length: sockets }, (): TopicFrame[] => [])
   const closed = new Map<number, string>()
   const clock = { nowMs: BEGAN_AT_MS }
-  const speaker = toySpeaker(0, clock.nowMs)
+  const publisherKey = toyPublisherKey(0, clock.nowMs)
   const give = (input: RelayInput<number>) => {
     for (const effect of machine.receive(input, clock.nowMs)) {
       if (effect.kind === 'write') for (const socket of effect.sockets) got[socket]?.push(...effect.frames)
@@ -35,40 +35,40 @@ function relayOf(sockets: number) {
     give({ kind: 'frame', socket, frame, maySend })
   const publish = (afterMs: number, options?: ToyOptions) => {
     clock.nowMs += afterMs
-    send(0, { kind: 'message', message: toyMessage(speaker, clock.nowMs, options) })
+    send(0, { kind: 'message', message: toyMessage(publisherKey, clock.nowMs, options) })
   }
   for (let socket = 0; socket < sockets; socket++) {
-    const who = { peer: toyPeer(socket), tab: `${socket}`, address: `${socket}`, region: '' as const }
+    const who = { peer: toyPeer(socket), connectionId: `${socket}`, address: `${socket}`, region: '' as const }
     give({ kind: 'join', socket, subscriber: { ...who, joinedAtMs: 0, paidUntilMs: 0 } })
   }
-  send(0, { kind: 'speaker', speaker })
+  send(0, { kind: 'publisherKey', publisherKey })
   const of = (socket: number, kind: TopicFrame['kind']) =>
     (got[socket] ?? []).filter((frame) => frame.kind === kind)
-  return { machine, clock, speaker, closed, unread, give, send, publish, of }
+  return { machine, clock, publisherKey, closed, unread, give, send, publish, of }
 }
 
 it('relay: passes a replayed message on once, and refuses an old one', () => {
-  const { clock, speaker, send, of } = relayOf(2)
-  const frame = { kind: 'message', message: toyMessage(speaker, clock.nowMs) } as const
+  const { clock, publisherKey, send, of } = relayOf(2)
+  const frame = { kind: 'message', message: toyMessage(publisherKey, clock.nowMs) } as const
   send(0, frame)
   send(1, frame)
   clock.nowMs += RELAYED_AGE_MAX_MS + 2
-  send(1, { kind: 'message', message: toyMessage(speaker, BEGAN_AT_MS + 1) })
+  send(1, { kind: 'message', message: toyMessage(publisherKey, BEGAN_AT_MS + 1) })
   expect(of(0, 'message')).toEqual([frame])
   expect(of(1, 'refused')).toMatchObject([{ reason: 'stale' }])
 })
 
 it('relay: refuses the message of a subscriber that may only listen', () => {
-  const { clock, speaker, send, of } = relayOf(2)
-  send(0, { kind: 'message', message: toyMessage(speaker, clock.nowMs) }, false)
+  const { clock, publisherKey, send, of } = relayOf(2)
+  send(0, { kind: 'message', message: toyMessage(publisherKey, clock.nowMs) }, false)
   expect([of(0, 'refused'), of(1, 'message')]).toMatchObject([[{ reason: 'not-allowed' }], []])
 })
 
 it('relay: lets a subscriber that may only listen hand over the message of a publisher', () => {
   const { clock, send, of } = relayOf(3)
-  const speaker = toySpeaker(7, clock.nowMs)
-  const frame = { kind: 'message', message: toyMessage(speaker, clock.nowMs) } as const
-  for (const each of [{ kind: 'speaker', speaker } as const, frame]) send(1, each, false)
+  const publisherKey = toyPublisherKey(7, clock.nowMs)
+  const frame = { kind: 'message', message: toyMessage(publisherKey, clock.nowMs) } as const
+  for (const each of [{ kind: 'publisherKey', publisherKey } as const, frame]) send(1, each, false)
   expect(of(2, 'message')).toEqual([frame])
 })
 
@@ -113,8 +113,8 @@ it('topic rate: a quiet sender passes while fifty others flood', () => {
   expect(passed.flood).toBeLessThanOrEqual(30 * 100 + 400)
 })
 
-it('relay: does not verify a known speaker again', () => {
-  const { machine, clock, speaker } = relayOf(2)
-  const input = { kind: 'frame', socket: 1, frame: { kind: 'speaker', speaker }, maySend: true } as const
+it('relay: does not verify a known publisher key again', () => {
+  const { machine, clock, publisherKey } = relayOf(2)
+  const input = { kind: 'frame', socket: 1, frame: { kind: 'publisherKey', publisherKey }, maySend: true } as const
   expect(machine.receive(input, clock.nowMs)).toEqual([])
 })

@@ -1,17 +1,17 @@
-// Speakers and messages of the real layout, without cryptography. The last byte of a signature says whether it is forged.
+// Publisher keys and messages of the real layout, without cryptography. The last byte of a signature says whether it is forged.
 
 import { Writer } from '../../protocol/core/base/bytes.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { SPEAKER_LIFETIME_MS } from '../../protocol/topics/limits.ts'
+import { PUBLISHER_KEY_LIFETIME_MS } from '../../protocol/topics/limits.ts'
 import {
   ED25519,
   type MessageFlags,
   messageHeader,
   parseMessage,
-  parseSpeaker,
-  SPEAKER_BYTES,
-  type Speaker,
+  parsePublisherKey,
+  PUBLISHER_KEY_BYTES,
+  type PublisherKey,
   type TopicMessage,
 } from '../../protocol/topics/message.ts'
 
@@ -25,16 +25,16 @@ const idBytes = (number: number) => concat([new Writer().u32(number).done(), new
 
 export const toyPeer = (number: number): string => peerIdText(idBytes(number))
 
-export function toySpeaker(number: number, nowMs: number): Speaker {
-  const bytes = new Uint8Array(SPEAKER_BYTES)
+export function toyPublisherKey(number: number, nowMs: number): PublisherKey {
+  const bytes = new Uint8Array(PUBLISHER_KEY_BYTES)
   new Writer(bytes)
     .u64(number)
     .bytes(idBytes(number))
-    .u64(nowMs + SPEAKER_LIFETIME_MS)
-  return parseSpeaker(bytes)
+    .u64(nowMs + PUBLISHER_KEY_LIFETIME_MS)
+  return parsePublisherKey(bytes)
 }
 
-export function toyMessage({ session }: Speaker, timeMs: number, options: ToyOptions = {}): TopicMessage {
+export function toyMessage({ session }: PublisherKey, timeMs: number, options: ToyOptions = {}): TopicMessage {
   const { bodyBytes = 100, isForged = false, priority = 'normal', isReliable = true } = options
   const header = messageHeader(
     session,

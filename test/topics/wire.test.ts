@@ -11,9 +11,9 @@ import { identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import { relayKeys } from '../../protocol/topics/crypto/relay-keys.ts'
 import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
-import { messageHeader, parseMessage, parseSpeaker, timeOf } from '../../protocol/topics/message.ts'
+import { messageHeader, parseMessage, parsePublisherKey, timeOf } from '../../protocol/topics/message.ts'
 import { BEGAN_AT_MS } from '../sim/simulator.ts'
-import { toyMessage, toySpeaker } from './toy-messages.ts'
+import { toyMessage, toyPublisherKey } from './toy-messages.ts'
 
 const subtle = crypto.subtle as unknown as Subtle
 const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }
@@ -22,12 +22,12 @@ const seed = (byte: number) => new Uint8Array(32).fill(byte)
 const flipped = (bytes: Uint8Array, at: number) => bytes.with(at, (bytes.at(at) as number) ^ 1)
 
 it('frames: decode to what was encoded', () => {
-  const speaker = toySpeaker(1, BEGAN_AT_MS)
-  const message = toyMessage(speaker, BEGAN_AT_MS, { priority: 'low', isReliable: false })
+  const publisherKey = toyPublisherKey(1, BEGAN_AT_MS)
+  const message = toyMessage(publisherKey, BEGAN_AT_MS, { priority: 'low', isReliable: false })
   const frames: TopicFrame[] = [
     { kind: 'unrelayed', message },
-    { kind: 'speaker', speaker },
-    { kind: 'wantSpeaker', session: speaker.session },
+    { kind: 'publisherKey', publisherKey },
+    { kind: 'wantPublisherKey', session: publisherKey.session },
     { kind: 'have', ids: [message.id, message.id] },
     { kind: 'hello', wantsBodies: true, isCarrier: false },
     { kind: 'size', size: 300_000 },
@@ -58,33 +58,33 @@ it('frames: a peer may not send more lists or frames at once than honest peers d
 
 it('message time: is read correctly where its 32 bits wrap', () => {
   const wrapMs = 420 * 2 ** 32
-  const { id } = toyMessage(toySpeaker(1, wrapMs), wrapMs - 5)
+  const { id } = toyMessage(toyPublisherKey(1, wrapMs), wrapMs - 5)
   expect(timeOf(id, wrapMs + 5)).toBe(wrapMs - 5)
 })
 
-it('signatures: a changed speaker, message or endorsement is invalid, and so is a speaker of another topic', async () => {
+it('signatures: a changed publisher key, message or endorsement is invalid, and so is a publisher key of another topic', async () => {
   const signatures = new TopicSignatures(subtle, suite, TOPIC)
   const { id: bytes, key } = await identityFromSeed(suite, seed(1))
-  const { speaker, sign } = await signatures.makeSpeaker({ bytes, key }, seed(2), BEGAN_AT_MS)
+  const { publisherKey, sign } = await signatures.makePublisherKey({ bytes, key }, seed(2), BEGAN_AT_MS)
   const flags = { priority: 'normal', isReliable: true, isCompressed: false } as const
-  const message = await sign(messageHeader(speaker.session, BEGAN_AT_MS, flags), utf8('Hello'))
+  const message = await sign(messageHeader(publisherKey.session, BEGAN_AT_MS, flags), utf8('Hello'))
   const { edgeKey } = await relayKeys(subtle, suite.hash, seed(3), TOPIC)
-  const endorsed = await signatures.endorse(speaker, edgeKey, '{"userId":"ada"}')
-  expect(await signatures.isSpeaker(endorsed)).toBe(true)
-  expect(await signatures.isMessageOf(speaker, message)).toBe(true)
+  const endorsed = await signatures.endorse(publisherKey, edgeKey, '{"userId":"ada"}')
+  expect(await signatures.isPublisherKey(endorsed)).toBe(true)
+  expect(await signatures.isMessageOf(publisherKey, message)).toBe(true)
   expect(await signatures.isEndorsed(endorsed, edgeKey.publicKey)).toBe(true)
   const invalid = [
     ...[0, 10, 47, 60, 100, 3_000].map((at) =>
-      signatures.isSpeaker(parseSpeaker(flipped(speaker.bytes, at))),
+      signatures.isPublisherKey(parsePublisherKey(flipped(publisherKey.bytes, at))),
     ),
     ...[0, 11, 12, 14, -1].map((at) =>
-      signatures.isMessageOf(speaker, parseMessage(flipped(message.bytes, at))),
+      signatures.isMessageOf(publisherKey, parseMessage(flipped(message.bytes, at))),
     ),
     ...[47, -3].map((at) =>
-      signatures.isEndorsed(parseSpeaker(flipped(endorsed.bytes, at)), edgeKey.publicKey),
+      signatures.isEndorsed(parsePublisherKey(flipped(endorsed.bytes, at)), edgeKey.publicKey),
     ),
-    signatures.isEndorsed(speaker, edgeKey.publicKey),
-    new TopicSignatures(subtle, suite, { ...TOPIC, name: 'other' }).isSpeaker(speaker),
+    signatures.isEndorsed(publisherKey, edgeKey.publicKey),
+    new TopicSignatures(subtle, suite, { ...TOPIC, name: 'other' }).isPublisherKey(publisherKey),
   ]
   expect(await Promise.all(invalid)).not.toContain(true)
 })

@@ -1,4 +1,5 @@
-// Agreement: admits a peer as its room would, and connects it to the room's log.
+// The routes of agreements. The Worker admits a peer just as it would to the room, and connects it to the
+// room's log.
 
 import {
   AGREEMENT_SETTINGS,
@@ -31,7 +32,7 @@ const query = {
   network: networkName,
   tag: described('Derived from the password, if the room has one', text({ pattern: '^[A-Za-z0-9_-]{22}$' })),
 }
-const NOT_LISTED = 'this room may have no agreement; add it to the setting AGREEMENT_ROOMS of the edge'
+const NOT_LISTED = 'agreements are not enabled for this room; add it to the setting AGREEMENT_ROOMS of the edge'
 const NOT_FOR_PASSWORDS =
   'this room has a password; add it to the setting AGREEMENT_PASSWORD_ROOMS of the edge'
 
@@ -44,7 +45,7 @@ export const agreement: EdgeFeature = {
       summary: "Open the socket of a room's agreement",
       access: { right: 'join' },
       description:
-        'Join and pass are subprotocols, as for a room. The frames are in protocol/agreement/README.md.',
+        'The join request and the pass are sent as subprotocols, as for a room. The frames are described in protocol/agreement/README.md.',
       path,
       query,
       handler: openLog,

@@ -1,4 +1,5 @@
-// Routes of the directory of hops. Every peer reads the whole list, so a request reveals no contact.
+// The routes of the hop directory. Every peer reads the whole list, so a request reveals nothing about who it
+// talks to.
 
 import { bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -33,7 +34,7 @@ import {
 /** A hop has a key for this period, and perhaps one for the next. */
 const RECORDS_MAX = 2
 const APPLICATION_BYTES_MAX = 20_000
-/** Rewrites a hop's row. The number of hops is limited, so their bytes are not counted. */
+/** The cost of rewriting a hop's row. The number of hops is bounded, so their bytes are not charged. */
 export const HOP_ENTRY_COST = { rows: 1, bytes: 0, keptDays: 1 }
 export const NOT_CACHED = { 'Cache-Control': 'no-store' }
 
@@ -59,11 +60,11 @@ export const directoryRoutes: Routes = {
     priority: 'normal',
     query: {
       network: networkName,
-      since: described('`frozenAtMs` of the last answer. Older records and ids are left out', count),
+      since: described('The `frozenAtMs` of the previous response. Older records and ids are omitted', count),
     },
     answers: {
       200: json(
-        'The list',
+        'The hops of the network',
         object({ atMs: ms, frozenAtMs: ms, tickMs: count, keyTicks: count, hops: list(ListedHop), stored }),
       ),
     },
@@ -71,11 +72,11 @@ export const directoryRoutes: Routes = {
       c.json(await directoryOf(c).list(Number(c.req.query('since') ?? 0)), 200, NOT_CACHED),
   },
   'POST /v1/private/hops': {
-    summary: 'List the caller as a hop, or renew its entry',
+    summary: 'Register the caller as a hop, or renew its entry',
     access: { right: 'mail' },
     query: { network: networkName },
     body: json(
-      'Without `layer`, the edge chooses one',
+      'The hop to register. If `layer` is omitted, the edge chooses one',
       object({
         layer: optional(layer),
         users: integer({ minimum: 0, maximum: HOP_USERS_MAX.server }),
@@ -84,7 +85,7 @@ export const directoryRoutes: Routes = {
     ),
     bytesMax: APPLICATION_BYTES_MAX,
     answers: {
-      200: json('`layer` is missing if the directory has no place', object({ layer: optional(layer) })),
+      200: json('The assigned `layer`, which is absent if the directory has no free slot', object({ layer: optional(layer) })),
     },
     errors: { 400: ['malformed'] },
     handler: renewHop,
@@ -93,7 +94,7 @@ export const directoryRoutes: Routes = {
     summary: 'How many hops and users the private routes of a network have',
     access: 'viewer',
     query: { network: networkName },
-    answers: { 200: json('The numbers', object({ hops: count, users: count })) },
+    answers: { 200: json('The number of hops and users', object({ hops: count, users: count })) },
     async handler(c) {
       const { hops } = await directoryOf(c).list(Number.MAX_SAFE_INTEGER)
       return c.json({ hops: hops.length, users: censusOf(hops).users }, 200, NOT_CACHED)
@@ -103,7 +104,7 @@ export const directoryRoutes: Routes = {
 
 async function renewHop(c: EdgeContext): Promise<Response> {
   const application = c.get('body') as HopApplication
-  // A local edge invents one location for all its callers.
+  // In local development, the platform reports the same made-up location for every caller.
   const located =
     addressOf(c.req.raw) === undefined ? {} : (c.req.raw as { cf?: { asn?: unknown; country?: unknown } })
   const { asn, country } = located.cf ?? {}

@@ -1,4 +1,4 @@
-// Private routes at the edge: the directory of hops, and mailboxes. Cells do not pass here.
+// Private routes at the edge: the hop directory and the mailboxes. Cells never pass through these routes.
 
 import { PRIVATE_SETTINGS } from '../../protocol/private/settings.ts'
 import type { EdgeFeature } from '../core/feature.ts'

@@ -1,5 +1,5 @@
-// Routes of the mailboxes for private messages. They are mail's objects, under ids of their own.
-// So ordinary mail never sees a private message, and never answers one with a receipt.
+// The routes of mailboxes for private messages. They use mail's Durable Objects under separate ids, so
+// ordinary mail never sees a private message and never sends a receipt for one.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -44,9 +44,9 @@ interface Bindings extends Env {
 const VISIT_BYTES_MAX = 4_096
 const PUT_BYTES = PUT_HEADER_BYTES + PRIVATE_ENVELOPE_BYTES
 const Visit = object({
-  salt: described('With the id of the caller, it names the mailbox', base64urlOf(MAILBOX_SALT_BYTES)),
+  salt: described('Identifies the mailbox, together with the id of the caller', base64urlOf(MAILBOX_SALT_BYTES)),
   accessKey: optional(
-    described('Opens the mailbox, for senders with this key only', base64urlOf(SIZES.hash)),
+    described('Opens the mailbox to senders that have this key, and to nobody else', base64urlOf(SIZES.hash)),
   ),
   cursor: optional(base64url),
   handled: described(
@@ -61,11 +61,11 @@ export const privateMailRoutes: Routes = {
     summary: "Open and read the caller's mailbox for private messages",
     access: { right: 'mail' },
     query: { network: networkName },
-    body: json('What to do', Visit),
+    body: json('Changes to the mailbox, and where to continue reading', Visit),
     bytesMax: VISIT_BYTES_MAX,
     answers: { 200: json('The envelopes after the cursor', Page) },
     errors: { 400: ['malformed'] },
-    handler: visitMailbox,
+    handler: syncMailbox,
   },
   'POST /v1/private/mailboxes/:id': {
     summary: 'Put an envelope into a mailbox as a delivery hop, and list its id in the directory',
@@ -74,7 +74,7 @@ export const privateMailRoutes: Routes = {
     query: { network: networkName },
     body: bytes('Priority, time to live, access proof and an envelope of 16 KiB'),
     answers: {
-      200: json('A refusal is no error, because the hop did not write the body', object({ isStored: flag })),
+      200: json('Whether the envelope was stored. A refusal is not an error, because the hop only forwards the body', object({ isStored: flag })),
     },
     errors: { 400: ['malformed'] },
     handler: putForUser,
@@ -106,7 +106,7 @@ async function putForUser(c: EdgeContext): Promise<Response> {
   return c.json({ isStored }, 200, NOT_CACHED)
 }
 
-async function visitMailbox(c: EdgeContext): Promise<Response> {
+async function syncMailbox(c: EdgeContext): Promise<Response> {
   const visit = c.get('body') as TypeOf<typeof Visit>
   const decoded = (text = '') => fromBase64url(text) ?? new Uint8Array()
   const [salt, accessKey] = [decoded(visit.salt), decoded(visit.accessKey)]
@@ -122,7 +122,7 @@ async function visitMailbox(c: EdgeContext): Promise<Response> {
     await payerOf(c),
   )
   if (page === undefined)
-    return refuse(c, 400, 'malformed', 'invalid cursor; use that of the last answer, or none')
+    return refuse(c, 400, 'malformed', 'invalid cursor; pass the cursor of the previous response, or none')
   const envelopes = page.envelopes.map(({ id, envelope }) => ({
     id: toBase64url(id),
     envelope: toBase64url(envelope),

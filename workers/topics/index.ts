@@ -1,5 +1,7 @@
-// Topics: admits a subscriber as a room would, and finds the relay object that has room for it.
+// The routes of topics. The Worker admits a subscriber just as it admits a room member, and then finds a relay
+// object with spare capacity.
 
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
@@ -45,7 +47,7 @@ export const topics: EdgeFeature = {
       summary: 'Subscribe to a topic over a WebSocket',
       access: { right: 'join' },
       description:
-        'Join and pass are subprotocols, as for a room. The frames are in protocol/topics/frames.ts.',
+        'The join request and the pass are sent as subprotocols, as for a room. The frames are defined in protocol/topics/frames.ts.',
       path,
       query,
       errors: { 400: ['bad-name'] },
@@ -59,10 +61,12 @@ export const topics: EdgeFeature = {
   },
 }
 
-/** By topic and region: the node that took the last newcomer. So a crowd does not pass through the root. */
-const lastNodes = new Map<string, { readonly node: string; readonly untilMs: number }>()
-const LAST_NODES_MAX = 1_000
-/** After this time a newcomer begins at the root again, and fills places that have become free. */
+/**
+ * Caches the node that accepted the last subscriber of each topic and region, so that a surge of subscribers
+ * bypasses the root.
+ */
+const lastNodes = new BoundedMap<string, { readonly node: string; readonly untilMs: number }>(1_000)
+/** After this time, subscribers start at the root again, so that they fill any slots that have become free. */
 const LAST_NODE_MS = 5_000
 
 function topicOf(c: EdgeContext): TopicAddress {
@@ -81,13 +85,16 @@ function subscribe(c: EdgeContext): Promise<Response> {
   const join = c.get('join')
   return joinTree(c, topicOf(c), {
     peer: peerIdText(join.peer),
-    tab: toBase64url(join.session),
+    connectionId: toBase64url(join.session),
     region: regionOf(c.req.raw),
     pass: c.get('newPass') ?? '',
   })
 }
 
-/** Follows the redirects of relay objects. Each leads one level down, or once from a cached node to the root. */
+/**
+ * Follows the relay objects' redirects. Each redirect leads one level down, except for at most one from a
+ * cached node back to the root.
+ */
 async function joinTree(c: EdgeContext, topic: TopicAddress, newcomer: Newcomer): Promise<Response> {
   const key = relayObjectName(topic, newcomer.region)
   const last = lastNodes.get(key)
@@ -98,7 +105,6 @@ async function joinTree(c: EdgeContext, topic: TopicAddress, newcomer: Newcomer)
     const response = await relayOf(c, topic, node).fetch(await socketRequest(c, about))
     const next = response.headers.get(RELAY_HEADER.redirect)
     if (next === null) {
-      if (lastNodes.size >= LAST_NODES_MAX) lastNodes.clear()
       if (redirect !== undefined) lastNodes.set(key, { node, untilMs: Date.now() + LAST_NODE_MS })
       return response
     }

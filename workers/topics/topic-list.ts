@@ -1,4 +1,3 @@
-// Lists the topics of a network, for the dashboard.
 
 import { bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
 import { METRICS_SERVICE, type SourceService } from '../../protocol/core/edge/metrics.ts'
@@ -11,16 +10,16 @@ const Topic = object(
     name: text(),
     hasPassword: flag,
     size: described('Subscribers', count),
-    messagesPerSecond: described('Between its last two reports', { type: 'number', minimum: 0 }),
+    messagesPerSecond: described('Average rate between the last two reports', { type: 'number', minimum: 0 }),
     objects: described('Relay objects', count),
-    regions: described('Regions with a relay object of their own, besides the first', list(text())),
-    reportedAtMs: described('An idle topic does not report', ms),
+    regions: described('Regions that have their own relay object, not counting the root', list(text())),
+    reportedAtMs: described('Time of the last report. Idle topics do not report', ms),
   },
   'Topic',
 )
 
 export const topicListRoute: Route = {
-  summary: 'The topics of a network, with their size, rate and shape',
+  summary: "List a network's topics with their size, message rate and topology",
   access: 'viewer',
   query: { network: networkName },
   answers: {

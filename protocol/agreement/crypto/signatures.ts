@@ -1,4 +1,5 @@
-// Signs and checks vertices, votes and proofs. This is the port between the machines and ML-DSA: they get only what passed here.
+// Signs and verifies vertices, votes and proofs with ML-DSA. The machines receive only messages that have
+// passed these checks.
 
 import { Reader, utf8, WireError, Writer } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
@@ -26,12 +27,18 @@ export type Crypto = Pick<Suite, 'hash' | 'signatures'>
 const VERTEX_CONTEXT = utf8('waypost/1 vertex')
 const VOTE_CONTEXT = utf8('waypost/1 vote')
 
-/** A founding vertex has this in place of an agreement's id. So it cannot be shown for another room. */
+/**
+ * A founding vertex carries this hash in place of an agreement id, so that it cannot be replayed in another
+ * room.
+ */
 export async function roomHash(hash: Hash, objectName: string): Promise<string> {
   return toBase64url(await hash.sha256(utf8(`waypost/1 agreement ${objectName}`)))
 }
 
-/** Finds the agreement of a room with a password. Only the edge sees it, and it does not reveal the key. */
+/**
+ * Derives the tag that identifies a password-protected room's agreement. Only the edge sees the tag, and it
+ * does not reveal the key.
+ */
 export async function passwordTag(hash: Hash, passwordKey: Uint8Array): Promise<string> {
   return toBase64url((await hash.hmac(passwordKey, utf8('waypost/1 agreement tag'))).subarray(0, 16))
 }
@@ -51,7 +58,10 @@ function verify({ signatures }: Crypto, signed: Uint8Array, context: Uint8Array,
   return signatures.verify(signed.subarray(0, at), context, message, signed.subarray(at))
 }
 
-/** A vote names its epoch, so that it cannot count among other members. An offer names the agreement. */
+/**
+ * A vote signs the epoch id, so that it cannot count under a different membership. An offer signs the
+ * agreement id instead.
+ */
 function ballotBytes(agreement: string, epoch: Epoch, ballot: Ballot): Uint8Array {
   return writeBallot(
     new Writer().bytes(idBytes(ballot.phase === 'offer' ? agreement : epoch.id)),
@@ -69,10 +79,13 @@ export async function signBallot(
   return concat([key.publicKey, await key.sign(VOTE_CONTEXT, ballotBytes(agreement, epoch, ballot))])
 }
 
-/** The last draw of each epoch. */
+/** Caches the most recently drawn signers of each epoch. */
 const draws = new WeakMap<Epoch, { readonly number: number; readonly signers: ReadonlySet<string> }>()
 
-/** Resolves to the members whose commits count for a number. Of more than 100, a shuffle by SHA-256 draws 100. */
+/**
+ * Resolves to the members whose commits count for a decision. If there are over 100 members, 100 are drawn
+ * using SHA-256.
+ */
 export async function signersOf(hash: Hash, epoch: Epoch, number: number): Promise<Pick<Epoch, 'has'>> {
   if (epoch.members.length <= SIGNERS_MAX) return epoch
   const known = draws.get(epoch)
@@ -113,7 +126,7 @@ async function hasQuorum(crypto: Crypto, epoch: Epoch, certificate: Certificate)
 }
 
 async function isAuthentic(crypto: Crypto, { founding, epoch }: Ledger, message: Message): Promise<boolean> {
-  // A peer that lost the race to found the agreement is no forger. The ledger refuses its vertex.
+  // A peer that lost the race to found the agreement is not a forger. The ledger rejects its vertex anyway.
   if (message.kind === 'proposal')
     return message.vertex.key === 'founding' || isSignedFor(crypto, founding.id, message.vertex)
   if (message.kind === 'vote') return areVotes(crypto, epoch, message, [message])
@@ -127,7 +140,10 @@ async function isAuthentic(crypto: Crypto, { founding, epoch }: Ledger, message:
   )
 }
 
-/** Resolves to the message if all its signatures hold, or else to the reason for dropping it. The ledger must not change meanwhile. */
+/**
+ * Resolves to the message if all of its signatures are valid, and otherwise to the reason for dropping it.
+ * The ledger must not change during the call.
+ */
 export async function checkMessage(
   crypto: Crypto,
   ledger: Ledger,
@@ -148,12 +164,18 @@ export async function checkMessage(
   }
 }
 
-/** `anchor` began an epoch. `certificates` are those of each later `members` vertex, and last that of the decision. */
+/**
+ * `anchor` is the vertex that began an epoch. `certificates` cover each later change of members, followed by
+ * the decision itself.
+ */
 export function encodeProof(anchor: Vertex, certificates: readonly Certificate[]): Uint8Array<ArrayBuffer> {
   return certificates.reduce(writeCertificate, writeVertex(new Writer(), anchor)).done().slice()
 }
 
-/** Resolves to the last certificate of the proof. Resolves to undefined unless all hold, and the proof begins with the vertex `id`. */
+/**
+ * Resolves to the proof's last certificate if the proof starts at the vertex `id` and every certificate is
+ * valid, and otherwise to undefined.
+ */
 export async function checkProof(
   crypto: Crypto,
   proof: Uint8Array,

@@ -1,5 +1,9 @@
-// The bytes of vertices and messages. README.md has the layouts. Decoding hashes, so it is asynchronous. It checks no signature.
+// Encodes and decodes vertices and messages, whose layouts are in README.md. Decoding computes hashes, so it
+// is asynchronous. It does not verify signatures.
 
+import type { PeerId } from '../../core/identity/peer-id.ts'
+import { peerIdCodec } from '../../core/identity/peer-id.ts'
+import * as t from '../../core/base/codec.ts'
 import { Reader, utf8, WireError, Writer } from '../../core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../core/base/cbor.ts'
 import { fromBase64url, toBase64url } from '../../core/base/encoding.ts'
@@ -19,13 +23,14 @@ const APPROVALS_MAX = 1_024
 
 export const idBytes = (id: string): Uint8Array => fromBase64url(id) as Uint8Array
 const readId = (reader: Reader) => toBase64url(reader.bytes(SIZES.hash))
+const PEER_LIST = t.list(peerIdCodec)
 const isList = (key: string) => key === 'members' || key === 'founding'
 
 function expect(condition: boolean): asserts condition {
   if (!condition) throw new WireError('bad-value')
 }
 
-/** Returns peers in the order of their ids' bytes, each once. */
+/** Returns the peers without duplicates, sorted by the bytes of their ids. */
 export function sortPeers(peers: Iterable<string>): string[] {
   return [...new Set(peers)].sort((a, b) => (isBefore(a, b) ? -1 : 1))
 }
@@ -41,7 +46,7 @@ const isSorted = (peers: readonly string[]) =>
 
 export function encodeValue(key: string, value: unknown): Uint8Array {
   if (!isList(key)) return encodeCbor([value], 'value')
-  return (value as string[]).reduce((writer, peer) => writer.bytes(parsePeerId(peer)), new Writer()).done()
+  return t.encode(PEER_LIST, value as PeerId[])
 }
 
 function decodeValue(key: string, bytes: Uint8Array): unknown {
@@ -50,9 +55,7 @@ function decodeValue(key: string, bytes: Uint8Array): unknown {
     expect(values.length === 1 && (!isRuleKey(key) || bytes.length <= RULE_VALUE_BYTES_MAX))
     return isRuleKey(key) ? values[0] : bytes
   }
-  const reader = new Reader(bytes)
-  const peers: string[] = []
-  while (reader.remaining > 0) peers.push(peerIdText(reader.bytes(PEER_ID_BYTES)))
+const peers = t.decode(PEER_LIST, bytes)
   const members = peers.slice(key === 'founding' ? 1 : 0)
   expect(members.length > 0 && members.length <= MEMBERS_MAX && isSorted(members))
   return peers
@@ -151,7 +154,10 @@ export function encodeMessage(message: Message): Uint8Array {
   }
 }
 
-/** Returns the number of a vote or of a certificate that is no offer. Only the members of that number's epoch can check it. */
+/**
+ * Returns the decision number of a vote, or of a certificate other than an offer. Verifying those requires
+ * that number's member list.
+ */
 export function votedNumber(bytes: Uint8Array): number | undefined {
   const reader = new Reader(bytes)
   const kind = KINDS[reader.u8()]
@@ -162,7 +168,7 @@ export function votedNumber(bytes: Uint8Array): number | undefined {
 
 export const isSync = (bytes: Uint8Array): boolean => bytes[0] === KINDS.indexOf('sync')
 
-/** Throws a WireError if the bytes are no message. */
+/** Throws a WireError if the bytes are not a valid message. */
 export async function decodeMessage(hash: Hash, bytes: Uint8Array): Promise<Message> {
   const reader = new Reader(bytes)
   const message = await readMessage(hash, reader)
@@ -193,40 +199,18 @@ async function readMessage(hash: Hash, reader: Reader): Promise<Message> {
   }
 }
 
-/** The first byte of the edge's frames. Refusals are frames of the core, and begin otherwise. */
-const BATCH = 0xa0
-const WELCOME = 0xa1
-
-/** The first frame of a socket. The edge sends it again when the agreement is founded. */
-export interface Welcome {
-  readonly edge: string
-  readonly pass: string
-  /** The bytes of the founding vertex. Empty before the founding. */
-  readonly founding: Uint8Array
-}
-
-export function encodeWelcome({ edge, pass, founding }: Welcome): Uint8Array {
-  return new Writer().u8(WELCOME).bytes(parsePeerId(edge)).u8(pass.length).text(pass).bytes(founding).done()
-}
+/** The frames that the edge sends. Refusals are frames of the core, and have a different type byte. */
+export const EDGE_FRAME = t.union(
+  {
+    batch: { messages: t.list(t.sized(t.rest, t.u32)) },
+    /** The first frame on a socket. `founding` is empty until the agreement is founded, when the edge sends it again. */
+    welcome: { edge: peerIdCodec, pass: t.sized(t.text, t.u8), founding: t.rest },
+  },
+  { first: 0xa0 },
+)
+export type EdgeFrame = t.Infer<typeof EDGE_FRAME>
+export type Welcome = Extract<EdgeFrame, { kind: 'welcome' }>
 
 export function encodeBatch(messages: readonly Uint8Array[]): Uint8Array {
-  return messages
-    .reduce((writer, bytes) => writer.u32(bytes.length).bytes(bytes), new Writer().u8(BATCH))
-    .done()
-}
-
-/** Returns a welcome, or the messages of a batch. Throws a WireError for other frames. */
-export function decodeEdgeFrame(bytes: Uint8Array): Welcome | Uint8Array[] {
-  const reader = new Reader(bytes)
-  const type = reader.u8()
-  if (type === WELCOME)
-    return {
-      edge: peerIdText(reader.bytes(PEER_ID_BYTES)),
-      pass: reader.text(reader.u8()),
-      founding: reader.rest(),
-    }
-  expect(type === BATCH)
-  const messages: Uint8Array[] = []
-  while (reader.remaining > 0) messages.push(reader.bytes(reader.u32()))
-  return messages
+  return t.encode(EDGE_FRAME, { kind: 'batch', messages })
 }

@@ -1,5 +1,5 @@
-// The edge's part in an agreement. It orders proposals, offers one for each number, and joins votes into certificates.
-// It has no vote of its own, and members do not depend on it for safety.
+// The edge's role in an agreement. It orders proposals, offers one for each decision number, and aggregates
+// votes into certificates. The edge has no vote, and safety does not depend on it.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import type { Ledger } from '../ledger.ts'
@@ -15,11 +15,14 @@ import {
   type Vote,
 } from '../types.ts'
 
-/** The edge's newest offer. It must survive a restart: two offers for one round prove a lie. */
+/**
+ * The edge's newest offer. It must survive a restart, because two different offers in one round would prove
+ * the edge dishonest.
+ */
 export interface OfferRecord {
   readonly ballot: Ballot
   readonly atMs: number
-  /** Earlier offers that lost. If the edge forgot them, they could take turns without end. */
+  /** Earlier offers that failed. If the edge forgot them, it could alternate between them forever. */
   readonly lost: readonly string[]
 }
 
@@ -32,14 +35,14 @@ export interface LogInput {
 export type LogEffect =
   /** A quorum of precommits goes only to the signers. */
   | { readonly kind: 'broadcast'; readonly message: Message }
-  /** A large agreement's lock is kept for the members that did not approve its vertex. */
+  /** A large agreement's lock is stored for members that did not approve its vertex. */
   | { readonly kind: 'storeLock'; readonly certificate: Certificate }
   /** Answer the sender with the stored lock. */
   | { readonly kind: 'sendLock' }
   | { readonly kind: 'storeProposal' | 'deleteProposal'; readonly vertex: Vertex }
   | { readonly kind: 'storeDecision'; readonly certificate: Certificate }
   | { readonly kind: 'storeOffer'; readonly record: OfferRecord }
-  /** Sign the ballot, and give the vote back as a message. */
+  /** Sign the ballot, and feed the vote back in as a message. */
   | { readonly kind: 'vote'; readonly ballot: Ballot }
 
 export const isForSigners = (message: Message): boolean =>
@@ -56,7 +59,10 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   #offer: Certificate | undefined
   /** The certificate that members answer with a commit: a lock, or in a large agreement the precommits. */
   #toCommit: Certificate | undefined
-  /** Offers that lost. Their approvals may be false, so the edge leaves them to the members, or offers them last. */
+  /**
+   * Offers that failed. Their approvals may have been insincere, so the edge offers them last or leaves them
+   * to the members.
+   */
   readonly #lost: Set<string>
 
   constructor(ledger: Ledger, offered: OfferRecord | undefined) {
@@ -104,7 +110,8 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
       if (round > FINAL_ROUND && this.#toCommit === undefined) this.#effects.push({ kind: 'sendLock' })
       return
     }
-    // A vertex gets more time only when it is offered again, so each false one costs a single short timeout.
+    // The timeout grows only for a vertex that is offered again, so each bogus proposal costs one short
+    // timeout.
     const factor = this.#lost.has(ballot.vertex) ? ballot.round + 1 : 1
     const timeoutMs = Math.min(LEADER_TIMEOUT_MS * factor, LEADER_TIMEOUT_MAX_MS)
     const isOverdue = round > ballot.round && nowMs - atMs >= timeoutMs
@@ -116,7 +123,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     if (next !== ballot.vertex) this.#makeOffer(ballot.round + 1, next, nowMs)
   }
 
-  /** Returns the oldest vertex with enough approvals. One that has lost comes after all others. */
+  /** Returns the oldest vertex with enough approvals. Vertices that have already failed come last. */
   #candidate(mayHaveLost = this.ledger.epoch.isLarge): string | undefined {
     const ids = this.#approvals.candidates(this.ledger).map(({ id }) => id)
     const fresh = ids.find((id) => !this.#lost.has(id))

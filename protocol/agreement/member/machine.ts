@@ -1,5 +1,6 @@
-// A peer in an agreement. It follows the decisions, and votes if it is a member. It talks to the edge while that makes progress, and
-// to the other members when it does not.
+// The state machine of a peer in an agreement. Every peer follows the decisions, and members also vote. A peer
+// talks to the edge for as long as that makes progress, and falls back on direct links to the other members
+// when it does not. The voting rules themselves are in two-phase.ts and three-phase.ts.
 
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import type { Epoch, Ledger } from '../ledger.ts'
@@ -23,7 +24,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   readonly ledger: Ledger
   readonly random: Random
   readonly approved = new Set<string>()
-  /** In order. Numbers before the end of a checkpoint may be missing. */
+  /** Ordered by number. Decisions before the end of a checkpoint may be missing. */
   readonly decisions: Certificate[] = []
   #effects: MemberEffect[] = []
   /** Undefined while another tab of this peer votes. */
@@ -36,13 +37,19 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #isEdgeAccused = false
   #isConnected = false
   #uploadedFrom = 0
-  /** The last number of the checkpoint. Only newcomers accept its certificates. */
+  /**
+   * The last decision number in the checkpoint. Only new peers accept checkpoint certificates, so we never
+   * forward them.
+   */
   #checkpointEnd = 0
   /** When each peer was last helped to catch up. */
   readonly #helpedAtMs = new Map<string, number>()
-  /** When each decision may go to peers that lack it. */
+  /** For each decision, the earliest time at which we may send it to peers that lack it. */
   readonly #helpFromMs: number[] = []
-  /** True after the first timeout for this number. Then members tell each other their status. */
+  /**
+   * True after the first timeout for the current number. From then on, members exchange their status
+   * directly.
+   */
   #isStalled = false
   #timeouts = 0
   #timeoutAtMs = NEVER
@@ -64,7 +71,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   receive(input: MemberInput, nowMs: number): readonly MemberEffect[] {
-    this.#take(input, nowMs)
+    this.#handle(input, nowMs)
     this.#voting?.advance(nowMs)
     if (this.#effects.length === 0) return NO_EFFECTS
     const effects = this.#effects
@@ -72,7 +79,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     return effects
   }
 
-  #take(input: MemberInput, nowMs: number): void {
+  #handle(input: MemberInput, nowMs: number): void {
     switch (input.kind) {
       case 'message':
         return this.#receiveMessage(input.from, input.message, nowMs)
@@ -106,7 +113,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #receiveMessage(from: string, message: Message, nowMs: number): void {
     const { ledger } = this
     if (message.kind === 'head') return from === EDGE ? this.#receiveHead(message.number, nowMs) : undefined
-    // Only the edge opens the vertices of a large agreement. Over links, a proposer could withdraw one from just some members.
+    // In a large agreement, proposals are accepted only from the edge. Over links, a proposer could withdraw
+    // one from only some of the members.
     const mayOpen = from === EDGE || !ledger.epoch.isLarge
     if (message.kind === 'proposal') {
       if (!mayOpen) return
@@ -124,10 +132,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
         : undefined
     if (isDecision) return this.#decide(from, message, nowMs)
     if (isOffer && mayOpen) this.#open(message.vertex, nowMs)
-    if (message.kind !== 'status' || ledger.epoch.has(from)) this.#giveToVoting(from, message, nowMs)
+    if (message.kind !== 'status' || ledger.epoch.has(from)) this.#dispatchToVoting(from, message, nowMs)
   }
 
-  #giveToVoting(from: string, message: Message, nowMs: number): void {
+  #dispatchToVoting(from: string, message: Message, nowMs: number): void {
     const voting = this.#voting
     if (voting === undefined) return
     const { round, wantedRound, isBusy } = voting
@@ -144,7 +152,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     else this.#expectProgress(nowMs)
   }
 
-  /** The edge says which number it decides. The side that is behind catches up. */
+  /** Handles the edge's report of its current decision number. Whichever side is behind catches up. */
   #receiveHead(number: number, nowMs: number): void {
     if (number > this.ledger.number) return this.#sync()
     if (number < this.ledger.number) {
@@ -159,9 +167,12 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#planGossip(nowMs)
   }
 
-  /** A peer is at another number. If it is ahead, our status makes it help us. */
+  /**
+   * Handles a peer that is on a different decision number. We send it what it lacks, or send our status so
+   * that it helps us.
+   */
   #help(peer: string, number: number, nowMs: number): void {
-    // Visitors are easy to make, so they share one turn.
+    // Non-members are cheap to create, so they all share one rate limit.
     const name = this.ledger.epoch.has(peer) ? peer : 'visitors'
     const helpedAtMs = this.#helpedAtMs.get(name) ?? -NEVER
     if (peer === EDGE || nowMs - helpedAtMs < 1_000) return
@@ -174,7 +185,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   #compareOffer(from: string, offer: Certificate): void {
     const known = this.#edgeOffers.find((each) => each?.number === offer.number && each.round === offer.round)
-    // In two phases only round 0 is the edge's. An offer for another round must not displace the evidence.
+    // In two-phase voting, the edge leads only round 0. An offer for another round must not overwrite our
+    // evidence.
     const isNewest = this.ledger.epoch.isLarge
       ? offer.round > (this.#edgeOffers[0]?.round ?? -1)
       : offer.round === 0
@@ -182,7 +194,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     if (known === undefined || known.vertex.id === offer.vertex.id || this.#isEdgeAccused) return
     this.#isEdgeAccused = true
     this.emit({ kind: 'accuse', offers: [known, offer] })
-    for (const peer of [from, ...this.#somePeers()])
+    for (const peer of [from, ...this.#gossipPeers()])
       if (peer !== EDGE) for (const message of [known, offer]) this.#send(peer, message)
   }
 
@@ -191,14 +203,15 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     const replaced = this.ledger.add(vertex)
     if (replaced !== undefined) this.approved.delete(replaced.id)
     if (!this.ledger.open.has(vertex.id)) return
-    if (this.#voting !== undefined) this.emit({ kind: 'ask', vertex })
+    if (this.#voting !== undefined) this.emit({ kind: 'requestApproval', vertex })
     if (vertex.proposer === this.self) this.#expectProgress(nowMs)
   }
 
   #decide(from: string, certificate: Certificate, nowMs: number): void {
     const { ledger } = this
     const [offer] = this.#edgeOffers
-    // The edge may have offered the final vertex to others. Then one of them can prove it.
+    // The edge may have offered the winning vertex to other members. Sharing our offer lets one of them prove
+    // that.
     if (offer !== undefined && offer.vertex.id !== certificate.vertex.id && !ledger.epoch.isLarge)
       this.#send(MEMBERS, offer)
     const closed = ledger.append(certificate.vertex)
@@ -218,7 +231,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#planGossip(nowMs)
   }
 
-  /** Begins to vote on the current number, unless this peer has voted on a later one. */
+  /** Starts voting on the current number, unless this peer has already voted on a later one. */
   #begin(nowMs: number): void {
     const { number, epoch, open } = this.ledger
     const wasVoting = this.#voting !== undefined
@@ -227,7 +240,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     if (saved !== undefined && saved.number <= number && epoch.has(this.self)) {
       const record = saved.number === number ? saved : { number, round: 0 }
       this.#voting = epoch.isLarge ? new ThreePhase(this, record) : new TwoPhase(this, record)
-      if (!wasVoting) for (const vertex of open.values()) this.emit({ kind: 'ask', vertex })
+      if (!wasVoting) for (const vertex of open.values()) this.emit({ kind: 'requestApproval', vertex })
     }
     this.#isStalled = false
     this.#timeouts = 0
@@ -236,7 +249,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   #expectProgress(nowMs: number, withinMs = LEADER_TIMEOUT_MS): void {
-    // Without the edge, a small agreement goes to the links at once.
+    // Without the edge, a small agreement switches to direct links immediately.
     const isFutile = !this.#isConnected && !this.#isStalled && !this.ledger.epoch.isLarge
     this.#timeoutAtMs = Math.min(this.#timeoutAtMs, nowMs + (isFutile ? 0 : withinMs))
   }
@@ -256,16 +269,16 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#sendStatus(MEMBERS)
   }
 
-  /** A proposer sends its vertex over links only if the edge has failed it. */
+  /** Called when a proposal arrives over a link, which means that the edge has failed its proposer. */
   #stall(): void {
     if (!this.#isStalled && this.approved.size > 0) this.#sendStatus(MEMBERS)
     this.#isStalled = true
   }
 
-  /** Shows some members our number, in case the edge hides decisions from us or from them. */
+  /** Sends our decision number to a few members, in case the edge is hiding decisions from us or from them. */
   #gossip(): void {
     this.#gossipAtMs = NEVER
-    for (const peer of this.#somePeers()) this.#sendStatus(peer)
+    for (const peer of this.#gossipPeers()) this.#sendStatus(peer)
     if (this.#timeouts > 0) this.#shareOffer()
   }
 
@@ -274,12 +287,12 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#gossipAtMs = Math.min(this.#gossipAtMs, nowMs + delayMs)
   }
 
-  /** Shows some members the edge's offer, in case they got another one. */
+  /** Sends the edge's offer to a few members, in case they received a different one. */
   #shareOffer(): void {
     const [offer] = this.#edgeOffers
     if (offer === undefined || offer === this.#sharedOffer) return
     this.#sharedOffer = offer
-    for (const peer of this.#somePeers()) this.#send(peer, offer)
+    for (const peer of this.#gossipPeers()) this.#send(peer, offer)
   }
 
   #hasWork(): boolean {
@@ -290,8 +303,11 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     return [...this.ledger.open.values()].filter(({ proposer }) => proposer === this.self)
   }
 
-  /** In a large agreement these are always the same, because each new link costs a handshake. */
-  #somePeers(): readonly string[] {
+  /**
+   * Picks the members to gossip with. A large agreement reuses the same ones, because each new link costs a
+   * handshake.
+   */
+  #gossipPeers(): readonly string[] {
     const { epoch } = this.ledger
     if (this.#partners?.epoch !== epoch || !epoch.isLarge) {
       const others = epoch.members.filter((peer) => peer !== this.self)
@@ -311,7 +327,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#send(to, message)
   }
 
-  /** A tab that does not vote has no status for the number. It only asks for later decisions. */
+  /** A tab that does not vote has no status, so it only asks for later decisions. */
   #sendStatus(to: string): void {
     const { number } = this.ledger
     if (this.#voting === undefined) return to === EDGE ? undefined : this.#send(to, { kind: 'sync', number })

@@ -1,4 +1,4 @@
-// Voting among more than 64 members. Their certificates are too large to show to everyone, so the edge leads alone.
+// Voting among more than 64 members. Their certificates are too large to send to everyone, so only the edge leads.
 //
 // 1. A member prepares each offered vertex that it approves. A quorum of these is a lock, and the edge then makes its final offer.
 // 2. A member precommits the final offer if it approves it or has seen its lock. It does so once for each number, and saves that first.
@@ -15,7 +15,7 @@ export class ThreePhase implements Voting {
   wantedRound = 0
   readonly #voter: Voter
   readonly #number: number
-  /** Each of these is the id of a vertex. */
+  /** Each of the following fields holds a vertex id. */
   #offered: string | undefined
   #prepared: string | undefined
   #locked: string | undefined

@@ -21,7 +21,7 @@ export class TwoPhase implements Voting {
   #prepared: string | undefined
   #lock: Certificate | undefined
   #offer: Certificate | undefined
-  /** Of other members, as they tell over links. Empty while the edge does its work. */
+  /** The status of other members, as reported over links. Undefined for as long as the edge makes progress. */
   #statuses: { readonly approvals: Approvals; readonly rounds: Map<string, number> } | undefined
   /** Set while this member leads the round. */
   #leading: { readonly tally: Tally; vertex?: Vertex } | undefined
@@ -83,7 +83,10 @@ export class TwoPhase implements Voting {
     this.#vote('commit', lock.vertex.id)
   }
 
-  /** Joins the request of over a third of the members, because one of them is honest. Follows the request of a quorum. */
+  /**
+   * Asks for a later round once over a third of the members do, because at least one of them is honest.
+   * Enters that round once a quorum asks for it.
+   */
   #receiveStatus(from: string, { round, approved }: Status, nowMs: number): void {
     const { members, quorum } = this.#voter.ledger.epoch
     this.#statuses ??= { approvals: new Approvals(), rounds: new Map() }
@@ -112,7 +115,7 @@ export class TwoPhase implements Voting {
     this.wakeAtMs = isLeader ? nowMs + LOCK_WAIT_MS : NEVER
   }
 
-  /** Candidates take turns, so that false approvals of one cannot hold up the others. */
+  /** Picks a candidate at random, so that insincere approvals of one proposal cannot block the others. */
   #lead(): void {
     if (this.#leading === undefined || this.#leading.vertex !== undefined) return
     const candidates = this.#candidates()

@@ -4,11 +4,11 @@ import type { Random } from '../../core/base/machine-interface.ts'
 import type { Ledger, Objection } from '../ledger.ts'
 import type { Ballot, Certificate, Message, Vertex } from '../types.ts'
 
-/** A member keeps this over a reload, so that it never signs against itself. */
+/** Persisted across reloads, so that a member never signs conflicting votes. */
 export interface VotingRecord {
   readonly number: number
   readonly round: number
-  /** The vertex that it prepared in this round, or precommitted. */
+  /** The vertex that the member prepared in this round, or precommitted. */
   readonly voted?: string | undefined
   readonly lock?: Certificate | undefined
 }
@@ -28,12 +28,15 @@ export type MemberEffect =
   | { readonly kind: 'vote'; readonly to: string; readonly ballot: Ballot }
   /** Store the record, and wait for that before the next effect. */
   | { readonly kind: 'save'; readonly record: VotingRecord }
-  /** Ask the application, and give `approved` if it agrees. */
-  | { readonly kind: 'ask'; readonly vertex: Vertex }
-  /** Store it too. A member that has voted on the next number cannot help to decide this one again. */
+  /** Ask the application, and dispatch `approved` if it agrees. */
+  | { readonly kind: 'requestApproval'; readonly vertex: Vertex }
+  /**
+   * The host must also store the certificate, because a member that has voted on the next number cannot help
+   * to decide this one again.
+   */
   | { readonly kind: 'decided'; readonly certificate: Certificate }
   | { readonly kind: 'closed'; readonly vertex: Vertex; readonly objection: Objection | undefined }
-  /** The edge signed both offers for one number and round. */
+  /** The edge signed two different offers for the same number and round. */
   | { readonly kind: 'accuse'; readonly offers: readonly [Certificate, Certificate] }
 
 export interface Voter {
@@ -45,7 +48,7 @@ export interface Voter {
   emit(effect: MemberEffect): void
 }
 
-/** The voting on one number. */
+/** The voting protocol for one decision number. */
 export interface Voting {
   readonly wakeAtMs: number
   readonly round: number
@@ -54,10 +57,10 @@ export interface Voting {
   /** True if a decision is due, whether or not this member approves it. */
   readonly isBusy: boolean
   receive(from: string, message: Message, nowMs: number): void
-  /** Takes the steps that have become possible. */
+  /** Takes any protocol steps that have become possible. */
   advance(nowMs: number): void
   /** The leader took too long. */
   timeOut(): void
-  /** Sends the votes again, to an edge that may have forgotten them. */
+  /** Resends our votes, in case the edge has restarted and lost them. */
   repeat(): void
 }

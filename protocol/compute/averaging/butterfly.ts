@@ -1,6 +1,4 @@
-// One member's exchange on the default schedule. Each member owns a segment of the vector. It gets
-// that part of all vectors in its row, averages them, and returns the result. In a grid, the owners
-// of a column average their results in between.
+// The two all-reduce schedules by which the members of a group exchange their values: butterfly and ring.
 
 import type { Frame } from '../frames.ts'
 import { PARTS_WAIT_MS_MIN } from '../limits.ts'
@@ -19,6 +17,12 @@ interface Step {
   halfAtMs?: number
 }
 
+/**
+ * One member's part in a butterfly all-reduce, which is the default schedule. Each member owns a segment of
+ * the vector. It receives that part of every vector in its row, averages the parts, and sends the result back
+ * to the row. When a large group forms a grid, the owners in each column also average their results before
+ * sending them back.
+ */
 export class Butterfly implements Exchange {
   readonly #context: Context
   readonly #setup: ExchangeSetup
@@ -28,10 +32,13 @@ export class Butterfly implements Exchange {
   readonly #place: number
   readonly #bounds: readonly number[]
   readonly #steps: readonly Step[]
-  /** Our parts by owner. They are added to the next round unless the owner counts them. */
+  /**
+   * The parts that we sent, by owner. Any part that its owner did not count is carried over to the next
+   * round.
+   */
   readonly #sent: Uint8Array[] = []
   #step: number
-  /** The members of the row whose parts are in our segment, one bit each. */
+  /** A bit mask of the row's members whose parts are included in our segment. */
   #counted = 0
 
   constructor(context: Context, setup: ExchangeSetup) {
@@ -42,7 +49,8 @@ export class Butterfly implements Exchange {
     const names = rows.map((row) => row.map(({ peer }) => peer))
     this.#row = names.find((row) => row.includes(context.self))!
     this.#place = this.#row.indexOf(context.self)
-    // In a grid all rows cut the vector alike, so the uplinks of one row say nothing.
+    // In a grid, all rows must split the vector identically, so segment sizes cannot depend on one row's
+    // uplinks.
     const owners = rows.length === 1 ? rows[0]! : Array.from({ length: columns }, () => ({ uplinkKbps: 0 }))
     this.#bounds = segmentBounds(owners, setup.values.length)
     const isOwner = this.#place < columns
@@ -59,11 +67,12 @@ export class Butterfly implements Exchange {
     }
   }
 
-  /** The deadline of the present step. It grows with the time that the faster half needed. */
+  /** The deadline of the current step, which grows with the time that the faster half of the senders took. */
   get wakeAtMs(): number {
     const { halfAtMs } = this.#steps[this.#step]!
     const { group, compress } = this.#setup
-    // Each step waits longer than the one before, whose deadline its senders may have used up.
+    // Each step waits longer than the previous one, because its senders may have waited out that step's
+    // deadline.
     const order = this.#step === SEGMENTS && this.#steps[COLUMN]!.senders.length === 0 ? 2 : this.#step + 1
     if (halfAtMs === undefined || compress === false)
       return stallsAtMs(this.#context, this.#beganMs, group.timeMs, order)
@@ -99,14 +108,14 @@ export class Butterfly implements Exchange {
     }
   }
 
-  /** An owner that has not even sent its part is not waited for a second time. */
+  /** We do not wait for the segment of an owner that already failed to send its part. */
   #isAwaited(peer: string): boolean {
     const parts = this.#steps[PARTS]!
     const isSilent = this.#step === SEGMENTS && parts.senders.length > 0 && !parts.received.has(peer)
     return this.#context.peers.has(peer) && !isSilent
   }
 
-  /** Averages what the step has brought, and sends the result on. */
+  /** Averages the values received in this step, and sends the result to the next step's recipients. */
   #average(): void {
     const { compress, values } = this.#setup
     const { senders, received } = this.#steps[this.#step]!
@@ -119,14 +128,15 @@ export class Butterfly implements Exchange {
     const mean =
       compress === 'int8' ? robustMean(vectors, unsent.length) : weightedMean(vectors, weights, unsent.length)
     const data = encodeValues(mean, compress, TOP_OF_SEGMENT)
-    // The rest of the mean travels in our next contribution, which is divided by the count again.
+    // Whatever compression left of the mean goes into our next contribution, scaled up because it will be
+    // averaged again.
     if (compress === 'top') add(unsent, mean, bitCount(this.#counted))
     const column = this.#steps[COLUMN]!.senders
     this.#step = this.#step === PARTS && column.length > 0 ? COLUMN : SEGMENTS
     this.#send(this.#step === COLUMN ? column : this.#row, this.#step, this.#counted, data)
   }
 
-  /** Joins the segments. A missing one is zero, so it keeps the last average. */
+  /** Joins the segments into one vector. A missing segment counts as no change from the previous average. */
   #join(): Vector {
     const { compress, values } = this.#setup
     const { senders, received } = this.#steps[SEGMENTS]!

@@ -1,4 +1,4 @@
-// Writes vectors as bytes: exactly, with 8 bits a value, or only their largest values.
+// Encodes vectors in one of three ways: exactly, quantized to 8 bits, or as only their largest values.
 //
 //   false   float32, little-endian
 //   int8    for each 1,024 values: a float32 scale, and one signed byte a value
@@ -10,11 +10,17 @@ import type { Compress, Vector } from './types.ts'
 const BLOCK = 1_024
 const DISTANCE_MAX = 255
 
-/** `top` sends one value in this many. Owners return more, because the largest values of peers differ. */
+/**
+ * `top` sends one value in this many. Owners send back a larger share, because each peer's largest values are
+ * in different places.
+ */
 export const TOP_OF_PART = 64
 export const TOP_OF_SEGMENT = 16
 
-/** Unless `compress` is false, this subtracts what the bytes hold. So `values` keeps the error. */
+/**
+ * When compressing, this subtracts the encoded values from `values`, which leaves the compression error there
+ * for error feedback.
+ */
 export function encodeValues(values: Vector, compress: Compress, oneIn = TOP_OF_PART): Uint8Array {
   if (compress === false) return new Uint8Array(values.buffer, values.byteOffset, values.byteLength)
   return compress === 'int8' ? encodeInt8(values) : encodeTop(values, Math.ceil(values.length / oneIn))
@@ -29,7 +35,7 @@ export function decodeValues(bytes: Uint8Array, length: number, compress: Compre
 
 const viewOf = ({ buffer, byteOffset, length }: Uint8Array) => new DataView(buffer, byteOffset, length)
 const int8Bytes = (length: number) => length + 4 * Math.ceil(length / BLOCK)
-/** False for NaN too. */
+/** Also rejects NaN. */
 const isScale = (scale: number) => scale >= 0 && scale <= VALUE_MAX
 
 function scaleOf(values: Vector): number {
@@ -77,7 +83,7 @@ function encodeTop(values: Vector, count: number): Uint8Array {
   let at = 4
   for (let i = 0, last = 0, left = count; i < values.length && left > 0; i++) {
     if (Math.abs(values[i]!) < threshold) continue
-    // Zeros bridge a distance that does not fit into a byte.
+    // Bridge a distance that does not fit into one byte with zero entries.
     for (; i - last > DISTANCE_MAX; last += DISTANCE_MAX, at += 2) bytes[at] = DISTANCE_MAX
     const level = Math.round(values[i]! / scale)
     bytes[at++] = i - last

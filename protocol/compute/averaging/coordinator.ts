@@ -1,5 +1,4 @@
-// Forms groups from the peers that are ready. Any peer can be asked to, also if it does not average.
-
+import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 import {
@@ -19,11 +18,15 @@ interface Gathering {
   remindsAtMs: number
 }
 
+/**
+ * Forms groups from the peers that are ready to average. Any peer can be asked to coordinate, even one that is
+ * not averaging itself.
+ */
 export class Coordinator {
   readonly #context: Context
   readonly #gatherings = new Map<string, Gathering>()
-  /** The last group of each tag, the oldest first. */
-  readonly #groups = new Map<string, Frame<'group'>>()
+  /** The most recent group of each tag. */
+  readonly #groups = new BoundedMap<string, Frame<'group'>>(GROUPS_KNOWN_MAX)
 
   constructor(context: Context) {
     this.#context = context
@@ -50,17 +53,18 @@ export class Coordinator {
     this.#context.emit({ kind: 'send', to: peer, frame: { kind: 'wait', tag } })
   }
 
-  /** The answer shows a peer that gave up that it can come back in the next round. */
+  /**
+   * Withdraws a peer. We still reply, so that a peer which gave up on us knows that we are alive for the next
+   * round.
+   */
   cancel(peer: string, tag: string): void {
     this.#gatherings.get(tag)?.ready.delete(peer)
     this.#context.emit({ kind: 'send', to: peer, frame: { kind: 'wait', tag } })
   }
 
-  /** Also takes groups of other coordinators, in case this peer has to replace one. */
+  /** Groups formed by other coordinators are remembered too, in case this peer has to take over. */
   remember(group: Frame<'group'>): void {
-    this.#groups.delete(group.tag)
     this.#groups.set(group.tag, group)
-    if (this.#groups.size > GROUPS_KNOWN_MAX) this.#groups.delete(this.#groups.keys().next().value!)
   }
 
   advance(): void {
@@ -77,12 +81,15 @@ export class Coordinator {
     }
   }
 
-  /** Expects the members of the last group, or all peers before the first. Starts the grace period. */
+  /**
+   * Returns true once the expected peers are ready or the grace period is over. We expect the members of the
+   * previous group, or all peers if there was none.
+   */
   #isComplete(tag: string, gathering: Gathering): boolean {
-    const { self, peers, passedOver, nowMs } = this.#context
+    const { self, peers, skipped, nowMs } = this.#context
     const last = this.#groups.get(tag)
     const known = last?.members.map(({ peer }) => peer) ?? [self, ...peers]
-    const expected = known.filter((peer) => this.#isPresent(peer) && !passedOver.has(peer))
+    const expected = known.filter((peer) => this.#isPresent(peer) && !skipped.has(peer))
     const count = expected.filter((peer) => gathering.ready.has(peer)).length
     if (last === undefined || 2 * count >= expected.length) {
       const isLoading = last?.base && last.members.some(({ hasBase }) => !hasBase)
@@ -116,7 +123,10 @@ export class Coordinator {
   }
 }
 
-/** Chooses the last average that most peers have. A third of them or fewer cannot outvote the coordinator's own. */
+/**
+ * Chooses the previous average that most peers share. If no more than a third share any one, the
+ * coordinator's own wins.
+ */
 function commonBase(ready: readonly Candidate[], self: string): Pick<Candidate, 'base' | 'round'> {
   const holders = ready.filter(({ base }) => base !== '')
   if (holders.length === 0) return { base: '', round: median(ready.map(({ round }) => round)) }

@@ -18,7 +18,7 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
 
   constructor(config: AveragingConfig) {
     const emit = (effect: AveragingEffect) => void this.#effects.push(effect)
-    this.#context = { ...config, nowMs: 0, peers: new Set(), passedOver: new Map(), emit }
+    this.#context = { ...config, nowMs: 0, peers: new Set(), skipped: new Map(), emit }
     this.#coordinator = new Coordinator(this.#context)
   }
 
@@ -28,10 +28,10 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
   }
 
   receive(input: AveragingInput, nowMs: number): readonly AveragingEffect[] {
-    const { passedOver } = this.#context
+    const { skipped } = this.#context
     this.#context.nowMs = nowMs
     this.#effects = []
-    for (const [peer, { untilMs }] of passedOver) if (nowMs >= untilMs) passedOver.delete(peer)
+    for (const [peer, { untilMs }] of skipped) if (nowMs >= untilMs) skipped.delete(peer)
     this.#receive(input)
     for (const series of this.#series.values()) series.advance()
     this.#coordinator.advance()
@@ -58,8 +58,8 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
   }
 
   #receiveFrame(from: string, frame: AveragingFrame): void {
-    const { passedOver, emit } = this.#context
-    if (passedOver.get(from)?.wasSilent) passedOver.delete(from)
+    const { skipped, emit } = this.#context
+    if (skipped.get(from)?.wasSilent) skipped.delete(from)
     if (frame.kind === 'ready') this.#coordinator.ready(from, frame)
     else if (frame.kind === 'cancel') this.#coordinator.cancel(from, frame.tag)
     else if (!this.#series.get(frame.tag)?.receive(from, frame)) emit({ kind: 'drop', reason: 'stale' })

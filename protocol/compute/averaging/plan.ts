@@ -22,11 +22,14 @@ export interface Plan {
   readonly members: readonly Candidate[]
 }
 
-/** Time = steps × the slowest latency + the time of the busiest link. Returns the faster schedule. */
+/**
+ * Returns the faster schedule. The estimated time is the number of steps times the highest latency, plus the
+ * transfer time of the busiest link.
+ */
 export function planRound(members: readonly Candidate[]): Plan {
   const count = members.length
   const isExact = members.every((member) => member.isExact)
-  // Medians and bounds keep one peer's false numbers from slowing the group much.
+  // Medians and bounds keep one peer's false measurements from slowing the group down much.
   const bits = median(members.map(({ length }) => length)) * (isExact ? 32 : 8)
   const roundTrips = members.map(({ roundTripMs }) => roundTripMs)
   const latencyMs = Math.min(Math.max(...roundTrips), 4 * median(roundTrips)) / 2
@@ -64,7 +67,10 @@ function isDirect(a: Candidate, b: Candidate): boolean {
   return !a.relayed.some(({ peer }) => peer === b.peer) && !b.relayed.some(({ peer }) => peer === a.peer)
 }
 
-/** An uplink that is not measured counts as the median. None counts as less than a quarter of it. */
+/**
+ * An unmeasured uplink is assumed to equal the median, and no uplink counts as less than a quarter of the
+ * median.
+ */
 function uplinksOf(members: readonly { readonly uplinkKbps: number }[]): number[] {
   const usual = Math.max(KBPS_MIN, median(members.map(({ uplinkKbps }) => uplinkKbps || UPLINK_KBPS_ASSUMED)))
   return members.map(({ uplinkKbps }) => Math.max(usual / 4, uplinkKbps || usual))
@@ -76,19 +82,25 @@ export function stallsAtMs({ progressAtMs }: Context, beganMs: number, timeMs: n
   return Math.min(beganMs + STALLS_MAX * stallMs, Math.max(beganMs, progressAtMs()) + stallMs)
 }
 
-/** Twice the time in which a newcomer loads the last average. */
+/** Returns twice the expected time for a new peer to download the previous average. */
 export function loadMs(length: number): number {
   return (2 * 32 * length) / UPLINK_KBPS_ASSUMED
 }
 
-/** Returns the rows of a group. The first `columns` members of a row own a segment. A row may have one more. */
+/**
+ * Arranges a group in rows. The first `columns` members of each row own a segment, and a row may have one
+ * extra member that owns none.
+ */
 export function gridOf<Member>(members: readonly Member[]): { rows: Member[][]; columns: number } {
   const count = members.length <= ROW_PEERS_MAX ? 1 : Math.floor(Math.sqrt(members.length))
   const rows = Array.from({ length: count }, (_, row) => members.filter((_, i) => i % count === row))
   return { rows, columns: Math.floor(members.length / count) }
 }
 
-/** Returns where each owner's segment begins, and the end. Sizes follow the uplinks, up to twice the equal share. */
+/**
+ * Returns the boundaries of the owners' segments. Sizes are proportional to the uplinks, but at most twice an
+ * equal share.
+ */
 export function segmentBounds(owners: readonly { readonly uplinkKbps: number }[], length: number): number[] {
   const sum = (values: readonly number[]) => values.reduce((total, value) => total + value, 0)
   let weights = uplinksOf(owners)

@@ -1,5 +1,3 @@
-// One member's exchange in a ring, which needs links to two neighbours only. Each segment goes round
-// once to be summed, and once more to bring the mean to all.
 
 import type { Frame } from '../frames.ts'
 import { decodeValues, encodeValues } from './compression.ts'
@@ -7,6 +5,10 @@ import { stallsAtMs } from './plan.ts'
 import type { Context, Exchange, ExchangeSetup, Vector } from './types.ts'
 import { add, scale } from './vectors.ts'
 
+/**
+ * One member's part in a ring all-reduce, which needs links to only two neighbours. Each segment travels
+ * around the ring once to be summed, and once more to distribute the mean.
+ */
 export class Ring implements Exchange {
   readonly #beganMs: number
   readonly #context: Context
@@ -58,7 +60,10 @@ export class Ring implements Exchange {
     this.#setup.send(next, this.#step, 1, encodeValues(this.#segment(this.#step).slice(), false))
   }
 
-  /** Returns the segment that this member sends in a step. It receives it in the step before. */
+  /**
+   * Returns the segment that this member sends in the given step, which is the one it received in the
+   * previous step.
+   */
   #segment(step: number): Vector {
     const count = this.#members.length
     const index = (this.#place - step + 2 * count) % count

@@ -1,5 +1,6 @@
-// This peer's part in the rounds of one tag. A call of `average` waits for a group, exchanges values
-// with it, and adds the mean change to the base: the last average, which the group shares.
+// This peer's part in the series of rounds that share one tag. Each call of `average` waits for a group,
+// exchanges values with it, and adds the mean change to the *base*, which is the previous average that the
+// group shares.
 
 import { randomU32 } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
@@ -7,7 +8,7 @@ import {
   ATTEMPTS_MAX,
   COORDINATOR_SILENCE_MS,
   GATHER_MS_MAX,
-  PASSED_OVER_MS,
+  SKIP_COORDINATOR_MS,
   RING_PEERS_MAX,
 } from '../limits.ts'
 import { Butterfly } from './butterfly.ts'
@@ -29,11 +30,14 @@ interface Call {
 interface Waiting {
   readonly kind: 'waiting'
   readonly ticket: number
-  /** The coordinators that got `ready`, the present one last. A former one may have been faster than `cancel`. */
+  /**
+   * The coordinators that we sent `ready` to, ending with the current one. An earlier one may form a group
+   * before our `cancel` arrives.
+   */
   readonly asked: string[]
-  /** Those of them that timed out. This call does not return to them, even if they speak again. */
+  /** The coordinators that timed out. This call does not go back to them, even if they recover. */
   readonly failed: string[]
-  /** Values that were faster than the group. */
+  /** Values that arrived before the `group` frame. */
   readonly early: { readonly from: string; readonly frame: Frame<'values'> }[]
   silentAtMs: number
   untilMs: number
@@ -43,14 +47,14 @@ interface Round {
   readonly kind: 'round'
   readonly group: Frame<'group'>
   readonly exchange: Exchange | undefined
-  /** Our contribution, and then what was not delivered of it. */
+  /** Initially our contribution. After the exchange, the part of it that was not delivered. */
   readonly unsent: Vector
   /** Members that we can still ask for the group's base, the nearest first. */
   readonly holders: string[]
   loading?: { readonly from: string; readonly beganMs: number; vector?: Vector } | undefined
   base: Vector | undefined
   mean: Vector | undefined
-  /** Set while it is hashed. */
+  /** Set while the result is being hashed. */
   result?: Vector
 }
 
@@ -58,11 +62,13 @@ export class Series {
   readonly #context: Context
   readonly #tag: string
   readonly #compress: Compress
-  /** The base, and the one before, which a newcomer may still ask for. Exact means need none. */
+  /**
+   * The current base and the previous one, which a new peer may still request. Exact means do not use a base.
+   */
   #bases: { readonly vector: Vector; readonly hash: string }[] = []
-  /** What compression and late parts kept back. The next contribution includes it. */
+  /** The residual left by compression and by parts that arrived late. It is added to our next contribution. */
   #unsent: Vector | undefined
-  /** Each peer may load once a round. */
+  /** Peers that have downloaded the base in this round. Each may do so only once. */
   readonly #served = new Set<string>()
   #round = 0
   #call: Call | undefined
@@ -91,7 +97,7 @@ export class Series {
     this.#call = undefined
   }
 
-  /** Returns false if the frame is of no use. */
+  /** Returns false if the frame is stale or unexpected. */
   receive(from: string, frame: Frame<'wait' | 'group' | 'values' | 'load' | 'base'>): boolean {
     const call = this.#call
     if (frame.kind === 'load') return this.#serve(from, frame.base)
@@ -136,7 +142,7 @@ export class Series {
     }
   }
 
-  /** Does what inputs and the time have made possible. */
+  /** Makes whatever progress the latest input or the passage of time allows. */
   advance(): void {
     const call = this.#call
     if (call?.state.kind === 'round' && this.#advanceRound(call.state) === 'failed') {
@@ -148,8 +154,6 @@ export class Series {
     }
     if (call?.state.kind === 'waiting') this.#askCoordinator(call.state, call.vector.length)
   }
-
-  // ---- finding a group ---------------------------------------------------------------------------
 
   #waiting(): Waiting {
     const ticket = randomU32(this.#context.random)
@@ -164,17 +168,20 @@ export class Series {
     }
   }
 
-  /** Sends `ready` if the coordinator is new: the peer whose id is nearest to the tag, unless it has failed us. */
+  /**
+   * Sends `ready` whenever the coordinator changes. The coordinator is the peer whose id is closest to the
+   * tag, excluding peers that have failed us.
+   */
   #askCoordinator(state: Waiting, length: number): void {
-    const { self, peers, passedOver, nowMs, linkTo } = this.#context
+    const { self, peers, skipped, nowMs, linkTo } = this.#context
     const present = state.asked.at(-1)
     const isOverdue = nowMs >= this.wakeAtMs
     if (isOverdue && present !== undefined && present !== self) {
       state.failed.push(present)
-      passedOver.set(present, { untilMs: nowMs + PASSED_OVER_MS, wasSilent: nowMs < state.untilMs })
+      skipped.set(present, { untilMs: nowMs + SKIP_COORDINATOR_MS, wasSilent: nowMs < state.untilMs })
     }
     const coordinator = [...peers]
-      .filter((peer) => !passedOver.has(peer) && !state.failed.includes(peer))
+      .filter((peer) => !skipped.has(peer) && !state.failed.includes(peer))
       .reduce((a, b) => (isNearer(this.#tag, a, b) ? a : b), self)
     if (coordinator === present && !isOverdue) return
     if (coordinator !== present) this.#cancel(state)
@@ -232,10 +239,9 @@ export class Series {
     return true
   }
 
-  // ---- the round ---------------------------------------------------------------------------------
-
   #exchange(group: Frame<'group'>, values: Vector, contributes: boolean): Exchange {
-    // The first round has whole vectors, not changes. `top` would lose nearly all of them.
+    // The first round exchanges whole vectors rather than changes, and `top` would discard nearly all of their
+    // values.
     const compress = this.#compress === 'top' && group.base === '' ? 'int8' : this.#compress
     const send = (to: string, step: number, counted: number, data: Uint8Array) =>
       this.#send(to, { kind: 'values', tag: this.#tag, id: group.id, step, counted, data })
@@ -255,7 +261,7 @@ export class Series {
     return undefined
   }
 
-  /** Asks one holder after the other for the group's base. */
+  /** Requests the group's base from one holder at a time. */
   #load(round: Round): 'failed' | undefined {
     const { peers, nowMs } = this.#context
     const { loading, holders, group } = round

@@ -7,7 +7,7 @@ export type Compress = 'int8' | 'top' | false
 export type Vector = Float32Array<ArrayBuffer>
 export type AveragingFrame = Frame<'ready' | 'wait' | 'cancel' | 'group' | 'values' | 'load' | 'base'>
 
-/** Measurements of the link to a peer. Numbers are 0 until then. */
+/** Measurements of the link to a peer. The numbers are 0 until they have been measured. */
 export interface Link {
   readonly isRelayed: boolean
   readonly roundTripMs: number
@@ -18,14 +18,16 @@ export interface AveragingConfig {
   readonly self: string
   readonly random: Random
   linkTo(peer: string): Link
-  /** When a piece of a large frame last came. A slow line is no stall. */
+  /**
+   * When a chunk of a large frame last arrived, so that a slow connection is not mistaken for a stalled one.
+   */
   progressAtMs(): number
 }
 
 export type AveragingInput =
   | { readonly kind: 'peer'; readonly peer: string; readonly isPresent: boolean }
   | { readonly kind: 'frame'; readonly from: string; readonly frame: AveragingFrame }
-  /** The machine keeps the vector. */
+  /** The machine takes ownership of the vector. */
   | { readonly kind: 'average'; readonly tag: string; readonly vector: Vector; readonly compress: Compress }
   | { readonly kind: 'abort'; readonly tag: string }
   | { readonly kind: 'hashed'; readonly tag: string; readonly vector: Vector; readonly hash: string }
@@ -40,7 +42,7 @@ export interface RoundReport {
 }
 
 export type AveragingEffect =
-  /** Send the frame. It may be for the machine itself. */
+  /** Send the frame. The destination may be this peer itself. */
   | { readonly kind: 'send'; readonly to: string; readonly frame: AveragingFrame }
   /** Hash the vector, and answer with `hashed`. */
   | { readonly kind: 'hash'; readonly tag: string; readonly vector: Vector }
@@ -48,13 +50,13 @@ export type AveragingEffect =
   | { readonly kind: 'reject'; readonly tag: string }
   | { readonly kind: 'drop'; readonly reason: 'stale' | 'rate-limited' }
 
-/** The machine, as its parts see it. */
+/** The state that the machine shares with its parts. */
 export interface Context extends AveragingConfig {
   readonly nowMs: number
-  /** Without this peer itself. */
+  /** The other peers, excluding this one. */
   readonly peers: ReadonlySet<string>
-  /** Coordinators that failed this peer. */
-  readonly passedOver: Map<string, { readonly untilMs: number; readonly wasSilent: boolean }>
+  /** Coordinators that recently failed us, and that we skip for a while. */
+  readonly skipped: Map<string, { readonly untilMs: number; readonly wasSilent: boolean }>
   emit(effect: AveragingEffect): void
 }
 
@@ -62,9 +64,9 @@ export interface Context extends AveragingConfig {
 export interface ExchangeSetup {
   readonly group: Frame<'group'>
   readonly compress: Compress
-  /** Our values. A compressed exchange leaves in them what it did not deliver. */
+  /** Our values. After a compressed exchange, they hold the residual that was not delivered. */
   readonly values: Vector
-  /** False for a newcomer, which averages for the others and adds nothing of its own. */
+  /** False for a new peer, which averages the others' values but contributes none of its own. */
   readonly contributes: boolean
   send(to: string, step: number, counted: number, data: Uint8Array): void
 }
@@ -72,7 +74,10 @@ export interface ExchangeSetup {
 export interface Exchange {
   /** Returns false if the values are invalid, or not expected from this peer. */
   receive(from: string, frame: Frame<'values'>): boolean
-  /** Goes on as far as it can. Returns the mean at the end, or 'failed' if an exact mean lacks values. */
+  /**
+   * Makes as much progress as possible. Returns the mean when finished, or 'failed' if values for an exact
+   * mean are missing.
+   */
   advance(): Vector | 'failed' | undefined
   readonly wakeAtMs: number
 }

@@ -1,8 +1,8 @@
-// Arithmetic on vectors: means, the defences against malicious peers, and the order on the wire.
+// Vector arithmetic: means, defences against malicious peers, and the order of values on the wire.
 
 import type { Vector } from './types.ts'
 
-/** The upper one of two middle values, so that neither of two peers is scaled down. */
+/** For an even count, this returns the upper middle value, so that neither of two peers is scaled down. */
 export function median(values: readonly number[]): number {
   return values.toSorted((a, b) => a - b)[values.length >> 1] ?? 0
 }
@@ -17,7 +17,7 @@ export function scale(values: Vector, factor: number): Vector {
   return values
 }
 
-/** The change per value: the root of the mean square. */
+/** Returns the root mean square of the values. */
 function sizeOf(values: Vector): number {
   let sum = 0
   for (let i = 0; i < values.length; i++) sum += values[i]! * values[i]!
@@ -39,14 +39,17 @@ export function weightedMean(vectors: readonly Vector[], weights: readonly numbe
   return mean
 }
 
-/** Clips the vectors to the median size. Then drops the top and bottom quarter of each value. */
+/**
+ * A trimmed mean: clips the vectors to the median size, then discards the top and bottom quarter at each
+ * position.
+ */
 export function robustMean(vectors: readonly Vector[], length: number): Vector {
   const mean = new Float32Array(length)
   const count = vectors.length
   if (count === 0) return mean
   clip(vectors, 1)
   const dropped = count >> 2
-  // Each pass moves the smallest of each value to one end, and the largest to the other.
+  // At every position, each pass moves the smallest value to one end and the largest to the other.
   for (let low = 0, high = count - 1; low < dropped; low++, high--) {
     for (let k = low + 1; k <= high; k++) order(vectors[low]!, vectors[k]!)
     for (let k = low + 1; k < high; k++) order(vectors[k]!, vectors[high]!)
@@ -55,7 +58,10 @@ export function robustMean(vectors: readonly Vector[], length: number): Vector {
   return scale(mean, 1 / (count - 2 * dropped))
 }
 
-/** Swaps values so that `low` has the smaller of each pair. It has no branch, which would be mispredicted. */
+/**
+ * Swaps values so that `low` holds the smaller of each pair. It avoids branches, which the CPU would often
+ * mispredict.
+ */
 function order(low: Vector, high: Vector): void {
   const lows = new Int32Array(low.buffer, low.byteOffset, low.length)
   const highs = new Int32Array(high.buffer, high.byteOffset, high.length)
@@ -67,8 +73,8 @@ function order(low: Vector, high: Vector): void {
 }
 
 /**
- * Spreads neighbouring values over the whole vector, or gathers them again. Each segment then has
- * values of all layers of a model. Otherwise `clip` would take a busy layer for an attack.
+ * Spreads adjacent values across the whole vector, or gathers them back. Every segment then contains values
+ * from all layers of a model. Otherwise `clip` would mistake a rapidly changing layer for an attack.
  */
 export function interleave(values: Vector, direction: 'spread' | 'gather'): Vector {
   const { length } = values

@@ -1,7 +1,7 @@
-// Runs one call of `map`: gives tasks to peers, compares their results, and repeats what is lost.
+// Runs one call of `map`: assigns tasks to peers, compares their results, and reassigns lost tasks.
 //
 // Invariants
-// 1. An accepted result is our own worker's, or equal on `copies` peers that were not caught lying.
+// 1. An accepted result comes from our own worker, or is identical on `copies` peers that were not caught lying.
 // 2. A peer never has more than two tasks for each of its workers, or the same task twice.
 // 3. A job ends with one `resolve` or `reject`.
 
@@ -25,7 +25,7 @@ export interface JobConfig {
 }
 
 export type JobInput =
-  /** The first input. It has this peer too. */
+  /** The number of workers of each peer, including this one. It must be the first input. */
   | { readonly kind: 'peers'; readonly workers: ReadonlyMap<string, number> }
   | { readonly kind: 'frame'; readonly from: string; readonly frame: Frame<'result' | 'heartbeat'> }
   | { readonly kind: 'wake' }
@@ -49,7 +49,7 @@ interface Task {
   readonly index: number
   readonly results: Map<string, Uint8Array>
   readonly errors: Map<string, Uint8Array>
-  /** The peers that have it now, each with the time when it got it. */
+  /** The peers that are currently working on the task, each with the time of its assignment. */
   readonly holders: Map<string, number>
   accepted?: Uint8Array | undefined
   /** The size of the largest group of equal results. */
@@ -60,7 +60,7 @@ interface Peer {
   readonly name: string
   readonly workers: number
   readonly tasks: Set<Task>
-  heardAtMs: number
+  lastSeenAtMs: number
 }
 
 export class Job implements Machine<JobInput, JobEffect> {
@@ -69,7 +69,7 @@ export class Job implements Machine<JobInput, JobEffect> {
   readonly #peers = new Map<string, Peer>()
   /** Peers that lied or declined. */
   readonly #excluded = new Set<string>()
-  /** The tasks that were begun, and those of them that have no accepted result. */
+  /** The tasks that have been started, and the subset that has no accepted result yet. */
   readonly #begun = new Map<number, Task>()
   readonly #open = new Set<Task>()
   #declined: Uint8Array | undefined
@@ -100,7 +100,7 @@ export class Job implements Machine<JobInput, JobEffect> {
     for (const name of this.#peers.keys()) if (!workers.has(name)) this.#remove(name)
     for (const [name, count] of workers)
       if (count > 0 && !this.#peers.has(name) && !this.#excluded.has(name))
-        this.#peers.set(name, { name, workers: count, tasks: new Set(), heardAtMs: this.#nowMs })
+        this.#peers.set(name, { name, workers: count, tasks: new Set(), lastSeenAtMs: this.#nowMs })
   }
 
   #remove(name: string): void {
@@ -122,12 +122,10 @@ export class Job implements Machine<JobInput, JobEffect> {
     return this.#peers.has(this.#config.self)
   }
 
-  // ---- results -----------------------------------------------------------------------------------
-
   #receiveFrame(from: string, frame: Frame<'result' | 'heartbeat'>): void {
     const peer = this.#peers.get(from)
     if (peer === undefined) return
-    peer.heardAtMs = this.#nowMs
+    peer.lastSeenAtMs = this.#nowMs
     if (frame.kind === 'heartbeat') return
     const task = this.#begun.get(frame.index)
     if (task === undefined || !peer.tasks.delete(task)) return
@@ -139,13 +137,16 @@ export class Job implements Machine<JobInput, JobEffect> {
     }
     if (frame.status === 'threw') return this.#threw(task, from, frame.data)
     this.#usualMs = 0.9 * (this.#usualMs ?? tookMs) + 0.1 * tookMs
-    // Without copies, tasks may be random. So a second result proves nothing.
+    // With `copies: 1`, tasks may be nondeterministic, so a second result proves nothing.
     if (this.#config.copies === 1 && task.accepted !== undefined) return
     task.results.set(from, frame.data)
     this.#judge(task)
   }
 
-  /** Two errors end the job. If we have a worker, one of them must be ours, or two peers could end any job. */
+  /**
+   * Two errors for a task end the job. If we have a worker, one of the errors must be ours, because two
+   * hostile peers could otherwise end any job.
+   */
   #threw(task: Task, from: string, message: Uint8Array): void {
     task.errors.set(from, message)
     const own = task.errors.get(this.#config.self)
@@ -153,7 +154,7 @@ export class Job implements Machine<JobInput, JobEffect> {
       this.#end({ kind: 'reject', index: task.index, why: 'threw', message: own ?? message })
   }
 
-  /** Accepts or revokes a result, and distrusts the peers that sent another one. */
+  /** Accepts or revokes a result, and distrusts the peers that returned a different one. */
   #judge(task: Task): void {
     const { index, results } = task
     const all = [...results]
@@ -187,8 +188,6 @@ export class Job implements Machine<JobInput, JobEffect> {
     for (const task of touched) this.#judge(task)
   }
 
-  // ---- assignments -------------------------------------------------------------------------------
-
   /** Gives one task to each peer in turn, so that a few tasks spread over all peers. */
   #assign(): void {
     let peers = [...this.#peers.values()]
@@ -198,7 +197,7 @@ export class Job implements Machine<JobInput, JobEffect> {
         if (isFailed || peer.tasks.size >= TASKS_PER_WORKER * peer.workers) return false
         const task = this.#nextFor(peer)
         if (task === undefined) return false
-        if (peer.tasks.size === 0) peer.heardAtMs = this.#nowMs
+        if (peer.tasks.size === 0) peer.lastSeenAtMs = this.#nowMs
         peer.tasks.add(task)
         task.holders.set(peer.name, this.#nowMs)
         this.#effects.push({ kind: 'assign', peer: peer.name, index: task.index })
@@ -211,7 +210,8 @@ export class Job implements Machine<JobInput, JobEffect> {
       !results.has(name) && !errors.has(name) && !holders.has(name)
     const open = [...this.#open].filter(isNew)
     const isSelf = name === this.#config.self
-    // Our own result needs no copy. So our workers leave the copies to others, if there are enough.
+    // Our own results need no confirmation, so our workers leave the redundant copies to other peers if there
+    // are enough of them.
     const hasHelpers = this.#peers.size > this.#config.copies
     const first = isSelf && hasHelpers ? open.filter((task) => this.#isDisputed(task)) : open
     const needed = (task: Task) => this.#needs(task, isSelf)
@@ -245,7 +245,7 @@ export class Job implements Machine<JobInput, JobEffect> {
     return holders.length < Math.max(1, copies - task.agreeing)
   }
 
-  /** Returns a task to copy: its last holder has had it for twice the usual time. */
+  /** Returns a straggler to duplicate: a task whose latest assignment has taken over twice the usual time. */
   #slowest(open: readonly Task[]): Task | undefined {
     const slowMs = this.#usualMs === undefined ? SUSPECTED_MS : 2 * this.#usualMs
     return open.find(
@@ -254,10 +254,12 @@ export class Job implements Machine<JobInput, JobEffect> {
   }
 
   #silenceMs(name: string): number {
-    return this.#nowMs - (this.#peers.get(name)?.heardAtMs ?? 0)
+    return this.#nowMs - (this.#peers.get(name)?.lastSeenAtMs ?? 0)
   }
 
-  /** Resolves when all tasks are accepted. Rejects when no peer has been able to go on for a while. */
+  /**
+   * Resolves when all results are accepted. Rejects when no peer has been able to make progress for a while.
+   */
   #endIfIdle(): void {
     const open = [...this.#open]
     const index = open[0]?.index ?? this.#config.tasks[this.#begun.size]
@@ -265,7 +267,7 @@ export class Job implements Machine<JobInput, JobEffect> {
     const isBusy = ({ holders }: Task) =>
       [...holders.keys()].some((name) => name === this.#config.self || this.#silenceMs(name) < FAILED_MS)
     this.#busyAtMs ??= this.#nowMs
-    // Our worker may still be busy with a copy, and take an open task after it.
+    // Our own worker may still be busy with a duplicate, and can take an open task afterwards.
     if (open.some(isBusy) || this.#peers.get(this.#config.self)?.tasks.size) {
       this.#busyAtMs = this.#nowMs
       return

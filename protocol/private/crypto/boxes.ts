@@ -4,12 +4,13 @@
 //   delivery box   17,579   kind 1 ‖ mailbox 32 ‖ put header 26 ‖ envelope 16,384
 //   info                    "waypost/1 private" ‖ layer 1 ‖ tick 4
 
+import { peerIdCodec } from '../../core/identity/peer-id.ts'
 import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import { concat, type KemKeyPair, type Suite } from '../../core/crypto/suite.ts'
 import { type PeerId, parsePeerId } from '../../core/identity/peer-id.ts'
 import { open, seal } from '../../mail/crypto/hpke.ts'
 import { LAYERS, type Layer } from '../directory.ts'
-import { DELIVERY_BOX_BYTES, MIDDLE_BOX_BYTES, PUT_HEADER_BYTES, readId, SEAL_BYTES } from '../frames.ts'
+import { DELIVERY_BOX_BYTES, MIDDLE_BOX_BYTES, PUT_HEADER_BYTES, SEAL_BYTES } from '../frames.ts'
 
 /** The content of a delivery box. `put` is the body of a request to the mailbox. */
 export type Payload =
@@ -57,10 +58,10 @@ export async function openBox(
   const plain = await open(suite, key, sealed, infoOf(layer, tick))
   if (plain === undefined) return undefined
   const from = new Reader(plain)
-  if (layer === 'middle') return { kind: 'forward', to: readId(from), box: from.rest() }
+  if (layer === 'middle') return { kind: 'forward', to: peerIdCodec.read(from), box: from.rest() }
   const kind = KINDS[from.u8()]
   if (kind === undefined || kind === 'cover') return kind && { kind }
-  const mailbox = readId(from)
+  const mailbox = peerIdCodec.read(from)
   const put = from.rest()
   return kind === 'user'
     ? { kind, mailbox, envelope: put.subarray(PUT_HEADER_BYTES) }

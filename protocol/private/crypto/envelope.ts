@@ -18,10 +18,13 @@ const KINDS = ['loop', 'message', 'receipt'] as const
 export const BODY_ID_BYTES = 16
 
 export interface EnvelopeBody {
-  /** A receipt has the id of its message. A loop is not signed: its id is a secret of its sender. */
+  /**
+   * A receipt carries the id of the message that it confirms. A loop is unsigned, because its id is a secret
+   * known only to its sender.
+   */
   readonly kind: (typeof KINDS)[number]
   readonly id: Uint8Array
-  /** The start of its tick. */
+  /** The start of the tick in which the envelope was sent. */
   readonly sentAtMs: number
   readonly from: PrivateAddress
   readonly data: Uint8Array
@@ -47,7 +50,9 @@ export async function sealPrivateEnvelope(
   return seal(suite, to.prekey, plain, INFO)
 }
 
-/** Returns undefined unless one of the prekeys opens it, and its sender has signed it for `self`. */
+/**
+ * Returns undefined unless one of the prekeys decrypts the envelope and its sender has signed it for `self`.
+ */
 export async function openPrivateEnvelope(
   suite: Suite,
   self: PeerId,

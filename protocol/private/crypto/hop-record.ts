@@ -9,7 +9,7 @@ import { type PeerId, parsePeerId } from '../../core/identity/peer-id.ts'
 
 export interface HopKey {
   readonly key: Uint8Array
-  /** The tick, divided by the ticks that a key lasts. */
+  /** The key's validity period: the tick divided by the number of ticks per key. */
   readonly period: number
 }
 
@@ -22,7 +22,7 @@ export async function signHopRecord(identity: SigningKey, { key, period }: HopKe
   return concat([signed, identity.publicKey, await identity.sign(CONTEXT, signed)])
 }
 
-/** Returns undefined unless the hop has signed the record, and its key can be encrypted to. */
+/** Returns undefined unless the hop has signed the record and the record holds a valid encryption key. */
 export async function readHopRecord(
   suite: Suite,
   hop: PeerId,
@@ -35,7 +35,8 @@ export async function readHopRecord(
   const isValid =
     (await isKeyOf(suite.hash, parsePeerId(hop), identity)) &&
     (await suite.signatures.verify(identity, CONTEXT, record.subarray(0, SIGNED_BYTES), from.rest())) &&
-    // Otherwise a user would skip each tick whose route has this hop, and so show its routes.
+    // An invalid key would make a user skip every tick whose route includes this hop, which would reveal its
+    // routes.
     (await suite.kem.encapsulate(hopKey.key)) !== undefined
   return isValid ? hopKey : undefined
 }

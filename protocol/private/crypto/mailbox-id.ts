@@ -1,5 +1,4 @@
-// The id of a user's mailbox for private messages. The user shows the salt to the edge and to its
-// delivery hop. Both know who the user is, so no other peer can claim the mailbox.
+// The ids of private mailboxes and of the envelopes stored in them.
 
 import { utf8 } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
@@ -8,11 +7,18 @@ import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 
 const LABEL = utf8('waypost/1 private mailbox')
 
+/**
+ * Derives the id of a user's mailbox for private messages. The user presents the salt to the edge and to its
+ * delivery hop. Both have authenticated the user, so no other peer can claim the mailbox.
+ */
 export async function privateMailboxId(hash: Hash, owner: Uint8Array, salt: Uint8Array): Promise<PeerId> {
   return peerIdText(await hash.sha256(LABEL, owner, salt))
 }
 
-/** Names an envelope in one mailbox. A hop that puts the envelope into another mailbox gets another id. */
+/**
+ * Identifies an envelope within one mailbox. If a hop puts the envelope into a different mailbox, the id
+ * differs.
+ */
 export async function storedId(hash: Hash, mailbox: string, envelopeId: Uint8Array): Promise<string> {
   return toBase64url((await hash.sha256(utf8(mailbox), envelopeId)).subarray(0, envelopeId.length))
 }

@@ -1,5 +1,5 @@
-// A hop. It collects the cells of a tick, and forwards them together and in random order when
-// its turn comes. A delivery hop also sends each of its users one cell in every tick.
+// The state machine of a hop. It collects the cells of each tick, and forwards them together in random order
+// when its layer's turn comes. A delivery hop also sends each of its users exactly one cell per tick.
 
 import type { DropReason } from '../../core/base/drops.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
@@ -26,7 +26,7 @@ export interface HopPorts {
   readonly random: Random
   /** Returns the layer in which the directory lists a peer. */
   layerOf(peer: PeerId): Layer | undefined
-  /** Returns the hops of the next layer that a link reaches now. */
+  /** Returns the hops of the next layer that are currently reachable. */
   nextHops(): readonly PeerId[]
   listDigest(tick: number): Uint8Array
 }
@@ -48,16 +48,16 @@ export type HopEffect =
 interface Batch {
   /** How many cells each peer has sent. */
   readonly senders: Map<PeerId, number>
-  /** The beginnings of the boxes, which are KEM ciphertexts. */
+  /** The first bytes of each box, which are part of a unique KEM ciphertext. Used to detect replays. */
   readonly seen: Set<string>
-  /** Entry hops whose cells are all here. */
+  /** Entry hops that have finished sending their cells for this tick. */
   readonly ended: Set<PeerId>
   readonly contents: BoxContent[]
 }
 
 interface User {
   readonly mailbox: PeerId
-  readonly heardTick: number
+  readonly lastSeenTick: number
   readonly queue: Uint8Array[]
 }
 
@@ -84,9 +84,9 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     return (this.#tick + 1) * this.#ports.tickMs
   }
 
-  /** The number of users that sent a hello lately. */
+  /** The number of users that have sent a hello recently. */
   get users(): number {
-    return [...this.#users.values()].filter(({ heardTick }) => this.#tick - heardTick <= SILENT_TICKS).length
+    return [...this.#users.values()].filter(({ lastSeenTick }) => this.#tick - lastSeenTick <= SILENT_TICKS).length
   }
 
   receive(input: HopInput, nowMs: number): readonly HopEffect[] {
@@ -117,7 +117,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     if (this.#ports.layer === 'middle') return drop('unexpected')
     const known = this.#users.get(id)
     if (known === undefined && this.#users.size >= this.#ports.usersMax) return drop('overloaded')
-    this.#users.set(id, { mailbox, heardTick: this.#tick, queue: known?.queue ?? [] })
+    this.#users.set(id, { mailbox, lastSeenTick: this.#tick, queue: known?.queue ?? [] })
     return []
   }
 
@@ -152,7 +152,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
       if (cell.next !== undefined) batch.contents.push({ kind: 'forward', to: cell.next, box: cell.box })
       return []
     }
-    // A repeated box would show as two cells with the same destination.
+    // A replayed box would stand out as two cells with the same destination.
     const beginning = toBase64url(cell.box.subarray(0, SEEN_BYTES))
     if (batch.seen.has(beginning)) return drop('replayed')
     batch.seen.add(beginning)
@@ -164,8 +164,8 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     const due = tick - this.#delay
     const batch = this.#batches.get(due)
     for (const old of this.#batches.keys()) if (old <= due) this.#batches.delete(old)
-    for (const [id, { heardTick }] of this.#users)
-      if (tick - heardTick > USER_IDLE_TICKS) this.#users.delete(id)
+    for (const [id, { lastSeenTick }] of this.#users)
+      if (tick - lastSeenTick > USER_IDLE_TICKS) this.#users.delete(id)
     const contents = shuffled(batch?.contents ?? [], this.#ports.random)
     switch (this.#ports.layer) {
       case 'entry':
@@ -209,7 +209,8 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
       if (content.kind !== 'user') continue
       const queue = queues.get(content.mailbox)
       if (queue === undefined) others.push(...drop('unknown-peer'))
-      // Its user would take it for cover, and blame its hops for the loops that it delays.
+      // The user would mistake this envelope for cover, and blame its hops for the loops that the envelope
+      // delays.
       else if (isCover(content.envelope)) others.push(...drop('malformed'))
       else if (queue.length >= USER_QUEUE_MAX) others.push(...drop('too-much-held'))
       else queue.push(content.envelope)

@@ -1,14 +1,16 @@
-// Decides to which delivery hop each cell goes. A deck has the same number of cards for each hop,
-// so a user sends equally many cells to all of them, with or without messages.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import { CARDS_OF_HOP, LAYER_HOPS_MAX } from '../limits.ts'
+import { SLOTS_PER_HOP, LAYER_HOPS_MAX } from '../limits.ts'
 import { shuffled } from '../random.ts'
 
-export class Deck {
+/**
+ * Schedules which delivery hop each cell goes to. Each cycle has the same number of slots for every hop, in
+ * random order, so a user sends equally many cells to all hops whether or not it has messages.
+ */
+export class DeliverySchedule {
   readonly #random: Random
-  #cards: PeerId[] = []
+  #slots: PeerId[] = []
   #tick: number | undefined
 
   constructor(random: Random) {
@@ -16,24 +18,24 @@ export class Deck {
   }
 
   /**
-   * Returns the cards that are left in this tick. The first deck is cut, and each missed tick uses
-   * up a card. So an observer cannot tell from a user's traffic when its decks begin.
+   * Returns the slots that are still unused. The first cycle starts at a random position and each missed tick
+   * consumes a slot, so that an observer cannot tell when a user's cycles begin.
    */
-  cards(tick: number, hops: readonly PeerId[]): readonly PeerId[] {
-    const deck = hops.flatMap((hop) => Array<PeerId>(CARDS_OF_HOP).fill(hop))
-    const size = deck.length
+  slots(tick: number, hops: readonly PeerId[]): readonly PeerId[] {
+    const cycle = hops.flatMap((hop) => Array<PeerId>(SLOTS_PER_HOP).fill(hop))
+    const size = cycle.length
     const missed = this.#tick === undefined ? Math.floor(this.#random() * size) : tick - this.#tick - 1
     this.#tick = tick
-    this.#cards = this.#cards.filter((card) => hops.includes(card))
-    for (let left = Math.min(missed, LAYER_HOPS_MAX * CARDS_OF_HOP); ; left--) {
-      // The next deck lies below, so a message finds a card also at the end of a deck.
-      if (this.#cards.length < size) this.#cards.push(...shuffled(deck, this.#random))
-      if (left <= 0) return this.#cards
-      this.#cards.shift()
+    this.#slots = this.#slots.filter((slot) => hops.includes(slot))
+    for (let left = Math.min(missed, LAYER_HOPS_MAX * SLOTS_PER_HOP); ; left--) {
+      // Append the next cycle early, so that a message can still find a slot near the end of a cycle.
+      if (this.#slots.length < size) this.#slots.push(...shuffled(cycle, this.#random))
+      if (left <= 0) return this.#slots
+      this.#slots.shift()
     }
   }
 
   take(hop: PeerId): void {
-    this.#cards.splice(this.#cards.indexOf(hop), 1)
+    this.#slots.splice(this.#slots.indexOf(hop), 1)
   }
 }

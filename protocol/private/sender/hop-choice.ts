@@ -1,5 +1,5 @@
-// Chooses a user's entry and delivery hop. The user keeps both as long as they work, because each
-// change is a new chance to meet a hostile hop.
+// Chooses a user's entry hop and delivery hop. The user keeps both for as long as they work, because every
+// change is another chance of picking a hostile hop.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
@@ -12,20 +12,20 @@ export type End = 'entry' | 'delivery'
 export interface ChoicePorts {
   readonly self: PeerId
   readonly random: Random
-  /** If there are any, the entry hop must be one of them. They come first as delivery hops too. */
+  /** If this list is not empty, the entry hop must be on it. These hops are also preferred as delivery hops. */
   readonly trusted: readonly PeerId[]
-  /** The `ranking` of an earlier run. */
+  /** The `ranking` saved from an earlier session. */
   readonly ranking: readonly PeerId[]
 }
 
-/** Hops that a user remembers. Above: it forgets those that it met last and that are gone. */
+/** Hops ranked below this position are forgotten once they leave the directory. */
 const RANKING_MAX = 64
 
 export class HopChoice {
   /** The hops in use, then the others in the order in which this user met them. */
   ranking: readonly PeerId[]
   readonly #ports: ChoicePorts
-  /** With the tick until which each is avoided. */
+  /** Avoided hops, each with the tick at which it may be used again. */
   readonly #avoided = new Map<PeerId, number>()
 
   constructor(ports: ChoicePorts) {
@@ -36,7 +36,8 @@ export class HopChoice {
   see(hops: readonly Hop[], tick: number): void {
     for (const [hop, untilTick] of this.#avoided) if (untilTick <= tick) this.#avoided.delete(hop)
     const ids = hops.map(({ id }) => id)
-    // Otherwise the first hop of a new network would be known longest to all, and get all users.
+    // Rank only the hops of complete layers. Otherwise the first hop of a new network would top everyone's
+    // ranking and attract all users.
     const ofFullLayers = hops.filter(({ layer }) => hopsIn(hops, layer).length >= LAYER_HOPS_MIN)
     const added = ofFullLayers.map(({ id }) => id).filter((id) => !this.ranking.includes(id))
     if (added.length === 0) return
@@ -52,7 +53,7 @@ export class HopChoice {
     return this.#avoided.has(hop)
   }
 
-  /** `other` is the hop at the other end. It must be in another autonomous system. */
+  /** `other` is the hop at the other end of the route. The two must be in different autonomous systems. */
   choose(end: End, hops: readonly Hop[], other: Hop | undefined): Hop | undefined {
     const { self, trusted } = this.#ports
     const mustTrust = end === 'entry' && trusted.length > 0

@@ -1,7 +1,3 @@
-// Loops are cells that a user sends to itself. Hops cannot tell them from messages, so lost loops
-// show which hop drops cells. A user believes only its own loops. It never judges hops by lost
-// messages, because then a change of hops would show that it has sent one.
-
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import {
   LAYER_HOPS_MAX,
@@ -19,6 +15,11 @@ interface Loop {
   others: number
 }
 
+/**
+ * Loops are cells that a user sends to itself. Hops cannot tell them from messages, so lost loops reveal which
+ * hop drops cells. A user trusts only its own loops. It never judges hops by lost messages, because a change
+ * of hops would then reveal that it had sent one.
+ */
 export class Loops {
   readonly #travelling = new Map<number, Loop>()
   #finished: Loop[] = []
@@ -27,7 +28,7 @@ export class Loops {
     this.#travelling.set(tick, { middle, isBack: false, others: 0 })
   }
 
-  /** An envelope came. `tick` is set if it is a loop. */
+  /** Records a received envelope. `tick` is set if the envelope is one of our loops. */
   received(tick?: number): void {
     for (const [sentTick, loop] of this.#travelling) {
       if (sentTick === tick) loop.isBack = true
@@ -35,10 +36,10 @@ export class Loops {
     }
   }
 
-  /** Returns a middle hop that loses cells, or `ends` if cells get lost whatever the middle hop. */
+  /** Returns a middle hop that drops cells, or `ends` if cells are lost regardless of the middle hop. */
   judge(tick: number): PeerId | 'ends' | undefined {
     for (const [sentTick, loop] of this.#travelling) {
-      // A full queue drops loops too. Otherwise a flood could drive the user to another hop.
+      // A full queue also drops loops. Ignore those losses, or a flood could drive the user to another hop.
       const counts = loop.isBack || loop.others < USER_QUEUE_MAX
       if (counts && !loop.isBack && tick - sentTick <= LOOP_TICKS + loop.others) break
       this.#travelling.delete(sentTick)
@@ -55,7 +56,10 @@ export class Loops {
     this.#finished = []
   }
 
-  /** One middle hop alone must not be able to drive the user to another entry hop. */
+  /**
+   * Assigns blame for a lost loop. A single middle hop must not be able to drive the user to another entry
+   * hop.
+   */
   #blame(suspect: PeerId): PeerId | 'ends' | undefined {
     const all = this.#finished
     const lostOf = (loops: readonly Loop[]) => loops.slice(-LOOPS_JUDGED).filter(({ isBack }) => !isBack)

@@ -1,6 +1,6 @@
-// A user of private routes. It sends one cell in every tick: with a message, a loop, or nothing.
-// Its traffic does not depend on its messages. It sends a message only on a
-// whole route through a network of the minimum size.
+// The state machine of a user of private routes. It sends exactly one cell per tick, which carries a message,
+// a loop or just cover, so its traffic pattern does not depend on its messages. It sends real messages only
+// when it has a working route and the network has reached its minimum size.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
@@ -18,7 +18,7 @@ import {
   TICK_USERS_MIN,
 } from '../limits.ts'
 import { pickOne } from '../random.ts'
-import { Deck } from './deck.ts'
+import { DeliverySchedule } from './deck.ts'
 import { type ChoicePorts, type End, HopChoice } from './hop-choice.ts'
 import { Loops } from './loops.ts'
 import { type Outgoing, PrivateOutbox } from './outbox.ts'
@@ -29,15 +29,15 @@ export interface SenderPorts extends ChoicePorts {
   hops(tick: number): readonly Hop[]
   /** Returns a hash of those hops and their keys. */
   listDigest(tick: number): Uint8Array
-  /** Returns false if this user's own connection may be why the hop is silent. */
+  /** Returns false if our own connection is down, so that the hop is not blamed for being silent. */
   isOnline(hop: PeerId): boolean
 }
 
 export type SenderInput<Item> =
-  /** `remove`: the item was acknowledged, or the application gave it up. */
+  /** `remove` means that the item was acknowledged, or that the application gave up on it. */
   | { readonly kind: 'add' | 'remove'; readonly item: Item }
   | (EntryStatus & { readonly from: PeerId })
-  /** A cell came from the delivery hop. A number is the tick of one of our loops. */
+  /** A cell arrived from the delivery hop. If `content` is a number, the cell is our loop from that tick. */
   | { readonly kind: 'cell'; readonly from: PeerId; readonly content: 'cover' | 'envelope' | number }
   | { readonly kind: 'gone'; readonly hop: PeerId }
   | { readonly kind: 'wake' }
@@ -59,9 +59,12 @@ export type SenderEffect<Item> =
 
 interface ChosenHop {
   readonly hop: Hop
-  /** True if it was chosen from too few hops. The user chooses again when there are enough. */
+  /**
+   * True if the hop was chosen from an incomplete layer. The user chooses again once the layer has enough
+   * hops.
+   */
   readonly isProvisional: boolean
-  /** Ticks since the hop's last frame. Undefined before its first. */
+  /** Ticks since the hop's last frame, or undefined if it has not sent one yet. */
   silentTicks?: number
   ageTicks: number
 }
@@ -75,19 +78,19 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
   isReady = false
   readonly choice: HopChoice
   readonly #ports: SenderPorts
-  readonly #deck: Deck
+  readonly #schedule: DeliverySchedule
   readonly #loops = new Loops()
   readonly #outbox = new PrivateOutbox<Item>()
   readonly #chosen: Partial<Record<End, ChosenHop | undefined>> = {}
   /** The last status of the entry hop. */
   #status: EntryStatus | undefined
-  /** When lost loops last cost the entry hop its place, while the delivery hop stayed. */
+  /** The tick at which lost loops last made us replace only the entry hop. */
   #triedEntryTick = Number.NEGATIVE_INFINITY
   #tick = 0
 
   constructor(ports: SenderPorts) {
     this.#ports = ports
-    this.#deck = new Deck(ports.random)
+    this.#schedule = new DeliverySchedule(ports.random)
     this.choice = new HopChoice(ports)
   }
 
@@ -106,10 +109,10 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
         this.#outbox[input.kind](input.item)
         return []
       case 'status':
-        if (this.#heard('entry', input.from)) this.#status = input
+        if (this.#noteActivity('entry', input.from)) this.#status = input
         return []
       case 'cell':
-        if (this.#heard('delivery', input.from) && input.content !== 'cover')
+        if (this.#noteActivity('delivery', input.from) && input.content !== 'cover')
           this.#loops.received(input.content === 'envelope' ? undefined : input.content)
         return []
       case 'gone':
@@ -123,7 +126,7 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
     }
   }
 
-  #heard(end: End, from: PeerId): boolean {
+  #noteActivity(end: End, from: PeerId): boolean {
     const chosen = this.#chosen[end]
     if (chosen?.hop.id !== from) return false
     chosen.silentTicks = 0
@@ -143,12 +146,12 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
       if (this.#ports.random() < LEAVE_CHANCE) this.#leave('entry', 'absent')
     const effects: SenderEffect<Item>[] = []
     for (const end of ENDS) {
-      const to = this.#keep(end, hops)
+      const to = this.#ensureHop(end, hops)
       if (to !== undefined) effects.push({ kind: 'hello', to, end })
     }
-    const isHeard = (end: End) => (this.#chosen[end]?.silentTicks ?? Number.POSITIVE_INFINITY) <= SILENT_TICKS
+    const isResponsive = (end: End) => (this.#chosen[end]?.silentTicks ?? Number.POSITIVE_INFINITY) <= SILENT_TICKS
     this.isReady =
-      ENDS.every(isHeard) && censusOf(hops).isEnough && this.#canMix(hops) && this.#hasCommonList()
+      ENDS.every(isResponsive) && censusOf(hops).isEnough && this.#canMix(hops) && this.#hasCommonList()
     const cell = this.#cell(tick, hops, nowMs)
     return cell === undefined ? effects : [...effects, cell]
   }
@@ -157,16 +160,16 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
     const lossy = this.#loops.judge(this.#tick)
     if (lossy === undefined) return
     if (lossy !== 'ends') return this.choice.avoid(lossy, this.#tick + AVOID_TICKS.lossy)
-    // Loops do not show which end loses cells. The second time both are replaced, so that a
-    // delivery hop cannot walk its user through all entry hops.
+    // Loops do not reveal which end drops cells. We replace the entry hop first and both hops the second time,
+    // so that a hostile delivery hop cannot force its user through all entry hops.
     const isBoth = this.#tick - this.#triedEntryTick < AVOID_TICKS.lossy
     this.#triedEntryTick = isBoth ? Number.NEGATIVE_INFINITY : this.#tick
     this.#leave('entry', 'lossy')
     if (isBoth) this.#leave('delivery', 'lossy')
   }
 
-  /** Returns the hop at this end, after replacing one that is silent or not listed. */
-  #keep(end: End, hops: readonly Hop[]): PeerId | undefined {
+  /** Returns the hop at this end of the route, after replacing it if it is silent or no longer listed. */
+  #ensureHop(end: End, hops: readonly Hop[]): PeerId | undefined {
     const [chosen, other] = [this.#chosen[end], this.#chosen[end === 'entry' ? 'delivery' : 'entry']]
     if (chosen !== undefined && this.#ports.isOnline(chosen.hop.id)) {
       chosen.ageTicks++
@@ -195,18 +198,24 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
     this.#loops.clear()
     if (end === 'entry') this.#status = undefined
     if (why === 'lossy') return this.#outbox.lostSince(0)
-    // Without the entry hop the last cells are lost, and without the delivery hop their receipts.
+    // Losing the entry hop loses our latest cells, and losing the delivery hop loses their receipts.
     this.#outbox.lostSince(this.#tick - (chosen.silentTicks ?? 0) - (end === 'entry' ? 1 : 2 * SILENT_TICKS))
   }
 
-  /** Returns false if the hops would drop this user's cells, or if the entry hop narrows its routes. */
+  /**
+   * Returns false if the hops would drop our cells for lack of other traffic, or if the entry hop offers too
+   * few middle hops.
+   */
   #canMix(hops: readonly Hop[]): boolean {
     const busy = hopsIn(hops, 'entry').filter(({ users }) => users >= TICK_USERS_MIN)
     const hasCompany = (this.#status?.users ?? 0) >= TICK_USERS_MIN && busy.length >= TICK_ENTRIES_MIN
     return hasCompany && this.#reached(hops).length >= Math.max(2, hopsIn(hops, 'middle').length / 2)
   }
 
-  /** An edge that gave this user other keys than the entry hop could recognise its cells. */
+  /**
+   * Checks that we have the same list as our entry hop. An edge that gave us different keys could recognise
+   * our cells.
+   */
   #hasCommonList(): boolean {
     const own = this.#ports.listDigest(this.#tick)
     return this.#status?.digests.some((digest) => equalBytes(digest, own)) === true
@@ -217,7 +226,10 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
     return idsIn(hops, 'middle').filter((id) => this.#status?.middles.includes(id))
   }
 
-  /** Avoids lossy hops only while two others are left. Otherwise an entry hop could choose the route by dropping. */
+  /**
+   * Avoids lossy hops only while at least two others remain. Otherwise an entry hop could dictate the route
+   * by dropping cells.
+   */
   #middles(hops: readonly Hop[]): PeerId[] {
     if (!this.isReady) return idsIn(hops, 'middle')
     const reached = this.#reached(hops)
@@ -232,15 +244,15 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
     const deliveries = idsIn(hops, 'delivery')
     const isLate = nowMs > (tick + LEAVE_UNTIL) * tickMs
     if (isLate || entry === undefined || middles.length === 0 || deliveries.length === 0) return undefined
-    const cards = this.#deck.cards(tick, deliveries)
+    const slots = this.#schedule.slots(tick, deliveries)
     const pickMiddle = (other?: PeerId) =>
       pickOne(
         middles.filter((id) => id !== other),
         random,
       ) as PeerId
-    const attempt = this.isReady ? this.#outbox.next(tick, cards, deliveries, pickMiddle) : undefined
-    const { delivery, middle } = attempt ?? { delivery: cards[0] as PeerId, middle: pickMiddle() }
-    this.#deck.take(delivery)
+    const attempt = this.isReady ? this.#outbox.next(tick, slots, deliveries, pickMiddle) : undefined
+    const { delivery, middle } = attempt ?? { delivery: slots[0] as PeerId, middle: pickMiddle() }
+    this.#schedule.take(delivery)
     const isLoop = attempt === undefined && this.isReady && delivery === this.hopAt('delivery')
     if (isLoop) this.#loops.sent(tick, middle)
     const leaveAtMs = (tick + LEAVE_FROM + random() * (LEAVE_UNTIL - LEAVE_FROM)) * tickMs

@@ -1,10 +1,13 @@
-// The messages that wait for a cell or for their receipt. Decides which one takes the next cell.
+// Decides what each cell carries and which delivery hop it goes to.
 
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { RETRY_TICKS } from '../limits.ts'
 
 export interface Outgoing {
-  /** A receipt is sent once. Only a message goes to a mailbox: a quick answer would tie two mailboxes together. */
+  /**
+   * A receipt is sent only once. Replies and receipts never go to a mailbox, because a prompt answer would
+   * link the two mailboxes.
+   */
   readonly kind: 'message' | 'reply' | 'receipt'
   readonly deadlineMs: number
   /** The recipient's delivery hop, as far as it is known now. */
@@ -25,6 +28,10 @@ interface Progress<Item> {
   mailTick?: number
 }
 
+/**
+ * Holds the messages that are waiting for a cell or for their receipt, and decides which one gets the next
+ * cell.
+ */
 export class PrivateOutbox<Item extends Outgoing> {
   readonly #items = new Map<Item, Progress<Item>>()
 
@@ -40,7 +47,7 @@ export class PrivateOutbox<Item extends Outgoing> {
     this.#items.delete(item)
   }
 
-  /** Removes and returns the items whose time is over. */
+  /** Removes and returns the items whose deadline has passed. */
   expire(nowMs: number): Item[] {
     const expired = [...this.#items.keys()].filter(({ deadlineMs }) => deadlineMs <= nowMs)
     for (const item of expired) this.remove(item)
@@ -53,10 +60,13 @@ export class PrivateOutbox<Item extends Outgoing> {
       if ((progress.last?.tick ?? -1) >= tick) progress.last = undefined
   }
 
-  /** Returns the oldest item that is due and has a card. `pickMiddle` avoids the middle hop that it is given. */
+  /**
+   * Returns the oldest item that is due and whose delivery hop has a free slot. `pickMiddle` avoids the hop
+   * that is passed to it.
+   */
   next(
     tick: number,
-    cards: readonly PeerId[],
+    slots: readonly PeerId[],
     deliveries: readonly PeerId[],
     pickMiddle: (other?: PeerId) => PeerId,
   ): Attempt<Item> | undefined {
@@ -68,7 +78,7 @@ export class PrivateOutbox<Item extends Outgoing> {
       const way = isMail ? 'mailbox' : 'user'
       const isRepeat = last?.way === way && (isMail || last.delivery === hop)
       if (isRepeat && tick < last.tick + RETRY_TICKS) continue
-      const delivery = cards.find((card) => (isMail ? card !== last?.delivery : card === hop))
+      const delivery = slots.find((slot) => (isMail ? slot !== last?.delivery : slot === hop))
       if (delivery === undefined) continue
       progress.mailTick ??= tick + 2 * RETRY_TICKS
       progress.last = { item, way, tick, delivery, middle: pickMiddle(last?.middle) }

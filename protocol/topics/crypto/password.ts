@@ -1,4 +1,5 @@
-// The keys of a topic with a password: a tag that finds its relay, and the encryption of bodies.
+// Derives two things from a topic's password: the tag that locates its relay, and the key that encrypts
+// message bodies.
 
 import { utf8 } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
@@ -7,13 +8,19 @@ import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
 import { SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { ID_BYTES } from '../message.ts'
 
-/** Rounds of PBKDF2, as OWASP recommends. Another number gives other topics. */
+/**
+ * The number of PBKDF2 rounds that OWASP recommends. Changing it changes every password-protected topic's
+ * tag.
+ */
 const ROUNDS = 600_000
 const TAG_BYTES = 16
 
-/** The id of a message is its nonce. The header is authenticated, so another speaker cannot sign a copied body. */
+/**
+ * The message id serves as the nonce. The header is authenticated, so another publisher cannot pass off a
+ * copied body as its own.
+ */
 export interface TopicCipher {
-  /** The edge sees the tag, which decrypts nothing. */
+  /** The edge sees the tag, but cannot decrypt anything with it. */
   readonly tag: string
   seal(header: Uint8Array, body: Uint8Array): Promise<Uint8Array>
   /** Resolves to undefined if the body was not sealed with this password and header. */

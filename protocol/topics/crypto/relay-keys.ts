@@ -1,4 +1,3 @@
-// Derives from the edge's secret the key that endorses speakers, and the names of groups.
 
 import { Reader, utf8 } from '../../core/base/bytes.ts'
 import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
@@ -8,9 +7,10 @@ import { GROUP_BYTES } from '../frames.ts'
 import { toHex } from '../message.ts'
 import { type Ed25519Key, ed25519Key } from './signatures.ts'
 
+/** What a relay derives from the edge's secret: the key that endorses publishers, and the names of groups. */
 export interface RelayKeys {
   readonly edgeKey: Ed25519Key
-  /** Draws two of `count` groups for a peer. The peer cannot predict the draw, and gets the same one each time. */
+  /** Assigns a peer to two of `count` groups. The assignment is stable, but the peer cannot predict it. */
   groupsOf(peer: string, count: number): Promise<{ readonly home: string; readonly visit: string }>
 }
 

@@ -1,4 +1,4 @@
-// Signs and verifies the speakers and messages of one topic. Decision 26 says why messages use Ed25519.
+// Signs and verifies the publisher keys and messages of one topic. Decision 26 says why messages use Ed25519.
 
 import { equalBytes, Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import { fromBase64url } from '../../core/base/encoding.ts'
@@ -11,14 +11,14 @@ import {
   ED25519,
   fromHex,
   parseMessage,
-  parseSpeaker,
-  SPEAKER_BYTES,
-  SPEAKER_SESSION_BYTES,
-  type Speaker,
+  parsePublisherKey,
+  PUBLISHER_KEY_BYTES,
+  SESSION_ID_BYTES,
+  type PublisherKey,
   type TopicMessage,
 } from '../message.ts'
 
-const SPEAKER_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic speaker')
+const PUBLISHER_KEY_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic publisher key')
 /** WebCrypto imports an Ed25519 seed only as PKCS #8 (RFC 8410). */
 const PKCS8_PREFIX = '302e020100300506032b657004220420'
 
@@ -27,8 +27,8 @@ export interface Ed25519Key {
   sign(bytes: Uint8Array): Promise<Uint8Array>
 }
 
-export interface SpeakerKey {
-  readonly speaker: Speaker
+export interface SigningSession {
+  readonly publisherKey: PublisherKey
   sign(header: Uint8Array, body: Uint8Array): Promise<TopicMessage>
 }
 
@@ -43,17 +43,20 @@ export async function ed25519Key(subtle: Subtle, seed: Uint8Array): Promise<Ed25
   }
 }
 
-/** Returns the JSON that the edge signed with a speaker. Only `isEndorsed` proves it. */
-export function userOf({ bytes }: Speaker): string {
-  return new Reader(bytes.subarray(SPEAKER_BYTES + ED25519.signature)).text(
-    Math.max(0, bytes.length - SPEAKER_BYTES - ED25519.signature),
+/**
+ * Returns the user JSON that the edge attached to a publisher key. It is unverified until `isEndorsed` has
+ * passed.
+ */
+export function userOf({ bytes }: PublisherKey): string {
+  return new Reader(bytes.subarray(PUBLISHER_KEY_BYTES + ED25519.signature)).text(
+    Math.max(0, bytes.length - PUBLISHER_KEY_BYTES - ED25519.signature),
   )
 }
 
 export class TopicSignatures {
   readonly #subtle: Subtle
   readonly #suite: Pick<Suite, 'hash' | 'signatures'>
-  /** Signed with each speaker, so that a speaker of one topic is invalid in all others. */
+  /** Included in each publisher key's signature, so that the key is valid for one topic only. */
   readonly #scope: Uint8Array
   readonly #imported = new WeakMap<Uint8Array, Promise<SubtleKey>>()
 
@@ -63,18 +66,18 @@ export class TopicSignatures {
     this.#scope = utf8(JSON.stringify([topic.network, topic.name, topic.tag]))
   }
 
-  /** Makes a key from the random seed, and signs it with the identity. */
-  async makeSpeaker(
+  /** Generates an Ed25519 key from the random seed, and signs it with the peer's identity key. */
+  async makePublisherKey(
     identity: { readonly bytes: Uint8Array; readonly key: SigningKey },
     seed: Uint8Array,
     expiresAtMs: number,
-  ): Promise<SpeakerKey> {
+  ): Promise<SigningSession> {
     const key = await ed25519Key(this.#subtle, seed)
     const fields = new Writer().bytes(identity.bytes).u64(expiresAtMs).bytes(key.publicKey).done()
     const claim = concat([await this.#sessionOf(fields), fields])
-    const signature = await identity.key.sign(SPEAKER_CONTEXT, concat([this.#scope, claim]))
+    const signature = await identity.key.sign(PUBLISHER_KEY_CONTEXT, concat([this.#scope, claim]))
     return {
-      speaker: parseSpeaker(concat([claim, identity.key.publicKey, signature])),
+      publisherKey: parsePublisherKey(concat([claim, identity.key.publicKey, signature])),
       async sign(header, body) {
         const signed = concat([header, body])
         return parseMessage(concat([signed, await key.sign(signed)]))
@@ -82,42 +85,42 @@ export class TopicSignatures {
     }
   }
 
-  /** Resolves to true if the speaker's peer signed it for this topic. */
-  async isSpeaker({ bytes }: Speaker): Promise<boolean> {
+  /** Resolves to true if the publisher key's peer signed it for this topic. */
+  async isPublisherKey({ bytes }: PublisherKey): Promise<boolean> {
     const reader = new Reader(bytes)
     const claim = reader.bytes(CLAIM_BYTES)
     const [identityKey, signature] = [reader.bytes(SIZES.signaturePublicKey), reader.bytes(SIZES.signature)]
-    const fields = claim.subarray(SPEAKER_SESSION_BYTES)
+    const fields = claim.subarray(SESSION_ID_BYTES)
     const { hash, signatures } = this.#suite
     return (
-      equalBytes(claim.subarray(0, SPEAKER_SESSION_BYTES), await this.#sessionOf(fields)) &&
+      equalBytes(claim.subarray(0, SESSION_ID_BYTES), await this.#sessionOf(fields)) &&
       (await isKeyOf(hash, fields.subarray(0, SIZES.hash), identityKey)) &&
-      signatures.verify(identityKey, SPEAKER_CONTEXT, concat([this.#scope, claim]), signature)
+      signatures.verify(identityKey, PUBLISHER_KEY_CONTEXT, concat([this.#scope, claim]), signature)
     )
   }
 
-  isMessageOf({ key }: Speaker, { bytes }: TopicMessage): Promise<boolean> {
+  isMessageOf({ key }: PublisherKey, { bytes }: TopicMessage): Promise<boolean> {
     return this.#verify(key, bytes.subarray(-ED25519.signature), bytes.subarray(0, -ED25519.signature))
   }
 
-  /** Adds the word of a closed edge: this speaker may publish, and is this user. */
-  async endorse({ bytes }: Speaker, edgeKey: Ed25519Key, userJson: string): Promise<Speaker> {
+  /** Adds a closed edge's signature, which certifies that this key may publish and belongs to this user. */
+  async endorse({ bytes }: PublisherKey, edgeKey: Ed25519Key, userJson: string): Promise<PublisherKey> {
     const user = utf8(userJson)
     const signature = await edgeKey.sign(concat([this.#scope, bytes.subarray(0, CLAIM_BYTES), user]))
-    return parseSpeaker(concat([bytes.subarray(0, SPEAKER_BYTES), signature, user]))
+    return parsePublisherKey(concat([bytes.subarray(0, PUBLISHER_KEY_BYTES), signature, user]))
   }
 
-  isEndorsed({ bytes }: Speaker, edgeKey: Uint8Array): Promise<boolean> {
-    const userAt = SPEAKER_BYTES + ED25519.signature
+  isEndorsed({ bytes }: PublisherKey, edgeKey: Uint8Array): Promise<boolean> {
+    const userAt = PUBLISHER_KEY_BYTES + ED25519.signature
     const signed = concat([this.#scope, bytes.subarray(0, CLAIM_BYTES), bytes.subarray(userAt)])
-    return this.#verify(edgeKey, bytes.subarray(SPEAKER_BYTES, userAt), signed)
+    return this.#verify(edgeKey, bytes.subarray(PUBLISHER_KEY_BYTES, userAt), signed)
   }
 
   async #sessionOf(fields: Uint8Array): Promise<Uint8Array> {
-    return (await this.#suite.hash.sha256(fields)).subarray(0, SPEAKER_SESSION_BYTES)
+    return (await this.#suite.hash.sha256(fields)).subarray(0, SESSION_ID_BYTES)
   }
 
-  /** Platforms throw for some invalid keys and signatures. */
+  /** Resolves to false for any invalid key or signature, including those for which WebCrypto throws. */
   async #verify(publicKey: Uint8Array, signature: Uint8Array, signed: Uint8Array): Promise<boolean> {
     const subtle = this.#subtle
     const key =

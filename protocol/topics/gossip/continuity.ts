@@ -1,20 +1,27 @@
-// Decides when a subscriber must tell its application that messages may have been lost. It has two kinds of evidence.
+// Decides when a subscriber must tell its application that messages may have been lost. There are two sources
+// of evidence.
 //
-// The relay vouches for a period. A socket delivers in order, so each message or pong on it proves that we have everything
-// the relay wrote before. After a reconnect we ask for a replay from that point, and the relay says `missed` if its log does not
-// reach back that far. It also says so when it withholds a message from us, or learns that another relay object failed to reach it.
-// That covers every message whose `send` resolved, because only the relay confirms messages.
+// The first is the relay. A socket delivers in order, so each message or pong proves that we have received
+// everything the relay wrote before it. After a reconnect we request a replay from that point, and the relay
+// answers `missed` if its log does not reach back that far. It also sends `missed` when it withholds a message
+// from us, or learns that another relay object failed to reach it. This covers every message whose `send`
+// resolved, because only the relay confirms messages.
 //
-// Publishers are a second source, which does not depend on the edge. Each message names the previous one of its tab, which reveals a gap even
-// if the edge withholds a message. We give the relay and the neighbours some time to fill a gap before we report it.
+// The second is the publishers. Each message names the previous one from the same client, which reveals a gap
+// even if the edge withholds a message. We give the relay and the neighbours some time to fill a gap before we
+// report it.
 //
-// Parameters called `edgeMs` and the fields that are marked so are times on the edge's clock. All others are on our own.
+// Parameters named `edgeMs`, and fields documented as edge time, are on the edge's clock. All other times are
+// on the local clock.
 
 import { REPLAY_MS } from '../limits.ts'
 import { CLOCK_ERROR_MS, MISSED_EVERY_MS, MISSING_IDS_MAX, REPAIR_MS } from './limits.ts'
 import { type Emit, NEVER, RELAY } from './types.ts'
 
-/** An honest publisher's messages are dated at most this far ahead. One from just before we subscribed is not a gap. */
+/**
+ * An honest publisher's timestamps run at most this far ahead. The margin keeps a message from just before we
+ * subscribed from counting as a gap.
+ */
 const DATED_AHEAD_MS = 1_000
 
 export class Continuity {
@@ -25,11 +32,14 @@ export class Continuity {
   #owedSinceMs = NEVER
   /** Edge time of the latest welcome. */
   #welcomedAtMs = NEVER
-  /** Edge time up to which we have all that the relay wrote, as messages prove it and as pongs do. */
+  /**
+   * The edge time up to which we have received everything from the relay, as proved by messages and by pongs
+   * respectively.
+   */
   #relayedUpToMs = -NEVER
   #pingedAtMs = -NEVER
   #hasMoved = false
-  /** Messages that exist and that we lack, with the time we learned of each. The oldest first. */
+  /** The ids of messages that we know to be missing, oldest first, each with the time at which we noticed. */
   readonly #missing = new Map<string, number>()
   #reportAtMs = NEVER
   #reportedAtMs = -NEVER
@@ -46,7 +56,7 @@ export class Continuity {
   get wakeAtMs(): number {
     if (this.#missing.size === 0) return this.#reportAtMs
     const noticedAtMs = this.#missing.values().next().value as number
-    // While the relay is away, its replay can still fill the gap.
+    // While the relay is disconnected, wait longer, because its replay can still fill the gap.
     const repairedByMs = this.isLive ? Math.max(noticedAtMs, this.#liveAtMs) + REPAIR_MS : NEVER
     return Math.min(this.#reportAtMs, repairedByMs, noticedAtMs + REPLAY_MS)
   }
@@ -63,7 +73,8 @@ export class Continuity {
     this.#relayedUpToMs = Math.max(this.#relayedUpToMs, this.#pingedAtMs + Math.min(0, stepMs))
     this.#pingedAtMs = -NEVER
     this.#relay = 'replaying'
-    // The margin allows for a different relay object, which may have had a message before our old one did.
+    // The margin allows for reconnecting to a different relay object, which may have received a message
+    // earlier than our old one.
     const sinceMs = Math.floor(Math.max(this.#owedSinceMs, this.#relayedUpToMs - CLOCK_ERROR_MS))
     this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'resume', sinceMs }] })
     if (this.#hasMoved) this.lost(nowMs)
@@ -86,7 +97,7 @@ export class Continuity {
     this.#hasMoved = true
   }
 
-  /** The relay brought a message that was sent at this time. */
+  /** The relay delivered a message that was sent at this time. */
   relayed(edgeMs: number): void {
     if (this.isLive) this.#relayedUpToMs = Math.max(this.#relayedUpToMs, edgeMs)
   }
@@ -96,7 +107,10 @@ export class Continuity {
     if (this.isLive) this.#pingedAtMs = edgeMs
   }
 
-  /** A message names this one, which was sent at `edgeMs`, as its predecessor, and we have not seen it. */
+  /**
+   * Records that a received message names `id`, sent at `edgeMs`, as its predecessor, and that we have not
+   * seen it.
+   */
   skipped(id: string, edgeMs: number, nowMs: number): void {
     if (edgeMs > this.#owedSinceMs + DATED_AHEAD_MS) this.expect(id, nowMs)
   }
@@ -118,7 +132,7 @@ export class Continuity {
 
   wake(nowMs: number): void {
     if (nowMs < this.wakeAtMs) return
-    // One report stands for every loss that is known so far.
+    // One `missed` event covers every loss that is known so far.
     this.#missing.clear()
     this.#reportAtMs = NEVER
     this.#reportedAtMs = nowMs

@@ -4,24 +4,42 @@ import type { Rate } from '../../core/base/token-bucket.ts'
 import { PUBLISH_RATE, RELAYED_AGE_MAX_MS, RELAYED_AHEAD_MAX_MS, REPLAY_MS } from '../limits.ts'
 
 export interface GossipSettings {
-  /** Ids of new messages go to the neighbours within this time. Default: 1,000. */
+  /** The longest delay before the ids of new messages are announced to neighbours. Default: 1,000. */
   readonly heartbeatMs: number
-  /** How long a missing message is awaited from one source before the next is asked. Default: 300. */
+  /** How long to wait for a missing message from one source before asking the next. Default: 300. */
   readonly wantMs: number
-  /** A publisher sends to its neighbours if the relay has not answered by then. Default: 1,500. */
+  /**
+   * How long a publisher waits for the relay's confirmation before sending to its neighbours directly.
+   * Default: 1,500.
+   */
   readonly relayTimeoutMs: number
-  /** It also does if no neighbour has the message this long after the relay took it. Default: 2,000. */
+  /**
+   * How long a publisher waits for a neighbour to announce a confirmed message before sending it to them
+   * directly. Default: 2,000.
+   */
   readonly echoTimeoutMs: number
-  /** A subscriber asks for ids again, in place of bodies, after its relay missed nothing for this long. Default: 10,000. */
+  /**
+   * How long the relay must deliver without gaps before a subscriber stops asking its neighbours for full
+   * messages. Default: 10,000.
+   */
   readonly calmMs: number
   /** How often a subscriber tests its neighbours by asking for a message that it has. Default: 60,000. */
   readonly probeMs: number
-  /** A neighbour has broken its promise if a wanted message has not come by then. Default: 3,000. */
+  /**
+   * How long a neighbour has to deliver a requested message before that counts against its score. Default:
+   * 3,000.
+   */
   readonly promiseMs: number
-  /** The relay has missed a message if it has not brought it this long after a neighbour did. Default: 1,000. */
+  /**
+   * How long the relay may lag behind a neighbour before it is considered to have missed the message.
+   * Default: 1,000.
+   */
   readonly gapMs: number
-  /** Bodies that are kept for neighbours. Above this, the oldest are known by id only. Default: 8 MiB. */
-  readonly keptBytesMax: number
+  /**
+   * The size of the cache of messages that neighbours can request. When it is full, only the ids of the
+   * oldest remain. Default: 8 MiB.
+   */
+  readonly cacheBytesMax: number
 }
 
 export const GOSSIP_DEFAULTS: GossipSettings = {
@@ -33,31 +51,49 @@ export const GOSSIP_DEFAULTS: GossipSettings = {
   probeMs: 60_000,
   promiseMs: 3_000,
   gapMs: 1_000,
-  keptBytesMax: 8 * 2 ** 20,
+  cacheBytesMax: 8 * 2 ** 20,
 }
 
-/** Subscribers accept twice the age and lead that the relay does, so a message that it took is never stale. */
+/**
+ * Subscribers tolerate twice the clock difference that the relay does, so they never reject a relayed message
+ * as stale.
+ */
 export const AGE_MAX_MS = 2 * RELAYED_AGE_MAX_MS
 export const AHEAD_MAX_MS = 2 * RELAYED_AHEAD_MAX_MS
-/** Neighbours' messages from before the subscription are dropped. This allows for the error of a publisher's clock. */
+/** The tolerated error of a publisher's clock when we decide whether a message predates our subscription. */
 export const CLOCK_ERROR_MS = 5_000
-/** Ids of recent messages that a new neighbour gets. */
+/** How many recent message ids are announced to a new neighbour. */
 export const CATCH_UP_IDS_MAX = 256
-/** The rate of one neighbour's frames, and of all messages that come first over links. Above: dropped. */
+/**
+ * Limits each neighbour's frames, and separately all messages that first arrive over links. Anything beyond
+ * the limit is dropped.
+ */
 export const MESH_RATE: Rate = { perSecond: 2 * PUBLISH_RATE.perSecond, burst: 2 * PUBLISH_RATE.burst }
-/** The cost of an id in that rate. */
+/** The cost of one announced id under `MESH_RATE`. */
 export const ID_COST = 0.1
-/** Messages of neighbours that a subscriber hands to its own relay, each with its speaker. Above: only passed on. */
+/**
+ * Limits how many messages a subscriber submits to the relay on behalf of its neighbours. The rest are only
+ * gossiped.
+ */
 export const HAND_OVER_RATE: Rate = { perSecond: 6, burst: 36 }
-/** Messages of one source that wait for their speaker, and how long. Above: dropped, which ends in `missed` unless another copy comes. */
+/**
+ * Limits the messages from one source that wait for their publisher key. Excess messages are dropped, which
+ * leads to `missed` unless another copy arrives.
+ */
 export const HELD = { costMax: 2_000, ms: REPLAY_MS, askAgainMs: 5_000 } as const
-/** How long the relay and the neighbours have to bring a message that we know to be missing. Above: `missed`. */
+/**
+ * How long the relay and the neighbours have to deliver a missing message before the subscriber emits
+ * `missed`.
+ */
 export const REPAIR_MS = 10_000
-/** Missing messages that a subscriber waits for at once. Above: `missed`. */
+/** The most missing messages that a subscriber waits for at once. Beyond that, it emits `missed`. */
 export const MISSING_IDS_MAX = 2_000
 /** A lasting cause of loss, such as a slow connection, is reported at most this often. */
 export const MISSED_EVERY_MS = 5_000
-/** A probe asks for a message of at most this size, this long after it came. */
+/** A probe requests a message of at most `bytesMax` bytes, `afterMs` after we received it. */
 export const PROBE = { bytesMax: 4_096, afterMs: 5_000 } as const
-/** A relay that restarts may lose what it took last. So a publisher resends the messages of this time. */
+/**
+ * A relay that restarts may lose its most recent messages, so a publisher resends messages of up to this age
+ * after reconnecting.
+ */
 export const RESENT_MS = 5_000

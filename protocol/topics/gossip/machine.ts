@@ -1,20 +1,23 @@
-// A subscriber of a topic. The relay brings each message once. Neighbours exchange ids, and bring what the relay did not.
+// The state machine of one subscriber. Normally the relay delivers every message. Neighbours also announce the
+// ids of their messages to each other, so that they can fetch whatever the relay failed to deliver.
 //
-// 1. A message is delivered at most once, after the host has checked it. The first copy wins.
-// 2. Only checked messages are announced or passed on.
-// 3. A subscriber whose relay is lost or misses messages asks its neighbours for bodies. When all do, this is gossipsub.
-// 4. A neighbour's messages cost it tokens before they are checked, also those that we asked for.
-// 5. A reliable message that is not delivered leads to the effect `missed`. continuity.ts explains how.
+// 1. A message is delivered at most once, after the host has verified it. The first copy wins.
+// 2. Only verified messages are announced or forwarded.
+// 3. A subscriber whose relay is down or loses messages asks its neighbours to push full messages. When all
+//    subscribers do so, the protocol behaves like gossipsub.
+// 4. A neighbour's messages are charged to its rate limit before they are verified, even if we requested them.
+// 5. A reliable message that is not delivered leads to the `missed` effect, as continuity.ts explains.
 //
-// Timers run on the host's monotonic clock. Only the times in message ids are on the edge's clock, which each welcome tells us.
+// Timers run on the host's monotonic clock. Only the timestamps in message ids are on the edge's clock, which
+// we learn from each welcome.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { FULL, take } from '../../core/base/token-bucket.ts'
 import { FairRate } from '../fair-rate.ts'
 import { idFrames, type TopicFrame } from '../frames.ts'
-import { costOf, SPEAKER_LIFETIME_MS } from '../limits.ts'
-import { previousIdOf, type Speaker, type TopicMessage, timeOf } from '../message.ts'
+import { costOf, PUBLISHER_KEY_LIFETIME_MS } from '../limits.ts'
+import { previousIdOf, type PublisherKey, type TopicMessage, timeOf } from '../message.ts'
 import { Continuity } from './continuity.ts'
 import {
   AGE_MAX_MS,
@@ -27,7 +30,7 @@ import {
   PROBE,
 } from './limits.ts'
 import { Outbox } from './outbox.ts'
-import { Speakers } from './speakers.ts'
+import { PublisherKeys } from './fetching.ts'
 import { MessageStore } from './store.ts'
 import { type GossipEffect, type GossipInput, NEVER, type Neighbour, RELAY } from './types.ts'
 import { Wants } from './wants.ts'
@@ -37,7 +40,10 @@ export interface GossipOptions {
   readonly random: Random
 }
 
-/** A welcome is delayed by the network, so a smaller difference does not change our estimate of the edge's clock. */
+/**
+ * Smaller differences from the time in a welcome are attributed to network delay, and do not change our
+ * estimate of the edge's clock.
+ */
 const CLOCK_STEP_MS = 1_000
 
 export class Gossip implements Machine<GossipInput, GossipEffect> {
@@ -46,11 +52,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   readonly #neighbours = new Map<string, Neighbour>()
   readonly #store: MessageStore
   readonly #meshRate = new FairRate(MESH_RATE)
-  readonly #speakers: Speakers
+  readonly #publisherKeys: PublisherKeys
   readonly #wants: Wants
   readonly #outbox: Outbox
   readonly #continuity: Continuity
-  /** Messages that a neighbour brought, and when the relay has missed them. The earliest first. */
+  /**
+   * Messages that a neighbour delivered first, each with the deadline for the relay to deliver it too.
+   * Earliest deadline first.
+   */
   readonly #gaps = new Map<string, number>()
   /** Ids for the next heartbeat, each with the neighbours that need no announcement. */
   #unannounced: { readonly id: string; readonly skipped: readonly string[] }[] = []
@@ -62,7 +71,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   #isCarrier = true
   /** The edge's clock minus ours. */
   #offsetMs = 0
-  /** The edge's times of the first welcome and of the latest. */
+  /** The edge's time at the first welcome and at the latest one. */
   #subscribedAtMs = NEVER
   #connectedAtMs = NEVER
   #handOverPaidUntilMs = FULL
@@ -72,15 +81,15 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   constructor({ settings, random }: GossipOptions) {
     this.#settings = settings
     this.#random = random
-    this.#store = new MessageStore(settings.keptBytesMax)
+    this.#store = new MessageStore(settings.cacheBytesMax)
     this.#wants = new Wants(settings, this.#emit)
-    this.#speakers = new Speakers(this.#wants, this.#emit)
+    this.#publisherKeys = new PublisherKeys(this.#wants, this.#emit)
     this.#continuity = new Continuity(this.#emit)
     this.#outbox = new Outbox({
       settings,
       neighbours: this.#neighbours,
       emit: this.#emit,
-      speakerOf: (session) => this.#speakers.get(session),
+      publisherKeyOf: (session) => this.#publisherKeys.get(session),
       share: (message, as) => this.#shareOwn(message, as),
     })
   }
@@ -102,7 +111,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     return nowMs + this.#offsetMs
   }
 
-  /** The host need not check another copy of such a message, and may call it valid. */
+  /** Returns true if the host can skip verifying further copies of this message. */
   hasSeen(id: string): boolean {
     return this.#store.has(id)
   }
@@ -148,7 +157,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'carrier':
         return this.#setMode(this.#wantsBodies, input.isCarrier)
       case 'publish':
-        if (this.#speakers.get(input.speaker.session) === undefined) this.#speakers.add(input.speaker)
+        if (this.#publisherKeys.get(input.publisherKey.session) === undefined) this.#publisherKeys.add(input.publisherKey)
         this.#store.see(input.message.id, this.edgeTime(nowMs))
         return this.#outbox.publish(input.message, nowMs)
       case 'cancel':
@@ -161,14 +170,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'message':
         return this.#relayed(frame.message, nowMs)
       case 'have':
-        for (const id of frame.ids) this.#outbox.taken(id, nowMs)
+        for (const id of frame.ids) this.#outbox.confirmed(id, nowMs)
         return
       case 'refused':
         return this.#outbox.refused(frame)
-      case 'speaker':
-        return this.#speakers.received(RELAY, frame.speaker, nowMs)
-      case 'wantSpeaker':
-        return this.#outbox.speakerWanted(nowMs)
+      case 'publisherKey':
+        return this.#publisherKeys.received(RELAY, frame.publisherKey, nowMs)
+      case 'wantPublisherKey':
+        return this.#outbox.publisherKeyWanted(nowMs)
       case 'size':
         this.#outbox.size = frame.size
         return
@@ -187,12 +196,13 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const isTimely = this.#isTimely(id, nowMs)
     this.#gaps.delete(id)
     if (isTimely) this.#continuity.relayed(Math.min(timeOf(id, edgeMs), edgeMs))
-    if (this.#store.has(id)) return this.#outbox.taken(id, nowMs)
-    if (isReliable && (!isTimely || this.#speakers.get(session) === undefined))
+    if (this.#store.has(id)) return this.#outbox.confirmed(id, nowMs)
+    if (isReliable && (!isTimely || this.#publisherKeys.get(session) === undefined))
       this.#continuity.expect(id, nowMs)
-    if (isTimely) return this.#speakers.check({ from: RELAY, message, isUnrelayed: false }, nowMs)
+    if (isTimely) return this.#publisherKeys.check({ from: RELAY, message, isUnrelayed: false }, nowMs)
     this.#emit({ kind: 'drop', reason: 'stale' })
-    // Our clock may be wrong. A new socket corrects it and replays the message. During a replay it has just been corrected.
+    // Our clock may be wrong. Reconnecting corrects it and replays the message, unless a replay is already
+    // running.
     if (!this.#continuity.isLive) return
     this.#continuity.interrupted()
     this.#emit({ kind: 'reconnect' })
@@ -209,7 +219,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     } else this.#calmAtMs = nowMs + this.#settings.calmMs
     this.#connectedAtMs = edgeMs
     this.#continuity.welcomed(edgeMs, stepMs, nowMs)
-    this.#speakers.askRelayAgain()
+    this.#publisherKeys.askRelayAgain()
     this.#outbox.connected()
   }
 
@@ -226,14 +236,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return
       case 'want':
         return this.#serve(from, neighbour, frame.ids, nowMs)
-      case 'speaker':
-        if (this.#wants.answered(frame.speaker.session, from))
-          this.#speakers.received(from, frame.speaker, nowMs)
+      case 'publisherKey':
+        if (this.#wants.answered(frame.publisherKey.session, from))
+          this.#publisherKeys.received(from, frame.publisherKey, nowMs)
         return
-      case 'wantSpeaker': {
-        const speaker = this.#speakers.get(frame.session)
-        if (speaker && this.#charge(neighbour, costOf(speaker), nowMs))
-          this.#send(from, { kind: 'speaker', speaker })
+      case 'wantPublisherKey': {
+        const publisherKey = this.#publisherKeys.get(frame.session)
+        if (publisherKey && this.#charge(neighbour, costOf(publisherKey), nowMs))
+          this.#send(from, { kind: 'publisherKey', publisherKey })
         return
       }
       case 'hello':
@@ -268,20 +278,21 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     nowMs: number,
   ): void {
     const { id } = message
-    // A copy of a known message is not verified. So it must equal ours to count as a kept promise.
+    // Duplicates are not verified, so a duplicate must match our copy byte for byte to count in the
+    // neighbour's favour.
     const known = this.#store.get(id)
     if (known !== undefined && known !== message && !equalBytes(known.bytes, message.bytes)) return
     this.#wants.answered(id, from)
     if (!this.#charge(neighbour, costOf(message), nowMs)) return
-    if (this.#store.has(id)) this.#outbox.heard(id)
+    if (this.#store.has(id)) this.#outbox.seenByNeighbour(id)
     else if (!this.#isTimely(id, nowMs)) this.#emit({ kind: 'drop', reason: 'stale' })
-    else if (this.#isSinceSubscription(id, nowMs)) this.#speakers.check({ from, message, isUnrelayed }, nowMs)
+    else if (this.#isSinceSubscription(id, nowMs)) this.#publisherKeys.check({ from, message, isUnrelayed }, nowMs)
   }
 
   #announced(from: string, ids: readonly string[], nowMs: number): void {
     const askAtMs = this.#wantsBodies ? nowMs : nowMs + this.#settings.wantMs
     for (const id of ids) {
-      if (this.#store.has(id)) this.#outbox.heard(id)
+      if (this.#store.has(id)) this.#outbox.seenByNeighbour(id)
       else if (this.#isTimely(id, nowMs) && this.#isSinceSubscription(id, nowMs))
         this.#wants.announced(id, from, askAtMs)
     }
@@ -308,23 +319,23 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   #checked({ check, verdict, value }: Extract<GossipInput, { kind: 'checked' }>, nowMs: number): void {
-    const { from, speaker, message, isUnrelayed = false } = check
+    const { from, publisherKey, message, isUnrelayed = false } = check
     if (verdict === 'forged') {
       this.#emit({ kind: 'drop', reason: 'signature' })
       return from === RELAY ? undefined : this.#emit({ kind: 'conduct', neighbour: from, conduct: 'forged' })
     }
     if (message === undefined)
       return verdict === 'valid'
-        ? this.#speakers.add(speaker)
+        ? this.#publisherKeys.add(publisherKey)
         : this.#emit({ kind: 'drop', reason: 'not-allowed' })
     const { id } = message
     if (from === RELAY) this.#gaps.delete(id)
     if (this.#store.has(id)) return
     const edgeMs = this.edgeTime(nowMs)
     const timeMs = timeOf(id, edgeMs)
-    const lifeMs = speaker.expiresAtMs - timeMs
-    if (lifeMs < 0 || lifeMs > SPEAKER_LIFETIME_MS) return this.#emit({ kind: 'drop', reason: 'stale' })
-    if (from !== RELAY && this.#meshRate.take(speaker.peer, costOf(message), nowMs) > 0) {
+    const lifeMs = publisherKey.expiresAtMs - timeMs
+    if (lifeMs < 0 || lifeMs > PUBLISHER_KEY_LIFETIME_MS) return this.#emit({ kind: 'drop', reason: 'stale' })
+    if (from !== RELAY && this.#meshRate.take(publisherKey.peer, costOf(message), nowMs) > 0) {
       if (message.isReliable) this.#continuity.expect(id, nowMs)
       return this.#emit({ kind: 'drop', reason: 'rate-limited' })
     }
@@ -334,26 +345,26 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const previousId = previousIdOf(message)
     if (previousId !== undefined && !this.#store.has(previousId))
       this.#continuity.skipped(previousId, timeOf(previousId, edgeMs), nowMs)
-    const isFromPublisher = this.#neighbours.get(from)?.peer === speaker.peer
+    const isFromPublisher = this.#neighbours.get(from)?.peer === publisherKey.peer
     if (verdict === 'invalid') return this.#emit({ kind: 'drop', reason: 'malformed' })
-    this.#emit({ kind: 'deliver', speaker, message, from, value })
+    this.#emit({ kind: 'deliver', publisherKey, message, from, value })
     const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
     if (isRepair && this.#outbox.isConnected && timeMs > this.#connectedAtMs)
       this.#gaps.set(id, nowMs + this.#settings.gapMs)
-    if (isUnrelayed && isFromPublisher) this.#handOver(speaker, message, nowMs)
-    if (this.#isCarrier) this.#carry(from, message, isUnrelayed, isRepair, nowMs)
+    if (isUnrelayed && isFromPublisher) this.#submitForNeighbour(publisherKey, message, nowMs)
+    if (this.#isCarrier) this.#forward(from, message, isUnrelayed, isRepair, nowMs)
     if (nowMs >= this.#nextProbeAtMs) this.#planProbe(message, nowMs)
   }
 
-  #handOver(speaker: Speaker, message: TopicMessage, nowMs: number): void {
-    const paid = take(this.#handOverPaidUntilMs, HAND_OVER_RATE, costOf(speaker) + costOf(message), nowMs)
-    // A critical message takes both ways anyway.
+  #submitForNeighbour(publisherKey: PublisherKey, message: TopicMessage, nowMs: number): void {
+    const paid = take(this.#handOverPaidUntilMs, HAND_OVER_RATE, costOf(publisherKey) + costOf(message), nowMs)
+    // The publisher already sends critical messages through both the relay and the links.
     if (!paid.ok || !this.#outbox.isConnected || message.priority === 'critical') return
     this.#handOverPaidUntilMs = paid.paidUntilMs
-    this.#send(RELAY, { kind: 'speaker', speaker }, { kind: 'message', message })
+    this.#send(RELAY, { kind: 'publisherKey', publisherKey }, { kind: 'message', message })
   }
 
-  #carry(from: string, message: TopicMessage, isUnrelayed: boolean, isRepair: boolean, nowMs: number): void {
+  #forward(from: string, message: TopicMessage, isUnrelayed: boolean, isRepair: boolean, nowMs: number): void {
     const skipped = [from]
     for (const [to, { wantsBodies }] of this.#neighbours) {
       if (to === from || !(wantsBodies || isUnrelayed)) continue
@@ -361,23 +372,27 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       this.#send(to, { kind: isUnrelayed ? 'unrelayed' : 'message', message })
     }
     if (!message.isReliable) return
-    this.#store.keep(message)
+    this.#store.cache(message)
     this.#unannounced.push({ id: message.id, skipped })
-    // If our relay missed the message, those of our neighbours may have too. They must not wait for a heartbeat.
+    // If our relay missed the message, our neighbours' relays may have too, so announce it without waiting for
+    // the heartbeat.
     const delayMs = isRepair ? 0 : this.#random() * this.#settings.heartbeatMs
     if (isRepair || this.#heartbeatAtMs === NEVER) this.#heartbeatAtMs = nowMs + delayMs
   }
 
-  /** A light peer probes too, because its three neighbours may all be droppers. It keeps the message to compare their answers. */
+  /**
+   * Light peers probe too, because their few neighbours may all be dropping messages. The message is cached
+   * so that replies can be compared with it.
+   */
   #planProbe(message: TopicMessage, nowMs: number): void {
     if (!message.isReliable || message.bytes.length > PROBE.bytesMax) return
-    this.#store.keep(message)
+    this.#store.cache(message)
     this.#probe = { id: message.id, atMs: nowMs + PROBE.afterMs }
     this.#nextProbeAtMs = nowMs + this.#settings.probeMs
   }
 
   #shareOwn(message: TopicMessage, as: 'message' | 'unrelayed' | undefined): void {
-    const isNew = message.isReliable && this.#store.keep(message)
+    const isNew = message.isReliable && this.#store.cache(message)
     for (const [to, { wantsBodies }] of this.#neighbours)
       if (as !== undefined || (isNew && wantsBodies)) this.#send(to, { kind: as ?? 'message', message })
   }

@@ -1,12 +1,14 @@
-// Our own messages, until the relay has them. Only the relay can confirm a message, because only the relay knows every subscriber, and can
-// tell each of them about a loss. A confirmation from neighbours would be worthless if they and we all left before reaching the relay.
+// Holds our own messages until the relay has confirmed them. Only the relay can confirm a message, because
+// only the relay knows every subscriber and can notify each of them of a loss. A confirmation from neighbours
+// would be worthless if they all left before reaching the relay.
 //
-// The links make delivery faster, and keep it going without the relay. All neighbours get a message at once in a small topic. They get it as
-// `unrelayed`, to pass it on, if it is critical, if the relay does not answer, or if none of them hears of it.
+// Direct links speed up delivery, and keep it working without the relay. In a small topic, all neighbours
+// receive each message immediately. They receive it as `unrelayed`, which asks them to forward it, if it is
+// critical, if the relay does not answer, or if no neighbour announces it.
 
 import type { TopicFrame } from '../frames.ts'
 import { costOf, PUBLISH_RATE, RELAYED_AGE_MAX_MS, SMALL_TOPIC_BELOW } from '../limits.ts'
-import type { Speaker, TopicMessage } from '../message.ts'
+import type { PublisherKey, TopicMessage } from '../message.ts'
 import { type GossipSettings, RESENT_MS } from './limits.ts'
 import { type Emit, NEVER, type Neighbour, RELAY } from './types.ts'
 
@@ -14,8 +16,11 @@ export interface OutboxPorts {
   readonly settings: GossipSettings
   readonly neighbours: ReadonlyMap<string, Neighbour>
   readonly emit: Emit
-  speakerOf(session: string): Speaker | undefined
-  /** The message is out, so neighbours may have it. `as`: all of them get it now, in this frame. */
+  publisherKeyOf(session: string): PublisherKey | undefined
+  /**
+   * Makes the message available to neighbours. If `as` is given, also sends it to all of them in a frame of
+   * that kind.
+   */
   share(message: TopicMessage, as?: 'message' | 'unrelayed'): void
 }
 
@@ -23,14 +28,14 @@ interface Entry {
   readonly message: TopicMessage
   readonly publishedAtMs: number
   /** True if a neighbour has said that it has the message. */
-  isHeard: boolean
+  isEchoed: boolean
   /** True if the relay has confirmed it on this socket. */
-  isTaken: boolean
-  /** When the links are tried, or the entry ends. */
+  isConfirmed: boolean
+  /** When to fall back on the direct links, or to discard the entry. */
   dueAtMs: number
   /** True if all neighbours were sent the message. */
   isSpread: boolean
-  /** True after the application got its answer. */
+  /** True once the application's `send` has been resolved. */
   isSettled: boolean
 }
 
@@ -42,10 +47,13 @@ export class Outbox {
   size = 0
   readonly #ports: OutboxPorts
   readonly #entries = new Map<string, Entry>()
-  /** Our session that the relay got on this socket, and the last that it accepted a message of. */
+  /**
+   * The session whose key we have sent on this socket, and the last session from which the relay accepted a
+   * message.
+   */
   #introduced: string | undefined
   #accepted: string | undefined
-  /** When the relay last got a speaker that it asked for. */
+  /** When we last answered the relay's request for our publisher key. */
   #answeredAtMs = 0
 
   constructor(ports: OutboxPorts) {
@@ -53,15 +61,15 @@ export class Outbox {
   }
 
   publish(message: TopicMessage, nowMs: number): void {
-    const flags = { isHeard: false, isTaken: false, isSpread: false, isSettled: false }
+    const flags = { isEchoed: false, isConfirmed: false, isSpread: false, isSettled: false }
     const entry: Entry = { message, publishedAtMs: nowMs, dueAtMs: NEVER, ...flags }
     this.#entries.set(message.id, entry)
     this.#toRelay([message])
     if (!this.isConnected || message.priority === 'critical') this.#spread(entry)
-    // The first message of a speaker takes only the relay, which decides whether it may publish.
+    // The first message under a new key goes only to the relay, which decides whether we may publish.
     else if (this.size < SMALL_TOPIC_BELOW && message.session === this.#accepted)
       // Earlier messages go first, so that this one does not overtake them.
-      for (const each of this.#entries.values()) if (!each.isHeard) this.#spread(each, 'message')
+      for (const each of this.#entries.values()) if (!each.isEchoed) this.#spread(each, 'message')
     if (message.isReliable) return this.#schedule(entry, nowMs + this.#ports.settings.relayTimeoutMs)
     this.#settle(entry)
     this.#entries.delete(message.id)
@@ -73,7 +81,7 @@ export class Outbox {
 
   connected(): void {
     this.isConnected = true
-    this.#toRelay(this.#untaken())
+    this.#toRelay(this.#unconfirmed())
   }
 
   disconnected(): void {
@@ -81,15 +89,15 @@ export class Outbox {
     this.#introduced = undefined
     this.#answeredAtMs = 0
     for (const entry of this.#entries.values()) {
-      entry.isTaken = false
-      if (!entry.isSettled || !entry.isHeard) this.#spread(entry)
+      entry.isConfirmed = false
+      if (!entry.isSettled || !entry.isEchoed) this.#spread(entry)
     }
   }
 
-  taken(id: string, nowMs: number): void {
+  confirmed(id: string, nowMs: number): void {
     const entry = this.#entries.get(id)
-    if (entry === undefined || entry.isTaken) return
-    entry.isTaken = true
+    if (entry === undefined || entry.isConfirmed) return
+    entry.isConfirmed = true
     this.#accepted = entry.message.session
     this.#settle(entry)
     this.#ports.share(entry.message)
@@ -104,18 +112,21 @@ export class Outbox {
     if (frame.reason === 'stale') this.#ports.emit({ kind: 'reconnect' })
   }
 
-  /** The relay asks once for each message that it dropped. One answer resends them all. */
-  speakerWanted(nowMs: number): void {
+  /**
+   * The relay requests our key once for each message that it dropped. A single answer resends all of those
+   * messages.
+   */
+  publisherKeyWanted(nowMs: number): void {
     if (nowMs < this.#answeredAtMs + this.#ports.settings.relayTimeoutMs) return
     this.#introduced = undefined
     this.#answeredAtMs = nowMs
-    this.#toRelay(this.#untaken())
+    this.#toRelay(this.#unconfirmed())
   }
 
-  /** A neighbour has this message. */
-  heard(id: string): void {
+  /** Records that a neighbour has received this message. */
+  seenByNeighbour(id: string): void {
     const entry = this.#entries.get(id)
-    if (entry !== undefined) entry.isHeard = true
+    if (entry !== undefined) entry.isEchoed = true
   }
 
   wake(nowMs: number): void {
@@ -128,33 +139,33 @@ export class Outbox {
     }
   }
 
-  /** Returns when the entry ends. */
+  /** Sends the message over the direct links if necessary, and returns the time at which the entry expires. */
   #tryLinks(entry: Entry): number {
-    const isUnheard =
-      !entry.isHeard && [...this.#ports.neighbours.values()].some(({ isCarrier }) => isCarrier)
-    if (!entry.isTaken || isUnheard) this.#spread(entry)
-    return entry.publishedAtMs + (entry.isTaken ? RESENT_MS : RELAYED_AGE_MAX_MS)
+    const isEchoMissing =
+      !entry.isEchoed && [...this.#ports.neighbours.values()].some(({ isCarrier }) => isCarrier)
+    if (!entry.isConfirmed || isEchoMissing) this.#spread(entry)
+    return entry.publishedAtMs + (entry.isConfirmed ? RESENT_MS : RELAYED_AGE_MAX_MS)
   }
 
   #toRelay(messages: readonly TopicMessage[]): void {
     if (!this.isConnected || messages.length === 0) return
     const frames: TopicFrame[] = []
     for (const message of messages) {
-      const speaker =
-        message.session === this.#introduced ? undefined : this.#ports.speakerOf(message.session)
-      if (speaker !== undefined) frames.push({ kind: 'speaker', speaker })
+      const publisherKey =
+        message.session === this.#introduced ? undefined : this.#ports.publisherKeyOf(message.session)
+      if (publisherKey !== undefined) frames.push({ kind: 'publisherKey', publisherKey })
       this.#introduced = message.session
       frames.push({ kind: 'message', message })
     }
     this.#ports.emit({ kind: 'send', to: RELAY, frames })
   }
 
-  /** Returns the newest messages that the relay lacks, as many as it takes at once. */
-  #untaken(): TopicMessage[] {
+  /** Returns the newest unconfirmed messages that fit into one burst of the relay's rate limit. */
+  #unconfirmed(): TopicMessage[] {
     const messages: TopicMessage[] = []
     let cost = 0
-    for (const { message, isTaken } of [...this.#entries.values()].reverse()) {
-      if (isTaken) continue
+    for (const { message, isConfirmed } of [...this.#entries.values()].reverse()) {
+      if (isConfirmed) continue
       cost += costOf(message)
       if (cost > PUBLISH_RATE.burst) break
       messages.unshift(message)

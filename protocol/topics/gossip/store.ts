@@ -1,18 +1,26 @@
-// The messages that a subscriber has seen, and recent bodies for its neighbours. Times are on the edge's clock.
+// Tracks the messages that a subscriber has seen, and caches recent ones for its neighbours. Times are on the
+// edge's clock.
 //
-// An id is kept until a copy would be stale. After that, only the time of each speaker's newest forgotten message remains, and
-// everything up to that time counts as seen. So a clock that jumps ahead and is then corrected cannot cause a second delivery.
+// An id is remembered until a copy of the message would be rejected as stale. After that, only a high-water
+// mark per session remains, and everything up to that time counts as seen. This way, a clock that jumps ahead
+// and is then corrected cannot cause a second delivery.
 
+import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { sessionOf, type TopicMessage, timeOf } from '../message.ts'
 import { AGE_MAX_MS, AHEAD_MAX_MS, CATCH_UP_IDS_MAX } from './limits.ts'
 
-/** Speakers with such a time. Above this, those that have been silent longest share one. */
+/**
+ * The most sessions with their own high-water mark. Beyond that, the least recently active sessions share
+ * one.
+ */
 const SESSIONS_MAX = 10_000
 
 export class MessageStore {
   readonly #seen = new Set<string>()
-  /** By session, the one that was updated longest ago first. */
-  readonly #forgottenUpToMs = new Map<string, number>()
+  /** The high-water mark of each session. */
+  readonly #forgottenUpToMs = new BoundedMap<string, number>(SESSIONS_MAX, (evictedMs) => {
+this.#othersForgottenUpToMs = Math.max(evictedMs, this.#othersForgottenUpToMs ?? evictedMs)
+})
   #othersForgottenUpToMs: number | undefined
   readonly #bodies = new Map<string, TopicMessage>()
   readonly #bytesMax: number
@@ -43,8 +51,8 @@ export class MessageStore {
     }
   }
 
-  /** Returns false if the body is kept already. */
-  keep(message: TopicMessage): boolean {
+  /** Returns false if the message is already cached. */
+  cache(message: TopicMessage): boolean {
     if (this.#bodies.has(message.id)) return false
     this.#bodies.set(message.id, message)
     this.#bytes += message.bytes.length
@@ -59,17 +67,9 @@ export class MessageStore {
   #forget(id: string, timeMs: number): void {
     this.#seen.delete(id)
     this.#deleteBody(id)
-    const forgotten = this.#forgottenUpToMs
-    const session = sessionOf(id)
-    const upToMs = Math.max(timeMs, forgotten.get(session) ?? timeMs)
-    forgotten.delete(session)
-    forgotten.set(session, upToMs)
-    for (const [oldest, oldestMs] of forgotten) {
-      if (forgotten.size <= SESSIONS_MAX) break
-      forgotten.delete(oldest)
-      this.#othersForgottenUpToMs = Math.max(oldestMs, this.#othersForgottenUpToMs ?? oldestMs)
-    }
-  }
+const session = sessionOf(id)
+this.#forgottenUpToMs.set(session, Math.max(timeMs, this.#forgottenUpToMs.get(session) ?? timeMs))
+}
 
   #deleteBody(id: string): void {
     this.#bytes -= this.#bodies.get(id)?.bytes.length ?? 0

@@ -1,22 +1,24 @@
 // The inputs and effects of the gossip machine. Its times are on the host's monotonic clock.
 
 import type { RefusalReason, TopicFrame } from '../frames.ts'
-import type { Speaker, TopicMessage } from '../message.ts'
+import type { PublisherKey, TopicMessage } from '../message.ts'
 
-/** The source or receiver that is the relay. Neighbours are named by their connection ids. */
+/** Identifies the relay as a source or destination. Neighbours are identified by their connection ids. */
 export const RELAY = ''
-export const NEVER = Number.POSITIVE_INFINITY
 
-/** Asks the host to verify a message of this speaker, or else the speaker. */
+/** Asks the host to verify `message`, or the publisher key itself if there is no message. */
 export interface Check {
   readonly kind: 'check'
   readonly from: string
-  readonly speaker: Speaker
+  readonly publisherKey: PublisherKey
   readonly message?: TopicMessage
   readonly isUnrelayed?: boolean
 }
 
-/** `invalid`: signed correctly, but not for the application. Its carrier is not blamed. */
+/**
+ * `invalid` means correctly signed, but unacceptable to the application. The neighbour that forwarded it is
+ * not penalized.
+ */
 export type Verdict = 'valid' | 'invalid' | 'forged'
 
 export type GossipInput =
@@ -28,12 +30,15 @@ export type GossipInput =
   | { readonly kind: 'pong'; readonly pingedAtMs: number }
   /** The client has switched to another edge. */
   | { readonly kind: 'moved' }
-  /** A light peer carries no messages for others. */
+  /** Reports whether we forward messages for others. Light peers do not. */
   | { readonly kind: 'carrier'; readonly isCarrier: boolean }
-  | { readonly kind: 'publish'; readonly speaker: Speaker; readonly message: TopicMessage }
+  | { readonly kind: 'publish'; readonly publisherKey: PublisherKey; readonly message: TopicMessage }
   /** The application no longer waits for this message to be sent. */
   | { readonly kind: 'cancel'; readonly id: string }
-  /** Answers checks, in their order. `value` is the decoded message, which `deliver` returns. */
+  /**
+   * The result of a `check`. Results must arrive in order. `value` is the decoded message, which `deliver`
+   * hands back.
+   */
   | { readonly kind: 'checked'; readonly check: Check; readonly verdict: Verdict; readonly value?: unknown }
   | { readonly kind: 'wake' }
 
@@ -45,13 +50,13 @@ export type GossipEffect =
   | {
       readonly kind: 'deliver'
       readonly value: unknown
-      readonly speaker: Speaker
+      readonly publisherKey: PublisherKey
       readonly message: TopicMessage
       readonly from: string
     }
-  /** Messages may have been lost to us. */
+  /** We may have missed some messages. */
   | { readonly kind: 'missed' }
-  /** The relay took our message. */
+  /** The relay accepted our message. */
   | { readonly kind: 'sent'; readonly id: string }
   | {
       readonly kind: 'refused'
@@ -61,7 +66,7 @@ export type GossipEffect =
     }
   | { readonly kind: 'conduct'; readonly neighbour: string; readonly conduct: Conduct }
   | { readonly kind: 'drop'; readonly reason: string }
-  /** Our clock and the relay's differ. A new socket sets it again. */
+  /** Our clock differs from the relay's. Reconnecting synchronizes it. */
   | { readonly kind: 'reconnect' }
 
 export type Emit = (effect: GossipEffect) => void

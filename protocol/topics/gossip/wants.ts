@@ -1,23 +1,24 @@
-// Messages and speakers that neighbours have and we lack, by id or session. Asks one neighbour after another, and reports which keep
-// their promise.
-
 import { idFrames } from '../frames.ts'
 import { ID_BYTES } from '../message.ts'
 import type { GossipSettings } from './limits.ts'
 import { type Emit, NEVER } from './types.ts'
 
 interface Wanted {
-  /** Neighbours that have it, and were not asked yet. */
+  /** Neighbours that have announced the item and have not been asked yet. */
   readonly sources: string[]
   askAtMs: number
 }
 
+/**
+ * Tracks the messages and publisher keys that neighbours have announced and we still lack. It requests each
+ * from one neighbour at a time, and reports which neighbours deliver what they announced.
+ */
 export class Wants {
   wakeAtMs = NEVER
   readonly #settings: GossipSettings
   readonly #emit: Emit
   readonly #wanted = new Map<string, Wanted>()
-  /** By id and neighbour: when the answer is overdue. The earliest first. */
+  /** The deadline of each open request, keyed by id and neighbour. Earliest deadline first. */
   readonly #promises = new Map<string, number>()
 
   constructor(settings: GossipSettings, emit: Emit) {
@@ -25,7 +26,7 @@ export class Wants {
     this.#emit = emit
   }
 
-  /** `askAtMs` leaves a working relay the time to bring the message. */
+  /** `askAtMs` delays the request, so that a working relay has time to deliver the message first. */
   announced(id: string, source: string, askAtMs: number): void {
     const wanted = this.#wanted.get(id) ?? { sources: [], askAtMs }
     this.#wanted.set(id, wanted)
@@ -39,15 +40,15 @@ export class Wants {
         this.#promises.set(`${id} ${neighbour}`, nowMs + this.#settings.promiseMs)
     this.wakeAtMs = Math.min(this.wakeAtMs, nowMs + this.#settings.promiseMs)
     const isSession = (id: string) => id.length < 2 * ID_BYTES
-    const speakers = ids.filter(isSession).map((session) => ({ kind: 'wantSpeaker', session }) as const)
+    const publisherKeys = ids.filter(isSession).map((session) => ({ kind: 'wantPublisherKey', session }) as const)
     const messages = idFrames(
       'want',
       ids.filter((id) => !isSession(id)),
     )
-    this.#emit({ kind: 'send', to: neighbour, frames: [...speakers, ...messages] })
+    this.#emit({ kind: 'send', to: neighbour, frames: [...publisherKeys, ...messages] })
   }
 
-  /** Returns true if we asked this neighbour for it. */
+  /** Returns true if we had requested the item from this neighbour. */
   answered(id: string, neighbour: string): boolean {
     if (this.#promises.size === 0 || !this.#promises.delete(`${id} ${neighbour}`)) return false
     this.#emit({ kind: 'conduct', neighbour, conduct: 'kept' })

@@ -1,15 +1,22 @@
-// One relay object of a topic: admits messages, passes them to other objects, and writes them to its sockets.
+// The state machine of one relay object. It admits messages, forwards them to other objects of the topic's
+// tree (see tree.ts), and writes them to its subscribers' sockets.
 //
-// 1. An object passes on a message once, and only after its signature was verified here or by another object.
-// 2. A publisher gets its own message back as the acknowledgement.
-// 3. An idle object sends at once. A busy one pauses between writes, and batches what comes meanwhile.
-// 4. No message is stored. Only the shape of the tree is.
-// 5. A subscriber gets every reliable message or the frame `missed`: after a replay that does not cover its absence, when it
-//    reads too slowly, and when a call between objects has failed.
-// 6. An object that crashes may take messages with it, so after a crash it reports a loss to the whole tree. It recognizes a crash by its
-//    row, which says that it was active although it now has no sockets. An alarm wakes it, which is set while it has anything to pass
-//    on. An object without subscribers answers a call only after it has passed the call on, so its caller notices the crash.
+// 1. An object forwards a message once, and only after this object or another has verified its signature.
+// 2. A publisher receives its own message back as the acknowledgement.
+// 3. An idle object sends immediately. A busy one pauses between writes, and batches whatever arrives in the
+//    meantime.
+// 4. Messages are never written to storage. Only the shape of the tree is.
+// 5. A subscriber receives either every reliable message or a `missed` frame. That frame is sent when a replay
+//    does not cover the subscriber's absence, when the subscriber reads too slowly, and when a call between
+//    objects has failed.
+// 6. A crash may lose messages, so after a crash the object reports a loss to the whole tree. It detects the
+//    crash because its stored row says that it was active although it has no sockets. While it has anything to
+//    forward, it keeps an alarm set that restarts it. An object without subscribers instead delays its reply
+//    until it has forwarded the call, so that the caller notices the crash.
 
+import { NEVER } from '../../core/base/units.ts'
+import { PUBLISHER_KEYS_MAX } from '../limits.ts'
+import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { take } from '../../core/base/token-bucket.ts'
@@ -22,16 +29,16 @@ import {
   RELAYED_AGE_MAX_MS,
   RELAYED_AHEAD_MAX_MS,
   SMALL_TOPIC_BELOW,
-  SPEAKER_LIFETIME_MS,
+  PUBLISHER_KEY_LIFETIME_MS,
 } from '../limits.ts'
-import { rememberSpeaker, SPEAKER_BYTES, type Speaker, type TopicMessage, timeOf } from '../message.ts'
+import { PUBLISHER_KEY_BYTES, type PublisherKey, type TopicMessage, timeOf } from '../message.ts'
 import {
   ATTACHED_BYTES_MAX,
   CALL_PAUSE_MS,
   FRAME_COST,
   HIBERNATED_LOG_BYTES_MAX,
   LOSS_NOTICE_EVERY_MS,
-  NEW_SPEAKER_MS,
+  NEW_PUBLISHER_KEY_MS,
   type RelaySettings,
   SOCKET_RATE,
 } from './limits.ts'
@@ -40,7 +47,6 @@ import { Subscribers } from './subscribers.ts'
 import { hasDrifted, type StoredTree, type Tally, Tree } from './tree.ts'
 import type { Newcomer, Redirect, RelayCall, RelayEffect, RelayInput, Subscriber } from './types.ts'
 
-const NEVER = Number.POSITIVE_INFINITY
 
 export interface RelayOptions<Socket> {
   readonly node: string
@@ -48,21 +54,21 @@ export interface RelayOptions<Socket> {
   readonly settings: RelaySettings
   /** Returns the bytes that wait to be written to a socket. */
   readonly unreadBytes: (socket: Socket) => number
-  /** The sockets and the row from before hibernation. */
+  /** The sockets and the stored row that survived hibernation. */
   readonly subscribers?: Iterable<readonly [Socket, Subscriber]>
   readonly stored?: StoredTree | undefined
 }
 
-interface KnownSpeaker {
-  readonly speaker: Speaker
-  /** True after one of its messages went to the sockets. */
-  isHeard: boolean
+interface KnownPublisherKey {
+  readonly publisherKey: PublisherKey
+  /** True once a message under this key has been written to the sockets. */
+  isAnnounced: boolean
 }
 
 interface Queued {
   readonly message: TopicMessage
-  readonly known: KnownSpeaker
-  /** The object that sent it, and the regions that this object called itself. */
+  readonly known: KnownPublisherKey
+  /** The object that sent us the message, and the regions to which that object has already forwarded it. */
   readonly call: Pick<RelayCall, 'from' | 'regions'> | undefined
 }
 
@@ -71,28 +77,34 @@ const mustArrive = ({ hasLost, messages }: RelayCall) =>
 
 export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<Socket>> {
   readonly tree: Tree
-  /** Messages since the object woke. */
+  /** The number of messages relayed since the object woke. */
   messages = 0
   readonly #settings: RelaySettings
   readonly #subscribers: Subscribers<Socket>
   readonly #rate: FairRate
-  readonly #speakers = new Map<string, KnownSpeaker>()
+  readonly #publisherKeys = new BoundedMap<string, KnownPublisherKey>(PUBLISHER_KEYS_MAX)
   readonly #log = new ReplayLog(NEVER)
   /** The socket whose attachment carries the log, and whether that copy is out of date. */
-  #logKeeper: Socket | undefined
+  #logHolder: Socket | undefined
   #hasLogChanged = false
   /** Children that need our log. */
   readonly #newChildren = new Set<string>()
-  /** Objects that have lost messages and do not know it yet, each with the time of the next attempt to tell it. */
+  /**
+   * Objects that have not been told yet that they missed messages, each with the time of the next attempt to
+   * notify it.
+   */
   readonly #lossNotices = new Map<string, number>()
-  /** Unanswered calls whose failure would be a loss. */
+  /** The number of pending calls whose failure would lose messages. */
   #openCalls = 0
   #isActive: boolean
   #hasCrashed: boolean
   #queue: Queued[] = []
   #pausedUntilMs = 0
-  #toldSize: number | undefined
-  /** True if the last input asked for a message to be verified. The alarm is set then, so that it is stored before the acknowledgement leaves. */
+  #announcedSize: number | undefined
+  /**
+   * True if the last input triggered a message verification. The alarm is set that early so that it is stored
+   * before the acknowledgement is sent.
+   */
   #isVerifying = false
   #effects: RelayEffect<Socket>[] = []
 
@@ -103,14 +115,15 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#subscribers = new Subscribers(
       unreadBytes,
       (effect) => this.#effects.push(effect),
-      ({ speaker }) => {
-        this.#hasLogChanged ||= speaker !== undefined // Its speaker has to move to the attachment that carries the log.
+      ({ publisherKey }) => {
+        // The subscriber's publisher key must move to the attachment that holds the log.
+        this.#hasLogChanged ||= publisherKey !== undefined
       },
     )
     for (const [socket, subscriber] of subscribers) {
       this.#subscribers.add(socket, subscriber)
       this.#restore(subscriber)
-      if (subscriber.log !== undefined) this.#logKeeper = socket
+      if (subscriber.log !== undefined) this.#logHolder = socket
     }
     this.tree = new Tree(node, this.subscribers.size, settings.TOPIC_SOCKETS_MAX, stored)
     this.#isActive = stored?.isActive ?? false
@@ -134,21 +147,25 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     return this.#lossNotices.size > 0 ? Math.min(...this.#lossNotices.values()) : undefined
   }
 
-  /** Returns where a newcomer must go, or undefined if it may join here. Give `wake` after a redirect. */
+  /**
+   * Returns the node to redirect a new subscriber to, or undefined if it may join here. Dispatch `wake` after
+   * a redirect.
+   */
   place({ region, redirect }: Pick<Newcomer, 'region' | 'redirect'>, nowMs: number): Redirect | undefined {
     const { tree } = this
     const { TOPIC_SOCKETS_MAX, TOPIC_REGION_MIN } = this.#settings
-    const isFull = tree.own >= TOPIC_SOCKETS_MAX
-    // A cached node may be full or abandoned by now. Only the way from the root keeps the tree flat.
+    const isFull = tree.localSize >= TOPIC_SOCKETS_MAX
+    // A node from the Worker's cache may be full or abandoned by now. Starting again from the root keeps the
+    // tree shallow.
     if (tree.node !== ROOT && redirect === undefined)
-      return isFull || tree.own === 0 ? { node: ROOT } : undefined
+      return isFull || tree.localSize === 0 ? { node: ROOT } : undefined
     let node: string | undefined
     if (tree.node === ROOT && region !== '' && tree.size + 1 >= SMALL_TOPIC_BELOW) {
       const home = this.subscribers.values().next().value?.region || undefined
       const isCrowded = isFull || this.#subscribers.inRegion(region) + 1 >= TOPIC_REGION_MIN
       node = tree.regionFor(region, home, isCrowded)
     }
-    if (node === region && !tree.regions.includes(region)) this.#sendAway(region)
+    if (node === region && !tree.regions.includes(region)) this.#evict(region)
     if (isFull) node ??= tree.childWithRoom()
     if (node === undefined) return undefined
     if (tree.isEmpty(node)) this.#newChildren.add(node)
@@ -156,8 +173,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     return { node, outside: tree.tallyFor(node, nowMs).size }
   }
 
-  /** The subscribers of one region, or all, reconnect. Their next object replays what they miss. */
-  #sendAway(region?: string): void {
+  /**
+   * Makes the subscribers of one region, or all subscribers, reconnect. Their next object replays what they
+   * miss in between.
+   */
+  #evict(region?: string): void {
     for (const [socket, subscriber] of this.subscribers)
       if (region === undefined || subscriber.region === region) this.#subscribers.remove(socket, 'edge-busy')
   }
@@ -169,7 +189,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   receive(input: RelayInput<Socket>, nowMs: number): readonly RelayEffect<Socket>[] {
     const wasEmpty = this.tree.isEmpty()
-    // A socket that leaves has outlasted the object's memory, so that was hibernation.
+    // A close event means that a socket survived, so the object was hibernating and did not crash.
     if (this.#hasCrashed && input.kind !== 'leave') this.#lost(undefined, nowMs)
     this.#hasCrashed = false
     this.#handle(input, nowMs)
@@ -201,22 +221,25 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       case 'frame':
         return this.#frame(input.socket, input.frame, input.maySend, nowMs)
       case 'verified':
-        if (input.message === undefined) return this.#introduce(input.socket, input.speaker)
-        return this.#enqueue(input.message, this.#learn(input.speaker), undefined, nowMs)
+        if (input.message === undefined) return this.#introduce(input.socket, input.publisherKey)
+        return this.#enqueue(input.message, this.#learn(input.publisherKey), undefined, nowMs)
       case 'call':
         return this.#called(input.call, nowMs)
       case 'reply':
         if (mustArrive(input.call)) this.#openCalls--
         if (input.tally === undefined) return this.#callFailed(input.from, input.call, nowMs)
-        return this.tree.hear(input.from, input.tally, nowMs)
+        return this.tree.update(input.from, input.tally, nowMs)
     }
   }
 
-  /** The machine does not know a socket whose close event woke the object. */
+  /**
+   * If a close event woke the object, the socket is unknown here, so its state is recovered from the
+   * attachment.
+   */
   #leave(socket: Socket, attachment: Subscriber | undefined, nowMs: number): void {
     if (attachment === undefined || this.subscribers.has(socket)) return this.#subscribers.remove(socket)
     this.#restore(attachment)
-    this.#hasLogChanged ||= (attachment.log ?? attachment.speaker) !== undefined
+    this.#hasLogChanged ||= (attachment.log ?? attachment.publisherKey) !== undefined
     if (attachment.log !== undefined) this.#updateCompleteness(nowMs)
   }
 
@@ -226,70 +249,76 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#lossNotices.set(node, this.#lossNotices.get(node) ?? nowMs + LOSS_NOTICE_EVERY_MS)
   }
 
-  /** Every message passes the root, but a parent stops calling a child without subscribers. */
+  /** Every message passes through the root, but an empty child is bypassed, so its log stops being complete. */
   #updateCompleteness(nowMs: number): void {
     const isBypassed = this.tree.node !== ROOT && this.tree.isEmpty()
     this.#log.completeSinceMs = isBypassed ? NEVER : Math.min(this.#log.completeSinceMs, nowMs)
   }
 
-  #restore({ speaker, absentSpeakers = [], log }: Subscriber): void {
-    for (const each of [speaker ?? [], absentSpeakers].flat()) this.#learn(each).isHeard = true
+  #restore({ publisherKey, absentPublisherKeys = [], log }: Subscriber): void {
+    for (const each of [publisherKey ?? [], absentPublisherKeys].flat()) this.#learn(each).isAnnounced = true
     if (log !== undefined) this.#log.restore(log)
   }
 
-  /** Attachments outlast hibernation and are not billed. An object that is pausing cannot hibernate, so it need not save. */
+  /**
+   * Saves the log on a socket attachment, which survives hibernation and is free. An object with queued
+   * messages cannot hibernate, so it skips this.
+   */
   #saveLog(nowMs: number): void {
-    const isKept = this.#logKeeper !== undefined && this.subscribers.has(this.#logKeeper)
+    const isKept = this.#logHolder !== undefined && this.subscribers.has(this.#logHolder)
     if (isKept && !this.#hasLogChanged) return
-    const socket = isKept ? this.#logKeeper : this.subscribers.keys().next().value
+    const socket = isKept ? this.#logHolder : this.subscribers.keys().next().value
     if (socket === undefined) return
     const subscriber = this.subscribers.get(socket) as Subscriber
     subscriber.log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
-    const usedBytes = subscriber.log.bytes.length + (subscriber.speaker?.bytes.length ?? 0)
-    subscriber.absentSpeakers = this.#absentSpeakers(ATTACHED_BYTES_MAX - usedBytes, nowMs)
-    this.#logKeeper = socket
+    const usedBytes = subscriber.log.bytes.length + (subscriber.publisherKey?.bytes.length ?? 0)
+    subscriber.absentPublisherKeys = this.#absentPublisherKeys(ATTACHED_BYTES_MAX - usedBytes, nowMs)
+    this.#logHolder = socket
     this.#hasLogChanged = false
     this.#effects.push({ kind: 'save', socket, subscriber })
   }
 
-  /** Returns the speakers of the newest messages that hibernation would otherwise lose. Nobody could verify a replay without them. */
-  #absentSpeakers(bytesMax: number, nowMs: number): Speaker[] {
+  /**
+   * Returns the keys of recent publishers that have no socket here. Hibernation would otherwise lose them,
+   * and subscribers could not verify a replay.
+   */
+  #absentPublisherKeys(bytesMax: number, nowMs: number): PublisherKey[] {
     const absent = new Set(
       this.#log
         .since(0, nowMs)
         .map(({ session }) => session)
         .reverse(),
     )
-    for (const { speaker } of this.subscribers.values()) absent.delete(speaker?.session ?? '')
-    const speakers = [...absent].flatMap((session) => this.#speakers.get(session)?.speaker ?? [])
+    for (const { publisherKey } of this.subscribers.values()) absent.delete(publisherKey?.session ?? '')
+    const publisherKeys = [...absent].flatMap((session) => this.#publisherKeys.get(session)?.publisherKey ?? [])
     let freeBytes = bytesMax
-    return speakers.filter(({ bytes }) => {
+    return publisherKeys.filter(({ bytes }) => {
       freeBytes -= bytes.length
       return freeBytes >= 0
     })
   }
 
   #countSockets(): void {
-    this.tree.own = this.subscribers.size
+    this.tree.localSize = this.subscribers.size
   }
 
   #frame(socket: Socket, frame: TopicFrame, maySend: boolean, nowMs: number): void {
     const subscriber = this.subscribers.get(socket)
     if (subscriber === undefined) return
-    // Not saved: the bucket is full again before the object can sleep.
+    // The token bucket is not saved, because it refills before the object can hibernate.
     const paid = take(subscriber.paidUntilMs, SOCKET_RATE, this.#costOf(frame), nowMs)
     if (!paid.ok) return this.#subscribers.remove(socket, 'flooding')
     subscriber.paidUntilMs = paid.paidUntilMs
     switch (frame.kind) {
       case 'message':
         return this.#publish(socket, subscriber, frame.message, maySend, nowMs)
-      case 'speaker':
-        if (!maySend && frame.speaker.peer === subscriber.peer) return
-        if (this.#isVerified(frame.speaker)) return this.#introduce(socket, frame.speaker)
-        return void this.#effects.push({ kind: 'verify', socket, speaker: frame.speaker })
-      case 'wantSpeaker': {
-        const speaker = this.#speakers.get(frame.session)?.speaker
-        return speaker && this.#subscribers.write(socket, [{ kind: 'speaker', speaker }])
+      case 'publisherKey':
+        if (!maySend && frame.publisherKey.peer === subscriber.peer) return
+        if (this.#isVerified(frame.publisherKey)) return this.#introduce(socket, frame.publisherKey)
+        return void this.#effects.push({ kind: 'verify', socket, publisherKey: frame.publisherKey })
+      case 'wantPublisherKey': {
+        const publisherKey = this.#publisherKeys.get(frame.session)?.publisherKey
+        return publisherKey && this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
       }
       case 'wantGroups':
         return this.#sendGroups(socket, subscriber)
@@ -300,18 +329,21 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
   }
 
-  #isVerified({ session, bytes }: Speaker): boolean {
-    const known = this.#speakers.get(session)
-    return known !== undefined && equalBytes(known.speaker.bytes, bytes)
+  #isVerified({ session, bytes }: PublisherKey): boolean {
+    const known = this.#publisherKeys.get(session)
+    return known !== undefined && equalBytes(known.publisherKey.bytes, bytes)
   }
 
   #costOf(frame: TopicFrame): number {
     if (frame.kind === 'message') return costOf(frame.message)
-    if (frame.kind === 'speaker' && !this.#isVerified(frame.speaker)) return FRAME_COST.newSpeaker
+    if (frame.kind === 'publisherKey' && !this.#isVerified(frame.publisherKey)) return FRAME_COST.newPublisherKey
     return FRAME_COST[frame.kind as keyof typeof FRAME_COST] ?? FRAME_COST.other
   }
 
-  /** The message may be a neighbour's, whose own relay did not take it. A subscriber that may only listen can hand that over too. */
+  /**
+   * Handles a published message. A subscriber may also submit a neighbour's message that did not reach a
+   * relay, even with read-only access.
+   */
   #publish(
     socket: Socket,
     subscriber: Subscriber,
@@ -322,62 +354,64 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const { id, session } = message
     const refuse = (reason: RefusalReason, retryAfterMs = 0) =>
       this.#subscribers.write(socket, [{ kind: 'refused', id, reason, retryAfterMs }])
-    const known = this.#speakers.get(session)
-    if (!maySend && (known?.speaker.peer ?? subscriber.peer) === subscriber.peer) return refuse('not-allowed')
+    const known = this.#publisherKeys.get(session)
+    if (!maySend && (known?.publisherKey.peer ?? subscriber.peer) === subscriber.peer) return refuse('not-allowed')
     if (this.#log.has(id)) return this.#subscribers.write(socket, [{ kind: 'have', ids: [id] }])
-    // The time comes first, because a closed edge does not accept the speaker of a publisher whose clock is ahead.
+    // Check the time first, because a closed edge never accepts the key of a publisher whose clock is ahead.
     const timeMs = timeOf(id, nowMs)
     if (timeMs < nowMs - RELAYED_AGE_MAX_MS || timeMs > nowMs + RELAYED_AHEAD_MAX_MS) return refuse('stale')
-    if (known === undefined) return this.#subscribers.write(socket, [{ kind: 'wantSpeaker', session }])
-    const { speaker, isHeard } = known
-    const lifeMs = speaker.expiresAtMs - timeMs
-    if (lifeMs < 0 || lifeMs > SPEAKER_LIFETIME_MS) return refuse('stale')
-    // A neighbour's flood must not make the subscriber that hands it over look busy.
-    const sender = speaker.peer === subscriber.peer ? subscriber.address : `${subscriber.address} for others`
-    const waitMs = this.#rate.take(sender, costOf(message) + (isHeard ? 0 : costOf(speaker)), nowMs)
+    if (known === undefined) return this.#subscribers.write(socket, [{ kind: 'wantPublisherKey', session }])
+    const { publisherKey, isAnnounced } = known
+    const lifeMs = publisherKey.expiresAtMs - timeMs
+    if (lifeMs < 0 || lifeMs > PUBLISHER_KEY_LIFETIME_MS) return refuse('stale')
+    // Forwarded messages have a separate rate limit, so that they cannot use up the subscriber's own.
+    const sender = publisherKey.peer === subscriber.peer ? subscriber.address : `${subscriber.address} for others`
+    const waitMs = this.#rate.take(sender, costOf(message) + (isAnnounced ? 0 : costOf(publisherKey)), nowMs)
     if (waitMs > 0) return refuse('rate-limited', waitMs)
-    this.#effects.push({ kind: 'verify', socket, speaker, message })
+    this.#effects.push({ kind: 'verify', socket, publisherKey, message })
   }
 
-  #introduce(socket: Socket, speaker: Speaker): void {
-    const isHeard = this.#speakers.get(speaker.session)?.isHeard ?? false
-    rememberSpeaker(this.#speakers, speaker.session, { speaker, isHeard })
+  #introduce(socket: Socket, publisherKey: PublisherKey): void {
+    const isAnnounced = this.#publisherKeys.get(publisherKey.session)?.isAnnounced ?? false
+    this.#publisherKeys.set(publisherKey.session, { publisherKey, isAnnounced })
     const subscriber = this.subscribers.get(socket)
-    if (subscriber?.peer !== speaker.peer) return
-    subscriber.speaker = speaker
-    // The new speaker needs room on the attachment, and may replace one that the log still needs.
-    subscriber.absentSpeakers = []
+    if (subscriber?.peer !== publisherKey.peer) return
+    subscriber.publisherKey = publisherKey
+    // The new publisher key needs room on the attachment, and may replace one that the log still needs.
+    subscriber.absentPublisherKeys = []
     this.#hasLogChanged = true
-    // The publisher shows the edge's signature to neighbours that ask for its speaker.
-    if (speaker.bytes.length > SPEAKER_BYTES) this.#subscribers.write(socket, [{ kind: 'speaker', speaker }])
+    // Return the endorsed key, so that the publisher can present it to neighbours that request it.
+    if (publisherKey.bytes.length > PUBLISHER_KEY_BYTES) this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
     this.#effects.push({ kind: 'save', socket, subscriber })
   }
 
-  #learn(speaker: Speaker): KnownSpeaker {
-    const known = this.#speakers.get(speaker.session) ?? { speaker, isHeard: false }
-    rememberSpeaker(this.#speakers, speaker.session, known)
+  #learn(publisherKey: PublisherKey): KnownPublisherKey {
+    const known = this.#publisherKeys.get(publisherKey.session) ?? { publisherKey, isAnnounced: false }
+    this.#publisherKeys.set(publisherKey.session, known)
     return known
   }
 
   #called(call: RelayCall, nowMs: number): void {
-    this.tree.hear(call.from, call, nowMs)
-    if (call.mustMerge && this.tree.objects === 1) this.#sendAway()
-    const speakers = new Map(call.speakers.map((speaker) => [speaker.session, this.#learn(speaker)]))
+    this.tree.update(call.from, call, nowMs)
+    if (call.mustMerge && this.tree.objects === 1) this.#evict()
+    const publisherKeys = new Map(call.publisherKeys.map((publisherKey) => [publisherKey.session, this.#learn(publisherKey)]))
     if (call.hasLost) this.#lost(call, nowMs)
     for (const message of call.messages) {
-      // The caller may have timed out while we were passing this on. It will not wait for that a second time.
+      // A duplicate means that the caller timed out and retried. It will not retry again, so we must detect a
+      // crash ourselves.
       this.#isActive ||= this.#log.has(message.id)
       this.#rate.count(costOf(message), nowMs)
-      this.#enqueue(message, speakers.get(message.session) as KnownSpeaker, call, nowMs)
+      this.#enqueue(message, publisherKeys.get(message.session) as KnownPublisherKey, call, nowMs)
     }
-    // The log comes last. It contains the messages of this call, which would otherwise count as duplicates.
+    // Restore the log last, because it contains this call's messages, which would otherwise count as
+    // duplicates.
     if (call.log === undefined) return
     if (this.tree.isEmpty()) this.#log.completeSinceMs = NEVER
     this.#log.restore(call.log)
     this.#hasLogChanged = true
   }
 
-  /** Tells everyone who would have got the lost messages through this object. */
+  /** Notifies every subscriber and object that would have received the lost messages through this object. */
   #lost(call: RelayCall | undefined, nowMs: number): void {
     this.#log.completeSinceMs = Math.max(this.#log.completeSinceMs, nowMs)
     this.#hasLogChanged = true
@@ -385,7 +419,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     for (const node of this.tree.nextHops(call?.from, call?.regions ?? [])) this.#lossNotices.set(node, nowMs)
   }
 
-  #enqueue(message: TopicMessage, known: KnownSpeaker, call: Queued['call'], nowMs: number): void {
+  #enqueue(message: TopicMessage, known: KnownPublisherKey, call: Queued['call'], nowMs: number): void {
     if (this.#log.has(message.id)) return
     this.#log.add(message, nowMs)
     this.#hasLogChanged ||= message.isReliable
@@ -400,15 +434,15 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const calls = this.#callOthers(queue, cause, nowMs)
     const frames: TopicFrame[] = []
     const { size } = this.tree
-    const isSizeDue = queue.length > 0 ? size !== this.#toldSize : hasDrifted(size, this.#toldSize)
-    if (isSizeDue || (size !== this.#toldSize && size <= SMALL_TOPIC_BELOW)) {
+    const isSizeDue = queue.length > 0 ? size !== this.#announcedSize : hasDrifted(size, this.#announcedSize)
+    if (isSizeDue || (size !== this.#announcedSize && size <= SMALL_TOPIC_BELOW)) {
       frames.push({ kind: 'size', size })
-      this.#toldSize = size
+      this.#announcedSize = size
     }
     for (const { message, known } of queue) {
-      const isNew = known.speaker.expiresAtMs - SPEAKER_LIFETIME_MS > nowMs - NEW_SPEAKER_MS
-      if (isNew && !known.isHeard) frames.push({ kind: 'speaker', speaker: known.speaker })
-      known.isHeard = true
+      const isNew = known.publisherKey.expiresAtMs - PUBLISHER_KEY_LIFETIME_MS > nowMs - NEW_PUBLISHER_KEY_MS
+      if (isNew && !known.isAnnounced) frames.push({ kind: 'publisherKey', publisherKey: known.publisherKey })
+      known.isAnnounced = true
       frames.push({ kind: 'message', message })
     }
     if (frames.length > 0) this.#subscribers.writeAll(frames)
@@ -423,7 +457,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     for (const queued of queue)
       for (const node of this.tree.nextHops(queued.call?.from, queued.call?.regions ?? []))
         batches.get(node)?.push(queued) ?? batches.set(node, [queued])
-    // A caller gets its count in the reply. After a failed call, only a later event may repeat it.
+    // The caller receives our count in the reply. After a failed call, wait for a later event before sending
+    // counts again.
     const hasFailed = cause.kind === 'reply' && cause.tally === undefined
     for (const node of hasFailed ? [] : this.tree.outdated(nowMs))
       if (!batches.has(node) && (cause.kind !== 'call' || cause.call.from !== node)) batches.set(node, [])
@@ -434,15 +469,15 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       const messages = batch.map(({ message }) => message)
       const log = this.#newChildren.delete(to) ? this.#log.snapshot(nowMs) : undefined
       const needed = log === undefined ? [] : this.#log.since(0, nowMs)
-      const speakers = new Set([
-        ...needed.flatMap(({ session }) => this.#speakers.get(session)?.speaker ?? []),
-        ...batch.map(({ known }) => known.speaker),
+      const publisherKeys = new Set([
+        ...needed.flatMap(({ session }) => this.#publisherKeys.get(session)?.publisherKey ?? []),
+        ...batch.map(({ known }) => known.publisherKey),
       ])
       const call = {
         ...this.tree.tallyFor(to, nowMs),
         from: this.tree.node,
         messages,
-        speakers: [...speakers],
+        publisherKeys: [...publisherKeys],
         mustMerge: messages.length > 0 && to === this.tree.childToMerge(nowMs),
         hasLost: this.#lossNotices.delete(to),
         log,

@@ -1,8 +1,8 @@
 // The recent messages of a relay object, for subscribers that reconnect. The log also knows since when it is complete, so
 // that the object can tell a subscriber whether a replay covers its whole absence.
 //
-// The log lives in memory, because a storage write for each message would cost more than relaying it. It outlives that memory
-// as a snapshot: a small one on a socket's attachment survives hibernation, and a full one starts off a new child object.
+// The log lives in memory, because a storage write for each message would cost more than relaying it. It is persisted only
+// as a snapshot: a small one on a socket's attachment survives hibernation, and a full one seeds a new child object.
 
 import { Reader, Writer } from '../../core/base/bytes.ts'
 import { REPLAY_MS } from '../limits.ts'
@@ -11,7 +11,7 @@ import { REPLAY_MAX } from './limits.ts'
 
 export interface LogSnapshot {
   readonly completeSinceMs: number
-  /** For each message: arrival time 8, length 2, message. */
+  /** For each message: its arrival time (8 bytes), its length (2 bytes) and the message itself. */
   readonly bytes: Uint8Array
 }
 
@@ -25,7 +25,7 @@ const ENTRY_HEADER_BYTES = 10
 export class ReplayLog {
   /** The log holds every reliable message that has passed since this time. Infinity while messages may bypass the object. */
   completeSinceMs: number
-  /** By message id, the oldest first. */
+  /** Keyed by message id, oldest first. */
   readonly #entries = new Map<string, Entry>()
   #bytes = 0
 

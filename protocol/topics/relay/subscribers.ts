@@ -1,18 +1,21 @@
-// The sockets of a relay object. A socket that reads slowly gets less, and then is closed.
 
 import type { RefusalCode } from '../../core/wire/frame-registry.ts'
 import type { TopicFrame } from '../frames.ts'
 import { UNREAD_BYTES } from './limits.ts'
 import type { RelayEffect, Subscriber } from './types.ts'
 
-/** The object checks the unread bytes of all sockets each time it has written this much. */
+/** The object checks every socket's send buffer each time it has written this many bytes. */
 const CHECK_EVERY_BYTES = 2 ** 15
-/** About the size of a frame without message or speaker. */
+/** The approximate size of a frame that holds neither a message nor a publisher key. */
 const SMALL_FRAME_BYTES = 16
 
+/**
+ * The sockets of a relay object. A slow reader first loses its low-priority messages, and is eventually
+ * disconnected.
+ */
 export class Subscribers<Socket> {
   readonly all = new Map<Socket, Subscriber>()
-  readonly #byTab = new Map<string, Socket>()
+  readonly #byConnection = new Map<string, Socket>()
   readonly #byRegion = new Map<string, number>()
   readonly #slow = new Set<Socket>()
   readonly #unreadBytes: (socket: Socket) => number
@@ -34,12 +37,12 @@ export class Subscribers<Socket> {
     return this.#byRegion.get(region) ?? 0
   }
 
-  /** Replaces an older socket of the same tab. */
+  /** Replaces any older socket with the same connection id. */
   add(socket: Socket, subscriber: Subscriber): void {
-    const older = this.#byTab.get(subscriber.tab)
+    const older = this.#byConnection.get(subscriber.connectionId)
     if (older !== undefined) this.remove(older, 'superseded')
     this.all.set(socket, subscriber)
-    this.#byTab.set(subscriber.tab, socket)
+    this.#byConnection.set(subscriber.connectionId, socket)
     this.#byRegion.set(subscriber.region, this.inRegion(subscriber.region) + 1)
   }
 
@@ -48,7 +51,7 @@ export class Subscribers<Socket> {
     if (subscriber === undefined) return
     this.all.delete(socket)
     this.#slow.delete(socket)
-    this.#byTab.delete(subscriber.tab)
+    this.#byConnection.delete(subscriber.connectionId)
     this.#byRegion.set(subscriber.region, this.inRegion(subscriber.region) - 1)
     this.#onRemove(subscriber)
     if (code !== undefined) this.#emit({ kind: 'close', socket, code })
@@ -59,7 +62,10 @@ export class Subscribers<Socket> {
     if (this.all.has(socket) && frames.length > 0) this.#emit({ kind: 'write', sockets: [socket], frames })
   }
 
-  /** Slow readers get no `low` and no unreliable messages. They are told if that costs them a reliable one. */
+  /**
+   * Low-priority and unreliable messages are skipped for slow readers, who receive `missed` if a skipped
+   * message was reliable.
+   */
   writeAll(frames: readonly TopicFrame[]): void {
     const isDue = this.#uncheckedBytes >= CHECK_EVERY_BYTES
     for (const socket of isDue ? this.all.keys() : this.#slow) this.#check(socket)
@@ -91,7 +97,7 @@ function bytesOf(frames: readonly TopicFrame[]): number {
   let bytes = 0
   for (const frame of frames) {
     if (frame.kind === 'message') bytes += frame.message.bytes.length
-    else bytes += frame.kind === 'speaker' ? frame.speaker.bytes.length : SMALL_FRAME_BYTES
+    else bytes += frame.kind === 'publisherKey' ? frame.publisherKey.bytes.length : SMALL_FRAME_BYTES
   }
   return bytes
 }

@@ -9,7 +9,7 @@ import { parentOf, ROOT } from '../address.ts'
 import {
   BRANCHES_MAX,
   CHILD_FILL,
-  CHILD_KEPT_MS,
+  CHILD_RETENTION_MS,
   COUNT_DRIFT,
   COUNT_REPEAT_MS,
   MERGE_FILL,
@@ -21,7 +21,10 @@ export interface Tally {
   readonly size: number
   /** Objects at and below the sender. */
   readonly objects: number
-  /** From the root: all regions. From a region: those that it calls itself. */
+  /**
+   * From the root, this lists all regions. From a regional node, it lists the regions to which that node
+   * forwards directly.
+   */
   readonly regions: readonly string[]
 }
 
@@ -30,48 +33,51 @@ export interface StoredTree {
   readonly children: readonly (readonly [node: string, size: number, objects: number])[]
   readonly outside: number
   readonly regions: readonly string[]
-  /** The object has subscribers, or something to pass on for which no caller waits. */
+  /** True if the object has subscribers, or has messages to forward that no caller is waiting for. */
   readonly isActive: boolean
 }
 
 interface Child {
   size: number
   objects: number
-  keptUntilMs: number
+  retainedUntilMs: number
 }
 
-/** `before` is undefined if the object has slept, and forgot what it said. */
+/** `before` is undefined if the object has hibernated and forgotten what it last reported. */
 export function hasDrifted(now: number, before: number | undefined): boolean {
   return before === undefined || Math.abs(now - before) > before * COUNT_DRIFT
 }
 
 export class Tree {
   readonly node: string
-  /** Sockets of this object. */
-  own = 0
+  /** The number of subscribers connected to this object. */
+  localSize = 0
   /** Subscribers on the parent's side. */
   outside: number
   readonly #socketsMax: number
   readonly #parent: string | undefined
   readonly #children = new Map<string, Child>()
-  /** Of a region: the other regions, as the root last listed them. */
+  /** For a regional node, the other regions as the root last listed them. */
   #siblings: readonly string[]
-  /** What the parent and each child last heard from us. For a child it is the size of the whole topic. */
-  readonly #told = new Map<string, number>()
+  /**
+   * The count that we last reported to the parent and to each child. Children are told the size of the whole
+   * topic.
+   */
+  readonly #reported = new Map<string, number>()
   #repeatAtMs = 0
   #stored: StoredTree | undefined
 
-  constructor(node: string, own: number, socketsMax: number, stored?: StoredTree) {
+  constructor(node: string, localSize: number, socketsMax: number, stored?: StoredTree) {
     this.node = node
-    this.own = own
+    this.localSize = localSize
     this.#socketsMax = socketsMax
     this.#parent = parentOf(node)
     this.#stored = stored
     this.outside = stored?.outside ?? 0
     this.#siblings = stored?.regions ?? []
     for (const [child, size, objects] of stored?.children ?? [])
-      this.#children.set(child, { size, objects, keptUntilMs: 0 })
-    if (this.#parent !== undefined && stored === undefined) this.#told.set(this.#parent, 0)
+      this.#children.set(child, { size, objects, retainedUntilMs: 0 })
+    if (this.#parent !== undefined && stored === undefined) this.#reported.set(this.#parent, 0)
   }
 
   get size(): number {
@@ -89,12 +95,15 @@ export class Tree {
   }
 
   get #inside(): number {
-    let size = this.own
+    let size = this.localSize
     for (const child of this.#children.values()) size += child.size
     return size
   }
 
-  /** Returns the objects that get a message next. `from` is undefined for a message of our own sockets. */
+  /**
+   * Returns the objects to forward a message to. `from` is undefined if one of our own subscribers published
+   * it.
+   */
   nextHops(from: string | undefined, covered: readonly string[]): string[] {
     const isFromBelow = from === undefined || parentOf(from) === this.node
     const above = isFromBelow && this.#parent !== undefined ? [this.#parent, ...this.#siblings] : []
@@ -105,33 +114,33 @@ export class Tree {
   /** Returns the neighbours in the tree whose count is out of date. */
   outdated(nowMs: number): string[] {
     const { size } = this
-    const nodes = [...this.#children.keys()].filter((child) => hasDrifted(size, this.#told.get(child)))
+    const nodes = [...this.#children.keys()].filter((child) => hasDrifted(size, this.#reported.get(child)))
     if (this.#parent === undefined) return nodes
     const inside = this.#inside
     const isDue =
-      hasDrifted(inside, this.#told.get(this.#parent)) || (inside > 0 && nowMs >= this.#repeatAtMs)
+      hasDrifted(inside, this.#reported.get(this.#parent)) || (inside > 0 && nowMs >= this.#repeatAtMs)
     return isDue ? [this.#parent, ...nodes] : nodes
   }
 
   tallyFor(node: string, nowMs: number): Tally {
     const child = this.#children.get(node)
     const isBelow = parentOf(node) === this.node
-    if (isBelow) this.#told.set(node, this.size)
+    if (isBelow) this.#reported.set(node, this.size)
     if (node === this.#parent) {
-      this.#told.set(node, this.#inside)
+      this.#reported.set(node, this.#inside)
       this.#repeatAtMs = nowMs + COUNT_REPEAT_MS
     }
     const size = isBelow ? this.size - (child?.size ?? 0) : this.#inside
     return { size, objects: this.objects, regions: this.regions }
   }
 
-  hear(node: string, { size, objects, regions }: Tally, nowMs: number): void {
+  update(node: string, { size, objects, regions }: Tally, nowMs: number): void {
     if (node === this.#parent) {
       this.outside = size
       if (isRegion(this.node)) this.#siblings = regions.filter((region) => region !== this.node)
     } else if (parentOf(node) === this.node) {
-      const keptUntilMs = this.#children.get(node)?.keptUntilMs ?? 0
-      if (size > 0 || nowMs < keptUntilMs) this.#children.set(node, { size, objects, keptUntilMs })
+      const retainedUntilMs = this.#children.get(node)?.retainedUntilMs ?? 0
+      if (size > 0 || nowMs < retainedUntilMs) this.#children.set(node, { size, objects, retainedUntilMs })
       else this.#children.delete(node)
     }
   }
@@ -141,7 +150,10 @@ export class Tree {
     if (node === this.#parent) this.#repeatAtMs = 0
   }
 
-  /** For the root. Returns the region that takes a newcomer, or undefined if the newcomer stays in the root's part. */
+  /**
+   * Used by the root. Returns the regional node for a new subscriber, or undefined if the subscriber stays in
+   * the root's own subtree.
+   */
   regionFor(region: Region, home: Region | undefined, isCrowded: boolean): string | undefined {
     if (this.#children.has(region)) return region
     if (region === home || !isCrowded) return undefined
@@ -156,7 +168,7 @@ export class Tree {
   /** Returns the first child with room. Each level is filled before the next, so the tree stays flat. */
   childWithRoom(): string {
     const names = Array.from({ length: BRANCHES_MAX }, (_, i) => `${this.node}.${i + 1}`)
-    // A child that exists comes first. A new one cannot replay what a subscriber missed while it moved.
+    // Prefer existing children, because a new one cannot replay what a subscriber missed while reconnecting.
     names.sort((a, b) => Number(this.#children.has(b)) - Number(this.#children.has(a)))
     for (let objects = 1; ; objects = objects * BRANCHES_MAX + 1) {
       const room = objects * Math.floor(this.#socketsMax * CHILD_FILL)
@@ -165,24 +177,32 @@ export class Tree {
     }
   }
 
-  /** Returns a child whose subscribers fit here. Each object costs a request for each message, so it should not stay for a few. */
+  /**
+   * Returns a child whose subscribers would fit here. Every object costs one request per message, so nearly
+   * empty ones are merged.
+   */
   childToMerge(nowMs: number): string | undefined {
-    for (const [node, { size, objects, keptUntilMs }] of this.#children) {
-      const fits = objects === 1 && this.own + size <= this.#socketsMax * MERGE_FILL
-      if (fits && !isRegion(node) && nowMs >= keptUntilMs) return node
+    for (const [node, { size, objects, retainedUntilMs }] of this.#children) {
+      const fits = objects === 1 && this.localSize + size <= this.#socketsMax * MERGE_FILL
+      if (fits && !isRegion(node) && nowMs >= retainedUntilMs) return node
     }
     return undefined
   }
 
-  /** Returns true if nobody subscribes at or below this object, or this child of it. Messages may then bypass it. */
+  /**
+   * Returns true if the given node and its descendants have no subscribers, in which case messages may bypass
+   * it.
+   */
   isEmpty(node = this.node): boolean {
     return (node === this.node ? this.#inside : (this.#children.get(node)?.size ?? 0)) === 0
   }
 
-  /** Counts a newcomer that we send to a child, so that messages go there at once. */
+  /**
+   * Counts a subscriber that we are redirecting to a child, so that messages are forwarded there immediately.
+   */
   expect(node: string, nowMs: number): void {
     const { size = 0, objects = 1 } = this.#children.get(node) ?? {}
-    this.#children.set(node, { size: size + 1, objects, keptUntilMs: nowMs + CHILD_KEPT_MS })
+    this.#children.set(node, { size: size + 1, objects, retainedUntilMs: nowMs + CHILD_RETENTION_MS })
   }
 
   /** Returns the row to store if the stored one is out of date. `stored` is undefined if the row can be deleted. */

@@ -1,21 +1,22 @@
-// The inputs and effects of the relay machine.
 
 import type { Region } from '../../core/edge/regions.ts'
 import type { RefusalCode } from '../../core/wire/frame-registry.ts'
 import type { TopicFrame } from '../frames.ts'
-import type { Speaker, TopicMessage } from '../message.ts'
+import type { PublisherKey, TopicMessage } from '../message.ts'
 import type { LogSnapshot } from './replay-log.ts'
 import type { StoredTree, Tally } from './tree.ts'
 
 /** A subscriber that the Worker has admitted. */
 export interface Newcomer {
   readonly peer: string
-  /** Its connection id. */
-  readonly tab: string
+  readonly connectionId: string
   readonly region: Region | ''
-  /** The pass that the Worker gave it just now, or nothing. */
+  /** The pass that the Worker has just issued to this subscriber, or an empty string. */
   readonly pass: string
-  /** Set after a redirect. Without it, an object other than the root was found in the Worker's cache. */
+  /**
+   * Set after a redirect. If it is absent at a node other than the root, the Worker took that node from its
+   * cache.
+   */
   readonly redirect?: Redirect | undefined
 }
 
@@ -28,31 +29,37 @@ export interface Redirect {
 /** The attachment of a socket. */
 export interface Subscriber {
   readonly peer: string
-  readonly tab: string
+  readonly connectionId: string
   readonly region: Region | ''
-  /** A keyed hash of its address, or its peer id where addresses are not limited. */
+  /** A keyed hash of the subscriber's IP address, or its peer id if per-address limits are off. */
   readonly address: string
   readonly joinedAtMs: number
   paidUntilMs: number
-  /** Its own verified speaker, so that the object knows it after hibernation. */
-  speaker?: Speaker
+  /** The subscriber's verified publisher key, saved here so that it survives hibernation. */
+  publisherKey?: PublisherKey
   /** One socket of each object carries the newest part of the replay log through hibernation. */
   log?: LogSnapshot
-  /** The same socket carries speakers of the log whose publishers have no socket here, as far as there is room. */
-  absentSpeakers?: readonly Speaker[]
+  /** The same socket also holds the keys of logged publishers that have no socket here, as far as they fit. */
+  absentPublisherKeys?: readonly PublisherKey[]
 }
 
 /** A call from one relay object to another. */
 export interface RelayCall extends Tally {
   readonly from: string
   readonly messages: readonly TopicMessage[]
-  /** The speakers of these messages. Objects forget speakers when they sleep, and store none. */
-  readonly speakers: readonly Speaker[]
+  /**
+   * The publisher keys of these messages. They are always included, because the receiver may have lost its
+   * cache by hibernating.
+   */
+  readonly publisherKeys: readonly PublisherKey[]
   /** The caller has room for all subscribers of this child. */
   readonly mustMerge?: boolean
-  /** For a child that gets its first subscriber, who may be reconnecting: the caller's replay log. */
+  /**
+   * The caller's replay log. It is sent to a child that is getting its first subscriber, who may be
+   * reconnecting.
+   */
   readonly log?: LogSnapshot | undefined
-  /** Earlier messages did not reach the called object, nor those that it passes messages on to. */
+  /** True if earlier messages failed to reach the called object, and therefore the objects behind it. */
   readonly hasLost?: boolean
 }
 
@@ -65,11 +72,14 @@ export type RelayInput<Socket> =
     }
   | { readonly kind: 'leave'; readonly socket: Socket; readonly attachment?: Subscriber }
   | { readonly kind: 'frame'; readonly socket: Socket; readonly frame: TopicFrame; readonly maySend: boolean }
-  /** Answers `verify`. The host gives no further frame of that socket before it. */
+  /**
+   * The result of a `verify` effect. The host must hold back that socket's later frames until it has
+   * dispatched this.
+   */
   | {
       readonly kind: 'verified'
       readonly socket: Socket
-      readonly speaker: Speaker
+      readonly publisherKey: PublisherKey
       readonly message?: TopicMessage | undefined
     }
   | { readonly kind: 'call'; readonly call: RelayCall }
@@ -84,11 +94,14 @@ export type RelayInput<Socket> =
 
 export type RelayEffect<Socket> =
   | { readonly kind: 'write'; readonly sockets: readonly Socket[]; readonly frames: readonly TopicFrame[] }
-  /** Verify the message, or else the speaker. Close the socket if it is forged. */
+  /**
+   * Verify `message`, or the publisher key if there is no message. Close the socket if the signature is
+   * invalid.
+   */
   | {
       readonly kind: 'verify'
       readonly socket: Socket
-      readonly speaker: Speaker
+      readonly publisherKey: PublisherKey
       readonly message?: TopicMessage
     }
   /** Send the subscriber two of `count` groups. */

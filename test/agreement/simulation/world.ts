@@ -179,7 +179,7 @@ export class World {
     if (effect.kind === 'send') return this.#sendAll(peer, machine, effect.to, effect.message)
     if (effect.kind === 'save') peer.record = effect.record
     else if (effect.kind === 'decided') this.decisions[effect.certificate.number - 1] ??= effect.certificate
-    else if (effect.kind === 'ask' && this.approves(peer, effect.vertex))
+    else if (effect.kind === 'requestApproval' && this.approves(peer, effect.vertex))
       this.queue.after(1, () => this.give(peer, { kind: 'approved', vertex: effect.vertex.id }))
     else if (
       effect.kind === 'vote' &&

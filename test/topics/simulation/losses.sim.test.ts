@@ -6,7 +6,7 @@ import { parentOf, ROOT } from '../../../protocol/topics/address.ts'
 import { REPLAY_MS } from '../../../protocol/topics/limits.ts'
 import type { SimPeer } from './peer.ts'
 import type { RelayObject } from './relay-tree.ts'
-import { warmSpeakers } from './scenarios.ts'
+import { warmPublisherKeys } from './scenarios.ts'
 import { SimTopic, type TopicSetup } from './topic.ts'
 
 const COMPLETE = { missed: 0, doubled: 0, told: 0, unconfirmed: 0 }
@@ -16,7 +16,7 @@ const RECOVERY_MS = 30_000
 /** Returns a topic without links, a publisher whose key is known, and another subscriber. */
 function topicOf(setup: Partial<TopicSetup> = {}) {
   const topic = new SimTopic({ size: 3, seed: 1, hasLinks: false, unconnectable: 0, ...setup })
-  const [ada] = warmSpeakers(topic, 1) as [SimPeer]
+  const [ada] = warmPublisherKeys(topic, 1) as [SimPeer]
   const bob = topic.all.find((peer) => peer !== ada) as SimPeer
   return { topic, ada, bob, root: topic.relays.objectOf(ROOT) }
 }
@@ -202,12 +202,12 @@ it.each([1, 2, 3, 4, 5, 6])('loses nothing silently under random faults, seed %i
   }
   const topic = new SimTopic(setup)
   const { draws, wheel } = topic
-  const speakers = warmSpeakers(topic, 3)
+  const publisherKeys = warmPublisherKeys(topic, 3)
   for (let step = 0; step < 40; step++) {
     const peer = draws.pick(topic.all)
     const object = draws.pick([...topic.relays.objects.values()])
     const laterMs = draws.pick([1_000, 20_000, 100_000])
-    topic.publish(draws.pick(speakers), { bodyBytes: draws.pick([100, 100, 20_000]) })
+    topic.publish(draws.pick(publisherKeys), { bodyBytes: draws.pick([100, 100, 20_000]) })
     wheel.run(draws.pick([1_000, 3_000, 12_000]))
     const fault = draws.below(5)
     if (fault === 0) object.restart()

@@ -10,9 +10,9 @@ import { GOSSIP_DEFAULTS } from '../../../protocol/topics/gossip/limits.ts'
 import { Gossip } from '../../../protocol/topics/gossip/machine.ts'
 import { type GossipEffect, type GossipInput, RELAY } from '../../../protocol/topics/gossip/types.ts'
 import { TOPIC_PING_MS } from '../../../protocol/topics/limits.ts'
-import { ID_BYTES, type Speaker, type TopicMessage } from '../../../protocol/topics/message.ts'
+import { ID_BYTES, type PublisherKey, type TopicMessage } from '../../../protocol/topics/message.ts'
 import { oneWayMs, type Place } from '../../sim/latency.ts'
-import { isForged, type ToyOptions, toyMessage, toyPeer, toySpeaker } from '../toy-messages.ts'
+import { isForged, type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from '../toy-messages.ts'
 import type { RelayClient, RelayObject, RelayTree } from './relay-tree.ts'
 import { type TimeWheel, WheelAlarm } from './time-wheel.ts'
 
@@ -69,7 +69,7 @@ export class SimPeer implements RelayClient {
   readonly #world: PeerWorld
   readonly #gossipAlarm: WheelAlarm
   readonly #topologyAlarm: WheelAlarm
-  #speaker: Speaker | undefined
+  #publisherKey: PublisherKey | undefined
   #lastTimeMs = 0
   #previousId: string | undefined
   #lineFreeAtMs = 0
@@ -106,19 +106,19 @@ export class SimPeer implements RelayClient {
   }
 
   /** Returns a new message of this peer, without sending it. */
-  sign(options?: ToyOptions): { speaker: Speaker; message: TopicMessage } {
+  sign(options?: ToyOptions): { publisherKey: PublisherKey; message: TopicMessage } {
     const { nowMs } = this.#world.wheel
-    this.#speaker ??= toySpeaker(this.number, nowMs)
+    this.#publisherKey ??= toyPublisherKey(this.number, nowMs)
     this.#lastTimeMs = Math.max(nowMs, this.#lastTimeMs + 1)
-    return { speaker: this.#speaker, message: toyMessage(this.#speaker, this.#lastTimeMs, options) }
+    return { publisherKey: this.#publisherKey, message: toyMessage(this.#publisherKey, this.#lastTimeMs, options) }
   }
 
   /** Returns the id of a new message, which names the last reliable one. `signed` is called before it is sent. */
   publish(options?: ToyOptions, signed?: (id: string) => void): string {
-    const { speaker, message } = this.sign({ previousId: this.#previousId, ...options })
+    const { publisherKey, message } = this.sign({ previousId: this.#previousId, ...options })
     if (message.isReliable) this.#previousId = message.id
     signed?.(message.id)
-    this.give({ kind: 'publish', speaker, message })
+    this.give({ kind: 'publish', publisherKey, message })
     return message.id
   }
 
@@ -241,9 +241,9 @@ export class SimPeer implements RelayClient {
 
 const hasBody = ([first]: readonly TopicFrame[]) => first !== undefined && 'message' in first
 
-/** Exact for the frames that count: messages, speakers and ids. */
+/** Exact for the frames that count: messages, publisher keys and ids. */
 function bytesOf(frame: TopicFrame): number {
   if ('ids' in frame) return 3 + frame.ids.length * ID_BYTES
   if ('message' in frame) return 3 + frame.message.bytes.length
-  return 3 + (frame.kind === 'speaker' ? frame.speaker.bytes.length : 8)
+  return 3 + (frame.kind === 'publisherKey' ? frame.publisherKey.bytes.length : 8)
 }

@@ -67,8 +67,8 @@ export class RelayTree {
       object = this.objectOf(next.node)
     }
     client.object = object
-    const { peer, name: tab, address } = client
-    const subscriber = { peer, tab, region, address, joinedAtMs: nowMs, paidUntilMs: 0 }
+    const { peer, name: connectionId, address } = client
+    const subscriber = { peer, connectionId, region, address, joinedAtMs: nowMs, paidUntilMs: 0 }
     object.write(
       [client],
       [{ kind: 'welcome', nowMs, node: object.machine.tree.node, edgeKey: new Uint8Array(), pass: '' }],

@@ -129,10 +129,10 @@ export class SimTopic implements PeerWorld {
     return from.publish(options, (id) => this.#published.set(id, { ...published, state: 'waiting' }))
   }
 
-  /** The speakers take turns, one message each second. */
-  talk(speakers: readonly SimPeer[], seconds: number, options?: ToyOptions): void {
+  /** The publisher keys take turns, one message each second. */
+  talk(publisherKeys: readonly SimPeer[], seconds: number, options?: ToyOptions): void {
     for (let i = 0; i < seconds; i++) {
-      this.publish(speakers[i % speakers.length] as SimPeer, options)
+      this.publish(publisherKeys[i % publisherKeys.length] as SimPeer, options)
       this.wheel.run(1_000)
     }
   }

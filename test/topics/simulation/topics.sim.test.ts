@@ -1,7 +1,7 @@
 // The real relay, gossip and topology machines with a few hundred subscribers. long-runs.ts has the large sizes.
 
 import { expect, it } from 'vitest'
-import { churn, edgeLost, hostile, meshOnly, silentRelays, warmSpeakers, withTree } from './scenarios.ts'
+import { churn, edgeLost, hostile, meshOnly, silentRelays, warmPublisherKeys, withTree } from './scenarios.ts'
 import { SimTopic } from './topic.ts'
 
 const seed = 1
@@ -53,9 +53,9 @@ it.each([1, 10])(
 
 it('small topic: messages take the links at once, so they do not wait for the relay', () => {
   const topic = new SimTopic({ size: 3, seed, unconnectable: 0 })
-  const speakers = warmSpeakers(topic, 1)
-  for (const peer of topic.all) peer.isRelaySilent = !speakers.includes(peer)
-  topic.talk(speakers, 5)
+  const publisherKeys = warmPublisherKeys(topic, 1)
+  for (const peer of topic.all) peer.isRelaySilent = !publisherKeys.includes(peer)
+  topic.talk(publisherKeys, 5)
   const { max, ...counts } = topic.report()
   expect(counts).toMatchObject({ ...CALM, expected: 10 })
   expect(max).toBeLessThan(500)
@@ -63,10 +63,10 @@ it('small topic: messages take the links at once, so they do not wait for the re
 
 it('small topic: a newcomer without links gets a message that was sent as it joined', () => {
   const topic = new SimTopic({ size: 3, seed, unconnectable: 0 })
-  const speakers = warmSpeakers(topic, 1)
+  const publisherKeys = warmPublisherKeys(topic, 1)
   topic.canLink = () => false
   topic.join()
-  topic.talk(speakers, 2)
+  topic.talk(publisherKeys, 2)
   expect(topic.report()).toMatchObject({ ...CALM, expected: 6 })
 })
 
@@ -78,10 +78,10 @@ it('silent dropper: is replaced although the relay brings everything, also by ph
       .map(({ name }) => ({ peer, name })),
   )
   expect(links.length).toBeGreaterThan(10)
-  const speakers = warmSpeakers(topic, 2)
+  const publisherKeys = warmPublisherKeys(topic, 2)
   // Two probes, and 30 s for the dropper to do better.
   for (let seconds = 0; seconds < 170; seconds += 10) {
-    topic.talk(speakers, 10)
+    topic.talk(publisherKeys, 10)
     links = links.filter(({ peer, name }) => peer.neighbours.has(name))
   }
   expect(links.length).toBe(0)
@@ -89,27 +89,27 @@ it('silent dropper: is replaced although the relay brings everything, also by ph
 
 it('unreachable object: the mesh repairs what its subscribers miss', () => {
   const topic = new SimTopic({ size: 60, seed })
-  const speakers = warmSpeakers(topic, 4)
+  const publisherKeys = warmPublisherKeys(topic, 4)
   for (const [node, object] of topic.relays.objects) object.isUnreachable = node !== ''
-  topic.talk(speakers, 4)
+  topic.talk(publisherKeys, 4)
   expect(topic.report()).toMatchObject(COMPLETE)
 })
 
 it('silent relay of a publisher: its neighbours hand the message to their relays, for subscribers without links', () => {
   const topic = new SimTopic({ size: 20, seed })
-  const speakers = warmSpeakers(topic, 1)
+  const publisherKeys = warmPublisherKeys(topic, 1)
   topic.canLink = () => false
   topic.join()
-  for (const speaker of speakers) speaker.isRelaySilent = true
-  topic.talk(speakers, 2)
+  for (const publisherKey of publisherKeys) publisherKey.isRelaySilent = true
+  topic.talk(publisherKeys, 2)
   expect(topic.report()).toMatchObject({ ...DELIVERED, expected: 40 })
 })
 
 it('relay restart: subscribers without links reconnect within 3 s, and get what they missed', () => {
   const topic = new SimTopic({ size: 60, seed, hasLinks: false })
-  const speakers = warmSpeakers(topic, 4)
+  const publisherKeys = warmPublisherKeys(topic, 4)
   for (const object of topic.relays.objects.values()) object.restart()
-  for (const speaker of speakers) topic.publish(speaker)
+  for (const publisherKey of publisherKeys) topic.publish(publisherKey)
   const result = topic.report()
   expect(result).toMatchObject(COMPLETE)
   expect(result.max).toBeLessThan(3_000)
@@ -117,12 +117,12 @@ it('relay restart: subscribers without links reconnect within 3 s, and get what 
 
 it('tree: merges its objects after most subscribers have left, and the others miss nothing', () => {
   const topic = new SimTopic({ size: 300, seed, hasLinks: false, relay: { TOPIC_SOCKETS_MAX: 20 } })
-  const speakers = warmSpeakers(topic, 2)
+  const publisherKeys = warmPublisherKeys(topic, 2)
   const objects = () => topic.relays.objectOf('').machine.tree.objects
-  for (const peer of topic.all) if (peer.number % 10 > 0 && !speakers.includes(peer)) topic.leave(peer)
+  for (const peer of topic.all) if (peer.number % 10 > 0 && !publisherKeys.includes(peer)) topic.leave(peer)
   topic.wheel.run(15_000)
   const before = objects()
-  topic.talk(speakers, 15)
+  topic.talk(publisherKeys, 15)
   expect(topic.report()).toMatchObject(CALM)
   expect(before).toBeGreaterThan(12)
   expect(objects()).toBeLessThanOrEqual(8)
@@ -130,11 +130,11 @@ it('tree: merges its objects after most subscribers have left, and the others mi
 
 it('tree: works after all objects slept, counts its subscribers, and leaves no row behind', () => {
   const topic = new SimTopic({ size: 200, seed, hasLinks: false, relay: { TOPIC_SOCKETS_MAX: 5 } })
-  const speakers = warmSpeakers(topic, 4)
+  const publisherKeys = warmPublisherKeys(topic, 4)
   const objects = [...topic.relays.objects]
   expect(Math.max(...objects.map(([node]) => node.split('.').length - 1))).toBe(2)
   for (const [, object] of objects) object.hibernate()
-  topic.talk(speakers, 4)
+  topic.talk(publisherKeys, 4)
   expect(topic.report()).toMatchObject(COMPLETE)
   expect(new Set(topic.all.map(({ size }) => size))).toEqual(new Set([200]))
   for (const peer of topic.all) {
