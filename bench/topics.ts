@@ -48,7 +48,11 @@ async function makePublisherKey(): Promise<SigningSession> {
   const { id: bytes, key } = await identityFromSeed(suite, randomBytes(32))
   const signatures = new TopicSignatures(subtle, suite, { network: 'default', name: 'news', tag: '' })
   // An older key, so that the relay does not send it to all.
-  return signatures.makePublisherKey({ bytes, key }, randomBytes(32), Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2)
+  return signatures.makePublisherKey(
+    { bytes, key },
+    randomBytes(32),
+    Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
+  )
 }
 
 /** Returns a function that sends one message after another, and resolves to the server's CPU µs for a delivery. */
@@ -64,7 +68,10 @@ async function audience(server: Server, size: number): Promise<() => Promise<num
     const flags = { priority: 'normal', isReliable: true, isCompressed: false } as const
     const costs: number[] = []
     for (let i = 0; i <= MESSAGES_PER_ROUND; i++) {
-      const message = await sign(messageHeader(publisherKey.session, Date.now(), flags), randomBytes(BODY_BYTES))
+      const message = await sign(
+        messageHeader(publisherKey.session, Date.now(), flags),
+        randomBytes(BODY_BYTES),
+      )
       const frames: TopicFrame[] = [
         ...(i === 0 ? [{ kind: 'publisherKey', publisherKey } as const] : []),
         { kind: 'message', message },

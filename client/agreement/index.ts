@@ -1,6 +1,5 @@
 // `waypost/agreement`: final decisions of the members of a room or a network, with proofs that verify offline.
 
-import { within } from '../core/index.ts'
 import { checkProof, passwordTag } from '../../protocol/agreement/crypto/signatures.ts'
 import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -16,11 +15,11 @@ import {
   openSuite,
   type Room,
   type Waypost,
+  within,
 } from '../core/index.ts'
 import type { Agreement, AgreementOptions, VerifiedDecision } from './api.ts'
-import { proposalOf } from './decisions.ts'
 import { OpenAgreement, type Place } from './open-agreement.ts'
-import { checkMembers, isPeerList, timeoutError } from './proposals.ts'
+import { checkMembers, isPeerList, proposalOf, timeoutError } from './proposals.ts'
 
 export type {
   Agreement,
@@ -82,12 +81,14 @@ export async function openAgreement<Value = unknown>(
   const agreement = new OpenAgreement(host, { ...place, tag, release }, options as AgreementOptions)
   open.set(name, agreement)
   try {
-const what = 'opening the agreement'
-const late = () => {
-const cause = agreement.edge.cause as Error | undefined
-return timeoutError(what, options, cause?.message ?? 'A long history needs a larger `timeoutMs`.')
-}
-return (await within(what, { ...options, closed: host.signal, late }, () => agreement.start())) as Agreement<Value>
+    const what = 'opening the agreement'
+    const late = () => {
+      const cause = agreement.edge.cause as Error | undefined
+      return timeoutError(what, options, cause?.message ?? 'A long history needs a larger `timeoutMs`.')
+    }
+    return (await within(what, { ...options, closed: host.signal, late }, () =>
+      agreement.start(),
+    )) as Agreement<Value>
   } catch (error) {
     await agreement.close()
     throw error

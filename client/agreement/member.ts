@@ -1,12 +1,10 @@
 // Hosts the member machine in a client. It verifies incoming messages, signs votes, and stores what it has
 // signed. Tasks run one at a time.
 
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import * as t from '../../protocol/core/base/codec.ts'
 import { checkMessage, signBallot, signersOf } from '../../protocol/agreement/crypto/signatures.ts'
 import { decodeMessage, encodeMessage } from '../../protocol/agreement/crypto/wire.ts'
 import { type Epoch, Ledger } from '../../protocol/agreement/ledger.ts'
-import { AGREEMENT_FRAME_BYTES_MAX, UNCHECKED_FRAMES_MAX } from '../../protocol/agreement/limits.ts'
+import { AGREEMENT_FRAME_BYTES_MAX } from '../../protocol/agreement/limits.ts'
 import { MemberMachine } from '../../protocol/agreement/member/machine.ts'
 import type { MemberEffect, MemberInput, VotingRecord } from '../../protocol/agreement/member/types.ts'
 import {
@@ -18,7 +16,8 @@ import {
   type Message,
   type Vertex,
 } from '../../protocol/agreement/types.ts'
-import { Reader, Writer } from '../../protocol/core/base/bytes.ts'
+import * as t from '../../protocol/core/base/codec.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import {
   type Alarm,
   type Endpoint,
@@ -28,6 +27,9 @@ import {
   setAlarm,
   storageBelow,
 } from '../core/index.ts'
+
+/** The most frames from one peer that may wait for verification in a client. Further frames are dropped. */
+const UNCHECKED_FRAMES_MAX = 64
 
 export type Report =
   | Extract<MemberEffect, { kind: 'requestApproval' | 'decided' | 'closed' | 'accuse' }>
@@ -186,15 +188,15 @@ export class Member {
   }
 
   #saveRecord({ number, round, voted = '', lock }: VotingRecord): Promise<void> {
-const record = { number, round, voted, lock: lock === undefined ? NO_BYTES : encodeMessage(lock) }
-return this.#storage.commit(new Map([['record', t.encode(RECORD, record)]]))
+    const record = { number, round, voted, lock: lock === undefined ? NO_BYTES : encodeMessage(lock) }
+    return this.#storage.commit(new Map([['record', t.encode(RECORD, record)]]))
   }
 
   async #loadRecord(): Promise<VotingRecord> {
     const bytes = await this.#storage.get('record')
     if (bytes === undefined) return { number: 0, round: 0 }
-const { number, round, voted, lock } = t.decode(RECORD, bytes)
-const certificate = lock.length > 0 ? await decodeMessage(this.#host.suite.hash, lock) : undefined
-return { number, round, voted: voted || undefined, lock: certificate as Certificate | undefined }
+    const { number, round, voted, lock } = t.decode(RECORD, bytes)
+    const certificate = lock.length > 0 ? await decodeMessage(this.#host.suite.hash, lock) : undefined
+    return { number, round, voted: voted || undefined, lock: certificate as Certificate | undefined }
   }
 }

@@ -2,15 +2,24 @@
 // through the public API.
 
 import { isSignedFor, roomHash, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
-import { decodeVertex, encodeMessage, idBytes, type Welcome } from '../../protocol/agreement/crypto/wire.ts'
+import {
+  decodeVertex,
+  EDGE_FRAME,
+  type EdgeFrame,
+  encodeMessage,
+  idBytes,
+  type Welcome,
+} from '../../protocol/agreement/crypto/wire.ts'
 import type { Ledger } from '../../protocol/agreement/ledger.ts'
+import { AGREEMENT_PING_MS } from '../../protocol/agreement/limits.ts'
 import { agreementObjectName, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import { EDGE, type Vertex } from '../../protocol/agreement/types.ts'
+import { tryDecode } from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { concat, SIZES } from '../../protocol/core/crypto/suite.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
-import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
+import { DENIED, FRAME, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
 import {
   type CallOptions,
   checkOptions,
@@ -20,10 +29,45 @@ import {
   Listeners,
 } from '../core/index.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision } from './api.ts'
-import { decisionOf } from './decisions.ts'
-import { edgeConnection } from './edge-connection.ts'
 import { Member, type Report } from './member.ts'
-import { checkMembers, checkProposal, Proposals } from './proposals.ts'
+import { checkMembers, checkProposal, decisionOf, Proposals } from './proposals.ts'
+
+interface EdgeListener {
+  received(frame: EdgeFrame): void
+  lost(): void
+  /** The socket has closed for good. No further calls follow. */
+  ended(error: WaypostError): void
+}
+
+/** Creates the reconnecting socket to the agreement's log at the edge. */
+export function edgeConnection(
+  host: FeatureHost,
+  room: string,
+  tag: string,
+  listener: EdgeListener,
+): FeatureSocket {
+  const path = `v1/agreements/${encodeURIComponent(room)}${tag && `?tag=${tag}`}`
+  const socket = host.createSocket({
+    path,
+    room,
+    received: (bytes) => {
+      // Reconnecting is pointless, because we would just resend the refused proposal.
+      if (bytes[0] === FRAME.refusal && bytes[1] === REFUSAL.quota) {
+        socket.close()
+        return listener.ended(
+          new WaypostError('quota', 'the edge cannot store the agreement, because a quota is used up'),
+        )
+      }
+      const frame = tryDecode(EDGE_FRAME, bytes)
+      if (frame === undefined) return // Other refusals are followed by a close with the same code.
+      if (frame.kind === 'welcome') socket.accepted(AGREEMENT_PING_MS, frame.pass)
+      listener.received(frame)
+    },
+    lost: () => listener.lost(),
+    ended: (error) => listener.ended(error),
+  })
+  return socket
+}
 
 /** The room in which the members meet. */
 export interface Place {
@@ -69,7 +113,9 @@ export class OpenAgreement {
     }
     this.edge = edgeConnection(host, place.name, place.tag, {
       received: (frame) =>
-        enqueue(() => (frame.kind === 'welcome' ? this.#welcomed(frame) : this.#receiveBatch(frame.messages))),
+        enqueue(() =>
+          frame.kind === 'welcome' ? this.#welcomed(frame) : this.#receiveBatch(frame.messages),
+        ),
       lost: () => enqueue(() => this.#setConnected(false)),
       ended: (error) => void this.close(error),
     })
@@ -97,7 +143,9 @@ export class OpenAgreement {
     const member = this.#parts?.member
     if (member === undefined || this.#state === 'closed') return
     const { epoch } = member.machine.ledger
-    const reached = this.#voters.filter((endpoint) => this.#isConnected || this.#host.links.of(endpoint)?.isReachable)
+    const reached = this.#voters.filter(
+      (endpoint) => this.#isConnected || this.#host.links.of(endpoint)?.isReachable,
+    )
     const present = [...new Set([this.#host.self.id, ...reached.map(({ id }) => id)])]
     const hasQuorum =
       present.filter((peer) => epoch.has(peer)).length >= epoch.quorum &&

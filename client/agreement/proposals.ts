@@ -1,26 +1,59 @@
 // The application's side of proposals: validates its proposals, waits for their decisions, and asks it to
 // approve those of other members.
 
-import { within } from '../core/index.ts'
-import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
-import { encodeValue, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
+import { encodeProof, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
+import { copyOfValue, encodeValue, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { isRuleKey, type Objection } from '../../protocol/agreement/ledger.ts'
 import {
-  KEY_BYTES_MAX,
   MEMBERS_MAX,
   openProposalsMax,
   RULE_VALUE_BYTES_MAX,
   VALUE_BYTES_MAX,
 } from '../../protocol/agreement/limits.ts'
-import type { Vertex } from '../../protocol/agreement/types.ts'
+import type { Certificate, Vertex } from '../../protocol/agreement/types.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { checkPeerId, isPeerId } from '../../protocol/core/identity/peer-id.ts'
-import { type CallOptions, type FeatureHost, Listeners } from '../core/index.ts'
-import type { AgreementOptions, Decision } from './api.ts'
-import { proposalOf } from './decisions.ts'
+import { type CallOptions, type FeatureHost, Listeners, within } from '../core/index.ts'
+import type { AgreementOptions, Decision, Proposal } from './api.ts'
 import type { Member } from './member.ts'
+
+const KEY_BYTES_MAX = 255
+
+export function proposalOf(vertex: Vertex): Proposal {
+  const { id, key, proposer, timeMs } = vertex
+  return { id, key, value: copyOfValue(vertex), proposer, time: new Date(timeMs) }
+}
+
+/**
+ * Converts a certificate into the application's view of a decision. `all` holds every certificate, ordered by
+ * number.
+ */
+export function decisionOf(
+  founding: Vertex,
+  all: readonly Certificate[],
+  certificate: Certificate,
+): Decision {
+  const { number, vertex } = certificate
+  const proofSince = (id: string) => {
+    const changes = all.filter((each) => each.number < number && each.vertex.key === 'members')
+    const at = changes.findIndex((each) => each.vertex.id === id)
+    if (at < 0 && id !== founding.id)
+      throw new RangeError(
+        'proofSince: expected the id of the agreement, or of an earlier `members` decision',
+      )
+    return encodeProof(changes[at]?.vertex ?? founding, [...changes.slice(at + 1), certificate])
+  }
+  return {
+    ...proposalOf(vertex),
+    number,
+    proofSince,
+    get proof() {
+      return proofSince(founding.id)
+    },
+  }
+}
 
 /** Validates a list of members, and returns it in canonical order. */
 export function checkMembers(what: string, members: readonly string[]): string[] {
@@ -107,18 +140,22 @@ export class Proposals {
     try {
       const vertex = await signVertex(suite.hash, self.key, draft)
       const objection = ledger.objection(vertex)
-const closed = this.#closing.signal
-closed.throwIfAborted()
-if (objection !== undefined) throw errorOf(objection, key)
+      const closed = this.#closing.signal
+      closed.throwIfAborted()
+      if (objection !== undefined) throw errorOf(objection, key)
       const decision = Promise.withResolvers<Decision>()
       id = vertex.id
       this.#waiting.set(id, decision)
-const what = `deciding '${key}'`
+      const what = `deciding '${key}'`
       const hint = 'Too few members are online or have approved the proposal. It may still become final.'
-      return await within(what, { ...callOptions, closed, late: () => timeoutError(what, callOptions, hint) }, () => {
-this.#member.dispatch({ kind: 'propose', vertex })
-return decision.promise
-})
+      return await within(
+        what,
+        { ...callOptions, closed, late: () => timeoutError(what, callOptions, hint) },
+        () => {
+          this.#member.dispatch({ kind: 'propose', vertex })
+          return decision.promise
+        },
+      )
     } finally {
       this.#count--
       this.#waiting.delete(id)

@@ -1,18 +1,13 @@
 // Implements `compute.save` and `compute.load`. Checkpoints are stored in the DHT and replicated to other
 // peers in the room.
 
-import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
 import type { Vector } from '../../protocol/compute/averaging/types.ts'
-import {
-  CHECKPOINT_BYTES_MAX,
-  CHECKPOINT_COPIES,
-  CHECKPOINTS_BYTES_MAX,
-  REPLICATION_TIMEOUT_MS,
-} from '../../protocol/compute/limits.ts'
 import { equalBytes, utf8, Writer } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { MIB } from '../../protocol/core/base/units.ts'
 import { DHT_VALUE_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import {
   type CallOptions,
@@ -25,6 +20,21 @@ import {
 import { type Dht, openDht } from '../dht/index.ts'
 import { vectorOf } from './calls.ts'
 import type { Peers } from './peers.ts'
+
+/** How many other peers hold a checkpoint when `save` resolves. */
+const CHECKPOINT_COPIES = 3
+/**
+ * The largest checkpoint, which is four million values. Three of them fit on one device. A larger one fails
+ * with `too-large`.
+ */
+const CHECKPOINT_BYTES_MAX = 16 * MIB
+/**
+ * The space for checkpoints on one device, out of the DHT's 64 MiB. Old checkpoints are evicted to stay
+ * within it.
+ */
+const CHECKPOINTS_BYTES_MAX = 50 * MIB
+/** How long a peer has to fetch a checkpoint before the next peer is asked. */
+const REPLICATION_TIMEOUT_MS = 60_000
 
 /**
  * Prefixes every checkpoint, so that a peer cannot trick us into storing, and later deleting, other DHT
@@ -40,7 +50,11 @@ export class Checkpoints {
   readonly #peers: Peers
   readonly #dht: Dht
   /** Replication requests whose answers `save` is waiting for. */
-  readonly #requests = new Set<{ readonly peer: string; readonly cid: string; answer(isStored: boolean): void }>()
+  readonly #requests = new Set<{
+    readonly peer: string
+    readonly cid: string
+    answer(isStored: boolean): void
+  }>()
   /** Downloads run one at a time for each peer, with a short queue. */
   readonly #downloads = new Map<string, { last: Promise<unknown>; count: number }>()
 

@@ -3,6 +3,7 @@
 import type { Frame } from '../../protocol/compute/frames.ts'
 import { DATA_BYTES_MAX, PEERS_MAX, STUCK_MS } from '../../protocol/compute/limits.ts'
 import { Job, type JobEffect, type JobInput } from '../../protocol/compute/tasks/machine.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
@@ -12,12 +13,69 @@ import {
   type Listeners,
   MachineRunner,
   nowMs,
+  type Storage,
   within,
 } from '../core/index.ts'
 import type { ComputeEvents, ComputePeer, MapOptions } from './api.ts'
-import { checkCount } from './calls.ts'
+import { checkCount, hashOf } from './calls.ts'
 import type { Peers } from './peers.ts'
-import { SavedResults } from './saved-results.ts'
+
+/** Results of an unfinished job are deleted after a week. */
+const JOB_RETENTION_MS = 7 * 24 * 3_600_000
+
+/** Saves the results of an unfinished job on this device, so that `map` can resume after a reload. */
+class SavedResults {
+  readonly #storage: Storage
+  readonly #id: string
+  #changes = new Map<string, Uint8Array | undefined>()
+  #writing: Promise<void> = Promise.resolve()
+
+  private constructor(storage: Storage, id: string) {
+    this.#storage = storage
+    this.#id = id
+  }
+
+  /**
+   * Opens a job's results and deletes expired jobs. The id covers the task and its inputs, so a call with
+   * different inputs starts afresh.
+   */
+  static async open(
+    host: FeatureHost,
+    call: readonly unknown[],
+    inputs: readonly Uint8Array[],
+  ): Promise<SavedResults> {
+    const { storage } = host
+    const id = `job-${await hashOf(host, utf8(JSON.stringify(call)), encodeCbor(inputs, 'inputs'))}`
+    for (const [key, value] of await storage.list('jobs/'))
+      if (Date.now() - Number(decodeCbor(value)[0]) > JOB_RETENTION_MS)
+        await new SavedResults(storage, key.slice('jobs/'.length)).delete()
+    await storage.commit(new Map([[`jobs/${id}`, encodeCbor([Date.now()], 'time')]]))
+    return new SavedResults(storage, id)
+  }
+
+  async list(): Promise<Map<number, Uint8Array>> {
+    const entries = await this.#storage.list(`results/${this.#id}/`)
+    return new Map(entries.map(([key, data]) => [Number(key.split('/')[2]), data]))
+  }
+
+  /** Resolves once the change is on disk. Changes made during a commit are batched into the next one. */
+  set(index: number, data: Uint8Array | undefined): Promise<void> {
+    if (this.#changes.size === 0)
+      this.#writing = this.#writing.then(() => {
+        const changes = this.#changes
+        this.#changes = new Map()
+        return this.#storage.commit(changes)
+      })
+    this.#changes.set(`results/${this.#id}/${index}`, data)
+    return this.#writing
+  }
+
+  async delete(): Promise<void> {
+    await this.#writing
+    const keys = (await this.#storage.list(`results/${this.#id}/`)).map(([key]) => key)
+    await this.#storage.commit(new Map([...keys, `jobs/${this.#id}`].map((key) => [key, undefined])))
+  }
+}
 
 const NAME_LENGTH_MAX = 200
 
@@ -65,7 +123,9 @@ export class Jobs {
     checkCount('map: copies', copies, PEERS_MAX)
     if (job !== undefined && typeof job !== 'string') throw new TypeError('map: job must be a string')
     if (job !== undefined && !this.#host.isPersistent)
-      throw new TypeError("map: `job` needs a persistent identity to save its results; use connect(edge, { identity: 'me' })")
+      throw new TypeError(
+        "map: `job` needs a persistent identity to save its results; use connect(edge, { identity: 'me' })",
+      )
     const inputs = Array.from(values, (value, i) => encodeCbor([value], `map: inputs[${i}]`))
     const large = inputs.findIndex(({ length }) => length > DATA_BYTES_MAX)
     if (large >= 0)

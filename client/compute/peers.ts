@@ -1,18 +1,15 @@
 // Tracks which room members have opened compute, and carries the frames between them. Members greet each other
 // with an ordinary message, and all other frames travel on streams.
 
-import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { Link } from '../../protocol/compute/averaging/types.ts'
 import { encodeFrame, type Frame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
-import {
-  FRAME_BYTES_MAX,
-  HEARTBEAT_MS,
-  HELLO_MS,
-  PEERS_MAX,
-  WORKERS_MAX,
-} from '../../protocol/compute/limits.ts'
-import { WireError } from '../../protocol/core/base/bytes.ts'
+import { DATA_BYTES_MAX, HEARTBEAT_MS, PEERS_MAX, WORKERS_MAX } from '../../protocol/compute/limits.ts'
+import { Reader, WireError, Writer } from '../../protocol/core/base/bytes.ts'
+import { badValue } from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { FrameSplitter } from '../../protocol/core/base/frame-splitter.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { type HeldLink, hold } from '../connections/index.ts'
@@ -26,7 +23,50 @@ import {
   type WaypostStream,
 } from '../core/index.ts'
 import type { ComputePeer } from './api.ts'
-import { readFrames, writeFrame } from './frame-stream.ts'
+
+/** The largest frame, which is that data plus a header. A larger frame resets the stream. */
+const FRAME_BYTES_MAX = DATA_BYTES_MAX + KIB
+/**
+ * How long `openCompute` waits for members to answer its greeting. Members that have not opened compute never
+ * answer.
+ */
+const HELLO_MS = 1_500
+
+/**
+ * Writes a frame, prefixed with its length in four bytes. `data` is always the last field, so it can be
+ * written without a copy.
+ */
+export async function writeFrame(
+  writer: WritableStreamDefaultWriter<Uint8Array>,
+  frame: Frame,
+): Promise<void> {
+  const data = 'data' in frame ? frame.data : NO_BYTES
+  const head = encodeFrame({ ...frame, data: NO_BYTES } as Frame)
+  const first = new Writer().u32(head.length + data.length).bytes(head)
+  if (data.length < 1_024) await writer.write(first.bytes(data).done())
+  else await Promise.all([writer.write(first.done()), writer.write(data)])
+}
+
+/**
+ * Yields frames until the stream ends, and throws if the stream fails or a frame is invalid. `onProgress` is
+ * called for each further chunk of a large frame.
+ */
+export async function* readFrames(
+  readable: ReadableStream<Uint8Array>,
+  onProgress = () => {},
+): AsyncGenerator<Frame, void> {
+  const reader = readable.getReader()
+  const splitter = new FrameSplitter(4, (header) => {
+    if (header.length < 4) return undefined
+    const length = new Reader(header).u32()
+    return length <= FRAME_BYTES_MAX ? 4 + length : badValue()
+  })
+  for (let next = await reader.read(); !next.done; next = await reader.read()) {
+    if (splitter.hasPartialFrame) onProgress()
+    for (const bytes of splitter.push(next.value)) yield tryDecodeFrame(bytes.subarray(4)) ?? badValue()
+  }
+  if (splitter.hasPartialFrame) throw new WireError('truncated')
+}
 
 /** The streams that we open to each peer, and the bandwidth class of each. */
 const SHARES = { averages: 'bulk', data: 'bulk', heartbeats: 'telemetry', control: 'control' } as const
@@ -149,14 +189,14 @@ export class Peers {
   }
 
   /** Resolves when all members have answered, or after `HELLO_MS`. */
-greet(): Promise<void> {
-const { promise, resolve } = Promise.withResolvers<void>()
-const check = () => this.#peers.size >= this.#members.length && resolve()
-this.onChange(check)
-this.#update()
-check()
-return withDeadline(promise, HELLO_MS, () => {})
-}
+  greet(): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const check = () => this.#peers.size >= this.#members.length && resolve()
+    this.onChange(check)
+    this.#update()
+    check()
+    return withDeadline(promise, HELLO_MS, () => {})
+  }
 
   infoOf(name: string): ComputePeer | undefined {
     return this.#peers.get(name)?.info
@@ -182,7 +222,7 @@ return withDeadline(promise, HELLO_MS, () => {})
     const hint = 'Open it again.'
     this.#closing.abort(new WaypostError('closed', `compute in '${this.room}' is closed`, { hint }))
     const writers = [...this.#peers.values()].flatMap((peer) => [...peer.writers.values()])
-await withDeadline(Promise.allSettled(writers.map((writer) => writer.close())), FLUSH_MS, () => {})
+    await withDeadline(Promise.allSettled(writers.map((writer) => writer.close())), FLUSH_MS, () => {})
     this.#sayGoodbye()
     const rooms = Peers.#roomsOf(this.#host)
     if (rooms.get(this.room) === this) rooms.delete(this.room)
@@ -209,7 +249,9 @@ await withDeadline(Promise.allSettled(writers.map((writer) => writer.close())), 
   }
 
   #sendHello(endpoint: Endpoint, says: Frame<'hello'>['says']): void {
-    this.#host.send(endpoint, encodeFrame(this.#hello(says))).catch(() => this.#greeted.delete(endpoint.connectionId))
+    this.#host
+      .send(endpoint, encodeFrame(this.#hello(says)))
+      .catch(() => this.#greeted.delete(endpoint.connectionId))
   }
 
   #sayGoodbye(): void {

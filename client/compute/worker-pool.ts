@@ -1,16 +1,18 @@
 // Runs our own tasks and those of other peers in this page's Web Workers, serving the peers round-robin.
 
 import type { Frame } from '../../protocol/compute/frames.ts'
-import {
-  HEARTBEAT_MS,
-  PEER_TASK_MS_MAX,
-  QUEUED_BYTES_MAX,
-  QUEUED_TASKS_MAX,
-  WORKER_START_MS,
-} from '../../protocol/compute/limits.ts'
+import { DATA_BYTES_MAX, HEARTBEAT_MS } from '../../protocol/compute/limits.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { type Alarm, nowMs, setAlarm } from '../core/index.ts'
 import type { Peers } from './peers.ts'
+
+/** The most tasks and bytes that one peer may have queued here. Further tasks are declined. */
+const QUEUED_TASKS_MAX = 1_024
+const QUEUED_BYTES_MAX = 2 * DATA_BYTES_MAX
+/** How long a peer's task may occupy a worker. After that, the worker is replaced and the task is declined. */
+const PEER_TASK_MS_MAX = 300_000
+/** How long a worker has to load its script and call `serve` before its task is declined. */
+const WORKER_START_MS = 20_000
 
 type Task = Frame<'task'> & { readonly from: string }
 

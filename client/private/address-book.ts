@@ -1,8 +1,8 @@
 // Stores this user's private address together with its secrets, and the addresses of its contacts.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
-import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { type KemKeyPair, SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_PREKEY_ROTATION_MS, MAIL_TTL_MS } from '../../protocol/mail/limits.ts'

@@ -1,9 +1,9 @@
 // Receives messages from the delivery hop and from the mailbox, and delivers each to the application once. The
 // mailbox retains an envelope until the application has handled its message.
 
-import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { Reader, Writer } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import { type EnvelopeBody, openPrivateEnvelope } from '../../protocol/private/crypto/envelope.ts'
 import { MAILBOX_DELETES_MAX } from '../../protocol/private/limits.ts'

@@ -1,15 +1,188 @@
 // `waypost/private`: sends messages through three other peers, so that observers cannot tell who writes to
 // whom.
 
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { checkPeerId } from '../../protocol/core/identity/peer-id.ts'
-import { LAYERS } from '../../protocol/private/directory.ts'
-import { checkChoice, checkOptions, hostOf, type Waypost, within } from '../core/index.ts'
+import { isReservedName } from '../../protocol/core/base/names.ts'
+import { checkPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { encodeAddress, type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
+import { censusOf, LAYERS, type Layer } from '../../protocol/private/directory.ts'
+import {
+  type Cell,
+  isCover,
+  PRIVATE_ENVELOPE_BYTES,
+  tryDecodeRouteFrame,
+} from '../../protocol/private/frames.ts'
+import { POLL_TICKS, SEND_TICKS } from '../../protocol/private/limits.ts'
+import { checkChoice, checkOptions, type Endpoint, hostOf, type Waypost, within } from '../core/index.ts'
 import { AddressBook } from './address-book.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
+import { PrivateChannels } from './channels.ts'
+import type { RoutesContext } from './context.ts'
 import { Directory } from './directory.ts'
-import { Inbox } from './inbox.ts'
-import { Routes } from './routes.ts'
+import type { RunningHop } from './hop.ts'
+import { HopLinks } from './hop-links.ts'
+import { Inbox, type SeenMessages } from './inbox.ts'
+import { RunningUser } from './user.ts'
+
+interface RoutesSetup extends Omit<RoutesContext, 'links'> {
+  readonly book: AddressBook
+  readonly seen: SeenMessages
+  readonly trusted: readonly PeerId[]
+  readonly wanted: Layer | undefined
+  readonly sharesAddress: boolean
+  /** Undefined if this client does not forward. */
+  readonly Hop: typeof RunningHop | undefined
+}
+
+/**
+ * How many recent correspondents are notified of a new address immediately. The others learn it from their
+ * next receipt.
+ */
+const NOTIFIED_MAX = 8
+
+/**
+ * Assembles the parts of private routes, and routes each incoming frame to the right part. It also keeps this
+ * user's address up to date, and sends it to the peers that need it.
+ */
+class Routes {
+  readonly channels: PrivateChannels
+  readonly #context: RoutesContext
+  readonly #book: AddressBook
+  readonly #user: RunningUser
+  readonly #hop: RunningHop | undefined
+  readonly #inbox: Inbox
+  readonly #sharesAddress: boolean
+  /** The peers that most recently wrote to us over a private route. */
+  #correspondents: readonly PeerId[] = []
+  /** Members of the application's rooms that have our address. */
+  #sharedWith = new Set<string>()
+  #announced: PrivateAddress | undefined
+  #nextTick = Promise.withResolvers<void>()
+
+  constructor({ host, closed, directory, book, seen, trusted, wanted, sharesAddress, Hop }: RoutesSetup) {
+    const context = { host, closed, directory, links: new HopLinks(host, closed) }
+    this.#context = context
+    this.#book = book
+    this.#sharesAddress = sharesAddress
+    this.#hop = Hop && new Hop(context, wanted)
+    this.#user = new RunningUser(context, book, trusted)
+    this.channels = new PrivateChannels(context, book, this.#user)
+    this.#inbox = new Inbox(context, book, seen, {
+      message: (body, via) => this.channels.receive(body, via),
+      owesReceipt: ({ from, id }) => {
+        this.#noteCorrespondent(from.id)
+        this.#user.sendReceipt(from, id)
+      },
+      receipt: (body) => {
+        this.#noteCorrespondent(body.from.id)
+        this.#user.onReceipt(body)
+      },
+    })
+    host.onMessage((from, bytes) => closed.aborted || this.#receive(from, bytes))
+    host.edges.on('moved', () => this.#inbox.edgeMoved())
+    directory.every(POLL_TICKS, () => this.#inbox.syncMailbox())
+    directory.every(1, () => this.#updateAddress())
+  }
+
+  status: PrivateRoutes['status'] = () => {
+    const { directory, closed } = this.#context
+    const hops = directory.usable()
+    const isReady = this.#user.machine.isReady && !closed.aborted
+    return { isReady, hops: hops.length, users: censusOf(hops).users, layer: this.#hop?.layer }
+  }
+
+  address: PrivateRoutes['address'] = async (options = {}) => {
+    checkOptions('address', options, ['renew', 'timeoutMs', 'signal'])
+    const { directory, closed } = this.#context
+    const { renew = false, timeoutMs = SEND_TICKS * directory.tickMs, signal } = options
+    const usable = async () => {
+      if (renew) await this.#book.update(directory.time.nowMs(), { renew })
+      while (this.#book.address === undefined || this.#book.address.accessKey !== this.#inbox.accessKey)
+        await this.#nextTick.promise
+      return toBase64url(encodeAddress(this.#book.address))
+    }
+    const late = () => this.#user.timeoutError('address')
+    return within('address', { timeoutMs, signal, closed, late }, usable)
+  }
+
+  #receive(endpoint: Endpoint, bytes: Uint8Array): void {
+    const [from, frame] = [endpoint.id, tryDecodeRouteFrame(bytes)]
+    if (frame === undefined) return this.#context.host.dropped('malformed')
+    if (frame.kind === 'address') return this.#onAddress(from, frame.address)
+    if (frame.kind === 'status') return this.#user.runner.dispatch({ ...frame, from })
+    // Our delivery hop may also be a user with us as its entry hop. The cells that it sends as a user name a
+    // next hop.
+    if (frame.kind === 'cell' && frame.next === undefined && from === this.#user.machine.hopAt('delivery'))
+      return void this.#delivered(from, frame).catch(this.#context.host.reportFailure('receiving a cell'))
+    void this.#hop?.receive(from, frame)
+  }
+
+  async #delivered(from: PeerId, { box }: Cell): Promise<void> {
+    const envelope = box.subarray(0, PRIVATE_ENVELOPE_BYTES)
+    const { runner, loopId } = this.#user
+    if (isCover(envelope)) return runner.dispatch({ kind: 'cell', from, content: 'cover' })
+    const body = await this.#inbox.open(envelope)
+    if (body?.kind === 'loop' && equalBytes(body.id, loopId))
+      return runner.dispatch({ kind: 'cell', from, content: body.sentAtMs / this.#context.directory.tickMs })
+    runner.dispatch({ kind: 'cell', from, content: 'envelope' })
+    if (body !== undefined) await this.#inbox.receive(body, 'relay')
+  }
+
+  #noteCorrespondent(peer: PeerId): void {
+    this.#correspondents = [peer, ...this.#correspondents.filter((other) => other !== peer)].slice(
+      0,
+      NOTIFIED_MAX,
+    )
+  }
+
+  /** The peers that the application shares a room and a link with. */
+  #roomMembers(): PeerId[] {
+    if (!this.#sharesAddress) return []
+    const { links, isBlocked } = this.#context.host
+    const all = links.rooms.flatMap((room) => (isReservedName(room.name) ? [] : room.links))
+    return all.filter(({ peer, via }) => via !== undefined && !isBlocked(peer)).map(({ peer }) => peer)
+  }
+
+  #onAddress(from: PeerId, bytes: Uint8Array): void {
+    const address = tryDecodeAddress(bytes)
+    if (address?.id !== from || !this.#roomMembers().includes(from))
+      return this.#context.host.dropped('unexpected')
+    // Resend our address, because the peer may have opened its routes after we first sent it. A repeated
+    // address is just its reply to ours.
+    const known = this.#book.contacts.get(from)
+    if (known?.endSeconds !== address.endSeconds) this.#sharedWith.delete(from)
+    this.#book.learn(address)
+  }
+
+  async #updateAddress(): Promise<void> {
+    const { host, directory, links } = this.#context
+    const { machine } = this.#user
+    const blocked = [...this.#book.contacts.keys()].filter(host.isBlocked)
+    const changes = {
+      delivery: machine.hopAt('delivery'),
+      ranking: machine.choice.ranking,
+      renew: blocked.length > 0,
+    }
+    await this.#book.update(directory.time.nowMs(), changes)
+    for (const peer of blocked) this.#book.forget(peer)
+    this.#nextTick.resolve()
+    this.#nextTick = Promise.withResolvers()
+    const { address, contacts } = this.#book
+    if (address === undefined) return
+    if (address !== this.#announced) {
+      this.#announced = address
+      this.#sharedWith.clear()
+      for (const contact of this.#correspondents.map((peer) => contacts.get(peer)))
+        if (contact !== undefined) this.#user.sendReceipt(contact)
+    }
+    const members = new Set(this.#roomMembers())
+    for (const peer of members)
+      if (!this.#sharedWith.has(peer)) links.send(peer, { kind: 'address', address: encodeAddress(address) })
+    this.#sharedWith = members
+  }
+}
 
 export type {
   PrivateChannel,
@@ -90,7 +263,7 @@ export async function openPrivateRoutes(
   try {
     const routes = await within('openPrivateRoutes', { timeoutMs, signal, closed, late: () => late }, open)
     const channel = ((name, options) => channels.open(name, options)) as PrivateRoutes['channel']
-return { channel, address, status, close, [Symbol.asyncDispose]: close }
+    return { channel, address, status, close, [Symbol.asyncDispose]: close }
   } catch (error) {
     await close()
     throw error

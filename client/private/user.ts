@@ -1,9 +1,9 @@
 // Hosts the sender machine (protocol/private/sender). It encrypts the user's cells, and tracks each message
 // until the recipient or a mailbox has it.
 
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { accessMac, dayOf, envelopeHash, envelopeIdOf } from '../../protocol/mail/crypto/put-proof.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
@@ -38,7 +38,6 @@ interface Item extends Outgoing {
   readonly mailed: string[]
   readonly resolve?: (via: Via) => void
 }
-
 
 export class RunningUser {
   readonly machine: SenderMachine<Item>

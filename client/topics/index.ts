@@ -97,9 +97,7 @@ function checkArguments(name: string, options: TopicOptions<unknown>): void {
   const { password, schema, gossip } = options
   // A password that is missing by mistake must not make the topic public.
   if ('password' in options && (typeof password !== 'string' || password === ''))
-    throw new TypeError(
-      'openTopic: password must be a non-empty string; omit it for a public topic',
-    )
+    throw new TypeError('openTopic: password must be a non-empty string; omit it for a public topic')
   if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function')
     throw new TypeError(
       'openTopic: schema must be a Standard Schema, such as one from Zod, Valibot or ArkType',

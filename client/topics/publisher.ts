@@ -99,7 +99,9 @@ export class Publisher {
       )
     else
       answer?.reject(
-        new WaypostError(reason, `send: this user has read-only access to ${topic}`, { hint: READ_ONLY_HINT }),
+        new WaypostError(reason, `send: this user has read-only access to ${topic}`, {
+          hint: READ_ONLY_HINT,
+        }),
       )
   }
 
@@ -127,7 +129,8 @@ export class Publisher {
   }
 }
 
-const READ_ONLY_HINT = "The user's access must include the right 'send', and must not list the topic in `readOnly`."
+const READ_ONLY_HINT =
+  "The user's access must include the right 'send', and must not list the topic in `readOnly`."
 
 function timedOut(timeoutMs: number): WaypostError {
   return new WaypostError(

@@ -1,7 +1,7 @@
 // Keeps the socket to a topic's relay open.
 
-import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { TOPIC_PING_MS } from '../../protocol/topics/limits.ts'

@@ -1,7 +1,7 @@
 // An open topic. It hosts the gossip machine, and connects it to the relay, the neighbours and the application.
 
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
-import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
 import type { TopicFrame } from '../../protocol/topics/frames.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
@@ -11,17 +11,105 @@ import { timeOf } from '../../protocol/topics/message.ts'
 import {
   type FeatureHost,
   hostOf,
+  Listeners,
   MachineRunner,
   nowMs,
   type SendOptions,
   type Waypost,
 } from '../core/index.ts'
-import type { Topic, TopicOptions } from './api.ts'
+import type { Topic, TopicEvents, TopicMessageInfo, TopicOptions } from './api.ts'
 import { type Checked, TopicCodec } from './codec.ts'
-import { closedError, type SharedTopic, TopicHandle } from './handle.ts'
 import { Neighbours } from './neighbours.ts'
 import { Publisher } from './publisher.ts'
 import { RelaySocket } from './relay-socket.ts'
+
+/**
+ * The most messages that are buffered until the first listener is added. Beyond that, the oldest is dropped
+ * and the topic emits `missed`.
+ */
+const WAITING_MAX = 100
+
+interface SharedTopic extends Pick<Topic, 'name' | 'state' | 'size' | 'send'> {
+  /** Ends the subscription if this was its last handle. */
+  release(handle: TopicHandle): Promise<void>
+}
+
+/**
+ * Backs the `Topic` that one call of `openTopic` returns. Handles of the same topic share a subscription, but
+ * close independently.
+ */
+class TopicHandle {
+  readonly api: Topic
+  readonly listeners = new Listeners<TopicEvents<unknown>>('topic', ['message', 'missed', 'size', 'state'])
+  readonly #waiting: [message: unknown, info: TopicMessageInfo][] = []
+  /** Like messages, `missed` waits for its first listener. */
+  #hasMissed = false
+  #isClosed = false
+
+  constructor(shared: SharedTopic) {
+    const state = () => (this.#isClosed ? 'closed' : shared.state)
+    const close = async () => {
+      const released = shared.release(this)
+      this.end()
+      await released
+    }
+    this.api = {
+      name: shared.name,
+      get state() {
+        return state()
+      },
+      get size() {
+        return shared.size
+      },
+      send: (message, options) =>
+        this.#isClosed ? Promise.reject(closedError(shared.name)) : shared.send(message, options),
+      on: (event, listener) => {
+        const remove = this.listeners.add(event, listener)
+        // In a microtask, because the caller of `on()` may not be ready before it returns.
+        queueMicrotask(() => this.#deliverWaiting())
+        return remove
+      },
+      close,
+      [Symbol.asyncDispose]: close,
+    }
+  }
+
+  deliver(message: unknown, info: TopicMessageInfo): void {
+    this.#waiting.push([message, info])
+    if (this.#waiting.length > WAITING_MAX) {
+      this.#waiting.shift()
+      this.#hasMissed = true
+    }
+    // Wait for a message listener. Otherwise, every further message would emit `missed` again.
+    if (this.listeners.has('message')) this.#deliverWaiting()
+  }
+
+  missed(): void {
+    this.#hasMissed = true
+    this.#deliverWaiting()
+  }
+
+  end(error?: WaypostError): void {
+    if (this.#isClosed) return
+    this.#isClosed = true
+    this.listeners.emit('state', 'closed', error)
+  }
+
+  #deliverWaiting(): void {
+    while (this.listeners.has('message') && !this.#isClosed) {
+      const next = this.#waiting.shift()
+      if (next === undefined) break
+      this.listeners.emit('message', ...next)
+    }
+    if (!this.#hasMissed || this.#isClosed || !this.listeners.has('missed')) return
+    this.#hasMissed = false
+    this.listeners.emit('missed')
+  }
+}
+
+function closedError(name: string): WaypostError {
+  return new WaypostError('closed', `the topic '${name}' is closed`, { hint: 'Call `openTopic` again.' })
+}
 
 /** How long `close` waits for pending messages to be confirmed. */
 const FLUSH_TIMEOUT_MS = 1_000
@@ -118,9 +206,9 @@ export class Subscription implements SharedTopic {
 
   async release(handle: TopicHandle): Promise<void> {
     this.#handles.delete(handle)
-if (this.#handles.size > 0) return
-await withDeadline(this.#publisher.flush(), FLUSH_TIMEOUT_MS, () => {})
-if (this.#handles.size === 0) this.end()
+    if (this.#handles.size > 0) return
+    await withDeadline(this.#publisher.flush(), FLUSH_TIMEOUT_MS, () => {})
+    if (this.#handles.size === 0) this.end()
   }
 
   #fromRelay(frames: readonly TopicFrame[]): void {
@@ -173,7 +261,8 @@ if (this.#handles.size === 0) this.end()
     let checked: Checked = { verdict: 'valid' }
     try {
       if (message === undefined) checked = await this.#codec.checkPublisherKey(publisherKey)
-      else if (!this.#gossip.hasSeen(message.id)) checked = await this.#codec.checkMessage(publisherKey, message)
+      else if (!this.#gossip.hasSeen(message.id))
+        checked = await this.#codec.checkMessage(publisherKey, message)
     } catch {
       // The body does not decode, or the schema threw. The machine counts that as a dropped message.
       checked = { verdict: 'invalid' }

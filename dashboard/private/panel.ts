@@ -29,6 +29,9 @@ export class PrivatePanel {
     if (signal.aborted) return
     // Most edges do not enable private routes. In that case, hide the panel and stop polling.
     this.element.hidden = 'failure' in answer && answer.failure.code === 'disabled'
-    setText(this.#status, 'failure' in answer ? `Could not load private routes: ${answer.failure.words}` : answer.value)
+    setText(
+      this.#status,
+      'failure' in answer ? `Could not load private routes: ${answer.failure.words}` : answer.value,
+    )
   }
 }

@@ -49,10 +49,14 @@ export class TopicsPanel {
   #show({ atMs, topics, total }: TopicList): void {
     const shown = topics.slice(0, SHOWN_MAX)
     const which =
-      total > shown.length ? `Showing the largest ${count(shown.length)} of ${count(total)}.` : 'Sorted by size.'
+      total > shown.length
+        ? `Showing the largest ${count(shown.length)} of ${count(total)}.`
+        : 'Sorted by size.'
     setText(
       this.#status,
-      total === 0 ? 'No topic has subscribers.' : `${which} Rates include only messages that the edge relays.`,
+      total === 0
+        ? 'No topic has subscribers.'
+        : `${which} Rates include only messages that the edge relays.`,
     )
     this.#table.hidden = total === 0
     this.#rows.replaceChildren(...shown.map((topic) => row(topic, atMs)))

@@ -1,17 +1,12 @@
 // The Durable Object of one agreement. It manages the sockets for stored-log.ts, and forwards bans to the
 // room.
 
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { encode } from '../../protocol/core/base/codec.ts'
 import { NEW_AGREEMENT_COST } from '../../protocol/agreement/cost.ts'
 import { EDGE_FRAME, isSync } from '../../protocol/agreement/crypto/wire.ts'
 import type { Entry } from '../../protocol/agreement/ledger.ts'
 import {
   AGREEMENT_FRAME_BYTES_MAX,
-  AGREEMENT_FRAME_COST,
   AGREEMENT_PING_MS,
-  AGREEMENT_RATE,
-  AGREEMENT_SOCKETS_MAX,
   AGREEMENT_UNREAD_MAX,
   PEER_SOCKETS_MAX,
 } from '../../protocol/agreement/limits.ts'
@@ -23,7 +18,9 @@ import {
   NETWORK_ROOM,
 } from '../../protocol/agreement/settings.ts'
 import type { Vertex } from '../../protocol/agreement/types.ts'
+import { encode } from '../../protocol/core/base/codec.ts'
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
+import { KIB, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
@@ -36,6 +33,16 @@ import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { Outbox } from './outbox.ts'
 import { type BanChanges, userIdOf } from './room-bans.ts'
 import { type Peers, StoredLog } from './stored-log.ts'
+
+/**
+ * Limits the bytes that a socket sends and requests. A socket that exceeds it is closed, and its client
+ * reconnects.
+ */
+const AGREEMENT_RATE = { perSecond: 2 * MIB, burst: 16 * MIB }
+/** Each frame is charged this many extra bytes for the CPU time of verifying it. */
+const AGREEMENT_FRAME_COST = 16 * KIB
+/** Once an agreement has this many sockets, only members may connect. */
+const AGREEMENT_SOCKETS_MAX = 1_000
 
 interface LogSettings extends Given<typeof AGREEMENT_SETTINGS>, SocketSettings, BookkeeperEnv {
   readonly ROOMS: {
@@ -262,8 +269,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
   }
 
   #welcome(socket: WebSocket, { edge, ledger }: StoredLog, pass: string): void {
-const founding = ledger?.founding.bytes ?? NO_BYTES
-this.sockets.send(socket, encode(EDGE_FRAME, { kind: 'welcome', edge, pass, founding }))
+    const founding = ledger?.founding.bytes ?? NO_BYTES
+    this.sockets.send(socket, encode(EDGE_FRAME, { kind: 'welcome', edge, pass, founding }))
   }
 
   #broadcast(frame: Uint8Array, to: Peers | undefined): void {

@@ -2,7 +2,22 @@
 // of a large certificate would not fit in memory. A large frame therefore waits until other sockets have read
 // theirs.
 
-import { OUTBOX } from '../../protocol/agreement/limits.ts'
+import { KIB, MIB } from '../../protocol/core/base/units.ts'
+
+const OUTBOX = {
+  /** Frames up to this size never wait for other sockets. */
+  smallFrameBytes: 32 * KIB,
+  /**
+   * Larger frames wait while this many bytes of large frames are unread, in total or at the socket's address.
+   */
+  unreadMax: 24 * MIB,
+  addressUnreadMax: 12 * MIB,
+  /** A frame that is unread for this time no longer holds up others. */
+  waitMaxMs: 4_000,
+  checkEveryMs: 20,
+  /** The most bytes queued for one socket before it is closed with `slow-reader`. */
+  queueBytesMax: 8 * MIB,
+} as const
 
 interface OutboxOwner {
   /** Returns the address of the socket, or undefined if it is closed. */

@@ -2,8 +2,6 @@
 // holds back outgoing messages until earlier writes are on disk, so any decision that a client receives has
 // been stored.
 
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { costOfFounding, costOfMessage } from '../../protocol/agreement/cost.ts'
 import {
   checkMessage,
@@ -15,7 +13,7 @@ import {
 } from '../../protocol/agreement/crypto/signatures.ts'
 import { decodeMessage, encodeBatch, encodeMessage, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { type Entries, type Entry, Epoch, Ledger } from '../../protocol/agreement/ledger.ts'
-import { CHECKPOINT_PAGE, SYNC_BYTES } from '../../protocol/agreement/limits.ts'
+import { CHECKPOINT_PAGE } from '../../protocol/agreement/limits.ts'
 import {
   isForSigners,
   type LogEffect,
@@ -23,12 +21,16 @@ import {
   type OfferRecord,
 } from '../../protocol/agreement/log/machine.ts'
 import type { Ballot, Certificate, Message, Vertex, Vote } from '../../protocol/agreement/types.ts'
+import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES, type SigningKey } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { identityFromSeed } from '../../protocol/core/identity/keys.ts'
-import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+
+/** The edge adds decisions to a `sync` response until the response reaches this size. */
+const SYNC_BYTES = 512 * KIB
 
 const subtle = crypto.subtle as unknown as Subtle
 const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }

@@ -7,6 +7,7 @@ import { type PassSecrets, requiredSecret } from '../../protocol/core/admission/
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
+import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { NOBODY } from '../../protocol/core/edge/budget/limits.ts'
 import { type Given, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
@@ -18,28 +19,28 @@ import {
   relayObjectName,
   type TopicAddress,
 } from '../../protocol/topics/address.ts'
-import { type RelayKeys, relayKeys } from '../../protocol/topics/crypto/relay-keys.ts'
-import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
+import { type RelayKeys, relayKeys, TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
-import { PEER_BATCH_MAX, RELAYED_AHEAD_MAX_MS, PUBLISHER_KEY_LIFETIME_MS } from '../../protocol/topics/limits.ts'
-import type { PublisherKey } from '../../protocol/topics/message.ts'
 import {
-  CRASH_CHECK_MS,
-  RELAY_CALL_TIMEOUT_MS,
-  TOPIC_SETTINGS,
-  TOPIC_SILENCE_MS,
-} from '../../protocol/topics/relay/limits.ts'
-import { Relay } from '../../protocol/topics/relay/machine.ts'
-import type { StoredTree, Tally } from '../../protocol/topics/relay/tree.ts'
-import type {
-  RelayCall,
-  RelayEffect,
-  RelayInput,
-  Subscriber,
-  Newcomer as TreeNewcomer,
-} from '../../protocol/topics/relay/types.ts'
+  PEER_BATCH_MAX,
+  PUBLISHER_KEY_LIFETIME_MS,
+  RELAYED_AHEAD_MAX_MS,
+  TOPIC_PING_MS,
+} from '../../protocol/topics/limits.ts'
+import type { PublisherKey } from '../../protocol/topics/message.ts'
+import { CRASH_CHECK_MS, RELAY_CALL_TIMEOUT_MS, TOPIC_SETTINGS } from '../../protocol/topics/relay/limits.ts'
+import {
+  Relay,
+  type RelayCall,
+  type RelayEffect,
+  type RelayInput,
+  type Subscriber,
+  type Newcomer as TreeNewcomer,
+} from '../../protocol/topics/relay/machine.ts'
+import { hasDrifted, type StoredTree, type Tally } from '../../protocol/topics/relay/tree.ts'
+import { TOPIC_LISTED_MS, type TopicSummary } from '../../protocol/topics/summary.ts'
 import { Alarm } from '../core/alarm.ts'
-import type { MetricsEnv } from '../core/metrics-reporter.ts'
+import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 import { OrderedCalls } from '../core/object-calls.ts'
 import {
   type Answer,
@@ -50,7 +51,59 @@ import {
   type SocketSettings,
 } from '../core/sockets.ts'
 import { sendTo } from '../core/websocket.ts'
-import { TopicReporter } from './topic-reporter.ts'
+
+/** A subscriber is considered gone after three missed pings, and is removed at the object's next event. */
+const TOPIC_SILENCE_MS = 3 * TOPIC_PING_MS + 5_000
+
+/**
+ * The shortest window for measuring the message rate. It equals the time for which an idle object stays in
+ * memory.
+ */
+const WINDOW_MIN_MS = 10_000
+
+/**
+ * Reports a topic to the metrics service. Only the root object reports, and only when an event has woken it
+ * anyway.
+ */
+class TopicReporter {
+  readonly #reporter: MetricsReporter
+  readonly #topic: TopicAddress
+  #last: TopicSummary | undefined
+  /** The start of the current measurement window. */
+  #window = { atMs: Date.now(), messages: 0 }
+
+  constructor(env: MetricsEnv, topic: TopicAddress) {
+    this.#topic = topic
+    const source = { kind: 'topic', network: topic.network, name: `${topic.tag}/${topic.name}` } as const
+    this.#reporter = new MetricsReporter(env, source, () => {
+      const size = this.#last?.size
+      return { gauges: size ? { size } : undefined, detail: this.#last, lifetimeMs: TOPIC_LISTED_MS }
+    })
+  }
+
+  /** Reports once per period, after waking, and whenever the tree changes shape or its size changes by 10%. */
+  observe({ tree, messages }: Relay<WebSocket>, payer: Payer, nowMs: number): void {
+    const { size, objects, regions } = tree
+    const { everyMs } = this.#reporter
+    const last = this.#last
+    if (last?.objects === objects && !hasDrifted(size, last.size) && nowMs - last.reportedAtMs < everyMs)
+      return
+    const [passedMs, windowMinMs] = [nowMs - this.#window.atMs, Math.min(WINDOW_MIN_MS, everyMs)]
+    const messagesPerSecond = ((messages - this.#window.messages) * 1_000) / Math.max(passedMs, windowMinMs)
+    if (passedMs >= windowMinMs) this.#window = { atMs: nowMs, messages }
+    const { name, tag } = this.#topic
+    this.#last = {
+      name,
+      hasPassword: tag !== '',
+      size,
+      messagesPerSecond,
+      objects,
+      regions,
+      reportedAtMs: nowMs,
+    }
+    this.#reporter.changed(payer)
+  }
+}
 
 interface Settings extends Given<typeof TOPIC_SETTINGS>, PassSecrets, SocketSettings, MetricsEnv {
   readonly TOPIC_RELAYS: DurableObjectNamespace
@@ -209,7 +262,8 @@ export class TopicRelay extends SocketObject<Settings> {
       return (await this.#signatures.isEndorsed(publisherKey, edgeKey.publicKey)) ? publisherKey : undefined
     // Refuse keys that are dated in the future, because they would let the user publish long after losing
     // access.
-    if (publisherKey.expiresAtMs > Date.now() + PUBLISHER_KEY_LIFETIME_MS + RELAYED_AHEAD_MAX_MS) return undefined
+    if (publisherKey.expiresAtMs > Date.now() + PUBLISHER_KEY_LIFETIME_MS + RELAYED_AHEAD_MAX_MS)
+      return undefined
     return this.#signatures.endorse(publisherKey, edgeKey, lease.user)
   }
 

@@ -1,7 +1,17 @@
 // Chooses the members that the edge proposes for a network's agreement.
 
 import { changesMax } from './ledger.ts'
-import { BLOCK_MEMBERS_MAX, NETWORK_MEMBERS_MAX, NETWORK_MEMBERS_MIN } from './limits.ts'
+import { TWO_PHASE_MEMBERS_MAX } from './limits.ts'
+
+/** A network's first list needs this many members, the fewest that tolerate a malicious one. */
+const NETWORK_MEMBERS_MIN = 4
+/**
+ * Networks are kept small, because the edge stores every new member list, and small agreements can continue
+ * without the edge.
+ */
+const NETWORK_MEMBERS_MAX = TWO_PHASE_MEMBERS_MAX
+/** The most network members from one IP address block, unless tokens identify their users. */
+const BLOCK_MEMBERS_MAX = 4
 
 export interface Applicant {
   readonly peer: string

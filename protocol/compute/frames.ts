@@ -2,7 +2,6 @@
 // `FRAME`. Peers are identified by their connection ids.
 
 import * as t from '../core/base/codec.ts'
-import { Reader, utf8, WireError, Writer } from '../core/base/bytes.ts'
 import { PEERS_MAX } from './limits.ts'
 
 const text = t.sized(t.text)

@@ -2,12 +2,9 @@
 //
 //   id 32 ‖ mailbox 32 ‖ access key 32 ‖ delivery hop 32 ‖ prekey 1216 ‖ end 4
 
-import { peerIdCodec } from '../core/identity/peer-id.ts'
 import * as t from '../core/base/codec.ts'
-import { Writer } from '../core/base/bytes.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import { type PeerId, parsePeerId } from '../core/identity/peer-id.ts'
-import { parsed } from '../mail/crypto/layout.ts'
+import { type PeerId, peerIdCodec } from '../core/identity/peer-id.ts'
 
 export const PRIVATE_ADDRESS_BYTES = 4 * SIZES.hash + SIZES.kemPublicKey + 4
 
@@ -26,7 +23,13 @@ export interface PrivateAddress {
 }
 
 const ADDRESS: t.Codec<PrivateAddress> = t.record({
-id: peerIdCodec, mailbox: peerIdCodec, accessKey: t.bytes(SIZES.hash), delivery: peerIdCodec, prekey: t.bytes(SIZES.kemPublicKey), endSeconds: t.u32 })
+  id: peerIdCodec,
+  mailbox: peerIdCodec,
+  accessKey: t.bytes(SIZES.hash),
+  delivery: peerIdCodec,
+  prekey: t.bytes(SIZES.kemPublicKey),
+  endSeconds: t.u32,
+})
 
 export function encodeAddress(address: PrivateAddress): Uint8Array {
   return t.encode(ADDRESS, address, PRIVATE_ADDRESS_BYTES)

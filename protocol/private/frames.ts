@@ -5,13 +5,10 @@
 //   status  3 ‖ users 2 ‖ digests 64 ‖ hop 32 …      entry hop to user, with the middle hops that it reaches
 //   end     4 ‖ tick 4                  entry hop to middle hop, after the cells of a tick
 
-import { concat } from '../core/base/bytes.ts'
-import { peerIdCodec } from '../core/identity/peer-id.ts'
 import * as t from '../core/base/codec.ts'
-import { type Reader, WireError, Writer } from '../core/base/bytes.ts'
-import { SIZES } from '../core/crypto/suite.ts'
-import { PEER_ID_BYTES, type PeerId, parsePeerId, peerIdText } from '../core/identity/peer-id.ts'
-import { isZero, parsed } from '../mail/crypto/layout.ts'
+import { concat, SIZES } from '../core/crypto/suite.ts'
+import { PEER_ID_BYTES, type PeerId, parsePeerId, peerIdCodec, peerIdText } from '../core/identity/peer-id.ts'
+import { isZero } from '../mail/crypto/layout.ts'
 import { LAYER_HOPS_MAX } from './limits.ts'
 
 export const PRIVATE_ENVELOPE_BYTES = 16_384
@@ -37,13 +34,21 @@ const FRAME = t.union(
         (id) => (id ? parsePeerId(id) : new Uint8Array(PEER_ID_BYTES)),
       ),
       /** Padded with zeros, so that all cells have the same size. The decoded box includes the padding. */
-      box: t.mapped(t.bytes(MIDDLE_BOX_BYTES), (box) => box, (box) => concat([box, new Uint8Array(MIDDLE_BOX_BYTES - box.length)])),
+      box: t.mapped(
+        t.bytes(MIDDLE_BOX_BYTES),
+        (box) => box,
+        (box) => concat([box, new Uint8Array(MIDDLE_BOX_BYTES - box.length)]),
+      ),
     },
     hello: { salt: t.bytes(MAILBOX_SALT_BYTES) },
     status: {
       users: t.u16,
       /** Hashes of the entry hop's list of hops for this tick and for the next. */
-      digests: t.mapped(t.record({ now: digest, next: digest }), ({ now, next }) => [now, next] as const, ([now, next]) => ({ now, next })),
+      digests: t.mapped(
+        t.record({ now: digest, next: digest }),
+        ({ now, next }) => [now, next] as const,
+        ([now, next]) => ({ now, next }),
+      ),
       middles: t.list(peerIdCodec, { max: LAYER_HOPS_MAX }),
     },
     end: { tick: t.u32 },

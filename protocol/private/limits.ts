@@ -1,7 +1,6 @@
 // The parameters of private routes. Times are in ticks, so that they keep their proportions when a test
 // shortens the tick.
 
-
 /**
  * While a layer has fewer hops than this, or the network fewer users, messages wait and eventually fail with
  * `too-few-peers`.
@@ -12,7 +11,6 @@ export const USERS_MIN = 20
 export const LAYER_HOPS_MAX = 8
 /** The most users per hop, which take 1.5 or 7.5 Mbit/s in each direction. A full hop ignores new users. */
 export const HOP_USERS_MAX = { browser: 50, server: 250 } as const
-
 
 /** Every peer reads the directory this often, and every hop renews its entry. */
 export const POLL_TICKS = 6
@@ -26,7 +24,6 @@ export const LISTED_TICKS = 3 * POLL_TICKS
 export const WARM_UP_TICKS = POLL_TICKS + 2
 /** A hop retains its previous key for this long, to open cells that are still in transit. */
 export const OLD_KEY_TICKS = 4
-
 
 /**
  * An entry hop drops a tick's cells if they come from fewer users than this, and a middle hop if they come
@@ -51,7 +48,6 @@ export const USER_QUEUE_MAX = 6
  * `rate-limited`.
  */
 export const TICK_PUTS_MAX = 16
-
 
 /**
  * A cell is sent at a random moment between these fractions of its tick. The time before allows for

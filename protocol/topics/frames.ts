@@ -1,19 +1,10 @@
 // The frames of a topic, used both between a subscriber and its relay and between neighbours. Each frame has a type
 // (1 byte), a length (2 bytes) and a payload. One message on a socket or link may hold several frames.
 
+import { Reader } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
-import { Reader, WireError, Writer } from '../core/base/bytes.ts'
 import { IDS_MAX, PEER_BATCH_MAX } from './limits.ts'
-import {
-  fromHex,
-  ID_BYTES,
-  parseMessage,
-  parsePublisherKey,
-  SESSION_ID_BYTES,
-  type PublisherKey,
-  type TopicMessage,
-  toHex,
-} from './message.ts'
+import { ID_BYTES, parseMessage, parsePublisherKey, SESSION_ID_BYTES } from './message.ts'
 
 export const GROUP_BYTES = 8
 
@@ -22,13 +13,21 @@ export type RefusalReason = (typeof REASONS)[number]
 
 /** Messages and keys outlive their batch. They are parsed from a copy, so that the rest of the batch can be freed. */
 const copied = <Value extends { readonly bytes: Uint8Array }>(parse: (bytes: Uint8Array) => Value) =>
-  t.mapped(t.rest, (bytes) => parse(bytes.slice()), ({ bytes }) => bytes)
+  t.mapped(
+    t.rest,
+    (bytes) => parse(bytes.slice()),
+    ({ bytes }) => bytes,
+  )
 
 const message = copied(parseMessage)
 const ids = t.list(t.hex(ID_BYTES), { max: IDS_MAX })
 const mode = { wantsBodies: t.flag, isCarrier: t.flag }
 /** A reason that a later version has added is read as `not-allowed`. */
-const reason = t.mapped(t.u8, (index): RefusalReason => REASONS[index] ?? 'not-allowed', (name) => REASONS.indexOf(name))
+const reason = t.mapped(
+  t.u8,
+  (index): RefusalReason => REASONS[index] ?? 'not-allowed',
+  (name) => REASONS.indexOf(name),
+)
 
 /** Types start at 0xc0, so that they cannot be confused with the core's frames. Append new kinds at the end. */
 const FRAME = t.union(
@@ -78,7 +77,8 @@ export function decodeFrames(bytes: Uint8Array, from: 'peer' | 'relay' = 'peer')
       const frame = FRAME.read(reader)
       frames.push(frame)
       if ('ids' in frame) lists++
-      if (from === 'peer' && (frames.length > PEER_BATCH_MAX.frames || lists > PEER_BATCH_MAX.lists)) t.badValue()
+      if (from === 'peer' && (frames.length > PEER_BATCH_MAX.frames || lists > PEER_BATCH_MAX.lists))
+        t.badValue()
     }
     return frames
   })

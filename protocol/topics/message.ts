@@ -7,12 +7,12 @@
 // Session and time form the message id. The time is on the edge's clock, in ms modulo 2^32, and always increases.
 // The previous message is the client's last reliable one, which lets subscribers detect gaps. All zeros means none.
 
-import { fromHex, toHex } from '../core/base/encoding.ts'
 import { Reader, WireError } from '../core/base/bytes.ts'
+import { fromHex, toHex } from '../core/base/encoding.ts'
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { SIZES } from '../core/crypto/suite.ts'
 import { type PeerId, peerIdText } from '../core/identity/peer-id.ts'
-import { BODY_BYTES_MAX, PUBLISHER_KEYS_MAX } from './limits.ts'
+import { BODY_BYTES_MAX } from './limits.ts'
 
 export const SESSION_ID_BYTES = 8
 export const ID_BYTES = SESSION_ID_BYTES + 4
@@ -115,4 +115,3 @@ export function timeOf(id: string, nowMs: number): number {
   const wholeMs = Math.floor(nowMs)
   return wholeMs + ((Number.parseInt(id.slice(2 * SESSION_ID_BYTES), 16) - wholeMs) | 0)
 }
-

@@ -1,7 +1,7 @@
 // The log sends the largest certificate to more sockets than its memory could hold at once.
 
 import { expect, it, onTestFinished } from 'vitest'
-import { edgeConnection } from '../../client/agreement/edge-connection.ts'
+import { edgeConnection } from '../../client/agreement/open-agreement.ts'
 import type { FeatureSocket } from '../../client/core/edge/feature-socket.ts'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { roomHash, signVertex } from '../../protocol/agreement/crypto/signatures.ts'

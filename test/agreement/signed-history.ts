@@ -1,7 +1,7 @@
 // Gives the decisions of a simulation real keys and ML-DSA signatures, and compares the two verifiers on their proofs.
 
-import { decisionOf } from '../../client/agreement/decisions.ts'
 import { verifyDecision } from '../../client/agreement/index.ts'
+import { decisionOf } from '../../client/agreement/proposals.ts'
 import { openSuite } from '../../client/core/identity/identity.ts'
 import { signBallot, signersOf, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { encodeValue, sortPeers } from '../../protocol/agreement/crypto/wire.ts'

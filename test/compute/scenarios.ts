@@ -1,8 +1,8 @@
 // Simulated runs of averaging. Tests run them in small, and long runs and benchmarks at full size.
 
 import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
+import { SKIP_COORDINATOR_MS } from '../../protocol/compute/averaging/series.ts'
 import type { Compress } from '../../protocol/compute/averaging/types.ts'
-import { SKIP_COORDINATOR_MS } from '../../protocol/compute/limits.ts'
 import { Random } from '../sim/random.ts'
 import { accuracyOf, Learner } from './model.ts'
 import { AveragingWorld, hashOf, type Node, type Outcome } from './world.ts'

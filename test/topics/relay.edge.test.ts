@@ -11,7 +11,7 @@ import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { PUBLISHER_KEY_LIFETIME_MS } from '../../protocol/topics/limits.ts'
 import { messageHeader } from '../../protocol/topics/message.ts'
-import { HIBERNATED_LOG_BYTES_MAX } from '../../protocol/topics/relay/limits.ts'
+import { HIBERNATED_LOG_BYTES_MAX } from '../../protocol/topics/relay/machine.ts'
 import { ask, ORIGIN } from '../support/edge/request.ts'
 import { joinOf, newPeer } from '../support/edge/socket.ts'
 import { hash, offerOf } from '../support/passes.ts'
@@ -118,7 +118,11 @@ it.each([
   const signatures = new TopicSignatures(subtle, suite, topic)
   const publisher = async () => {
     const { id: bytes, key } = await identityFromSeed(suite, newPeer())
-    const made = await signatures.makePublisherKey({ bytes, key }, newPeer(), Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2)
+    const made = await signatures.makePublisherKey(
+      { bytes, key },
+      newPeer(),
+      Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
+    )
     return { ...made, ...(await subscriber(topic.name, 'NA', bytes)) }
   }
   const [staying, visitor] = [await publisher(), await publisher()]
@@ -134,12 +138,21 @@ it.each([
   await expect.poll(() => staying.last('size')).toMatchObject({ size: 1 })
   await hibernate()
   const back = await subscriber(topic.name, 'NA')
-  back.send({ kind: 'wantPublisherKey', session: publisherKey.session }, { kind: 'resume', sinceMs: Date.now() })
+  back.send(
+    { kind: 'wantPublisherKey', session: publisherKey.session },
+    { kind: 'resume', sinceMs: Date.now() },
+  )
   await expect.poll(() => back.last('replayed')).toBeDefined()
   expect(back.last('publisherKey')?.kind).toBe('publisherKey')
   // The attachment that carries the log must still have room for a key of its own.
-  const own = await staying.sign(messageHeader(staying.publisherKey.session, Date.now(), FLAGS), new Uint8Array(1))
-  staying.send({ kind: 'publisherKey', publisherKey: staying.publisherKey }, { kind: 'message', message: own })
+  const own = await staying.sign(
+    messageHeader(staying.publisherKey.session, Date.now(), FLAGS),
+    new Uint8Array(1),
+  )
+  staying.send(
+    { kind: 'publisherKey', publisherKey: staying.publisherKey },
+    { kind: 'message', message: own },
+  )
   await expect.poll(() => back.last('message')).toEqual({ kind: 'message', message: own })
 })
 

@@ -6,8 +6,7 @@ import { FairRate } from '../../protocol/topics/fair-rate.ts'
 import type { TopicFrame } from '../../protocol/topics/frames.ts'
 import { RELAYED_AGE_MAX_MS } from '../../protocol/topics/limits.ts'
 import { TOPIC_SETTINGS } from '../../protocol/topics/relay/limits.ts'
-import { Relay } from '../../protocol/topics/relay/machine.ts'
-import type { RelayInput } from '../../protocol/topics/relay/types.ts'
+import { Relay, type RelayInput } from '../../protocol/topics/relay/machine.ts'
 import { BEGAN_AT_MS } from '../sim/simulator.ts'
 import { type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
 
@@ -38,7 +37,12 @@ function relayOf(sockets: number) {
     send(0, { kind: 'message', message: toyMessage(publisherKey, clock.nowMs, options) })
   }
   for (let socket = 0; socket < sockets; socket++) {
-    const who = { peer: toyPeer(socket), connectionId: `${socket}`, address: `${socket}`, region: '' as const }
+    const who = {
+      peer: toyPeer(socket),
+      connectionId: `${socket}`,
+      address: `${socket}`,
+      region: '' as const,
+    }
     give({ kind: 'join', socket, subscriber: { ...who, joinedAtMs: 0, paidUntilMs: 0 } })
   }
   send(0, { kind: 'publisherKey', publisherKey })
@@ -115,6 +119,11 @@ it('topic rate: a quiet sender passes while fifty others flood', () => {
 
 it('relay: does not verify a known publisher key again', () => {
   const { machine, clock, publisherKey } = relayOf(2)
-  const input = { kind: 'frame', socket: 1, frame: { kind: 'publisherKey', publisherKey }, maySend: true } as const
+  const input = {
+    kind: 'frame',
+    socket: 1,
+    frame: { kind: 'publisherKey', publisherKey },
+    maySend: true,
+  } as const
   expect(machine.receive(input, clock.nowMs)).toEqual([])
 })

@@ -8,10 +8,10 @@ import {
   ED25519,
   type MessageFlags,
   messageHeader,
-  parseMessage,
-  parsePublisherKey,
   PUBLISHER_KEY_BYTES,
   type PublisherKey,
+  parseMessage,
+  parsePublisherKey,
   type TopicMessage,
 } from '../../protocol/topics/message.ts'
 
@@ -34,7 +34,11 @@ export function toyPublisherKey(number: number, nowMs: number): PublisherKey {
   return parsePublisherKey(bytes)
 }
 
-export function toyMessage({ session }: PublisherKey, timeMs: number, options: ToyOptions = {}): TopicMessage {
+export function toyMessage(
+  { session }: PublisherKey,
+  timeMs: number,
+  options: ToyOptions = {},
+): TopicMessage {
   const { bodyBytes = 100, isForged = false, priority = 'normal', isReliable = true } = options
   const header = messageHeader(
     session,

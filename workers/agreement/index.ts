@@ -32,7 +32,8 @@ const query = {
   network: networkName,
   tag: described('Derived from the password, if the room has one', text({ pattern: '^[A-Za-z0-9_-]{22}$' })),
 }
-const NOT_LISTED = 'agreements are not enabled for this room; add it to the setting AGREEMENT_ROOMS of the edge'
+const NOT_LISTED =
+  'agreements are not enabled for this room; add it to the setting AGREEMENT_ROOMS of the edge'
 const NOT_FOR_PASSWORDS =
   'this room has a password; add it to the setting AGREEMENT_PASSWORD_ROOMS of the edge'
 

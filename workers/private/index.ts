@@ -1,9 +1,252 @@
 // Private routes at the edge: the hop directory and the mailboxes. Cells never pass through these routes.
 
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import { bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
+import { parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { ENVELOPE_ID_BYTES } from '../../protocol/mail/frames.ts'
+import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
+import { mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
+import { MAILBOX_PAGE_ENVELOPES_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { HOP_RECORD_BYTES } from '../../protocol/private/crypto/hop-record.ts'
+import { privateMailboxId, storedId } from '../../protocol/private/crypto/mailbox-id.ts'
+import {
+  censusOf,
+  type HopApplication,
+  type HopDirectoryService,
+  LAYERS,
+} from '../../protocol/private/directory.ts'
+import {
+  MAILBOX_SALT_BYTES,
+  PRIVATE_ENVELOPE_BYTES,
+  PUT_HEADER_BYTES,
+} from '../../protocol/private/frames.ts'
+import { HOP_USERS_MAX, MAILBOX_DELETES_MAX } from '../../protocol/private/limits.ts'
 import { PRIVATE_SETTINGS } from '../../protocol/private/settings.ts'
-import type { EdgeFeature } from '../core/feature.ts'
-import { directoryRoutes } from './directory-routes.ts'
-import { privateMailRoutes } from './mailbox-routes.ts'
+import { passCheck } from '../core/admission-context.ts'
+import { paidWrite, pay, payerOf } from '../core/budget.ts'
+import type { EdgeContext, EdgeFeature, Env, Namespace, Routes } from '../core/feature.ts'
+import { addressOf } from '../core/middleware/client-address.ts'
+import { refuse } from '../core/refusal.ts'
+import { readExactly } from '../core/request-body.ts'
+import {
+  base64url,
+  base64urlOf,
+  bytes,
+  count,
+  described,
+  flag,
+  integer,
+  json,
+  list,
+  ms,
+  networkName,
+  object,
+  oneOf,
+  optional,
+  peerId,
+  type TypeOf,
+  text,
+} from '../core/schema.ts'
+import type { MailboxStub } from '../mail/index.ts'
+
+// The routes of the hop directory. Every peer reads the whole list, so a request reveals nothing about who it
+// talks to.
+
+/** A hop has a key for this period, and perhaps one for the next. */
+const RECORDS_MAX = 2
+const APPLICATION_BYTES_MAX = 20_000
+/** The cost of rewriting a hop's row. The number of hops is bounded, so their bytes are not charged. */
+const HOP_ENTRY_COST = { rows: 1, bytes: 0, keptDays: 1 }
+const NOT_CACHED = { 'Cache-Control': 'no-store' }
+
+const layer = oneOf(LAYERS)
+const signedKey = described(
+  'A signed key (protocol/private/crypto/hop-record.ts)',
+  base64urlOf(HOP_RECORD_BYTES),
+)
+const ListedHop = object(
+  { id: peerId, layer, asn: count, country: text(), users: count, recordsAtMs: ms, records: list(signedKey) },
+  'ListedHop',
+)
+const stored = described('Ids of envelopes that hops have put into mailboxes', list(base64url))
+
+function directoryOf(c: EdgeContext) {
+  return bookkeeper<HopDirectoryService>(c.env, 'hops', `${c.get('network')}/`)
+}
+
+const directoryRoutes: Routes = {
+  'GET /v1/private/hops': {
+    summary: 'List the hops of private routes',
+    access: { right: 'mail', anonymous: true },
+    priority: 'normal',
+    query: {
+      network: networkName,
+      since: described('The `frozenAtMs` of the previous response. Older records and ids are omitted', count),
+    },
+    answers: {
+      200: json(
+        'The hops of the network',
+        object({ atMs: ms, frozenAtMs: ms, tickMs: count, keyTicks: count, hops: list(ListedHop), stored }),
+      ),
+    },
+    handler: async (c) =>
+      c.json(await directoryOf(c).list(Number(c.req.query('since') ?? 0)), 200, NOT_CACHED),
+  },
+  'POST /v1/private/hops': {
+    summary: 'Register the caller as a hop, or renew its entry',
+    access: { right: 'mail' },
+    query: { network: networkName },
+    body: json(
+      'The hop to register. If `layer` is omitted, the edge chooses one',
+      object({
+        layer: optional(layer),
+        users: integer({ minimum: 0, maximum: HOP_USERS_MAX.server }),
+        records: list(signedKey, { minItems: 1, maxItems: RECORDS_MAX }),
+      }),
+    ),
+    bytesMax: APPLICATION_BYTES_MAX,
+    answers: {
+      200: json(
+        'The assigned `layer`, which is absent if the directory has no free slot',
+        object({ layer: optional(layer) }),
+      ),
+    },
+    errors: { 400: ['malformed'] },
+    handler: renewHop,
+  },
+  'GET /network/private': {
+    summary: 'How many hops and users the private routes of a network have',
+    access: 'viewer',
+    query: { network: networkName },
+    answers: { 200: json('The number of hops and users', object({ hops: count, users: count })) },
+    async handler(c) {
+      const { hops } = await directoryOf(c).list(Number.MAX_SAFE_INTEGER)
+      return c.json({ hops: hops.length, users: censusOf(hops).users }, 200, NOT_CACHED)
+    },
+  },
+}
+
+async function renewHop(c: EdgeContext): Promise<Response> {
+  const application = c.get('body') as HopApplication
+  // In local development, the platform reports the same made-up location for every caller.
+  const located =
+    addressOf(c.req.raw) === undefined ? {} : (c.req.raw as { cf?: { asn?: unknown; country?: unknown } })
+  const { asn, country } = located.cf ?? {}
+  const peer = {
+    id: peerIdText(c.get('pass').subject),
+    asn: typeof asn === 'number' ? asn : 0,
+    country: typeof country === 'string' ? country : '',
+  }
+  const renew = () => directoryOf(c).renew(peer, application)
+  return c.json(
+    { layer: await paidWrite(c, HOP_ENTRY_COST, renew, (layer) => layer !== undefined) },
+    200,
+    NOT_CACHED,
+  )
+}
+
+// The routes of mailboxes for private messages. They use mail's Durable Objects under separate ids, so
+// ordinary mail never sees a private message and never sends a receipt for one.
+
+interface Bindings extends Env {
+  readonly MAILBOXES: Namespace<MailboxStub>
+}
+
+const VISIT_BYTES_MAX = 4_096
+const PUT_BYTES = PUT_HEADER_BYTES + PRIVATE_ENVELOPE_BYTES
+const Visit = object({
+  salt: described(
+    'Identifies the mailbox, together with the id of the caller',
+    base64urlOf(MAILBOX_SALT_BYTES),
+  ),
+  accessKey: optional(
+    described('Opens the mailbox to senders that have this key, and to nobody else', base64urlOf(SIZES.hash)),
+  ),
+  cursor: optional(base64url),
+  handled: described(
+    'Ids of envelopes to delete',
+    list(base64urlOf(ENVELOPE_ID_BYTES), { maxItems: MAILBOX_DELETES_MAX }),
+  ),
+})
+const Page = object({ envelopes: list(object({ id: base64url, envelope: base64url })), cursor: base64url })
+
+const privateMailRoutes: Routes = {
+  'POST /v1/private/mailbox': {
+    summary: "Open and read the caller's mailbox for private messages",
+    access: { right: 'mail' },
+    query: { network: networkName },
+    body: json('Changes to the mailbox, and where to continue reading', Visit),
+    bytesMax: VISIT_BYTES_MAX,
+    answers: { 200: json('The envelopes after the cursor', Page) },
+    errors: { 400: ['malformed'] },
+    handler: syncMailbox,
+  },
+  'POST /v1/private/mailboxes/:id': {
+    summary: 'Put an envelope into a mailbox as a delivery hop, and list its id in the directory',
+    access: { right: 'mail' },
+    path: { id: peerId },
+    query: { network: networkName },
+    body: bytes('Priority, time to live, access proof and an envelope of 16 KiB'),
+    answers: {
+      200: json(
+        'Whether the envelope was stored. A refusal is not an error, because the hop only forwards the body',
+        object({ isStored: flag }),
+      ),
+    },
+    errors: { 400: ['malformed'] },
+    handler: putForUser,
+  },
+}
+
+function mailboxAt(c: EdgeContext, id: string): MailboxStub {
+  return (c.env as Bindings).MAILBOXES.getByName(mailboxObjectName(c.get('network'), parsePeerId(id)))
+}
+
+async function putForUser(c: EdgeContext): Promise<Response> {
+  const put = await readExactly(c.req.raw, PUT_BYTES)
+  if (put === undefined) return refuse(c, 400, 'malformed', `the body must have ${PUT_BYTES} bytes`)
+  const mailbox = c.req.param('id') ?? ''
+  // The audience matters only for proofs of work, and a body of this size has none.
+  const { outcome, id } = await mailboxAt(c, mailbox).put(
+    new Uint8Array(SIZES.hash),
+    put,
+    undefined,
+    await payerOf(c),
+  )
+  // The proof does not cover the time to live, so the hop may have shortened it.
+  const isStored = outcome.ok && id !== undefined && outcome.expiresAtMs > Date.now() + MAIL_TTL_MS - 60_000
+  if (isStored) {
+    const { hash } = await passCheck(c.env)
+    await pay(c, HOP_ENTRY_COST)
+    await directoryOf(c).stored(peerIdText(c.get('pass').subject), await storedId(hash, mailbox, id))
+  }
+  return c.json({ isStored }, 200, NOT_CACHED)
+}
+
+async function syncMailbox(c: EdgeContext): Promise<Response> {
+  const visit = c.get('body') as TypeOf<typeof Visit>
+  const decoded = (text = '') => fromBase64url(text) ?? new Uint8Array()
+  const [salt, accessKey] = [decoded(visit.salt), decoded(visit.accessKey)]
+  const handled = visit.handled.map(decoded)
+  const { hash } = await passCheck(c.env)
+  const mailbox = mailboxAt(c, await privateMailboxId(hash, c.get('pass').subject, salt))
+  if (visit.accessKey !== undefined)
+    await mailbox.setAccess({ keys: [accessKey], strangers: false }, await payerOf(c))
+  if (handled.length > 0) await mailbox.deleteEnvelopes(handled)
+  const page = await mailbox.page(
+    visit.cursor === undefined ? undefined : decoded(visit.cursor),
+    MAILBOX_PAGE_ENVELOPES_MAX,
+    await payerOf(c),
+  )
+  if (page === undefined)
+    return refuse(c, 400, 'malformed', 'invalid cursor; pass the cursor of the previous response, or none')
+  const envelopes = page.envelopes.map(({ id, envelope }) => ({
+    id: toBase64url(id),
+    envelope: toBase64url(envelope),
+  }))
+  return c.json({ envelopes, cursor: toBase64url(page.cursor) }, 200, NOT_CACHED)
+}
 
 export const privateRoutes: EdgeFeature = {
   name: 'private',

@@ -1,15 +1,14 @@
 // Encodes and decodes vertices and messages, whose layouts are in README.md. Decoding computes hashes, so it
 // is asynchronous. It does not verify signatures.
 
-import type { PeerId } from '../../core/identity/peer-id.ts'
-import { peerIdCodec } from '../../core/identity/peer-id.ts'
-import * as t from '../../core/base/codec.ts'
 import { Reader, utf8, WireError, Writer } from '../../core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../core/base/cbor.ts'
+import * as t from '../../core/base/codec.ts'
 import { fromBase64url, toBase64url } from '../../core/base/encoding.ts'
 import { type Hash, SIZES } from '../../core/crypto/suite.ts'
 import { peerIdOf } from '../../core/identity/keys.ts'
-import { PEER_ID_BYTES, parsePeerId, peerIdText } from '../../core/identity/peer-id.ts'
+import type { PeerId } from '../../core/identity/peer-id.ts'
+import { parsePeerId, peerIdCodec, peerIdText } from '../../core/identity/peer-id.ts'
 import { isRuleKey } from '../ledger.ts'
 import { MEMBERS_MAX, RULE_VALUE_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.ts'
 import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'
@@ -55,7 +54,7 @@ function decodeValue(key: string, bytes: Uint8Array): unknown {
     expect(values.length === 1 && (!isRuleKey(key) || bytes.length <= RULE_VALUE_BYTES_MAX))
     return isRuleKey(key) ? values[0] : bytes
   }
-const peers = t.decode(PEER_LIST, bytes)
+  const peers = t.decode(PEER_LIST, bytes)
   const members = peers.slice(key === 'founding' ? 1 : 0)
   expect(members.length > 0 && members.length <= MEMBERS_MAX && isSorted(members))
   return peers

@@ -2,9 +2,8 @@
 // votes into certificates. The edge has no vote, and safety does not depend on it.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
-import type { Ledger } from '../ledger.ts'
+import { Approvals, type Ledger, Tally } from '../ledger.ts'
 import { LEADER_TIMEOUT_MAX_MS, LEADER_TIMEOUT_MS } from '../limits.ts'
-import { Approvals, Tally } from '../tally.ts'
 import {
   type Ballot,
   type Certificate,

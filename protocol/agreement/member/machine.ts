@@ -3,19 +3,25 @@
 // when it does not. The voting rules themselves are in two-phase.ts and three-phase.ts.
 
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
+import { NEVER } from '../../core/base/units.ts'
 import type { Epoch, Ledger } from '../ledger.ts'
-import {
-  CATCH_UP_DECISIONS,
-  EDGE_GRACE_MS,
-  GOSSIP_PEERS,
-  LARGE_GOSSIP_DELAY_MS,
-  LEADER_TIMEOUT_MAX_MS,
-  LEADER_TIMEOUT_MS,
-} from '../limits.ts'
-import { type Certificate, EDGE, MEMBERS, type Message, NEVER, type Vertex } from '../types.ts'
+import { LEADER_TIMEOUT_MAX_MS, LEADER_TIMEOUT_MS } from '../limits.ts'
+import { type Certificate, EDGE, MEMBERS, type Message, type Vertex } from '../types.ts'
 import { ThreePhase } from './three-phase.ts'
 import { TwoPhase } from './two-phase.ts'
 import type { MemberEffect, MemberInput, Voter, Voting, VotingRecord } from './types.ts'
+
+/** If the last approvals come late, the edge gets this much more time for its offer. */
+const EDGE_GRACE_MS = 1_000
+/** How many decisions are sent at a time to a peer that has fallen behind, at most once per second. */
+const CATCH_UP_DECISIONS = 4
+/** How many members are asked whether they know of a later decision or a conflicting offer from the edge. */
+const GOSSIP_PEERS = 3
+/**
+ * How long members of a large agreement leave the edge to deliver a decision before they use their links.
+ * Helping sooner would swamp members that are merely slow.
+ */
+const LARGE_GOSSIP_DELAY_MS = 60_000
 
 const NO_EFFECTS: readonly MemberEffect[] = []
 

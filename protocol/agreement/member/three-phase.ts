@@ -6,7 +6,8 @@
 //
 // Two quorums share an honest member. So only one vertex gets a quorum of precommits, and honest signers commit no other.
 
-import { type Certificate, EDGE, FINAL_ROUND, type Message, NEVER, type Phase } from '../types.ts'
+import { NEVER } from '../../core/base/units.ts'
+import { type Certificate, EDGE, FINAL_ROUND, type Message, type Phase } from '../types.ts'
 import type { Voter, Voting, VotingRecord } from './types.ts'
 
 export class ThreePhase implements Voting {

@@ -6,11 +6,23 @@
 //
 // Two quorums share an honest member. So after a commit quorum, no later round has a lock for another vertex.
 
-import { LOCK_WAIT_MS } from '../limits.ts'
-import { Approvals, Tally } from '../tally.ts'
-import type { Phase, Status, Vertex, Vote } from '../types.ts'
-import { type Certificate, EDGE, EVERYONE, MEMBERS, type Message, NEVER } from '../types.ts'
+import { NEVER } from '../../core/base/units.ts'
+import { Approvals, Tally } from '../ledger.ts'
+import {
+  type Certificate,
+  EDGE,
+  EVERYONE,
+  MEMBERS,
+  type Message,
+  type Phase,
+  type Status,
+  type Vertex,
+  type Vote,
+} from '../types.ts'
 import type { Voter, Voting, VotingRecord } from './types.ts'
+
+/** A new leader waits this long for the locks of slow members before it offers. */
+const LOCK_WAIT_MS = 500
 
 export class TwoPhase implements Voting {
   wakeAtMs = NEVER

@@ -1,17 +1,29 @@
 // Plans a round: its schedule and time, the grid of a large group, and the segment of each owner.
 
 import type { Frame } from '../frames.ts'
-import {
-  KBPS_MIN,
-  RELAY_KBPS_ASSUMED,
-  RING_PEERS_MAX,
-  ROW_PEERS_MAX,
-  STALL_MS_MIN,
-  STALLS_MAX,
-  UPLINK_KBPS_ASSUMED,
-} from '../limits.ts'
+import { RING_PEERS_MAX } from '../limits.ts'
 import type { Context } from './types.ts'
 import { median } from './vectors.ts'
+
+/**
+ * The most peers that all exchange with each other. Larger groups form a grid, which limits the number of
+ * links per peer.
+ */
+const ROW_PEERS_MAX = 16
+/** A step has stalled if no data arrives for four times the estimated time, but at least this long. */
+const STALL_MS_MIN = 10_000
+/** Data that keeps trickling in can extend a step to at most this many stall timeouts. */
+const STALLS_MAX = 30
+/**
+ * Rates assumed until streams have moved data for a second. They correspond to a home connection and a busy
+ * relay.
+ */
+const UPLINK_KBPS_ASSUMED = 20_000
+const RELAY_KBPS_ASSUMED = 2_500
+/**
+ * Lower measurements are rounded up to this rate, because short rounds leave the link idle most of the time.
+ */
+const KBPS_MIN = 500
 
 export type Candidate = Frame<'ready'> & { readonly peer: string }
 

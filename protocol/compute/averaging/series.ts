@@ -4,19 +4,20 @@
 
 import { randomU32 } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
-import {
-  ATTEMPTS_MAX,
-  COORDINATOR_SILENCE_MS,
-  GATHER_MS_MAX,
-  SKIP_COORDINATOR_MS,
-  RING_PEERS_MAX,
-} from '../limits.ts'
-import { Butterfly } from './butterfly.ts'
+import { ATTEMPTS_MAX, GATHER_MS_MAX, RING_PEERS_MAX } from '../limits.ts'
+import { Butterfly, Ring } from './all-reduce.ts'
 import { decodeValues, encodeValues } from './compression.ts'
 import { loadMs, stallsAtMs } from './plan.ts'
-import { Ring } from './ring.ts'
 import type { AveragingFrame, Compress, Context, Exchange, Vector } from './types.ts'
 import { add, interleave } from './vectors.ts'
+
+/** A coordinator is replaced after this much silence. */
+const COORDINATOR_SILENCE_MS = 2_000
+/**
+ * A replaced coordinator is skipped for this long. One that was merely silent is used again as soon as it
+ * responds.
+ */
+export const SKIP_COORDINATOR_MS = 60_000
 
 interface Call {
   /** Interleaved, unless the mean is exact. */

@@ -8,14 +8,21 @@
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
-import {
-  FAILED_MS,
-  JOB_TICK_MS,
-  OPEN_TASKS_MAX,
-  STUCK_MS,
-  SUSPECTED_MS,
-  TASKS_PER_WORKER,
-} from '../limits.ts'
+import { STUCK_MS } from '../limits.ts'
+
+/** One task runs and one waits, so that a worker is not idle during a round trip. */
+const TASKS_PER_WORKER = 2
+/** A peer's tasks are also assigned to others once it has missed three heartbeats. */
+const SUSPECTED_MS = 6_000
+/** A peer gets no more tasks after this much silence, until it answers. */
+const FAILED_MS = 10_000
+/** A job looks for silent peers and slow tasks this often. */
+const JOB_TICK_MS = 100
+/**
+ * The most tasks of a job that are started but not yet accepted. This bounds the search for a peer's next
+ * task.
+ */
+const OPEN_TASKS_MAX = 2_048
 
 export interface JobConfig {
   readonly self: string

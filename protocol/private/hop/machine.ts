@@ -86,7 +86,8 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
 
   /** The number of users that have sent a hello recently. */
   get users(): number {
-    return [...this.#users.values()].filter(({ lastSeenTick }) => this.#tick - lastSeenTick <= SILENT_TICKS).length
+    return [...this.#users.values()].filter(({ lastSeenTick }) => this.#tick - lastSeenTick <= SILENT_TICKS)
+      .length
   }
 
   receive(input: HopInput, nowMs: number): readonly HopEffect[] {

@@ -18,10 +18,8 @@ import {
   TICK_USERS_MIN,
 } from '../limits.ts'
 import { pickOne } from '../random.ts'
-import { DeliverySchedule } from './deck.ts'
-import { type ChoicePorts, type End, HopChoice } from './hop-choice.ts'
-import { Loops } from './loops.ts'
-import { type Outgoing, PrivateOutbox } from './outbox.ts'
+import { type ChoicePorts, type End, HopChoice, Loops } from './hop-choice.ts'
+import { DeliverySchedule, type Outgoing, PrivateOutbox } from './outbox.ts'
 
 export interface SenderPorts extends ChoicePorts {
   readonly tickMs: number
@@ -149,7 +147,8 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
       const to = this.#ensureHop(end, hops)
       if (to !== undefined) effects.push({ kind: 'hello', to, end })
     }
-    const isResponsive = (end: End) => (this.#chosen[end]?.silentTicks ?? Number.POSITIVE_INFINITY) <= SILENT_TICKS
+    const isResponsive = (end: End) =>
+      (this.#chosen[end]?.silentTicks ?? Number.POSITIVE_INFINITY) <= SILENT_TICKS
     this.isReady =
       ENDS.every(isResponsive) && censusOf(hops).isEnough && this.#canMix(hops) && this.#hasCommonList()
     const cell = this.#cell(tick, hops, nowMs)

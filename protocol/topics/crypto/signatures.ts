@@ -1,22 +1,49 @@
 // Signs and verifies the publisher keys and messages of one topic. Decision 26 says why messages use Ed25519.
 
 import { equalBytes, Reader, utf8, Writer } from '../../core/base/bytes.ts'
-import { fromBase64url } from '../../core/base/encoding.ts'
+import { fromBase64url, fromHex, toHex } from '../../core/base/encoding.ts'
 import type { Subtle, SubtleKey } from '../../core/crypto/subtle-crypto.ts'
-import { concat, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
+import { concat, type Hash, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
 import type { TopicAddress } from '../address.ts'
+import { GROUP_BYTES } from '../frames.ts'
 import {
   CLAIM_BYTES,
   ED25519,
-  fromHex,
+  PUBLISHER_KEY_BYTES,
+  type PublisherKey,
   parseMessage,
   parsePublisherKey,
-  PUBLISHER_KEY_BYTES,
   SESSION_ID_BYTES,
-  type PublisherKey,
   type TopicMessage,
 } from '../message.ts'
+
+/** What a relay derives from the edge's secret: the key that endorses publishers, and the names of groups. */
+export interface RelayKeys {
+  readonly edgeKey: Ed25519Key
+  /** Assigns a peer to two of `count` groups. The assignment is stable, but the peer cannot predict it. */
+  groupsOf(peer: string, count: number): Promise<{ readonly home: string; readonly visit: string }>
+}
+
+export async function relayKeys(
+  subtle: Subtle,
+  hash: Hash,
+  secret: Uint8Array,
+  { network, name, tag }: TopicAddress,
+): Promise<RelayKeys> {
+  const derive = (purpose: string, ...about: readonly unknown[]) =>
+    hash.hmac(secret, utf8(`waypost/1 topic ${purpose}${JSON.stringify([network, name, tag, ...about])}`))
+  const group = async (index: number) => toHex((await derive('group', index)).subarray(0, GROUP_BYTES))
+  return {
+    edgeKey: await ed25519Key(subtle, await derive('edge key')),
+    async groupsOf(peer, count) {
+      const draw = new Reader(await derive('draw', peer))
+      const home = draw.u32() % count
+      const visit = count === 1 ? home : (home + 1 + (draw.u32() % (count - 1))) % count
+      return { home: await group(home), visit: await group(visit) }
+    },
+  }
+}
 
 const PUBLISHER_KEY_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic publisher key')
 /** WebCrypto imports an Ed25519 seed only as PKCS #8 (RFC 8410). */

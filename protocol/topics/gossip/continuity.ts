@@ -14,9 +14,20 @@
 // Parameters named `edgeMs`, and fields documented as edge time, are on the edge's clock. All other times are
 // on the local clock.
 
+import { NEVER } from '../../core/base/units.ts'
 import { REPLAY_MS } from '../limits.ts'
-import { CLOCK_ERROR_MS, MISSED_EVERY_MS, MISSING_IDS_MAX, REPAIR_MS } from './limits.ts'
-import { type Emit, NEVER, RELAY } from './types.ts'
+import { CLOCK_ERROR_MS } from './limits.ts'
+import { type Emit, RELAY } from './types.ts'
+
+/**
+ * How long the relay and the neighbours have to deliver a missing message before the subscriber emits
+ * `missed`.
+ */
+export const REPAIR_MS = 10_000
+/** The most missing messages that a subscriber waits for at once. Beyond that, it emits `missed`. */
+const MISSING_IDS_MAX = 2_000
+/** A lasting cause of loss, such as a slow connection, is reported at most this often. */
+const MISSED_EVERY_MS = 5_000
 
 /**
  * An honest publisher's timestamps run at most this far ahead. The margin keeps a message from just before we

@@ -1,7 +1,4 @@
-// The settings and limits of gossip between subscribers.
-
-import type { Rate } from '../../core/base/token-bucket.ts'
-import { PUBLISH_RATE, RELAYED_AGE_MAX_MS, RELAYED_AHEAD_MAX_MS, REPLAY_MS } from '../limits.ts'
+import { RELAYED_AGE_MAX_MS, RELAYED_AHEAD_MAX_MS } from '../limits.ts'
 
 export interface GossipSettings {
   /** The longest delay before the ids of new messages are announced to neighbours. Default: 1,000. */
@@ -62,38 +59,3 @@ export const AGE_MAX_MS = 2 * RELAYED_AGE_MAX_MS
 export const AHEAD_MAX_MS = 2 * RELAYED_AHEAD_MAX_MS
 /** The tolerated error of a publisher's clock when we decide whether a message predates our subscription. */
 export const CLOCK_ERROR_MS = 5_000
-/** How many recent message ids are announced to a new neighbour. */
-export const CATCH_UP_IDS_MAX = 256
-/**
- * Limits each neighbour's frames, and separately all messages that first arrive over links. Anything beyond
- * the limit is dropped.
- */
-export const MESH_RATE: Rate = { perSecond: 2 * PUBLISH_RATE.perSecond, burst: 2 * PUBLISH_RATE.burst }
-/** The cost of one announced id under `MESH_RATE`. */
-export const ID_COST = 0.1
-/**
- * Limits how many messages a subscriber submits to the relay on behalf of its neighbours. The rest are only
- * gossiped.
- */
-export const HAND_OVER_RATE: Rate = { perSecond: 6, burst: 36 }
-/**
- * Limits the messages from one source that wait for their publisher key. Excess messages are dropped, which
- * leads to `missed` unless another copy arrives.
- */
-export const HELD = { costMax: 2_000, ms: REPLAY_MS, askAgainMs: 5_000 } as const
-/**
- * How long the relay and the neighbours have to deliver a missing message before the subscriber emits
- * `missed`.
- */
-export const REPAIR_MS = 10_000
-/** The most missing messages that a subscriber waits for at once. Beyond that, it emits `missed`. */
-export const MISSING_IDS_MAX = 2_000
-/** A lasting cause of loss, such as a slow connection, is reported at most this often. */
-export const MISSED_EVERY_MS = 5_000
-/** A probe requests a message of at most `bytesMax` bytes, `afterMs` after we received it. */
-export const PROBE = { bytesMax: 4_096, afterMs: 5_000 } as const
-/**
- * A relay that restarts may lose its most recent messages, so a publisher resends messages of up to this age
- * after reconnecting.
- */
-export const RESENT_MS = 5_000

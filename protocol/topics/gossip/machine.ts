@@ -13,27 +13,33 @@
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
-import { FULL, take } from '../../core/base/token-bucket.ts'
+import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
+import { NEVER } from '../../core/base/units.ts'
 import { FairRate } from '../fair-rate.ts'
 import { idFrames, type TopicFrame } from '../frames.ts'
-import { costOf, PUBLISHER_KEY_LIFETIME_MS } from '../limits.ts'
-import { previousIdOf, type PublisherKey, type TopicMessage, timeOf } from '../message.ts'
+import { costOf, PUBLISH_RATE, PUBLISHER_KEY_LIFETIME_MS } from '../limits.ts'
+import { type PublisherKey, previousIdOf, type TopicMessage, timeOf } from '../message.ts'
 import { Continuity } from './continuity.ts'
-import {
-  AGE_MAX_MS,
-  AHEAD_MAX_MS,
-  CLOCK_ERROR_MS,
-  type GossipSettings,
-  HAND_OVER_RATE,
-  ID_COST,
-  MESH_RATE,
-  PROBE,
-} from './limits.ts'
+import { PublisherKeys, Wants } from './fetching.ts'
+import { AGE_MAX_MS, AHEAD_MAX_MS, CLOCK_ERROR_MS, type GossipSettings } from './limits.ts'
 import { Outbox } from './outbox.ts'
-import { PublisherKeys } from './fetching.ts'
 import { MessageStore } from './store.ts'
-import { type GossipEffect, type GossipInput, NEVER, type Neighbour, RELAY } from './types.ts'
-import { Wants } from './wants.ts'
+import { type GossipEffect, type GossipInput, type Neighbour, RELAY } from './types.ts'
+
+/**
+ * Limits each neighbour's frames, and separately all messages that first arrive over links. Anything beyond
+ * the limit is dropped.
+ */
+export const MESH_RATE: Rate = { perSecond: 2 * PUBLISH_RATE.perSecond, burst: 2 * PUBLISH_RATE.burst }
+/** The cost of one announced id under `MESH_RATE`. */
+const ID_COST = 0.1
+/**
+ * Limits how many messages a subscriber submits to the relay on behalf of its neighbours. The rest are only
+ * gossiped.
+ */
+const HAND_OVER_RATE: Rate = { perSecond: 6, burst: 36 }
+/** A probe requests a message of at most `bytesMax` bytes, `afterMs` after we received it. */
+const PROBE = { bytesMax: 4_096, afterMs: 5_000 } as const
 
 export interface GossipOptions {
   readonly settings: GossipSettings
@@ -157,7 +163,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'carrier':
         return this.#setMode(this.#wantsBodies, input.isCarrier)
       case 'publish':
-        if (this.#publisherKeys.get(input.publisherKey.session) === undefined) this.#publisherKeys.add(input.publisherKey)
+        if (this.#publisherKeys.get(input.publisherKey.session) === undefined)
+          this.#publisherKeys.add(input.publisherKey)
         this.#store.see(input.message.id, this.edgeTime(nowMs))
         return this.#outbox.publish(input.message, nowMs)
       case 'cancel':
@@ -286,7 +293,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (!this.#charge(neighbour, costOf(message), nowMs)) return
     if (this.#store.has(id)) this.#outbox.seenByNeighbour(id)
     else if (!this.#isTimely(id, nowMs)) this.#emit({ kind: 'drop', reason: 'stale' })
-    else if (this.#isSinceSubscription(id, nowMs)) this.#publisherKeys.check({ from, message, isUnrelayed }, nowMs)
+    else if (this.#isSinceSubscription(id, nowMs))
+      this.#publisherKeys.check({ from, message, isUnrelayed }, nowMs)
   }
 
   #announced(from: string, ids: readonly string[], nowMs: number): void {
@@ -357,14 +365,25 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   #submitForNeighbour(publisherKey: PublisherKey, message: TopicMessage, nowMs: number): void {
-    const paid = take(this.#handOverPaidUntilMs, HAND_OVER_RATE, costOf(publisherKey) + costOf(message), nowMs)
+    const paid = take(
+      this.#handOverPaidUntilMs,
+      HAND_OVER_RATE,
+      costOf(publisherKey) + costOf(message),
+      nowMs,
+    )
     // The publisher already sends critical messages through both the relay and the links.
     if (!paid.ok || !this.#outbox.isConnected || message.priority === 'critical') return
     this.#handOverPaidUntilMs = paid.paidUntilMs
     this.#send(RELAY, { kind: 'publisherKey', publisherKey }, { kind: 'message', message })
   }
 
-  #forward(from: string, message: TopicMessage, isUnrelayed: boolean, isRepair: boolean, nowMs: number): void {
+  #forward(
+    from: string,
+    message: TopicMessage,
+    isUnrelayed: boolean,
+    isRepair: boolean,
+    nowMs: number,
+  ): void {
     const skipped = [from]
     for (const [to, { wantsBodies }] of this.#neighbours) {
       if (to === from || !(wantsBodies || isUnrelayed)) continue

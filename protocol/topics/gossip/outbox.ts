@@ -6,11 +6,18 @@
 // receive each message immediately. They receive it as `unrelayed`, which asks them to forward it, if it is
 // critical, if the relay does not answer, or if no neighbour announces it.
 
+import { NEVER } from '../../core/base/units.ts'
 import type { TopicFrame } from '../frames.ts'
 import { costOf, PUBLISH_RATE, RELAYED_AGE_MAX_MS, SMALL_TOPIC_BELOW } from '../limits.ts'
 import type { PublisherKey, TopicMessage } from '../message.ts'
-import { type GossipSettings, RESENT_MS } from './limits.ts'
-import { type Emit, NEVER, type Neighbour, RELAY } from './types.ts'
+import type { GossipSettings } from './limits.ts'
+import { type Emit, type Neighbour, RELAY } from './types.ts'
+
+/**
+ * A relay that restarts may lose its most recent messages, so a publisher resends messages of up to this age
+ * after reconnecting.
+ */
+const RESENT_MS = 5_000
 
 export interface OutboxPorts {
   readonly settings: GossipSettings

@@ -7,7 +7,10 @@
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { sessionOf, type TopicMessage, timeOf } from '../message.ts'
-import { AGE_MAX_MS, AHEAD_MAX_MS, CATCH_UP_IDS_MAX } from './limits.ts'
+import { AGE_MAX_MS, AHEAD_MAX_MS } from './limits.ts'
+
+/** How many recent message ids are announced to a new neighbour. */
+const CATCH_UP_IDS_MAX = 256
 
 /**
  * The most sessions with their own high-water mark. Beyond that, the least recently active sessions share
@@ -19,8 +22,8 @@ export class MessageStore {
   readonly #seen = new Set<string>()
   /** The high-water mark of each session. */
   readonly #forgottenUpToMs = new BoundedMap<string, number>(SESSIONS_MAX, (evictedMs) => {
-this.#othersForgottenUpToMs = Math.max(evictedMs, this.#othersForgottenUpToMs ?? evictedMs)
-})
+    this.#othersForgottenUpToMs = Math.max(evictedMs, this.#othersForgottenUpToMs ?? evictedMs)
+  })
   #othersForgottenUpToMs: number | undefined
   readonly #bodies = new Map<string, TopicMessage>()
   readonly #bytesMax: number
@@ -67,9 +70,9 @@ this.#othersForgottenUpToMs = Math.max(evictedMs, this.#othersForgottenUpToMs ??
   #forget(id: string, timeMs: number): void {
     this.#seen.delete(id)
     this.#deleteBody(id)
-const session = sessionOf(id)
-this.#forgottenUpToMs.set(session, Math.max(timeMs, this.#forgottenUpToMs.get(session) ?? timeMs))
-}
+    const session = sessionOf(id)
+    this.#forgottenUpToMs.set(session, Math.max(timeMs, this.#forgottenUpToMs.get(session) ?? timeMs))
+  }
 
   #deleteBody(id: string): void {
     this.#bytes -= this.#bodies.get(id)?.bytes.length ?? 0

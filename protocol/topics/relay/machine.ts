@@ -14,39 +14,275 @@
 //    forward, it keeps an alarm set that restarts it. An object without subscribers instead delays its reply
 //    until it has forwarded the call, so that the caller notices the crash.
 
-import { NEVER } from '../../core/base/units.ts'
-import { PUBLISHER_KEYS_MAX } from '../limits.ts'
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { take } from '../../core/base/token-bucket.ts'
+import { type Rate, take } from '../../core/base/token-bucket.ts'
+import { NEVER } from '../../core/base/units.ts'
+import type { Region } from '../../core/edge/regions.ts'
+import type { RefusalCode } from '../../core/wire/frame-registry.ts'
 import { ROOT } from '../address.ts'
 import { FairRate } from '../fair-rate.ts'
 import type { RefusalReason, TopicFrame } from '../frames.ts'
 import { groupCount } from '../groups.ts'
 import {
   costOf,
+  PUBLISH_RATE,
+  PUBLISHER_KEY_LIFETIME_MS,
+  PUBLISHER_KEYS_MAX,
   RELAYED_AGE_MAX_MS,
   RELAYED_AHEAD_MAX_MS,
   SMALL_TOPIC_BELOW,
-  PUBLISHER_KEY_LIFETIME_MS,
 } from '../limits.ts'
 import { PUBLISHER_KEY_BYTES, type PublisherKey, type TopicMessage, timeOf } from '../message.ts'
-import {
-  ATTACHED_BYTES_MAX,
-  CALL_PAUSE_MS,
-  FRAME_COST,
-  HIBERNATED_LOG_BYTES_MAX,
-  LOSS_NOTICE_EVERY_MS,
-  NEW_PUBLISHER_KEY_MS,
-  type RelaySettings,
-  SOCKET_RATE,
-} from './limits.ts'
-import { ReplayLog } from './replay-log.ts'
-import { Subscribers } from './subscribers.ts'
+import type { RelaySettings } from './limits.ts'
+import { type LogSnapshot, ReplayLog } from './replay-log.ts'
 import { hasDrifted, type StoredTree, type Tally, Tree } from './tree.ts'
-import type { Newcomer, Redirect, RelayCall, RelayEffect, RelayInput, Subscriber } from './types.ts'
 
+/** A busy object extends its batching pause by this much for each call to another object. */
+const CALL_PAUSE_MS = 1
+/** After failing to forward messages, an object tries this often to notify the other object of the loss. */
+const LOSS_NOTICE_EVERY_MS = 5_000
+/**
+ * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, of which a publisher
+ * key takes up to 6.5 KiB.
+ */
+export const HIBERNATED_LOG_BYTES_MAX = 8 * 1_024
+/**
+ * The room for the log and all publisher keys on one attachment. A subscriber that needs a key which did not
+ * fit emits `missed`.
+ */
+const ATTACHED_BYTES_MAX = 15 * 1_024
+/**
+ * A publisher key younger than this is pushed to all subscribers before its first message. Older keys are
+ * sent on request.
+ */
+const NEW_PUBLISHER_KEY_MS = 10_000
+/**
+ * The rate limit of one socket. An honest client stays below it even when it resends a burst. Others are
+ * closed with `flooding`.
+ */
+const SOCKET_RATE: Rate = { perSecond: 2 * PUBLISH_RATE.perSecond, burst: 5 * PUBLISH_RATE.burst }
+/**
+ * The rate-limit cost of frames other than messages. A new publisher key is expensive because it needs an
+ * ML-DSA verification.
+ */
+const FRAME_COST = {
+  newPublisherKey: 50,
+  publisherKey: 5,
+  wantPublisherKey: 2,
+  wantGroups: 100,
+  resume: 300,
+  other: 1,
+} as const
+/**
+ * Thresholds for a socket's send buffer. Above `thinned`, low-priority and unreliable messages are skipped.
+ * Above `closed`, the socket is closed with `slow-reader`.
+ */
+const UNREAD_BYTES = { thinned: 512 * 1_024, closed: 1_024 * 1_024 } as const
+
+/** A subscriber that the Worker has admitted. */
+export interface Newcomer {
+  readonly peer: string
+  readonly connectionId: string
+  readonly region: Region | ''
+  /** The pass that the Worker has just issued to this subscriber, or an empty string. */
+  readonly pass: string
+  /**
+   * Set after a redirect. If it is absent at a node other than the root, the Worker took that node from its
+   * cache.
+   */
+  readonly redirect?: Redirect | undefined
+}
+
+export interface Redirect {
+  readonly node: string
+  /** Subscribers outside that node. Undefined if the Worker must begin again at the root. */
+  readonly outside?: number
+}
+
+/** The attachment of a socket. */
+export interface Subscriber {
+  readonly peer: string
+  readonly connectionId: string
+  readonly region: Region | ''
+  /** A keyed hash of the subscriber's IP address, or its peer id if per-address limits are off. */
+  readonly address: string
+  readonly joinedAtMs: number
+  paidUntilMs: number
+  /** The subscriber's verified publisher key, saved here so that it survives hibernation. */
+  publisherKey?: PublisherKey
+  /** One socket of each object carries the newest part of the replay log through hibernation. */
+  log?: LogSnapshot
+  /** The same socket also holds the keys of logged publishers that have no socket here, as far as they fit. */
+  absentPublisherKeys?: readonly PublisherKey[]
+}
+
+/** A call from one relay object to another. */
+export interface RelayCall extends Tally {
+  readonly from: string
+  readonly messages: readonly TopicMessage[]
+  /**
+   * The publisher keys of these messages. They are always included, because the receiver may have lost its
+   * cache by hibernating.
+   */
+  readonly publisherKeys: readonly PublisherKey[]
+  /** The caller has room for all subscribers of this child. */
+  readonly mustMerge?: boolean
+  /**
+   * The caller's replay log. It is sent to a child that is getting its first subscriber, who may be
+   * reconnecting.
+   */
+  readonly log?: LogSnapshot | undefined
+  /** True if earlier messages failed to reach the called object, and therefore the objects behind it. */
+  readonly hasLost?: boolean
+}
+
+export type RelayInput<Socket> =
+  | {
+      readonly kind: 'join'
+      readonly socket: Socket
+      readonly subscriber: Subscriber
+      readonly outside?: number | undefined
+    }
+  | { readonly kind: 'leave'; readonly socket: Socket; readonly attachment?: Subscriber }
+  | { readonly kind: 'frame'; readonly socket: Socket; readonly frame: TopicFrame; readonly maySend: boolean }
+  /**
+   * The result of a `verify` effect. The host must hold back that socket's later frames until it has
+   * dispatched this.
+   */
+  | {
+      readonly kind: 'verified'
+      readonly socket: Socket
+      readonly publisherKey: PublisherKey
+      readonly message?: TopicMessage | undefined
+    }
+  | { readonly kind: 'call'; readonly call: RelayCall }
+  /** `tally` is undefined if the call failed twice. */
+  | {
+      readonly kind: 'reply'
+      readonly from: string
+      readonly call: RelayCall
+      readonly tally: Tally | undefined
+    }
+  | { readonly kind: 'wake' }
+
+export type RelayEffect<Socket> =
+  | { readonly kind: 'write'; readonly sockets: readonly Socket[]; readonly frames: readonly TopicFrame[] }
+  /**
+   * Verify `message`, or the publisher key if there is no message. Close the socket if the signature is
+   * invalid.
+   */
+  | {
+      readonly kind: 'verify'
+      readonly socket: Socket
+      readonly publisherKey: PublisherKey
+      readonly message?: TopicMessage
+    }
+  /** Send the subscriber two of `count` groups. */
+  | { readonly kind: 'sendGroups'; readonly socket: Socket; readonly peer: string; readonly count: number }
+  | { readonly kind: 'call'; readonly to: string; readonly call: RelayCall }
+  | { readonly kind: 'save'; readonly socket: Socket; readonly subscriber: Subscriber }
+  | { readonly kind: 'store'; readonly stored: StoredTree | undefined }
+  | { readonly kind: 'close'; readonly socket: Socket; readonly code: RefusalCode }
+
+/** The object checks every socket's send buffer each time it has written this many bytes. */
+const CHECK_EVERY_BYTES = 2 ** 15
+/** The approximate size of a frame that holds neither a message nor a publisher key. */
+const SMALL_FRAME_BYTES = 16
+
+/**
+ * The sockets of a relay object. A slow reader first loses its low-priority messages, and is eventually
+ * disconnected.
+ */
+class Subscribers<Socket> {
+  readonly all = new Map<Socket, Subscriber>()
+  readonly #byConnection = new Map<string, Socket>()
+  readonly #byRegion = new Map<string, number>()
+  readonly #slow = new Set<Socket>()
+  readonly #unreadBytes: (socket: Socket) => number
+  readonly #emit: (effect: RelayEffect<Socket>) => void
+  readonly #onRemove: (subscriber: Subscriber) => void
+  #uncheckedBytes = CHECK_EVERY_BYTES
+
+  constructor(
+    unreadBytes: (socket: Socket) => number,
+    emit: (effect: RelayEffect<Socket>) => void,
+    onRemove: (subscriber: Subscriber) => void,
+  ) {
+    this.#onRemove = onRemove
+    this.#unreadBytes = unreadBytes
+    this.#emit = emit
+  }
+
+  inRegion(region: string): number {
+    return this.#byRegion.get(region) ?? 0
+  }
+
+  /** Replaces any older socket with the same connection id. */
+  add(socket: Socket, subscriber: Subscriber): void {
+    const older = this.#byConnection.get(subscriber.connectionId)
+    if (older !== undefined) this.remove(older, 'superseded')
+    this.all.set(socket, subscriber)
+    this.#byConnection.set(subscriber.connectionId, socket)
+    this.#byRegion.set(subscriber.region, this.inRegion(subscriber.region) + 1)
+  }
+
+  remove(socket: Socket, code?: RefusalCode): void {
+    const subscriber = this.all.get(socket)
+    if (subscriber === undefined) return
+    this.all.delete(socket)
+    this.#slow.delete(socket)
+    this.#byConnection.delete(subscriber.connectionId)
+    this.#byRegion.set(subscriber.region, this.inRegion(subscriber.region) - 1)
+    this.#onRemove(subscriber)
+    if (code !== undefined) this.#emit({ kind: 'close', socket, code })
+  }
+
+  write(socket: Socket, frames: readonly TopicFrame[]): void {
+    this.#check(socket)
+    if (this.all.has(socket) && frames.length > 0) this.#emit({ kind: 'write', sockets: [socket], frames })
+  }
+
+  /**
+   * Low-priority and unreliable messages are skipped for slow readers, who receive `missed` if a skipped
+   * message was reliable.
+   */
+  writeAll(frames: readonly TopicFrame[]): void {
+    const isDue = this.#uncheckedBytes >= CHECK_EVERY_BYTES
+    for (const socket of isDue ? this.all.keys() : this.#slow) this.#check(socket)
+    this.#uncheckedBytes = (isDue ? 0 : this.#uncheckedBytes) + bytesOf(frames)
+    const sockets = [...this.all.keys()]
+    if (this.#slow.size === 0) return this.#emit({ kind: 'write', sockets, frames })
+    this.#emit({ kind: 'write', sockets: sockets.filter((socket) => !this.#slow.has(socket)), frames })
+    const needed = frames.filter(
+      (frame) => frame.kind !== 'message' || (frame.message.isReliable && frame.message.priority !== 'low'),
+    )
+    if (
+      frames.some(
+        (frame) => frame.kind === 'message' && frame.message.isReliable && frame.message.priority === 'low',
+      )
+    )
+      needed.push({ kind: 'missed' })
+    if (needed.length > 0) this.#emit({ kind: 'write', sockets: [...this.#slow], frames: needed })
+  }
+
+  #check(socket: Socket): void {
+    const bytes = this.#unreadBytes(socket)
+    if (bytes > UNREAD_BYTES.closed) this.remove(socket, 'slow-reader')
+    else if (bytes > UNREAD_BYTES.thinned && this.all.has(socket)) this.#slow.add(socket)
+    else this.#slow.delete(socket)
+  }
+}
+
+function bytesOf(frames: readonly TopicFrame[]): number {
+  let bytes = 0
+  for (const frame of frames) {
+    if (frame.kind === 'message') bytes += frame.message.bytes.length
+    else bytes += frame.kind === 'publisherKey' ? frame.publisherKey.bytes.length : SMALL_FRAME_BYTES
+  }
+  return bytes
+}
 
 export interface RelayOptions<Socket> {
   readonly node: string
@@ -290,7 +526,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         .reverse(),
     )
     for (const { publisherKey } of this.subscribers.values()) absent.delete(publisherKey?.session ?? '')
-    const publisherKeys = [...absent].flatMap((session) => this.#publisherKeys.get(session)?.publisherKey ?? [])
+    const publisherKeys = [...absent].flatMap(
+      (session) => this.#publisherKeys.get(session)?.publisherKey ?? [],
+    )
     let freeBytes = bytesMax
     return publisherKeys.filter(({ bytes }) => {
       freeBytes -= bytes.length
@@ -336,7 +574,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   #costOf(frame: TopicFrame): number {
     if (frame.kind === 'message') return costOf(frame.message)
-    if (frame.kind === 'publisherKey' && !this.#isVerified(frame.publisherKey)) return FRAME_COST.newPublisherKey
+    if (frame.kind === 'publisherKey' && !this.#isVerified(frame.publisherKey))
+      return FRAME_COST.newPublisherKey
     return FRAME_COST[frame.kind as keyof typeof FRAME_COST] ?? FRAME_COST.other
   }
 
@@ -355,7 +594,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const refuse = (reason: RefusalReason, retryAfterMs = 0) =>
       this.#subscribers.write(socket, [{ kind: 'refused', id, reason, retryAfterMs }])
     const known = this.#publisherKeys.get(session)
-    if (!maySend && (known?.publisherKey.peer ?? subscriber.peer) === subscriber.peer) return refuse('not-allowed')
+    if (!maySend && (known?.publisherKey.peer ?? subscriber.peer) === subscriber.peer)
+      return refuse('not-allowed')
     if (this.#log.has(id)) return this.#subscribers.write(socket, [{ kind: 'have', ids: [id] }])
     // Check the time first, because a closed edge never accepts the key of a publisher whose clock is ahead.
     const timeMs = timeOf(id, nowMs)
@@ -365,7 +605,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const lifeMs = publisherKey.expiresAtMs - timeMs
     if (lifeMs < 0 || lifeMs > PUBLISHER_KEY_LIFETIME_MS) return refuse('stale')
     // Forwarded messages have a separate rate limit, so that they cannot use up the subscriber's own.
-    const sender = publisherKey.peer === subscriber.peer ? subscriber.address : `${subscriber.address} for others`
+    const sender =
+      publisherKey.peer === subscriber.peer ? subscriber.address : `${subscriber.address} for others`
     const waitMs = this.#rate.take(sender, costOf(message) + (isAnnounced ? 0 : costOf(publisherKey)), nowMs)
     if (waitMs > 0) return refuse('rate-limited', waitMs)
     this.#effects.push({ kind: 'verify', socket, publisherKey, message })
@@ -381,7 +622,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     subscriber.absentPublisherKeys = []
     this.#hasLogChanged = true
     // Return the endorsed key, so that the publisher can present it to neighbours that request it.
-    if (publisherKey.bytes.length > PUBLISHER_KEY_BYTES) this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
+    if (publisherKey.bytes.length > PUBLISHER_KEY_BYTES)
+      this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
     this.#effects.push({ kind: 'save', socket, subscriber })
   }
 
@@ -394,7 +636,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   #called(call: RelayCall, nowMs: number): void {
     this.tree.update(call.from, call, nowMs)
     if (call.mustMerge && this.tree.objects === 1) this.#evict()
-    const publisherKeys = new Map(call.publisherKeys.map((publisherKey) => [publisherKey.session, this.#learn(publisherKey)]))
+    const publisherKeys = new Map(
+      call.publisherKeys.map((publisherKey) => [publisherKey.session, this.#learn(publisherKey)]),
+    )
     if (call.hasLost) this.#lost(call, nowMs)
     for (const message of call.messages) {
       // A duplicate means that the caller timed out and retried. It will not retry again, so we must detect a

@@ -7,7 +7,12 @@
 import { Reader, Writer } from '../../core/base/bytes.ts'
 import { REPLAY_MS } from '../limits.ts'
 import { parseMessage, type TopicMessage } from '../message.ts'
-import { REPLAY_MAX } from './limits.ts'
+
+/**
+ * The size of the replay log, which holds ten seconds of small messages at the default rate. Older messages
+ * lead to `missed`.
+ */
+const REPLAY_MAX = { messages: 1_000, bytes: 512 * 1_024 } as const
 
 export interface LogSnapshot {
   readonly completeSinceMs: number

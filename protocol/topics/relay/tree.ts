@@ -6,14 +6,31 @@
 
 import { isRegion, milesBetween, type Region } from '../../core/edge/regions.ts'
 import { parentOf, ROOT } from '../address.ts'
-import {
-  BRANCHES_MAX,
-  CHILD_FILL,
-  CHILD_RETENTION_MS,
-  COUNT_DRIFT,
-  COUNT_REPEAT_MS,
-  MERGE_FILL,
-} from './limits.ts'
+
+/**
+ * The most children per object, and the most regions per topic including the root's. An object can make only
+ * six concurrent calls.
+ */
+const BRANCHES_MAX = 6
+/**
+ * An object reports its subscriber count when it has changed by this fraction. Calls that carry messages
+ * always include the exact count.
+ */
+const COUNT_DRIFT = 0.1
+/**
+ * A parent fills a child to this fraction of its capacity. The headroom allows for the child's count being
+ * out of date.
+ */
+const CHILD_FILL = 0.8
+/** A parent absorbs a child's subscribers if together they fill at most this fraction of its capacity. */
+const MERGE_FILL = 0.5
+/**
+ * After redirecting a subscriber to a child, the parent keeps forwarding to that child for this long, even if
+ * it is still empty.
+ */
+const CHILD_RETENTION_MS = 10_000
+/** An object with subscribers repeats its count at the next event after this long, in case its parent lost it. */
+const COUNT_REPEAT_MS = 60_000
 
 /** The counts in each call and each reply between objects. */
 export interface Tally {

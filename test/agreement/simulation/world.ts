@@ -15,10 +15,10 @@ import {
   EVERYONE,
   MEMBERS,
   type Message,
-  NEVER,
   type Vertex,
   type Vote,
 } from '../../../protocol/agreement/types.ts'
+import { NEVER } from '../../../protocol/core/base/units.ts'
 import { centreOf, oneWayMs, placed } from '../../sim/latency.ts'
 import type { Random } from '../../sim/random.ts'
 import { EventQueue } from './event-queue.ts'

@@ -110,7 +110,10 @@ export class SimPeer implements RelayClient {
     const { nowMs } = this.#world.wheel
     this.#publisherKey ??= toyPublisherKey(this.number, nowMs)
     this.#lastTimeMs = Math.max(nowMs, this.#lastTimeMs + 1)
-    return { publisherKey: this.#publisherKey, message: toyMessage(this.#publisherKey, this.#lastTimeMs, options) }
+    return {
+      publisherKey: this.#publisherKey,
+      message: toyMessage(this.#publisherKey, this.#lastTimeMs, options),
+    }
   }
 
   /** Returns the id of a new message, which names the last reliable one. `signed` is called before it is sent. */

@@ -10,9 +10,13 @@ import {
   TOPIC_SETTINGS,
   WRITE_MS,
 } from '../../../protocol/topics/relay/limits.ts'
-import { Relay } from '../../../protocol/topics/relay/machine.ts'
+import {
+  type Redirect,
+  Relay,
+  type RelayEffect,
+  type RelayInput,
+} from '../../../protocol/topics/relay/machine.ts'
 import type { StoredTree, Tally } from '../../../protocol/topics/relay/tree.ts'
-import type { Redirect, RelayEffect, RelayInput } from '../../../protocol/topics/relay/types.ts'
 import { centreOf, oneWayMs, type Place } from '../../sim/latency.ts'
 import { isForged } from '../toy-messages.ts'
 import { type TimeWheel, WheelAlarm } from './time-wheel.ts'

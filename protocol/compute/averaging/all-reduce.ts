@@ -1,11 +1,80 @@
 // The two all-reduce schedules by which the members of a group exchange their values: butterfly and ring.
 
 import type { Frame } from '../frames.ts'
-import { PARTS_WAIT_MS_MIN } from '../limits.ts'
 import { decodeValues, encodeValues, TOP_OF_SEGMENT } from './compression.ts'
 import { gridOf, segmentBounds, stallsAtMs } from './plan.ts'
 import type { Context, Exchange, ExchangeSetup, Vector } from './types.ts'
-import { add, clip, robustMean, weightedMean } from './vectors.ts'
+import { add, clip, robustMean, scale, weightedMean } from './vectors.ts'
+
+/** An owner waits for parts for twice the estimated time, but at least this long. */
+const PARTS_WAIT_MS_MIN = 1_000
+
+/**
+ * One member's part in a ring all-reduce, which needs links to only two neighbours. Each segment travels
+ * around the ring once to be summed, and once more to distribute the mean.
+ */
+export class Ring implements Exchange {
+  readonly #beganMs: number
+  readonly #context: Context
+  readonly #setup: ExchangeSetup
+  readonly #members: readonly string[]
+  readonly #place: number
+  readonly #mean: Vector
+  #step = 0
+
+  constructor(context: Context, setup: ExchangeSetup) {
+    this.#context = context
+    this.#setup = setup
+    this.#members = setup.group.members.map(({ peer }) => peer)
+    this.#place = this.#members.indexOf(context.self)
+    this.#mean = scale(setup.values.slice(), 1 / this.#members.length)
+    this.#beganMs = context.nowMs
+    this.#send()
+  }
+
+  get wakeAtMs(): number {
+    return stallsAtMs(this.#context, this.#beganMs, this.#setup.group.timeMs)
+  }
+
+  receive(from: string, { step, data }: Frame<'values'>): boolean {
+    if (from !== this.#members.at(this.#place - 1) || step !== this.#step || this.#isDone) return false
+    const segment = this.#segment(step + 1)
+    const values = decodeValues(data, segment.length, false)
+    if (values === undefined) return false
+    if (step < this.#members.length - 1) add(segment, values)
+    else segment.set(values)
+    this.#step++
+    if (!this.#isDone) this.#send()
+    return true
+  }
+
+  advance(): Vector | 'failed' | undefined {
+    if (this.#isDone) return this.#mean
+    const { self, peers, nowMs } = this.#context
+    const isBroken = this.#members.some((peer) => peer !== self && !peers.has(peer))
+    return isBroken || nowMs >= this.wakeAtMs ? 'failed' : undefined
+  }
+
+  get #isDone(): boolean {
+    return this.#step === 2 * (this.#members.length - 1)
+  }
+
+  #send(): void {
+    const next = this.#members[(this.#place + 1) % this.#members.length]!
+    this.#setup.send(next, this.#step, 1, encodeValues(this.#segment(this.#step).slice(), false))
+  }
+
+  /**
+   * Returns the segment that this member sends in the given step, which is the one it received in the
+   * previous step.
+   */
+  #segment(step: number): Vector {
+    const count = this.#members.length
+    const index = (this.#place - step + 2 * count) % count
+    const bound = (i: number) => Math.round((i * this.#mean.length) / count)
+    return this.#mean.subarray(bound(index), bound(index + 1))
+  }
+}
 
 const [PARTS, COLUMN, SEGMENTS] = [0, 1, 2]
 
