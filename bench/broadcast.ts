@@ -20,7 +20,7 @@ const ROOM_SIZE = 100
 const FRAME_BYTES = 200
 const IDLE_RATE_PER_SECOND = 50
 /** Members that send under load. Each sends again as soon as all others have received its last message. */
-const PUBLISHER_KEYS = 25
+const SPEAKERS = 25
 const WARM_UP_MS = 500
 const SETTLE_MS = 300
 
@@ -50,7 +50,7 @@ class Audience {
 
   async load({ roundMs }: Effort): Promise<number> {
     this.#again = true
-    for (let publisherKey = 0; publisherKey < PUBLISHER_KEYS; publisherKey++) this.#speak(publisherKey)
+    for (let speaker = 0; speaker < SPEAKERS; speaker++) this.#speak(speaker)
     await sleep(WARM_UP_MS)
     const cost = await this.#measured(() => sleep(roundMs))
     this.#again = false
@@ -66,17 +66,17 @@ class Audience {
     return ((cpuSeconds(this.#server.pid) - before) / this.#heard) * 1e6
   }
 
-  #speak(publisherKey: number): void {
+  #speak(speaker: number): void {
     const payload = new Uint8Array(FRAME_BYTES - 5)
-    new DataView(payload.buffer).setUint32(0, publisherKey)
-    this.#missing[publisherKey] = ROOM_SIZE - 1
-    this.#members[publisherKey]!.send(encode({ kind: 'broadcast', address: 0, payload }))
+    new DataView(payload.buffer).setUint32(0, speaker)
+    this.#missing[speaker] = ROOM_SIZE - 1
+    this.#members[speaker]!.send(encode({ kind: 'broadcast', address: 0, payload }))
   }
 
   #hear(frame: Uint8Array): void {
     this.#heard++
-    const publisherKey = new DataView(frame.buffer, frame.byteOffset).getUint32(5)
-    if (--this.#missing[publisherKey]! === 0 && this.#again) this.#speak(publisherKey)
+    const speaker = new DataView(frame.buffer, frame.byteOffset).getUint32(5)
+    if (--this.#missing[speaker]! === 0 && this.#again) this.#speak(speaker)
   }
 }
 

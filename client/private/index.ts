@@ -261,7 +261,8 @@ export async function openPrivateRoutes(
     })
   }
   try {
-    const routes = await within('openPrivateRoutes', { timeoutMs, signal, closed, late: () => late }, open)
+    const limits = { timeoutMs, signal, closed, late: () => late }
+    const { channels, address, status } = await within('openPrivateRoutes', limits, open)
     const channel = ((name, options) => channels.open(name, options)) as PrivateRoutes['channel']
     return { channel, address, status, close, [Symbol.asyncDispose]: close }
   } catch (error) {

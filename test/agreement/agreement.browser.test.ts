@@ -1,4 +1,4 @@
-// Agreements in Chromium: a ban, and decisions while the edge is away.
+// Agreements in Chromium: a ban, and decisions while the edge is down.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import type { Agreement } from '../../client/agreement/index.ts'
@@ -25,7 +25,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-it('ban: five pages ban a sixth, and the edge refuses it also after a restart', {
+it('lets five pages ban a sixth, which the edge still refuses after a restart', {
   tags: ['slow'],
   timeout: 180_000,
 }, async () => {
@@ -88,7 +88,7 @@ it('ban: five pages ban a sixth, and the edge refuses it also after a restart', 
   await first.waitForFunction((banned) => voter.room.peers.some(({ id }) => id === banned), banned)
 })
 
-it('edge killed: members decide over their links, and the edge gets the decision after all have reloaded', {
+it('decides over direct links while the edge is down, and uploads the decision even after all members reload', {
   tags: ['slow'],
   timeout: 180_000,
 }, async () => {

@@ -51,7 +51,7 @@ async function agree(count: number, optionsOf: (at: number) => AgreementOptions 
   }
 }
 
-it('agreement: a founder adds members, they decide, and a newcomer verifies the history', async () => {
+it('lets a founder add members who then decide, and lets a new peer verify the history', async () => {
   const { name, clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
   const founder = await openAgreement(rooms[0] as Room)
   const second = await openAgreement(rooms[1] as Room)
@@ -59,10 +59,10 @@ it('agreement: a founder adds members, they decide, and a newcomer verifies the 
   expect(await codeOf(second.propose('colour', 'red'))).toBe('not-allowed')
   const epoch = await founder.updateMembers(clients.map(({ id }) => id))
   await expect.poll(() => second.members.length).toBe(3)
-  const heard: unknown[] = []
-  third.on('decision', ({ key, value }) => key === 'colour' && heard.push(value))
+  const received: unknown[] = []
+  third.on('decision', ({ key, value }) => key === 'colour' && received.push(value))
   const decision = await second.propose('colour', new Map([['red', 1n]]))
-  await expect.poll(() => heard).toEqual([decision.value])
+  await expect.poll(() => received).toEqual([decision.value])
   expect(await verifyDecision(decision.proof, founder.id)).toMatchObject({
     number: 2,
     value: decision.value,
@@ -78,7 +78,7 @@ it('agreement: a founder adds members, they decide, and a newcomer verifies the 
   expect((await openAgreement(room)).get('colour')?.id).toBe(decision.id)
 })
 
-it('agreement: of two proposals for a key one wins, and a proposal that members refuse waits', async () => {
+it('decides one of two competing proposals for a key, and leaves an unapproved proposal open', async () => {
   const asked: OpenProposal[] = []
   const approve = (proposal: OpenProposal) => asked.push(proposal) > 0 && proposal.value !== 'refused'
   const {
@@ -91,7 +91,7 @@ it('agreement: of two proposals for a key one wins, and a proposal that members 
   await expect.poll(() => asked.every(({ signal }) => signal.aborted)).toBe(true)
 })
 
-it('agreement: halts while over a third is away, and a member returns with its identity', async () => {
+it('halts while over a third of the members are offline, and resumes when one returns with its identity', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'waypost-agreement-'))
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
   const name = newRoom()
@@ -111,7 +111,7 @@ it('agreement: halts while over a third is away, and a member returns with its i
   await expect.poll(() => agreement.state).toBe('ready')
 })
 
-it('agreement: misuse, a room that is not listed and a full log each give an error that says what to do', async () => {
+it('explains what to do after misuse, in a room that is not enabled, and when the log is full', async () => {
   const {
     clients: [waypost],
     rooms: [room],
@@ -120,7 +120,7 @@ it('agreement: misuse, a room that is not listed and a full log each give an err
   await expect(openAgreement(await waypost.join('unlisted'))).rejects.toThrow(
     /add it to the setting AGREEMENT_ROOMS/,
   )
-  await expect(openAgreement(room)).rejects.toThrow(/open already/)
+  await expect(openAgreement(room)).rejects.toThrow(/already open/)
   await expect(agreement.propose('members', [])).rejects.toThrow(/use updateMembers/)
   const crowd = Array.from({ length: 501 }, () => peerIdText(crypto.getRandomValues(new Uint8Array(32))))
   await expect(agreement.updateMembers(crowd)).rejects.toThrow(/1 to 500 members, not 501/)
@@ -133,7 +133,7 @@ it('agreement: misuse, a room that is not listed and a full log each give an err
   expect(problems.join()).toContain('AGREEMENT_BYTES_MAX')
 })
 
-it('agreement: an administrator deletes it, which lifts its bans and makes its members report a problem', async () => {
+it('lifts bans and makes members report a problem when an administrator deletes the agreement', async () => {
   const {
     name,
     clients: [ada, eve],
@@ -153,11 +153,11 @@ it('agreement: an administrator deletes it, which lifts its bans and makes its m
   expect((await erase(ADMIN_TOKEN)).status).toBe(204)
   await expect.poll(() => problems, SLOWLY).toEqual(['unverified'])
 
-  // The edge no longer enforces the ban. A peer that knows it still does.
-  const heard: unknown[] = []
-  rooms[0].channel('chat').on('message', (message) => void heard.push(message))
+  // The edge no longer enforces the ban, but a peer that knows about it still does.
+  const received: unknown[] = []
+  rooms[0].channel('chat').on('message', (message) => void received.push(message))
   const again = await eve.join(name)
   await expect(again.channel('chat').send('back', { to: ada.id })).rejects.toMatchObject({ code: 'declined' })
-  expect([rooms[0].peers, heard]).toEqual([[], []])
+  expect([rooms[0].peers, received]).toEqual([[], []])
   expect((await openAgreement(again)).members).toEqual([eve.id])
 })

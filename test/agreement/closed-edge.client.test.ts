@@ -13,7 +13,7 @@ beforeAll(async () => {
 })
 afterAll(() => edge.stop())
 
-it('ban: of a user closes the room for each of its identities', async () => {
+it('closes the room for every identity of a banned user', async () => {
   const name = newRoom()
   const enter = async (userId: string) => (await openClient(edge.url, withAccess({ userId }))).join(name)
   const [ada, eve] = [await enter('ada'), await enter('eve')]
@@ -23,13 +23,13 @@ it('ban: of a user closes the room for each of its identities', async () => {
   expect(await codeOf(enter('bob'))).toBe('none')
 })
 
-it('agreement: a user that may only read cannot found one', async () => {
+it('does not let a read-only user found an agreement', async () => {
   const name = newRoom()
   const room = await (await openClient(edge.url, withAccess({ readOnly: [name] }))).join(name)
   expect(await codeOf(openAgreement(room))).toBe('not-allowed')
 })
 
-it('agreement: a member that may only read follows the decisions, but cannot propose or vote', async () => {
+it('lets a read-only member follow decisions, but not propose or vote', async () => {
   const name = newRoom()
   const writers = await Promise.all([1, 2, 3].map(() => openClient(edge.url, withAccess({}))))
   const reader = await openClient(edge.url, withAccess({ readOnly: [name] }))

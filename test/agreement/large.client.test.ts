@@ -10,10 +10,10 @@ import { verdictOn } from './signed-history.ts'
 
 const MEMBERS = 66
 const SLOWLY = { timeout: 120_000 }
-/** The place of the phase in a signed ballot, and the number of `precommit`. */
+/** The offset of the phase in a signed ballot, and the code of `precommit`. */
 const [PHASE_AT, PRECOMMIT] = [36, 3]
 
-/** Makes the client's agreement close where it would sign a precommit. */
+/** Makes the client's agreement crash when it tries to sign a precommit. */
 function failAtPrecommit(client: Waypost): void {
   const { key } = hostOf(client, 'agreement').self
   const { sign } = key
@@ -21,7 +21,7 @@ function failAtPrecommit(client: Waypost): void {
     message[PHASE_AT] === PRECOMMIT ? Promise.reject(new Error('crashed')) : sign(context, message)
 }
 
-it('agreement: 66 members decide, though an approver crashes after its first vote and the edge is killed', {
+it('decides with 66 members, although an approver crashes after its first vote and the edge is killed', {
   tags: ['slow'],
   timeout: 300_000,
 }, async () => {
@@ -44,7 +44,8 @@ it('agreement: 66 members decide, though an approver crashes after its first vot
     )
     .toBe(true)
 
-  // Exactly a quorum approves. So after the crash, the decision needs a member that refused, and has seen the stored lock.
+  // Exactly a quorum approves. After the crash, the decision therefore needs a member that did not approve but
+  // has seen the stored lock.
   failAtPrecommit(clients[1] as Waypost)
   const crashed = new Promise((resolve) =>
     crashing.on('state', (state) => state === 'closed' && resolve(state)),

@@ -1,11 +1,11 @@
-// Agreement at sizes that `npm test` has no time for. protocol/agreement/README.md has the latest results.
+// Runs agreements at sizes that would take too long for `npm test`. protocol/agreement/README.md has the
+// latest results.
 
 import { Random } from '../sim/random.ts'
 import type { LongRun, LongRuns } from '../support/long-run.ts'
-import { attacked, type Counts, inPeace, type Setup } from './simulation/scenarios.ts'
-import { snowflakeAcceptsTwo } from './simulation/snowflake.ts'
+import { attacked, type Counts, type Setup, undisturbed } from './simulation/scenarios.ts'
 
-/** Members, and their share of the decisions. A fifth of them is hostile. */
+/** Each entry is a number of members, a fifth of whom are hostile, and its share of all decisions. */
 const SIZES = [
   [400, 0.01],
   [60, 0.0005],
@@ -17,7 +17,7 @@ const SLICES = 100
 
 const cpuSeconds = () => Math.round((process.cpuUsage().user + process.cpuUsage().system) / 1e6)
 
-/** Works in slices with all sizes, and prints the sums after each. */
+/** Runs all sizes in slices, and prints the running totals after each slice. */
 const safety: LongRun = {
   size: 1_000_000,
   run(size, { seed, print }) {
@@ -49,7 +49,10 @@ const safety: LongRun = {
   },
 }
 
-/** Attacks of 15 s each, with no other fault. `forks` says whether two certificates must appear, must not, or may. */
+/**
+ * Runs attacks of 15 s each, with no other faults. `forks` says whether conflicting certificates must appear
+ * or must not. If it is undefined, either is fine.
+ */
 function attacks(size: number, setup: Omit<Setup, 'decisions' | 'seed'>, forks?: boolean): LongRun {
   return {
     size,
@@ -75,7 +78,7 @@ function speed(size: number, members: number): LongRun {
   return {
     size,
     run(decisions, { seed }) {
-      const counts = inPeace({ members, decisions, seed })
+      const counts = undisturbed({ members, decisions, seed })
       return {
         faults: counts.p50 <= 1_000 && counts.p99 <= 3_000 ? [] : ['p50 is above 1 s, or p99 above 3 s'],
         counts,
@@ -84,7 +87,10 @@ function speed(size: number, members: number): LongRun {
   }
 }
 
-/** Real signatures on simulated decisions. Each proof gets ten seeded changes, and the first one a change in every eighth byte. */
+/**
+ * Puts real signatures on simulated decisions. Each proof is checked with ten random bit flips, and the first
+ * with a flip in every eighth byte.
+ */
 const verifiers: LongRun = {
   size: 200,
   async run(size, { seed }) {
@@ -112,23 +118,9 @@ const verifiers: LongRun = {
   },
 }
 
-const snowflake: LongRun = {
-  size: 100,
-  run(size, { seed }) {
-    const random = new Random(seed)
-    const count = (drops: boolean) =>
-      Array.from({ length: size }).filter(() => snowflakeAcceptsTwo(random, drops)).length
-    return {
-      faults: [],
-      counts: { 'two values accepted': count(false), 'if the edge drops answers': count(true) },
-    }
-  },
-}
-
 export const runs: LongRuns = {
   safety,
   verifiers,
-  snowflake,
   /** The size is the number of members. */
   'real-edge': {
     size: 400,

@@ -16,7 +16,7 @@ import { certify, realId, realVertex } from './signed-history.ts'
 const SOCKETS = 400
 const SLOWLY = { timeout: 60_000 }
 
-it('agreement: a certificate of 352 kB reaches 400 sockets, and the edge closes none', {
+it('sends a certificate of 352 kB to 400 sockets without closing any of them', {
   tags: ['slow'],
   timeout: 180_000,
 }, async () => {
@@ -32,8 +32,9 @@ it('agreement: a certificate of 352 kB reaches 400 sockets, and the edge closes 
     for (let tab = 0; tab < PEER_SOCKETS_MAX; tab++) {
       const socket = edgeConnection(host, 'hall', '', {
         received(frame) {
-          if ('edge' in frame) Object.assign(seen, { edgeKey: frame.edge, welcomes: seen.welcomes + 1 })
-          else for (const { length } of frame) seen.bytes += length
+          if (frame.kind === 'welcome')
+            Object.assign(seen, { edgeKey: frame.edge, welcomes: seen.welcomes + 1 })
+          else for (const { length } of frame.messages) seen.bytes += length
         },
         lost: () => seen.lost++,
         ended: () => seen.lost++,
@@ -66,7 +67,7 @@ it('agreement: a certificate of 352 kB reaches 400 sockets, and the edge closes 
   await expect.poll(() => seen.lost > 0 || seen.bytes === SOCKETS * certificate.length, SLOWLY).toBe(true)
   expect(seen.lost).toBe(0)
 
-  // All ask for it again at once, as after a restart.
+  // All peers request the certificate again at once, as they would after a restart.
   for (const socket of sockets) socket.send(encodeMessage({ kind: 'sync', number: 1 }))
   await expect.poll(() => seen.lost > 0 || seen.bytes >= 2 * SOCKETS * certificate.length, SLOWLY).toBe(true)
   expect(seen.lost).toBe(0)

@@ -31,7 +31,7 @@ async function fourMembers(options: AgreementOptions = {}) {
   return { network, open, first, ada, bob }
 }
 
-it("agreement: the edge lists the members of a network's, and they decide", {
+it("lets the edge choose the members of a network's agreement, who then decide", {
   tags: ['slow'],
   timeout: 120_000,
 }, async () => {
@@ -42,13 +42,13 @@ it("agreement: the edge lists the members of a network's, and they decide", {
   expect(await verdictOn(proof, bob.id)).toBe('valid')
   expect(await codeOf(ada.updateMembers(ada.members.slice(1)))).toBe('not-allowed')
   await expect.poll(() => ada.state).toBe('ready')
-  // Members compare their numbers a little later, over links through their hidden room.
+  // A little later, members compare their decision numbers over links in their hidden room.
   await expect
     .poll(() => hostOf(first, 'agreement').links.all.some(({ isReachable }) => isReachable), SLOWLY)
     .toBe(true)
 })
 
-it('checkpoint: a newcomer gets the newest decision for each key, skips the earlier lists, and votes after a reload', {
+it('gives a new peer a checkpoint with the newest decision for each key, after which it can vote and reload', {
   tags: ['slow'],
   timeout: 120_000,
 }, async () => {
@@ -78,7 +78,7 @@ it('checkpoint: a newcomer gets the newest decision for each key, skips the earl
   }
 })
 
-it("supernodes: a network's decision reaches the topologies of its clients", {
+it("applies a network's decision on supernodes to the topologies of its clients", {
   timeout: 120_000,
 }, async () => {
   const { first, ada, bob } = await fourMembers({ approve: () => true })

@@ -1,4 +1,4 @@
-// Agreements in rooms with a password, and a stranger that attacks them without it.
+// Agreements in password-protected rooms, attacked by a stranger who does not know the password.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openAgreement } from '../../client/agreement/index.ts'
@@ -16,7 +16,7 @@ afterAll(() => edge.stop())
 it.each([
   ['no password', undefined],
   ['another password', 'a guess'],
-])('attack: a stranger with %s founds first, but bans no member and reads no decision', async (_, guess) => {
+])('does not let a stranger with %s ban members or read decisions by founding first', async (_, guess) => {
   const name = newRoom()
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
   const attack = async () => {
@@ -25,7 +25,7 @@ it.each([
   }
   const first = await attack()
   await first.agreement.propose(`ban/${ada.id}`, true)
-  // The edge tells the room of a ban before it takes the next proposal.
+  // The edge forwards a ban to the room before it accepts the next proposal.
   await first.agreement.propose('done', true)
   await first.room.close()
 
@@ -37,7 +37,9 @@ it.each([
   expect((await attack()).agreement.get('secret')).toBeUndefined()
 })
 
-it('password: its users share an agreement, and hide a peer that they ban', { tags: ['slow'] }, async () => {
+it('shares one agreement among the users of a password, who hide a peer that they ban', {
+  tags: ['slow'],
+}, async () => {
   const name = newRoom()
   const enter = async () => (await openClient(edge.url)).join(name, { password })
   const [ada, bob, troll] = [await enter(), await enter(), await enter()]
@@ -48,7 +50,7 @@ it('password: its users share an agreement, and hide a peer that they ban', { ta
   await expect.poll(() => [ada.peers.length, bob.peers.length]).toEqual([1, 1])
 })
 
-it('password: a room in which the edge enforces bans refuses it, and names the setting', async () => {
+it('refuses a password in a room whose bans the edge enforces, and names the setting to change', async () => {
   const ada = await openClient(edge.url)
   const joining = ada.join('lobby', { password })
   expect(await codeOf(joining)).toBe('not-allowed')

@@ -1,4 +1,5 @@
-// Proofs with real signatures: both verifiers accept those of the simulator, and refuse changed and forged ones.
+// Proofs with real signatures. Both verifiers must accept the simulator's proofs, and reject modified or
+// forged ones.
 
 import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
@@ -32,7 +33,7 @@ const vertex = await realVertex(founding.id, { proposer: 'ada', seen: 0, key: 'c
 const COMMIT = { phase: 'commit', number: 1, round: 0 } as const
 const valid = await certify(epoch, COMMIT, vertex, [ada, bob, cy])
 
-it('second verifier: has at most 120 lines and no import', () => {
+it('keeps the independent verifier within 120 lines and free of imports', () => {
   const source = readFileSync(new URL('second-verifier.ts', import.meta.url), 'utf8')
   expect(source.trimEnd().split('\n').length).toBeLessThanOrEqual(120)
   expect(source).not.toMatch(/^import |import\(|require\(/m)
@@ -42,7 +43,7 @@ it.each([
   [5, 12],
   [110, 1],
 ])(
-  'proofs: both verifiers accept those of %i simulated members, and refuse a changed bit',
+  'accepts the proofs of %i simulated members in both verifiers, and rejects them with one bit flipped',
   async (members, decisions) => {
     const random = new Random(members)
     for (const { proof, id } of await simulatedProofs(members, decisions, 1)) {
@@ -52,7 +53,7 @@ it.each([
   },
 )
 
-it('proofs: a changed bit in the number, the phase, the round or a length is refused', async () => {
+it('rejects a proof with a flipped bit in the number, the phase, the round or a length', async () => {
   const proof = encodeProof(founding, [valid])
   const header = 2 + founding.bytes.length
   const bytes = [
@@ -68,7 +69,7 @@ it('proofs: a changed bit in the number, the phase, the round or a length is ref
 it.each([
   ['too few signers', () => certify(epoch, COMMIT, vertex, [ada, bob])],
   ['one signer twice', () => certify(epoch, COMMIT, vertex, [ada, bob, bob])],
-  ['a signer that is no member', () => certify(epoch, COMMIT, vertex, [ada, bob, eve])],
+  ['a signer that is not a member', () => certify(epoch, COMMIT, vertex, [ada, bob, eve])],
   [
     'a lock in place of a commit',
     () => certify(epoch, { ...COMMIT, phase: 'prepare' }, vertex, [ada, bob, cy]),
@@ -82,18 +83,18 @@ it.each([
     async () =>
       certify(epoch, COMMIT, await realVertex(vertex.id, { ...vertex, proposer: 'ada' }), [ada, bob, cy]),
   ],
-])('proofs: a certificate with %s is refused', async (_, forge) => {
+])('rejects a certificate with %s', async (_, forge) => {
   expect(await verdictOn(encodeProof(founding, [await forge()]), founding.id)).toBe('invalid')
 })
 
-it('proofs: a proof needs the expected founding, and a certificate', async () => {
+it('requires a proof to start at the expected founding and to contain a certificate', async () => {
   expect(await verdictOn(encodeProof(founding, [valid]), founding.id)).toBe('valid')
   expect(await verdictOn(encodeProof(founding, [valid]), vertex.id)).toBe('invalid')
   expect(await verdictOn(encodeProof(founding, []), founding.id)).toBe('invalid')
   expect(await verdictOn(encodeProof(founding, [valid, valid]), founding.id)).toBe('invalid')
 })
 
-it('proofs: of more than 100 members, only the drawn ones may sign', async () => {
+it('accepts only the drawn signers when there are more than 100 members', async () => {
   const large = await realFounding(Array.from({ length: 110 }, (_, at) => `peer ${at}`))
   const all = new Epoch(large)
   const drawn = await signersOf(suite.hash, all, 1)
@@ -106,7 +107,7 @@ it('proofs: of more than 100 members, only the drawn ones may sign', async () =>
   )
 })
 
-it("messages: a quorum of 267 precommits survives the wire, and 266 or the signers' quorum do not suffice", {
+it('accepts an encoded quorum of 267 precommits, but not 266 or just a quorum of the signers', {
   tags: ['slow'],
 }, async () => {
   const large = await realFounding(Array.from({ length: 400 }, (_, at) => `peer ${at}`))
@@ -124,7 +125,7 @@ it("messages: a quorum of 267 precommits survives the wire, and 266 or the signe
   expect([await check(266), await check(255), await check(67)]).toEqual(['forged', 'forged', 'forged'])
 })
 
-it('messages: each kind survives the wire, and cut or changed bytes never throw', async () => {
+it('round-trips every kind of message, and never throws for truncated or modified bytes', async () => {
   const offer = await certify(epoch, { ...COMMIT, phase: 'offer' }, vertex, [ada])
   const messages: Message[] = [
     { kind: 'proposal', vertex },
@@ -152,10 +153,10 @@ it('messages: each kind survives the wire, and cut or changed bytes never throw'
   }
 })
 
-it("approve: is asked in a room, also if the edge names the proposer's key as its own", async () => {
+it("asks for approval in a room even if the edge claims the proposer's key as its own", async () => {
   const ledger = new Ledger({ ...founding, value: [bob, ...epoch.members] })
   const given: unknown[] = []
-  const member = { machine: { self: cy, ledger }, give: (input: unknown) => given.push(input) }
+  const member = { machine: { self: cy, ledger }, dispatch: (input: unknown) => given.push(input) }
   const proposals = new Proposals(undefined as never, member as never, () => false)
   await proposals.requestApproval({ ...vertex, proposer: bob })
   expect(given).toEqual([])

@@ -1,4 +1,4 @@
-// The fixed rules for proposals, the list of a network's members, and what members do with single messages.
+// The rules for proposals, the choice of a network's members, and how a member reacts to individual messages.
 
 import { expect, it } from 'vitest'
 import { Ledger } from '../../protocol/agreement/ledger.ts'
@@ -33,7 +33,7 @@ const vertexOf = (proposer: string, key: string, value: unknown, seen = 0): Vert
 })
 const newLedger = () => new Ledger(vertexOf(ada, 'founding', ['edge', ada, bob, cy]))
 
-it('ledger: a decision closes the proposals for its key that had not seen it', () => {
+it('closes the open proposals for a key once a competing proposal is decided', () => {
   const ledger = newLedger()
   const [red, blue, other] = [
     vertexOf(ada, 'colour', 'red'),
@@ -48,7 +48,7 @@ it('ledger: a decision closes the proposals for its key that had not seen it', (
   expect(ledger.objection(vertexOf(bob, 'colour', 'blue', 2))).toBe('unknown-past')
 })
 
-it('ledger: once a room has an owner, only the owner and moderators propose bans, roles and members', () => {
+it('lets only the owner and moderators propose bans, roles and members once a room has an owner', () => {
   const ledger = newLedger()
   const objections = (peer: string) =>
     [
@@ -65,7 +65,7 @@ it('ledger: once a room has an owner, only the owner and moderators propose bans
   expect(ledger.objection(vertexOf(eve, 'owner', eve, 2))).toBe('not-a-member')
 })
 
-it("ledger: a ninth open proposal replaces its proposer's oldest, unless that is offered", () => {
+it("replaces a member's oldest open proposal with its ninth, unless the oldest has been offered", () => {
   const ledger = newLedger()
   const vertices = Array.from({ length: 10 }, (_, at) => vertexOf(ada, `key ${at}`, at)) as [
     Vertex,
@@ -76,7 +76,7 @@ it("ledger: a ninth open proposal replaces its proposer's oldest, unless that is
   expect(replaced.filter(Boolean)).toEqual([vertices[1], vertices[2]])
 })
 
-it("ledger: only the edge proposes a network's members, and changes at most a tenth", () => {
+it("lets only the edge propose a network's members, and change at most a tenth of them at once", () => {
   const ledger = new Ledger(vertexOf('edge', 'founding', ['edge', 'edge']))
   const peers = Array.from({ length: 30 }, (_, at) => `${at}`)
   ledger.append(vertexOf('edge', 'members', peers.slice(0, 20)))
@@ -85,7 +85,7 @@ it("ledger: only the edge proposes a network's members, and changes at most a te
   expect(ledger.objection(vertexOf('1', 'members', peers.slice(0, 21), 1))).toBe('restricted')
 })
 
-it('network members: are old enough, one for each user, and four for each address block', () => {
+it('picks long-connected peers as network members, at most one per user and four per address block', () => {
   const applicant = (peer: string, rest: Partial<Applicant>) => ({
     peer,
     userId: undefined,
@@ -107,7 +107,7 @@ it('network members: are old enough, one for each user, and four for each addres
   expect(nextMembers(['a', 'b', 'c', 'h'], connected, 100)).toEqual(['a', 'b', 'c', 'h', 'd'])
 })
 
-it("AGREEMENT_ROOMS: a pattern matches rooms, but none of Waypost's own", () => {
+it('matches rooms by the patterns in AGREEMENT_ROOMS, but never reserved rooms by wildcard', () => {
   expect(
     ['vote-1', 'board', 'boards', NETWORK_ROOM, 'waypost/group/1'].map((room) =>
       mayAgree(['vote-*', 'board', 'w*'], room),
@@ -126,38 +126,38 @@ function certificateOf(phase: Phase, round: number, vertex: Vertex, signer = EDG
   }
 }
 
-/** One member, which hears only what the test gives it. */
-function lonelyMember(members = 4) {
+/** Creates a single member that receives only what the test dispatches to it. */
+function isolatedMember(members = 4) {
   const world = new World({ members, hostile: 0 }, new Random(1))
   const peer = world.peers[0] as Peer
   const effects: MemberEffect[] = []
   world.observe = (_, effect) => effects.push(effect)
-  const give = (message: Certificate) => {
-    world.give(peer, { kind: 'message', from: EDGE, message })
-    world.give(peer, { kind: 'approved', vertex: message.vertex.id })
+  const dispatch = (message: Certificate) => {
+    world.dispatch(peer, { kind: 'message', from: EDGE, message })
+    world.dispatch(peer, { kind: 'approved', vertex: message.vertex.id })
   }
   const votes = () =>
     effects.flatMap((effect) =>
       effect.kind === 'vote' ? [`${effect.ballot.phase} ${effect.ballot.vertex}`] : [],
     )
   const [first, second] = [world.vertex('peer 1', 0, 'key', 1), world.vertex('peer 1', 0, 'key', 2)]
-  return { world, peer, effects, give, votes, first, second }
+  return { world, peer, effects, dispatch, votes, first, second }
 }
 
-it('member: prepares one vertex in a round, also after a reload, and reports two offers', () => {
-  const { world, peer, effects, give, votes, first, second } = lonelyMember()
-  give(certificateOf('offer', 0, first))
-  expect(effects.map(({ kind }) => kind)).toEqual(['ask', 'save', 'vote'])
+it('prepares only one vertex per round even after a reload, and reports conflicting offers', () => {
+  const { world, peer, effects, dispatch, votes, first, second } = isolatedMember()
+  dispatch(certificateOf('offer', 0, first))
+  expect(effects.map(({ kind }) => kind)).toEqual(['requestApproval', 'save', 'vote'])
   world.reload(peer)
-  give(certificateOf('offer', 0, second))
-  give(certificateOf('offer', 0, first))
+  dispatch(certificateOf('offer', 0, second))
+  dispatch(certificateOf('offer', 0, first))
   expect(votes()).toEqual([`prepare ${first.id}`])
   expect(effects.filter(({ kind }) => kind === 'accuse')).toHaveLength(1)
 })
 
-it('member: with a lock from before a reload, refuses another vertex of a later leader', () => {
-  const { world, peer, give, votes, first, second } = lonelyMember()
-  give(certificateOf('prepare', 0, first))
+it('honours a lock from before a reload, and refuses a different vertex from a later leader', () => {
+  const { world, peer, dispatch, votes, first, second } = isolatedMember()
+  dispatch(certificateOf('prepare', 0, first))
   world.reload(peer)
   const members = (world.founding.value as string[]).slice(1)
   for (const [round, vertex] of [
@@ -165,54 +165,55 @@ it('member: with a lock from before a reload, refuses another vertex of a later 
     [2, first],
   ] as const) {
     for (const from of members)
-      world.give(peer, { kind: 'message', from, message: { kind: 'status', number: 1, round, approved: [] } })
-    give(certificateOf('offer', round, vertex, members[(1 + round) % 4]))
+      world.dispatch(peer, {
+        kind: 'message',
+        from,
+        message: { kind: 'status', number: 1, round, approved: [] },
+      })
+    dispatch(certificateOf('offer', round, vertex, members[(1 + round) % 4]))
   }
   expect(votes()).toEqual([`commit ${first.id}`, `prepare ${first.id}`])
 })
 
-it.each([5, 70])(
-  'agreement of %i members: a proposal without enough approvals waits, and another goes first',
-  (members) => {
-    const world = new World({ members, hostile: 0 }, new Random(1))
-    const [proposer] = world.peers as [Peer]
-    world.approves = (peer, { key }) => key === 'popular' || world.peers.indexOf(peer) < members * 0.6
-    for (const key of ['unpopular', 'popular']) {
-      world.queue.runUntil(() => false, 30_000)
-      world.give(proposer, { kind: 'propose', vertex: world.vertex(proposer.id, 0, key, 1) })
-    }
-    world.queue.runUntil(() => false, 1_500)
-    expect(world.decisions.map(({ vertex }) => vertex.key)).toEqual(['popular'])
-  },
-)
+it.each([5, 70])('lets a later proposal overtake one that lacks approvals, with %i members', (members) => {
+  const world = new World({ members, hostile: 0 }, new Random(1))
+  const [proposer] = world.peers as [Peer]
+  world.approves = (peer, { key }) => key === 'popular' || world.peers.indexOf(peer) < members * 0.6
+  for (const key of ['unpopular', 'popular']) {
+    world.queue.runs(30_000)
+    world.dispatch(proposer, { kind: 'propose', vertex: world.vertex(proposer.id, 0, key, 1) })
+  }
+  world.queue.runs(1_500)
+  expect(world.decisions.map(({ vertex }) => vertex.key)).toEqual(['popular'])
+})
 
-it('member of a large agreement: precommits one vertex for a number, also after a reload', () => {
-  const { world, peer, give, votes, first, second } = lonelyMember(70)
-  give(certificateOf('offer', 0, second))
-  give(certificateOf('offer', FINAL_ROUND, first))
+it('precommits only one vertex per number in a large agreement, even after a reload', () => {
+  const { world, peer, dispatch, votes, first, second } = isolatedMember(70)
+  dispatch(certificateOf('offer', 0, second))
+  dispatch(certificateOf('offer', FINAL_ROUND, first))
   world.reload(peer)
-  give(certificateOf('offer', FINAL_ROUND, second))
-  give(certificateOf('prepare', 0, second))
+  dispatch(certificateOf('offer', FINAL_ROUND, second))
+  dispatch(certificateOf('prepare', 0, second))
   expect(votes()).toEqual([`prepare ${second.id}`, `precommit ${first.id}`])
 })
 
-it('member of a large agreement: precommits a vertex that it refused only if the vertex has a lock', () => {
-  const { world, peer, votes, first, second } = lonelyMember(70)
-  const hear = (message: Certificate) => world.give(peer, { kind: 'message', from: EDGE, message })
-  hear(certificateOf('offer', FINAL_ROUND, first))
-  hear(certificateOf('prepare', 0, second))
+it('precommits an unapproved vertex in a large agreement only if the vertex has a lock', () => {
+  const { world, peer, votes, first, second } = isolatedMember(70)
+  const receive = (message: Certificate) => world.dispatch(peer, { kind: 'message', from: EDGE, message })
+  receive(certificateOf('offer', FINAL_ROUND, first))
+  receive(certificateOf('prepare', 0, second))
   expect(votes()).toEqual([])
-  hear(certificateOf('prepare', 0, first))
+  receive(certificateOf('prepare', 0, first))
   expect(votes()).toEqual([`precommit ${first.id}`])
 })
 
-it('large agreement: a proposal with false approvals holds up others for one timeout', () => {
+it('delays other proposals by only one timeout when a proposal has insincere approvals', () => {
   const world = new World({ members: 100, hostile: 20 }, new Random(1))
   const [proposer] = world.honest as [Peer]
   world.approves = (peer, { key }) => key !== 'false' || world.honest.indexOf(peer) < 50
   const times = ['false', 'second', 'third'].map((key) => {
     const [vertex, beganAtMs] = [world.vertex(proposer.id, 0, key, 1), world.queue.nowMs]
-    world.give(proposer, { kind: 'propose', vertex })
+    world.dispatch(proposer, { kind: 'propose', vertex })
     world.queue.runUntil(() => world.decisions.at(-1)?.vertex === vertex, key === 'false' ? 1_000 : 60_000)
     const [bait] = proposer.machine?.ledger.open.keys() ?? []
     const status = {
@@ -223,7 +224,7 @@ it('large agreement: a proposal with false approvals holds up others for one tim
     } as const
     for (const { id } of world.hostile) world.send(id, EDGE, status)
     const tookMs = world.queue.nowMs - beganAtMs
-    world.queue.runUntil(() => false, 1_000)
+    world.queue.runs(1_000)
     return tookMs
   })
   expect(world.decisions.map(({ vertex }) => vertex.key)).toEqual(['second', 'third'])
@@ -231,24 +232,28 @@ it('large agreement: a proposal with false approvals holds up others for one tim
   expect(times[2]).toBeLessThan(1_500)
 })
 
-it('large agreement: a member from which the edge hides a decision gets it from other members', () => {
+it('recovers a decision from other members when the edge of a large agreement hides it', () => {
   const world = new World({ members: 70, hostile: 0 }, new Random(1))
   const [proposer, victim] = world.peers as [Peer, Peer]
   world.moveTo(victim, 1)
-  world.give(proposer, { kind: 'propose', vertex: world.vertex(proposer.id, 0, 'key', 1) })
-  world.queue.runUntil(() => false, 2_000)
+  world.dispatch(proposer, { kind: 'propose', vertex: world.vertex(proposer.id, 0, 'key', 1) })
+  world.queue.runs(2_000)
   world.adversary = { receive() {}, signed() {}, intercepts: (from) => from === victim.id }
   world.moveTo(victim, 0)
-  world.queue.runUntil(() => false, 30_000)
+  world.queue.runs(30_000)
   expect(victim.machine?.decisions).toHaveLength(0)
-  world.queue.runUntil(() => false, 60_000)
+  world.queue.runs(60_000)
   expect(victim.machine?.decisions).toHaveLength(1)
 })
 
-it('member of a large agreement: opens only the vertices that the edge sends', () => {
-  const { world, peer, first, second } = lonelyMember(70)
-  world.give(peer, { kind: 'message', from: first.proposer, message: { kind: 'proposal', vertex: first } })
-  world.give(peer, {
+it('accepts proposals only from the edge in a large agreement', () => {
+  const { world, peer, first, second } = isolatedMember(70)
+  world.dispatch(peer, {
+    kind: 'message',
+    from: first.proposer,
+    message: { kind: 'proposal', vertex: first },
+  })
+  world.dispatch(peer, {
     kind: 'message',
     from: first.proposer,
     message: certificateOf('offer', 0, second, first.proposer),
@@ -256,7 +261,7 @@ it('member of a large agreement: opens only the vertices that the edge sends', (
   expect(peer.machine?.ledger.open.size).toBe(0)
 })
 
-it('log of a large agreement: offers each candidate in turn, though it restarts before each timeout', () => {
+it('offers each candidate of a large agreement in turn, even if the log restarts before every timeout', () => {
   const members = Array.from({ length: 70 }, (_, at) => `${at}`)
   const ledger = new Ledger(vertexOf('0', 'founding', ['edge', ...members]))
   const vertices = ['0', '1', '2'].map((peer) => vertexOf(peer, `key ${peer}`, 1))

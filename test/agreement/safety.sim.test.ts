@@ -1,13 +1,14 @@
-// Short versions of the long runs: no fork below a third of hostile members, and forks above it.
+// Short versions of the long runs. There must be no fork with fewer than a third hostile members, and the
+// attacker must succeed with more.
 
 import { expect, it } from 'vitest'
-import { attacked, inPeace } from './simulation/scenarios.ts'
+import { attacked, undisturbed } from './simulation/scenarios.ts'
 
 it.each([
   [4, 1, 2_000],
   [10, 3, 300],
 ])(
-  'agreement: %i members with %i hostile ones never have two certificates for a number',
+  'never certifies two values for one number with %i members of which %i are hostile',
   (members, hostile, decisions) => {
     const counts = attacked({ members, hostile, decisions, seed: 1 })
     expect(counts).toMatchObject({ decided: decisions, forks: 0, undecided: 0 })
@@ -22,7 +23,7 @@ it.each([
   },
 )
 
-it('agreement: 400 members with a hostile fifth never have two certificates for a number', () => {
+it('never certifies two values for one number with 400 members of which a fifth are hostile', () => {
   expect(attacked({ members: 400, hostile: 80, hostileSigners: 45, decisions: 20, seed: 1 })).toMatchObject({
     decided: 20,
     forks: 0,
@@ -34,7 +35,7 @@ it('agreement: 400 members with a hostile fifth never have two certificates for 
 it.each([
   [7, 3, undefined],
   [400, 134, 40],
-])('agreement: the attacker forks %i members with %i hostile ones', (members, hostile, hostileSigners) => {
+])('forks under attack with %i members of which %i are hostile', (members, hostile, hostileSigners) => {
   const setup = {
     members,
     hostile,
@@ -46,6 +47,6 @@ it.each([
   expect(attacked({ ...setup, decisions: 12, seed: 1 }).forks).toBeGreaterThan(0)
 })
 
-it('agreement: 400 members decide within a simulated second', () => {
-  expect(inPeace({ members: 400, decisions: 1, seed: 1 }).p50).toBeLessThanOrEqual(1_000)
+it('decides within one simulated second with 400 members', () => {
+  expect(undisturbed({ members: 400, decisions: 1, seed: 1 }).p50).toBeLessThanOrEqual(1_000)
 })

@@ -1,4 +1,4 @@
-// Gives the decisions of a simulation real keys and ML-DSA signatures, and compares the two verifiers on their proofs.
+// Re-signs simulated decisions with real ML-DSA keys, and compares the two verifiers on the resulting proofs.
 
 import { verifyDecision } from '../../client/agreement/index.ts'
 import { decisionOf } from '../../client/agreement/proposals.ts'
@@ -30,7 +30,7 @@ export async function realId(name: string): Promise<string> {
   return ids.get(name) as string
 }
 
-/** `proposer` and a list of members are names. */
+/** `proposer` and any list of members are given as names rather than peer ids. */
 export async function realVertex(
   agreement: string,
   vertex: Pick<Vertex, 'proposer' | 'key' | 'value' | 'seen'>,
@@ -68,7 +68,10 @@ export async function certify(
   return { ...header, kind: 'certificate', vertex, votes }
 }
 
-/** Keeps the rounds and the signers. Above 100 members the signers are those of the real draw, which depends on real hashes. */
+/**
+ * Preserves the simulation's rounds and signers. Above 100 members, the signers come from the real draw
+ * instead, which depends on real hashes.
+ */
 async function proofsOf(world: World): Promise<{ id: string; proof: Uint8Array }[]> {
   const founding = await realFounding((world.founding.value as string[]).slice(1))
   const all: Certificate[] = []

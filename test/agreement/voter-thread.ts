@@ -1,4 +1,5 @@
-// A thread of real-edge.ts, with some of the clients. One event loop for hundreds of clients would miss the edge's pongs.
+// A worker thread that hosts some of real-edge.ts's clients. With hundreds of clients, a single event loop
+// would miss the edge's pongs.
 
 import { on } from 'node:events'
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads'

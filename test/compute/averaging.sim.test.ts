@@ -10,7 +10,7 @@ const sizes = (outcomes: readonly Outcome[]) => outcomes.map(({ peers }) => peer
 const farthest = ({ vector }: Outcome, value: number) =>
   Math.max(...vector.map((each) => Math.abs(each - value)))
 
-it.each([1, 2, 3, 16, 17, 23, 64])('average: %i peers get the same exact mean', (size) => {
+it.each([1, 2, 3, 16, 17, 23, 64])('gives all of %i peers the same exact mean', (size) => {
   const outcomes = new AveragingWorld(size, false).round((_, i) => [i, 2 * i, -1])
   expect(sizes(outcomes)).toEqual(Array(size).fill(size))
   expect(distinct(outcomes)).toBe(1)
@@ -19,7 +19,7 @@ it.each([1, 2, 3, 16, 17, 23, 64])('average: %i peers get the same exact mean', 
   )
 })
 
-it('average: a ring avoids relayed pairs, and is faster than the butterfly that it replaces', () => {
+it('uses a ring to avoid relayed pairs, which is faster than the butterfly that it replaces', () => {
   const run = (relayed: readonly string[]) => {
     const sim = new AveragingWorld(4, false)
     for (const pair of relayed) sim.relayed.add(pair)
@@ -41,7 +41,7 @@ it.each([
   ['int8', 0.26],
   ['top', 0.021],
 ] as const)(
-  'average: with compress %s, a peer sends at most %f of the bytes of a bare ring',
+  'sends, with compress %s, at most %f of the bytes of a plain ring all-reduce',
   (compress, goal) => {
     const sim = new AveragingWorld(4, compress)
     const random = new Random(1)
@@ -52,7 +52,7 @@ it.each([
   },
 )
 
-it('average: values that `top` leaves out arrive in later rounds', () => {
+it('delivers the values that `top` leaves out in later rounds', () => {
   const sim = new AveragingWorld(6, 'top')
   const vectors = sim.all.map((_, i) => randomVector(new Random(i), 96))
   sim.round(() => filled(0, 96))
@@ -68,7 +68,7 @@ it('average: values that `top` leaves out arrive in later rounds', () => {
   expect(error()).toBeLessThan(0.02)
 })
 
-it('average: a part that an owner did not get counts in the next round', () => {
+it('carries a part that its owner did not receive over to the next round', () => {
   const sim = new AveragingWorld(2, 'int8')
   sim.round(() => filled(0))
   sim.all[1]!.tamper = (frame) => (frame.kind === 'values' && frame.step === 0 ? undefined : frame)
@@ -78,7 +78,7 @@ it('average: a part that an owner did not get counts in the next round', () => {
   expect(farthest(sim.round(() => first!.vector)[0]!, 1)).toBeLessThan(0.01)
 })
 
-it('average: a newcomer loads the last average, and its own vector does not count', () => {
+it('gives a new peer the previous average, and ignores its first vector', () => {
   const sim = new AveragingWorld(3, 'int8')
   sim.round(() => filled(5))
   const newcomer = sim.add()
@@ -90,7 +90,7 @@ it('average: a newcomer loads the last average, and its own vector does not coun
   expect(farthest(outcome!, 6)).toBeLessThan(0.01)
 })
 
-it('average: a newcomer refuses a false average, and loads from another peer', () => {
+it('makes a new peer reject a forged average and load it from another peer', () => {
   const sim = new AveragingWorld(3, 'int8')
   sim.round(() => filled(5))
   let forged = 0
@@ -106,7 +106,7 @@ it('average: a newcomer refuses a false average, and loads from another peer', (
   expect(farthest(newcomer.outcomes[0]!, 5)).toBeLessThan(0.01)
 })
 
-it('average: an exact round is repeated without a peer that died in it', () => {
+it('repeats an exact round without a peer that died during it', () => {
   const sim = new AveragingWorld(4, false)
   const victim = sim.all[3]!
   victim.tamper = (frame) => (frame.kind === 'values' ? void sim.kill(victim) : frame)
@@ -115,7 +115,7 @@ it('average: an exact round is repeated without a peer that died in it', () => {
   expect(outcomes.map((outcome) => farthest(outcome, 1))).toEqual([0, 0, 0])
 })
 
-it('average: an exact round waits for a slow line as long as data comes', () => {
+it('keeps an exact round waiting on a slow connection for as long as data arrives', () => {
   const sim = new AveragingWorld(2, false)
   sim.all[1]!.uplinkFreeAtMs = sim.world.nowMs + 100_000
   for (let ms = 0; ms < 100_000; ms += 5_000)
@@ -125,7 +125,7 @@ it('average: an exact round waits for a slow line as long as data comes', () => 
   expect(sim.round((_, i) => filled(i))).toMatchObject([{ peers: 2 }, { peers: 2 }])
 })
 
-it('average: the segment of a silent owner keeps the last average, and costs about a second', () => {
+it("keeps the previous average for a silent owner's segment, after waiting about a second", () => {
   const sim = new AveragingWorld(4, 'int8')
   sim.round(() => filled(0))
   sim.all[3]!.tamper = (frame) => (frame.kind === 'values' ? undefined : frame)
@@ -135,7 +135,7 @@ it('average: the segment of a silent owner keeps the last average, and costs abo
   expect(outcomes[0]!.ms).toBeLessThan(1_800)
 })
 
-it('average: the next nearest peer replaces a silent coordinator after 2 s', () => {
+it('replaces a silent coordinator with the next closest peer after 2 s', () => {
   const sim = new AveragingWorld(4, 'int8')
   sim.round(() => filled(0))
   sim.kill(sim.all[0]!, 600_000)
@@ -145,7 +145,7 @@ it('average: the next nearest peer replaces a silent coordinator after 2 s', () 
   expect(second[0]!.ms).toBeLessThan(1_000)
 })
 
-it('average: peers that a coordinator keeps waiting form a group of their own', () => {
+it('lets peers form their own group if a coordinator keeps them waiting', () => {
   const sim = new AveragingWorld(3, 'int8')
   const coordinator = sim.all[0]!
   sim.average(coordinator, filled(0))
@@ -160,18 +160,18 @@ it('average: peers that a coordinator keeps waiting form a group of their own', 
   expect(outcomes[0]!.ms).toBeLessThan(15_000)
 })
 
-it('average: a group closes 2 s after half of its peers are ready, and after 10 s with fewer', () => {
+it('closes a group 2 s after half of its peers are ready, or after 10 s if fewer are', () => {
   const sim = new AveragingWorld(6, 'int8')
   sim.round(() => filled(0))
   expect(sim.round(() => filled(1), sim.all.slice(0, 3))[0]!.ms).toBeCloseTo(2_400, -3)
   expect(sim.round(() => filled(1), sim.all.slice(0, 1))[0]!.ms).toBeCloseTo(10_000, -3)
 })
 
-it('training: reaches 99 % with two malicious peers of eight, which spoil a plain mean', () => {
+it('trains to 99% accuracy despite two malicious peers out of eight, which would ruin a plain mean', () => {
   expect(roundsToLearn('int8', 2, 1)).toBeLessThanOrEqual(30)
   expect(roundsToLearn(false, 2, 1, 15)).toBeUndefined()
 })
 
-it('average: all peers have equal bytes again after lost frames and killed peers', () => {
+it('converges on identical bytes on all peers after lost frames and killed peers', () => {
   expect(withLosses(1, 250).faults).toEqual([])
 })

@@ -1,4 +1,5 @@
-// Compute in Chromium, with real Web Workers and direct links. long-runs.ts has the same stories with eight pages.
+// Compute in Chromium, with real Web Workers and direct links. long-runs.ts runs the same scenarios with eight
+// pages.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'
@@ -19,14 +20,14 @@ afterAll(async () => {
 
 const joining = () => ({ edge: edge.url, room: newRoom() })
 
-it('average: pages train a model while one is killed and one joins late', { tags: ['slow'] }, async () => {
+it('trains a model across pages while one is killed and another joins late', { tags: ['slow'] }, async () => {
   const result = await trainTogether(browser, joining(), 3, false)
   expect(result.distinctModels).toBe(1)
   expect(Math.min(...result.lastAccuracies)).toBeGreaterThan(0.95)
   expect(result.lateFromRound).toBeGreaterThan(5)
 })
 
-it('average: a page that trains alone stays responsive', async () => {
+it('keeps a page responsive while it trains alone', async () => {
   const page = await browser.page()
   await openComputeIn(page, { ...joining(), worker: 'none' })
   const hasRunTimer = await page.evaluate(async () => {
@@ -38,7 +39,7 @@ it('average: a page that trains alone stays responsive', async () => {
   expect(hasRunTimer).toBe(true)
 })
 
-it('map: all results are right although a page lies, one is killed, and ours is reloaded', {
+it('returns correct results although one page cheats, one is killed and ours is reloaded', {
   tags: ['slow'],
 }, async () => {
   const result = await mapTogether(browser, joining(), 3, 80)
@@ -47,7 +48,7 @@ it('map: all results are right although a page lies, one is killed, and ours is 
   expect(result.computedAfterReload).toBeLessThanOrEqual(40)
 })
 
-it('map: a page without a worker hands out tasks, and an abort frees the worker of its peer', {
+it("distributes tasks from a page without a worker, and frees the peer's worker when a call is aborted", {
   tags: ['slow'],
 }, async () => {
   const where = joining()
@@ -86,7 +87,7 @@ it('map: a page without a worker hands out tasks, and an abort frees the worker 
   expect(await counts).toEqual([0, 1])
 })
 
-it('map: says why a broken worker script cannot run tasks', async () => {
+it('explains why a broken worker script cannot run tasks', async () => {
   const page = await browser.page()
   await openComputeIn(page, { ...joining(), worker: 'throw new Error("a typo")' })
   const error = await page.evaluate(() => computing.compute.map([1], 'square').catch(String))

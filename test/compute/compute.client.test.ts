@@ -24,7 +24,7 @@ async function group(size: number) {
   return { name, clients, rooms, all: all as [Compute, Compute, ...Compute[]] }
 }
 
-it('average: peers with equal lengths get their exact mean, and may close at once', {
+it('gives peers with vectors of the same length their exact mean, even if one closes immediately', {
   tags: ['slow'],
 }, async () => {
   const { all } = await group(3)
@@ -38,14 +38,14 @@ it('average: peers with equal lengths get their exact mean, and may close at onc
   await expect.poll(() => all[1].peers.length).toBe(1)
 })
 
-it('average: returns our own vector when we are alone, and rejects when the room closes', async () => {
+it('returns our own vector when we are alone, and rejects once the room has closed', async () => {
   const { all, rooms } = await group(1)
   expect([...(await all[0].average([0.1, 1e6]))]).toEqual([Math.fround(0.1), 1e6])
   await rooms[0]!.close()
   expect(await codeOf(all[0].average([1]))).toBe('closed')
 })
 
-it('compute: bulk streams yield after a chat message, until compute closes', async () => {
+it('makes bulk streams yield to chat messages until compute closes', async () => {
   const { all, clients, rooms } = await group(2)
   const isLive = () => (clients[0]!.status().report as Report).connections?.isLive
   await Promise.all(all.map((compute) => compute.average([1, 2])))
@@ -56,12 +56,12 @@ it('compute: bulk streams yield after a chat message, until compute closes', asy
   expect(isLive()).toBe(false)
 })
 
-it('compute: wrong arguments say what to do', async () => {
+it('explains how to fix invalid arguments', async () => {
   const { all, rooms, clients } = await group(1)
   const [compute] = all
   const failures: [() => Promise<unknown>, string][] = [
     [() => openCompute(clients[0] as never), 'must be a room'],
-    [() => openCompute(rooms[0]!), 'is open in'],
+    [() => openCompute(rooms[0]!), 'is already open in'],
     [() => openCompute(rooms[0]!, { worker: {} as never }), 'worker must be a function'],
     [() => compute.average([1, Number.NaN]), 'vector[1] is NaN'],
     [() => compute.average(new Float64Array(1) as never), 'must be a Float32Array'],
@@ -71,13 +71,13 @@ it('compute: wrong arguments say what to do', async () => {
     [() => compute.map([() => {}], 'task'), 'inputs[0]'],
     [() => compute.map([1], 'task', { job: 'nightly' }), "identity: 'me'"],
     [() => compute.map([1], 'task', { signal: AbortSignal.abort() }), 'map was aborted'],
-    [async () => compute.load(await openDht(clients[0]!).put(new Uint8Array(64))), 'is no checkpoint'],
+    [async () => compute.load(await openDht(clients[0]!).put(new Uint8Array(64))), 'is not a checkpoint'],
   ]
   for (const [call, message] of failures) await expect(call()).rejects.toThrow(message)
   expect(await compute.map([], 'task')).toEqual([])
 })
 
-it('checkpoint: outlives the peer that saved it, and is not found when all holders are away', async () => {
+it('loads a checkpoint after the peer that saved it has left, but not once all holders are offline', async () => {
   const { name, all, clients } = await group(2)
   const weights = Float32Array.from({ length: 100_000 }, Math.random)
   const [large, small] = [await all[0].save(weights), await all[0].save([1, 2])]
@@ -90,13 +90,13 @@ it('checkpoint: outlives the peer that saved it, and is not found when all holde
   expect([...(await late.load(small))]).toEqual([1, 2])
 })
 
-it('checkpoint: three other peers provide it when save resolves', async () => {
+it('replicates a checkpoint to three other peers before save resolves', async () => {
   const { all, clients } = await group(5)
   const cid = await all[0].save(Float32Array.from({ length: 20_000 }, Math.random))
   expect(await openDht(clients[0]!).providers(cid)).toHaveLength(4)
 })
 
-it('checkpoint: a full device deletes its oldest one', { tags: ['slow'] }, async () => {
+it('deletes the oldest checkpoint when the device is full', { tags: ['slow'] }, async () => {
   const [compute] = (await group(1)).all
   const cids: string[] = []
   for (let i = 0; i < 4; i++) cids.push(await compute.save(new Float32Array(4_000_000).fill(i)))
@@ -104,7 +104,7 @@ it('checkpoint: a full device deletes its oldest one', { tags: ['slow'] }, async
   expect((await compute.load(cids[1]!))[0]).toBe(1)
 })
 
-it('compute: ignores a peer of another room, and survives a member that sends garbage', async () => {
+it('ignores a peer from another room, and survives a member that sends garbage', async () => {
   const { name, clients, all } = await group(2)
   const [victim] = clients
   const attacker = await openClient(edge.url)

@@ -1,4 +1,4 @@
-// The frames of compute, the compression of values, and the arithmetic of owners.
+// The frames of compute, the compression of values, and the vector arithmetic.
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
@@ -18,7 +18,7 @@ const vectors = fc.float32Array({
 })
 const lossy = fc.constantFrom('int8' as const, 'top' as const)
 
-it('compression: the decoded values and the kept error add up to the vector', () => {
+it('splits a vector into decoded values and a residual that add up to the original', () => {
   const property = fc.property(vectors, lossy, (vector, compress) => {
     const error = vector.slice()
     const decoded = decodeValues(encodeValues(error, compress), vector.length, compress)!
@@ -28,14 +28,14 @@ it('compression: the decoded values and the kept error add up to the vector', ()
   fc.assert(property, { numRuns: 30 })
 })
 
-it('compression: `top` sends the largest values, however far apart they are', () => {
+it('sends the largest values with `top`, however far apart they are', () => {
   const vector = new Float32Array(2_000).fill(0.001)
   for (const index of [0, 700, 1_999]) vector[index] = -127
   const decoded = decodeValues(encodeValues(vector, 'top', 700), 2_000, 'top')!
   expect([...decoded.keys()].filter((index) => decoded[index] === -127)).toEqual([0, 700, 1_999])
 })
 
-it('compression: any bytes decode to finite values, or are refused', () => {
+it('either rejects arbitrary bytes or decodes them to finite values', () => {
   fc.assert(
     fc.property(fc.uint8Array({ minLength: 8, maxLength: 8 }), lossy, (bytes, compress) =>
       (decodeValues(bytes, compress === 'top' ? 600 : 4, compress) ?? []).every(Number.isFinite),
@@ -43,18 +43,18 @@ it('compression: any bytes decode to finite values, or are refused', () => {
   )
 })
 
-it('robust mean: drops the top and bottom quarter of each value', () => {
-  // All vectors have the same length, so clipping changes none.
+it('discards the top and bottom quarter at each position of a robust mean', () => {
+  // All vectors have the same norm, so clipping changes none of them.
   const values = [9, -7, 1, 2, 8, 3, -9, 6]
   const parts = values.map((value) => Float32Array.of(value, Math.sqrt(100 - value ** 2)))
   expect(robustMean(parts, 2)[0]).toBeCloseTo((1 + 2 + 3 + 6) / 4)
 })
 
-it('robust mean: scales a long contribution down to the median length', () => {
+it('scales an oversized contribution to a robust mean down to the median norm', () => {
   expect(robustMean([Float32Array.of(1), Float32Array.of(1), Float32Array.of(1e9)], 1)[0]).toBeCloseTo(1)
 })
 
-it('interleave: gathering undoes spreading', () => {
+it('restores the original order when an interleaved vector is gathered', () => {
   fc.assert(
     fc.property(
       vectors,
@@ -64,7 +64,7 @@ it('interleave: gathering undoes spreading', () => {
   )
 })
 
-it('segments: follow the uplinks, and a false uplink gets at most twice the equal share', () => {
+it('sizes segments by uplink, but gives an exaggerated uplink at most twice an equal share', () => {
   const bounds = (...kbps: number[]) =>
     segmentBounds(
       kbps.map((uplinkKbps) => ({ uplinkKbps })),
@@ -74,7 +74,7 @@ it('segments: follow the uplinks, and a false uplink gets at most twice the equa
   expect(bounds(4e9, 5_000, 5_000, 5_000)[1]).toBeLessThanOrEqual(500)
 })
 
-it('frames: any bytes are refused, or encode to the same bytes', () => {
+it('either rejects arbitrary bytes, or decodes them to a frame that encodes to the same bytes', () => {
   fc.assert(
     fc.property(fc.nat(14), fc.array(fc.nat(2), { maxLength: 30 }), (kind, rest) => {
       const bytes = Uint8Array.of(kind, ...rest)
@@ -84,7 +84,7 @@ it('frames: any bytes are refused, or encode to the same bytes', () => {
   )
 })
 
-it('frames: are read from a stream that splits them anywhere', async () => {
+it('reads frames from a stream that splits them at arbitrary points', async () => {
   const frames: Frame[] = [
     { kind: 'heartbeat' },
     { kind: 'base', tag: 'é', data: new Uint8Array(2_000).fill(7) },
@@ -101,7 +101,7 @@ it('frames: are read from a stream that splits them anywhere', async () => {
   expect(read).toEqual(frames)
 })
 
-it('frames: a length above the limit ends the stream before its bytes come', async () => {
+it('fails a stream as soon as a frame announces a length above the limit', async () => {
   const readable = new ReadableStream({
     start: (controller) => controller.enqueue(Uint8Array.of(255, 0, 0, 0)),
   })

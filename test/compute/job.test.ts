@@ -62,13 +62,13 @@ function run(
 const crowd = (count: number) =>
   Object.fromEntries(Array.from({ length: count }, (_, i) => [`peer ${i}`, honest]))
 
-it('map: eight peers take little more than an eighth of the time', () => {
+it('finishes on eight peers in little more than an eighth of the time', () => {
   const { ms, right } = run({ self: honest, ...crowd(7) }, { count: 1_000, copies: 1 })
   expect(right).toBe(1_000)
   expect(ms).toBeLessThan(1.02 * 6_250)
 })
 
-it('map: a fast peer does more tasks than a slow one', () => {
+it('gives a fast peer more tasks than a slow one', () => {
   const { assigned } = run(
     { fast: honest, slow: honest },
     { copies: 1, taskMs: (peer) => (peer === 'fast' ? 50 : 200) },
@@ -77,7 +77,7 @@ it('map: a fast peer does more tasks than a slow one', () => {
 })
 
 it.each(['silent', 'stalls'] as const)(
-  'map: the tasks of a peer that never returns them are copied (%s)',
+  'duplicates the tasks of a peer that never returns them (%s)',
   (fault) => {
     expect(run({ self: honest, bad: () => fault }, { copies: 1 })).toMatchObject({
       right: 100,
@@ -86,31 +86,31 @@ it.each(['silent', 'stalls'] as const)(
   },
 )
 
-it('map: the tasks of a peer that leaves are given out again at once', () => {
+it('immediately reassigns the tasks of a peer that leaves', () => {
   const { right, ms } = run({ other: honest, gone: () => 'silent' }, { count: 4, copies: 1, leaves: 'gone' })
   expect(right).toBe(4)
   expect(ms).toBeLessThan(350)
 })
 
-it('map: a liar is caught, and gets no more tasks', () => {
+it('catches a peer that returns wrong results, and gives it no more tasks', () => {
   const { right, distrusted, assigned } = run({ self: honest, liar, ...crowd(3) })
   expect({ right, distrusted }).toEqual({ right: 100, distrusted: ['liar'] })
   expect(assigned.liar).toBeLessThan(10)
 })
 
-it('map: results that two liars agreed on are computed again when one of them is caught', () => {
+it('recomputes results that two cheating peers agreed on once either is caught', () => {
   const taskMs = (peer: string) => (peer === 'two' ? 70 : 50)
   const { right, distrusted } = run({ self: honest, one: liar, two: liar, ...crowd(2) }, { taskMs })
   expect(right).toBe(100)
   expect(distrusted.toSorted()).toEqual(['one', 'two'])
 })
 
-it('map: without a worker of our own, a third peer decides', () => {
+it('lets a third peer settle a dispute if we have no worker ourselves', () => {
   expect(run({ liar, ...crowd(2) })).toMatchObject({ right: 100, distrusted: ['liar'] })
   expect(run({ liar, ...crowd(1) }).end).toMatchObject({ kind: 'reject', why: 'disputed' })
 })
 
-it('map: with one copy, different results are no lies', () => {
+it('does not treat differing results as cheating when copies is 1', () => {
   let calls = 0
   const random = () => calls++ % 256
   const { end, distrusted } = run(
@@ -120,7 +120,7 @@ it('map: with one copy, different results are no lies', () => {
   expect({ end, distrusted }).toEqual({ end: { kind: 'resolve' }, distrusted: [] })
 })
 
-it('map: a task that throws on two peers, or on the only one, ends the job', () => {
+it('fails the job if a task throws on two peers, or on the only one', () => {
   const throws: Behaviour = (index) => (index === 7 ? 'threw' : index)
   for (const peers of [
     { self: throws },
@@ -130,13 +130,13 @@ it('map: a task that throws on two peers, or on the only one, ends the job', () 
     expect(run(peers).end).toMatchObject({ kind: 'reject', why: 'threw', index: 7 })
 })
 
-it('map: peers that throw or decline cannot end a job that our own worker can do', () => {
+it('does not let peers that throw or decline fail a job that our own worker can finish', () => {
   expect(run({ self: honest, one: () => 'threw', two: () => 'threw', three: () => 'declined' }).right).toBe(
     100,
   )
 })
 
-it('map: rejects after 10 s if there are fewer peers than copies', () => {
+it('rejects after 10 s if there are fewer peers than copies', () => {
   const { end, ms } = run({ only: honest }, { count: 1 })
   expect(end).toMatchObject({ kind: 'reject', why: 'too-few-peers' })
   expect(ms).toBeCloseTo(10_000, -3)

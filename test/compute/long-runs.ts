@@ -1,4 +1,5 @@
-// Compute with eight pages, and simulations that `npm test` has no time for. docs/guides/compute.md has the results.
+// Compute with eight pages, and simulations that would take too long for `npm test`.
+// protocol/compute/README.md has the results.
 
 import { behind } from '../nat/long-runs.ts'
 import { TestBrowser } from '../support/browser.ts'

@@ -1,4 +1,5 @@
-// A small model to train: a perceptron of 2, 16, 16 and 1 units that tells two half moons apart.
+// A small model to train: a perceptron with layers of 2, 16, 16 and 1 units that classifies the two-moons data
+// set.
 
 import { Random } from '../sim/random.ts'
 
@@ -55,7 +56,9 @@ function learn(weights: Float32Array, sample: Sample): void {
   }
 }
 
-/** One peer's model and data. Peers have 60 to 200 samples, and each sees other parts of the moons. */
+/**
+ * One peer's model and data. Peers have 60 to 200 samples each, skewed towards different parts of the moons.
+ */
 export class Learner {
   weights: Float32Array<ArrayBuffer>
   readonly #random: Random

@@ -1,4 +1,4 @@
-// Chromium pages that compute together. Tests run these stories with three pages, long runs with eight.
+// Chromium pages that compute together. Tests run these scenarios with three pages, and long runs with eight.
 
 import type { Page } from 'playwright-core'
 import type { Compute, Round } from '../../client/compute/index.ts'
@@ -12,10 +12,10 @@ declare global {
     readonly room: Room
     readonly compute: Compute
     readonly rounds: Round[]
-    /** The connection ids of peers that were caught. */
+    /** The ids of peers that were caught returning wrong results. */
     readonly liars: string[]
     readonly progress: number[]
-    /** Tasks whose results came from a worker in this life of the page. */
+    /** How many results have been computed since the page was loaded. */
     computed: number
   }
 }
@@ -95,7 +95,8 @@ export async function trainTogether(
   await allMet(pages.slice(0, -1))
   const hasDone = (round: number) =>
     first.waitForFunction((round) => computing.rounds.length >= round, round, PATIENTLY)
-  // Rounds are faster than a page connects. So all pages pause after round 5 until the late one is there.
+  // Rounds finish faster than a page can connect, so all pages pause after round 5 until the late page has
+  // joined.
   const arrived = Promise.withResolvers<void>()
   for (const page of pages.slice(0, -1)) {
     let done = 0

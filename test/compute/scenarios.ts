@@ -1,4 +1,4 @@
-// Simulated runs of averaging. Tests run them in small, and long runs and benchmarks at full size.
+// Simulated averaging scenarios. Tests run them at a small scale, and long runs and benchmarks at full size.
 
 import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
 import { SKIP_COORDINATOR_MS } from '../../protocol/compute/averaging/series.ts'
@@ -95,7 +95,10 @@ export function withLosses(seed: number, rounds: number): { faults: string[]; ki
   return result
 }
 
-/** Returns the simulated time of a second round. `killedAfterMs`: one node dies then. */
+/**
+ * Returns the simulated duration of the second round. If `killedAfterMs` is given, one node dies at that
+ * time.
+ */
 export function roundMs(
   size: number,
   compress: Compress,

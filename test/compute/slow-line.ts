@@ -1,11 +1,12 @@
-// A chat shares a slow line with averages, between two real Chromiums. Ada's line has 2 Mbit/s and a buffer of 500 ms.
+// A chat shares a slow connection with averaging, between two real Chromium instances. Ada's connection has 2
+// Mbit/s and a 500 ms buffer.
 
 import type { ConnectionSettings } from '../../client/connections/index.ts'
 import { shapeAdasLine } from '../connections/slow-line.ts'
 import { edge, type Lab } from '../nat/lab.ts'
 import { allDirect, allMet, openComputeIn } from './pages.ts'
 
-/** Averages may add this much to the slowest twentieth of round trips. */
+/** Averaging may add this much to the p95 of the chat's round-trip time. */
 const ADDED_MS_MAX = 75
 
 const CASES: Readonly<Record<string, Partial<ConnectionSettings>>> = {

@@ -3,7 +3,7 @@
 import { serve } from '../../client/compute/worker.ts'
 
 export const tasks = {
-  /** Waits instead of computing, so that many pages can share few cores. */
+  /** Sleeps instead of computing, so that many pages can share a few cores. */
   async square([number, ms]: [number, number]) {
     await new Promise((resolve) => setTimeout(resolve, ms))
     return number * number + (self.name === 'liar' ? 1 : 0)

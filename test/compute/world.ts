@@ -1,5 +1,5 @@
-// Averaging machines in the simulator. Frames take the latency of the fitted map, and values also
-// wait for their sender's uplink. Computing takes no time.
+// Averaging machines in the simulator. Frames are delayed by the latency model, and vector data also queues
+// for the sender's uplink. Computation takes no time.
 
 import { hash } from 'node:crypto'
 import { MachineRunner } from '../../client/core/base/machine-runner.ts'
@@ -18,7 +18,7 @@ import { World } from '../sim/simulator.ts'
 
 const UPLINK_KBPS = 20_000
 const RELAY_KBPS = 2_500
-/** Ids begin with a letter, and 'a' is nearest to this tag. So the first node coordinates. */
+/** 'a' is the closest id to this tag, so the first node is the coordinator. */
 export const TAG = 'a'
 
 export interface Outcome extends RoundReport {
@@ -41,7 +41,7 @@ export class AveragingWorld {
   readonly nodes = new Map<string, Node>()
   /** Pairs of names, joined by a space, that have no direct link. */
   readonly relayed = new Set<string>()
-  /** All nodes use this as the time of their last piece of a large frame. */
+  /** All nodes report this as the time at which a chunk of a large frame last arrived. */
   progressAtMs = 0
   readonly #latency
   readonly #compress: Compress
@@ -87,7 +87,7 @@ export class AveragingWorld {
     return node
   }
 
-  /** The others learn of it from the room, after `noticedMs`. */
+  /** Kills a node. The others learn of it from the room after `noticedMs`. */
   kill({ name, runner }: Node, noticedMs = 100): void {
     runner.stop()
     this.nodes.delete(name)

@@ -1,5 +1,5 @@
-// Each attack fails against the code, and succeeds against a copy in which one defence is taken out.
-// So the tests show that the attacks are real, and which line stops each.
+// Each attack must fail against the real code, and succeed against a copy with one defence removed. This shows
+// that the attacks are real, and which line stops each of them.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,12 +14,12 @@ type Removal = readonly [file: string, defence: string, replacement: string]
 const [HOP, SENDER, LOOPS] = [
   'private/hop/machine.ts',
   'private/sender/machine.ts',
-  'private/sender/loops.ts',
+  'private/sender/hop-choice.ts',
 ]
 const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
   replay: [HOP, 'batch.seen.has(beginning)', 'false'],
   wrongTick: ['private/crypto/boxes.ts', '.u32(tick)', ''],
-  // The simulator's cipher leaves the text readable, so this reads it without checking the tag.
+  // The simulator's cipher does not hide the text, so this replacement reads it without checking the tag.
   tagging: [
     'mail/crypto/hpke.ts',
     'return key.open(',
@@ -36,7 +36,11 @@ const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
   drivingAway: [LOOPS, 'lost.length - ofWorst', 'lost.length'],
   drivingAwayByFlood: [LOOPS, 'loop.others++', '{}'],
   lyingEntry: [SENDER, "Math.max(2, hopsIn(hops, 'middle').length / 2)", '1'],
-  countingDestinations: ['private/sender/deck.ts', 'this.#slots.filter((slot) => hops.includes(slot))', '[]'],
+  countingDestinations: [
+    'private/sender/outbox.ts',
+    'this.#slots.filter((slot) => hops.includes(slot))',
+    '[]',
+  ],
   sybils: ['private/directory.ts', 'ofAsn === 0', 'true'],
   operatorsHops: ['private/sender/hop-choice.ts', "end === 'entry' && trusted.length > 0", 'false'],
   markedKeys: [SENDER, 'equalBytes(digest, own)', 'true'],
@@ -71,7 +75,7 @@ async function attacksWithout([file, defence, replacement]: Removal): Promise<ty
 }
 
 it.each(Object.keys(DEFENCES) as (keyof typeof ATTACKS)[])(
-  'attack %s: fails, and succeeds without its defence',
+  'stops the attack %s, which succeeds once its defence is removed',
   async (name) => {
     expect(await ATTACKS[name]()).toBe(false)
     expect(await (await attacksWithout(DEFENCES[name]))[name]()).toBe(true)

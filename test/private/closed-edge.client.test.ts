@@ -10,7 +10,7 @@ import { LocalEdge } from '../support/local-edge.ts'
 
 const TOKEN_SECRET = 'a-token-secret-of-tests-and-of-nothing-else'
 
-it('closed edge: lists hops and opens mailboxes only for users with a token', {
+it('lists hops and opens mailboxes only for users with a token', {
   tags: ['slow'],
 }, async () => {
   const edge = await LocalEdge.start({ vars: { TOKEN_SECRET, PRIVATE_TICK_MS: 300 } })
@@ -25,7 +25,7 @@ it('closed edge: lists hops and opens mailboxes only for users with a token', {
   expect(await codeOf(openClient(edge.url).then(openPrivateRoutes))).toBe('not-allowed')
 })
 
-it('closed edge: periodic requests stop asking for tokens that it rejects, until the routes are opened again', {
+it('stops requesting tokens in the background once the edge rejects them, until the routes are reopened', {
   tags: ['slow'],
 }, async () => {
   const edge = await LocalEdge.start({ vars: { TOKEN_SECRET, PRIVATE_TICK_MS: 300 } })

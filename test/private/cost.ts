@@ -31,7 +31,7 @@ export async function tickMs(cells, isNative) {
   return times.sort((a, b) => a - b)[3]
 }`
 
-/** Returns the percent of a core for this many cells in each tick of five seconds. */
+/** Returns the percentage of one core that it takes to forward this many cells in each five-second tick. */
 export async function hopPercent(cells: number): Promise<{ native: number; noble: number }> {
   const browser = await TestBrowser.launch()
   try {

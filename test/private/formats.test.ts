@@ -58,7 +58,7 @@ async function innerOf(box: Uint8Array): Promise<Uint8Array> {
   return (content as { box: Uint8Array }).box
 }
 
-it('golden bytes: cells, boxes, envelope, record and address', async () => {
+it('matches the golden bytes of cells, boxes, envelopes, hop records and addresses', async () => {
   const inner = await innerOf(box)
   const all = {
     firstCell: encodeRouteFrame({ kind: 'cell', tick, next: middle.id, box }),
@@ -82,7 +82,7 @@ it('golden bytes: cells, boxes, envelope, record and address', async () => {
   `)
 })
 
-it('boxes: have one size for cover, a message and mail, and bring each to the delivery hop', async () => {
+it('seals cover, messages and mail into boxes of the same size, which the delivery hop can open', async () => {
   const proof = { kind: 'access', day: 1, mac: filled(1, 16) } as const
   const put = encodePutRequest({ priority: 'normal', ttlS: 60, proof, envelope }).slice()
   const payloads: Payload[] = [{ kind: 'cover' }, payload, { kind: 'mailbox', mailbox: payload.mailbox, put }]
@@ -96,8 +96,9 @@ it('boxes: have one size for cover, a message and mail, and bring each to the de
   }
 })
 
-it('boxes: do not open with a flipped bit, or with another tick, layer or key', async () => {
-  // In the ML-KEM ciphertext, the top byte of the X25519 key, the next hop, the inner box and the tag.
+it('does not open a box with a flipped bit, or with the wrong tick, layer or key', async () => {
+  // The offsets are in the ML-KEM ciphertext, the top byte of the X25519 key, the next hop, the inner box and
+  // the tag.
   for (const at of [0, 1_119, 1_120, 9_000, box.length - 1])
     expect(await openBox(suite, middle.pair, 'middle', { tick, box: flipped(box, at) })).toBeUndefined()
   expect(await openBox(suite, middle.pair, 'middle', { tick: tick + 1, box })).toBeUndefined()
@@ -105,7 +106,7 @@ it('boxes: do not open with a flipped bit, or with another tick, layer or key', 
   expect(await openBox(suite, delivery.pair, 'middle', { tick, box })).toBeUndefined()
 })
 
-it('envelope: opens with any kept prekey, and proves its sender to one recipient', async () => {
+it('opens an envelope with any retained prekey, and authenticates its sender to the intended recipient only', async () => {
   const open = (bytes: Uint8Array | undefined) =>
     openPrivateEnvelope(suite, bob.id, [ada.pair, bob.pair], bytes as Uint8Array)
   expect(await open(envelope)).toEqual(body)
@@ -119,7 +120,7 @@ it('envelope: opens with any kept prekey, and proves its sender to one recipient
   ).toBeUndefined()
 })
 
-it('hop record: counts only with the signature of its hop, and a valid key', async () => {
+it('accepts a hop record only if the hop signed it and its key is valid', async () => {
   expect(await readHopRecord(suite, middle.id, record)).toEqual({
     key: middle.pair.publicKey,
     period: 500_000,
@@ -131,7 +132,7 @@ it('hop record: counts only with the signature of its hop, and a valid key', asy
   expect(await readHopRecord(suite, middle.id, invalid)).toBeUndefined()
 })
 
-it('frames and addresses: decode to what was encoded', () => {
+it('decodes frames and addresses to what was encoded', () => {
   const frames: RouteFrame[] = [
     { kind: 'cell', tick, next: middle.id, box },
     { kind: 'cell', tick, next: undefined, box },
@@ -144,7 +145,7 @@ it('frames and addresses: decode to what was encoded', () => {
   expect(tryDecodeAddress(encodeAddress(ada.address))).toEqual(ada.address)
 })
 
-it('frames and addresses: any bytes decode to a value with the same bytes, or to nothing', () => {
+it('either rejects arbitrary bytes, or decodes them to a frame or address that encodes to the same bytes', () => {
   const length = fc.oneof(
     fc.nat(300),
     fc.constantFrom(3, 5, 17, 67, 99, 1_347, 1_348, 18_783, 18_784, 18_785),

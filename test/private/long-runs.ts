@@ -1,4 +1,5 @@
-// Private routes at sizes that `npm test` has no time for. protocol/private/README.md has the latest results.
+// Runs private routes at sizes that would take too long for `npm test`. protocol/private/README.md has the
+// latest results.
 
 import type { LongRunResult, LongRuns } from '../support/long-run.ts'
 import { hopPercent, userBytes } from './cost.ts'
@@ -36,14 +37,15 @@ export const runs: LongRuns = {
     run(size, { seed }) {
       const found = correlationAttack({ ...CROWD, seed }, size)
       const withoutCover = correlationAttack({ ...CROWD, seed }, Math.min(size, 100), true)
-      // Chance is half a hit in 50 pairs, and a mean rank of 0.5 with a standard deviation of 0.04.
+      // Random guessing would average half a hit in 50 pairs, with a mean rank of 0.5 and a standard deviation
+      // of 0.04.
       const isChance = [found.atRecipient, found.atHop].every(
         ({ hits, meanRank }) => hits <= 3 && meanRank > 0.38,
       )
       return resultOf({ ...found, withoutCover }, { 'no better than chance': isChance })
     },
   },
-  /** A known limit, so it has no goal. The size is the number of trials. */
+  /** Measures a known limitation, so it has no goal. The size is the number of trials. */
   probing: {
     size: 50,
     run(size, { seed }) {

@@ -15,7 +15,7 @@ export interface PrivatePeer {
   readonly waypost: Waypost
   readonly routes: PrivateRoutes
   readonly tips: PrivateChannel<string, string>
-  readonly heard: {
+  readonly received: {
     readonly text: string
     readonly from: string
     readonly via: string
@@ -32,15 +32,15 @@ export async function openPeer(
 ): Promise<PrivatePeer> {
   const waypost = await connectWith(edge, how)
   const routes = await openPrivateRoutes(waypost, options)
-  const peer: PrivatePeer = { waypost, routes, tips: routes.channel('tips'), heard: [] }
+  const peer: PrivatePeer = { waypost, routes, tips: routes.channel('tips'), received: [] }
   peer.tips.on('message', (text, { from, via }) => {
-    peer.heard.push({ text, from: from.id, via, atMs: Date.now() })
+    peer.received.push({ text, from: from.id, via, atMs: Date.now() })
     return text.toUpperCase()
   })
   return peer
 }
 
-export function keptIn(directory: string, name: string): ConnectOptions {
+export function persistedIn(directory: string, name: string): ConnectOptions {
   return { identity: { name, directory } as unknown as string }
 }
 

@@ -11,7 +11,7 @@ import { openPrivateRoutes, type PrivateRoutesOptions } from '../../client/priva
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { codeOf } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { keptIn, openPeer, type PrivatePeer, replaceEncryption } from './peers.ts'
+import { openPeer, type PrivatePeer, persistedIn, replaceEncryption } from './peers.ts'
 
 /** A busy machine misses ticks, and then messages are sent again. */
 const PATIENT = { timeoutMs: 200_000 }
@@ -42,7 +42,7 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true })
 })
 
-it('private routes: refuse to send with too few users, and take no weaker route', {
+it('refuses to send with too few users instead of taking a weaker route', {
   timeout: 250_000,
 }, async () => {
   const [ada, bob] = peers as [PrivatePeer, PrivatePeer]
@@ -51,10 +51,10 @@ it('private routes: refuse to send with too few users, and take no weaker route'
   await expect(ada.tips.send('too early', { to, timeoutMs: 4_000 })).rejects.toMatchObject({
     code: 'too-few-peers',
     message: expect.stringMatching(
-      /^Private routes need 9 hops and 20 users; 9 and \d are here\. Set `hop: true` on computers that stay on\.$/,
+      /^Private routes need 9 hops and 20 users, but the network has 9 and \d\. Set `hop: true` on computers that stay on\.$/,
     ),
   })
-  expect(bob.heard).toEqual([])
+  expect(bob.received).toEqual([])
   expect(
     peers
       .map(({ routes }) => routes.status().layer)
@@ -77,21 +77,21 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     const [ada, bob] = [user(0), user(1)]
     const text = 'x'.repeat(6_950)
     await ada.tips.send(text, { to: await bob.routes.address(PATIENT), ...PATIENT })
-    await until(() => expect(bob.heard).toMatchObject([{ text, from: ada.waypost.id }]))
+    await until(() => expect(bob.received).toMatchObject([{ text, from: ada.waypost.id }]))
     expect(await bob.tips.request('and you?', { to: ada.waypost.id, ...PATIENT })).toBe('AND YOU?')
-    expect([ada.heard.length, bob.heard.length]).toEqual([1, 1])
+    expect([ada.received.length, bob.received.length]).toEqual([1, 1])
   })
 
-  it('leave a message in the mailbox of a peer that is away', async () => {
-    const carol = await open({ hop: false }, keptIn(folder, 'carol'))
+  it('leave a message in the mailbox of a peer that is offline', async () => {
+    const carol = await open({ hop: false }, persistedIn(folder, 'carol'))
     const to = await carol.routes.address(PATIENT)
     await carol.waypost.close()
     expect(await user(2).tips.send('while you were out', { to, ...PATIENT })).toMatchObject({
       via: 'mailbox',
     })
-    const back = await open({ hop: false }, keptIn(folder, 'carol'))
+    const back = await open({ hop: false }, persistedIn(folder, 'carol'))
     await until(() =>
-      expect(back.heard).toMatchObject([
+      expect(back.received).toMatchObject([
         { text: 'while you were out', from: user(2).waypost.id, via: 'mailbox' },
       ]),
     )
@@ -105,7 +105,7 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     await until(() =>
       expect(codeOf(ada.tips.send('by id', { to: bob.waypost.id, ...PATIENT }))).resolves.toBe('none'),
     )
-    await until(() => expect(bob.heard).toMatchObject([{ text: 'by id' }]))
+    await until(() => expect(bob.received).toMatchObject([{ text: 'by id' }]))
     const accessKey = async () =>
       Buffer.from(await bob.routes.address(PATIENT), 'base64url').toString('hex', 64, 96)
     const before = await accessKey()
@@ -113,7 +113,7 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     await until(async () => expect(await accessKey()).not.toBe(before))
   })
 
-  it('say what is wrong with a call', async () => {
+  it('explain what is wrong with an invalid call', async () => {
     const [ada, bob] = [user(5), user(6)]
     const to = await bob.routes.address(PATIENT)
     expect(await codeOf(ada.tips.send('x'.repeat(7_000), { to }))).toBe('too-large')
@@ -122,13 +122,15 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     const expired = toBase64url(Buffer.from(to, 'base64url').fill(0, 1_344))
     await expect(ada.tips.send('hi', { to: expired })).rejects.toThrow(/expired\. Ask for a new address/)
     expect(await codeOf(ada.tips.send('hi', { to, signal: AbortSignal.abort() }))).toBe('aborted')
-    await expect(openPrivateRoutes(ada.waypost, { timeoutMs: 200 })).rejects.toThrow(/open already/)
+    await expect(openPrivateRoutes(ada.waypost, { timeoutMs: 200 })).rejects.toThrow(
+      /already has private routes open/,
+    )
     await expect(openPrivateRoutes(ada.waypost, { hop: 'exit' as 'entry' })).rejects.toThrow(
       /hop cannot be 'exit'/,
     )
     const alone = await open({ hop: false }, { network: 'empty' })
     const waiting = codeOf(alone.tips.send('hi', { to }))
-    await expect(alone.routes.address({ timeoutMs: 100 })).rejects.toThrow(/; 0 and 0 are here/)
+    await expect(alone.routes.address({ timeoutMs: 100 })).rejects.toThrow(/but the network has 0 and 0/)
     await alone.routes.close()
     expect(await waiting).toBe('closed')
     await (await openPrivateRoutes(alone.waypost, { hop: false })).close()

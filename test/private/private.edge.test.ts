@@ -31,13 +31,13 @@ async function post(network: string, path: string, peer: Uint8Array, body: objec
 const list = async (network: string, since = 0) =>
   (await ask(`/v1/private/hops?network=${network}&since=${since}`)).body as unknown as HopList
 
-it('directory: fills the layers evenly, and lists at most 24 hops', async () => {
+it('fills the layers evenly, and lists at most 24 hops', async () => {
   const layers: unknown[] = []
   for (let i = 0; i < 25; i++) layers.push((await post('even', 'hops', newPeer(), APPLICATION)).body.layer)
   expect(layers).toEqual([...Array(8).fill(['entry', 'middle', 'delivery']).flat(), undefined])
 })
 
-it('directory: states the autonomous system itself, and gives one a third of a layer', async () => {
+it("determines a hop's autonomous system itself, and limits each system to a third of a layer", async () => {
   const [first, second] = [newPeer(), newPeer()]
   const layerOf = async (peer: Uint8Array, asn: number) =>
     (await post('asn', 'hops', peer, { ...APPLICATION, layer: 'entry' }, asn)).body.layer
@@ -47,7 +47,7 @@ it('directory: states the autonomous system itself, and gives one a third of a l
     await layerOf(second, 64_500),
     await layerOf(second, 64_501),
   ]).toEqual(['entry', undefined, 'entry'])
-  // A listed hop cannot move into a system that has its share.
+  // A listed hop cannot move into an autonomous system that already has its share.
   expect(await layerOf(second, 64_500)).toBeUndefined()
   expect((await list('asn')).hops[0]).toMatchObject({
     id: peerIdText(first),
@@ -57,7 +57,7 @@ it('directory: states the autonomous system itself, and gives one a third of a l
   })
 })
 
-it('directory: sends a record once, survives hibernation, and forgets a silent hop', async () => {
+it("sends a hop's record only once, survives hibernation, and forgets a silent hop", async () => {
   await post('quiet', 'hops', newPeer(), APPLICATION)
   await evictDurableObject(directoryOf('quiet'))
   const { atMs, hops } = await list('quiet')
@@ -74,7 +74,7 @@ it('directory: sends a record once, survives hibernation, and forgets a silent h
   ).toEqual([])
 })
 
-it('directory: gives all readers of one round the same hops, also if a hop changes its key and the directory sleeps', async () => {
+it('gives everyone the same list during a round, even if a hop changes its key and the directory hibernates', async () => {
   const [hop, startMs] = [newPeer(), Math.ceil(Date.now() / 30_000) * 30_000]
   const records = [toBase64url(new Uint8Array(HOP_RECORD_BYTES).fill(1))]
   const clock = vi.spyOn(Date, 'now').mockReturnValue(startMs)
@@ -93,7 +93,7 @@ it('directory: gives all readers of one round the same hops, also if a hop chang
   ])
 })
 
-it('routes: refuse callers without a pass, and invalid bodies', async () => {
+it('refuses callers without a pass, and invalid bodies', async () => {
   expect((await ask('/v1/private/hops', { method: 'POST', body: '{}' })).status).toBe(401)
   expect((await ask('/network/private')).status).toBeGreaterThan(400)
   const invalid = [{ users: -1 }, { users: 251 }, { records: [] }, { records: ['AAAA'] }, { layer: 'exit' }]
@@ -113,7 +113,7 @@ it('routes: refuse callers without a pass, and invalid bodies', async () => {
   )
 })
 
-it('mailbox: takes envelopes only with the current access key, and shows them only to its owner', async () => {
+it("accepts envelopes only with the mailbox's current access key, and shows them only to its owner", async () => {
   const [owner, hop, oldKey, newKey, salt] = [newPeer(), newPeer(), newPeer(), newPeer(), newPeer().slice(16)]
   const mailbox = await privateMailboxId(hash, owner, salt)
   const visit = async (more: object, peer = owner) =>
@@ -148,7 +148,8 @@ it('mailbox: takes envelopes only with the current access key, and shows them on
   expect([ids.length, (await list('mail')).stored]).toEqual([2, confirmed])
   expect(await visit({ handled: ids }, hop)).toEqual([])
   expect(await visit({ handled: ids.slice(1) })).toMatchObject([{ id: ids[0] }])
-  // A hop that shortens the time to live gets no confirmation, also not if it repeats the put with the right one.
+  // A hop that shortens the time to live gets no confirmation, even if it repeats the request with the correct
+  // value.
   const envelope = new Uint8Array(16_384).fill(7)
   expect([await put(newKey, 60, envelope), await put(newKey, 604_800, envelope)]).toEqual([false, false])
 })

@@ -9,7 +9,7 @@ import { correlationAttack, deliveries, possibleSenders } from './simulation/sce
 
 const usersOf = (network: SimNetwork) => [...network.users.values()] as [SimUser, SimUser, ...SimUser[]]
 
-it('observer: sees the same cells on the links of users, whether they write or not', () => {
+it("shows an observer the same traffic on every user's link, whether or not the user sends messages", () => {
   const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
   const [ada, bob] = usersOf(network)
   const cells = new Map<string, number>()
@@ -24,13 +24,13 @@ it('observer: sees the same cells on the links of users, whether they write or n
   expect([cells.size, new Set(cells.values())]).toEqual([2 * 24 * 50, new Set([1])])
 })
 
-it('observer: has most users left as senders after ten messages to a mailbox, and one if both ends are hostile', () => {
+it('leaves an observer with most users as suspects after ten mailed messages, but only one if both ends are hostile', () => {
   const setup = { seed: 1, users: 60, misses: 0.02 }
   expect(possibleSenders(setup, 'none', [10])[0]).toBeGreaterThan(0.7 * 60)
   expect(possibleSenders(setup, 'entry and delivery', [10])[0]).toBeLessThan(1.5)
 })
 
-it('correlation: finds the senders of online pairs by chance only, and all of them without cover', () => {
+it('keeps traffic correlation at chance level, although it finds every sender without cover traffic', () => {
   const setup = { seed: 1, users: 40, misses: 0.02 }
   const { atRecipient, atHop } = correlationAttack(setup, 50)
   for (const { hits, meanRank } of [atRecipient, atHop]) {
@@ -40,21 +40,21 @@ it('correlation: finds the senders of online pairs by chance only, and all of th
   expect(correlationAttack(setup, 50, true).atRecipient.hits).toBe(20)
 })
 
-// If this fails, the limit may be gone. Then correct the guide and SECURITY.md.
+// If this test fails, the limitation may have been fixed. In that case, update the guide and SECURITY.md.
 it.each(['receipts', 'mail'] as const)(
-  "known limit: a peer with a user's address sees by %s that the user writes",
+  "lets a peer with a user's address detect from %s that the user is sending (a known limitation)",
   (signal) => {
     expect(probing(signal, 10, 4, 1)).toBe(100)
   },
 )
 
-it('messages: take 18 s, and their receipts as long', () => {
+it('delivers a message in 18 s, and its receipt in about as long again', () => {
   const { oneWay, untilResolved, rejected, byMailbox } = deliveries({ seed: 1, users: 30 }, 200)
   expect([rejected, byMailbox]).toEqual([0, 0])
   expect([oneWay[0], untilResolved[0]]).toEqual([expect.closeTo(18, -0.5), expect.closeTo(34, -0.5)])
 })
 
-it.each(['closes', 'crashes'])('messages: all arrive if a hop of each layer %s', (how) => {
+it.each(['closes', 'crashes'])('delivers all messages when one hop of each layer %s', (how) => {
   const network = new SimNetwork({ seed: 1, users: 40, hopsOfLayer: 4 }).warmUp()
   const users = usersOf(network)
   const sendAll = () => users.map((from, at) => network.send(from, users[(at + 1) % users.length] as SimUser))
@@ -66,10 +66,10 @@ it.each(['closes', 'crashes'])('messages: all arrive if a hop of each layer %s',
   ).toHaveLength(0)
 })
 
-it('messages: go twice to a peer that is away, and after two minutes to its mailbox', () => {
+it('tries an offline peer twice, and uses its mailbox after two minutes', () => {
   const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
   const [ada, bob] = usersOf(network)
-  bob.isAway = true
+  bob.isOffline = true
   const message = network.send(ada, bob)
   const attempts: { tick: number; way: string; middle: string }[] = []
   network.onCell = (from, _, tick, cell) => {
@@ -87,19 +87,19 @@ it('messages: go twice to a peer that is away, and after two minutes to its mail
   expect([attempts[0]?.middle === attempts[1]?.middle, message.outcome]).toEqual([false, 'mailbox'])
 })
 
-it('receipts: never go to a mailbox', () => {
+it('never sends a receipt to a mailbox', () => {
   const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
   const [ada, bob] = usersOf(network)
   const message = network.send(ada, bob)
   let puts = 0
   network.onPut = () => puts++
   network.run(1)
-  ada.isAway = true
+  ada.isOffline = true
   network.run(60)
   expect([message.arrivedAtMs, puts]).toEqual([expect.any(Number), 0])
 })
 
-it('messages: wait while a layer has two hops, and leave when a third is there', () => {
+it('holds messages while a layer has only two hops, and sends them once a third joins', () => {
   const network = new SimNetwork({ seed: 1, users: 30 }).warmUp()
   network.closeHop(network.living('middle')[0] as SimHop)
   network.run(30)
@@ -111,7 +111,7 @@ it('messages: wait while a layer has two hops, and leave when a third is there',
   expect(message.outcome).toBe('relay')
 })
 
-it('users: spread over all hops, also if the hops of a new network came one by one', () => {
+it('spreads users over all hops, even if the hops of a new network joined one by one', () => {
   const network = new SimNetwork({ seed: 1, users: 30, hopsOfLayer: 1 })
   for (const layer of [...LAYERS, ...LAYERS])
     network.run(10, () => void (network.tick % 10 === 0 && network.addHop(layer)))
@@ -120,7 +120,7 @@ it('users: spread over all hops, also if the hops of a new network came one by o
     expect(new Set(usersOf(network).map(({ machine }) => machine.hopAt(end))).size).toBe(3)
 })
 
-it('users: leave an entry hop that has too few users to forward their cells', () => {
+it('moves users off an entry hop that has too few users to forward their cells', () => {
   const network = new SimNetwork({ seed: 1, users: 22, hopsOfLayer: 8 }).warmUp()
   for (const { machine } of network.living('entry')) expect([1, 2]).not.toContain(machine.users)
 })

@@ -1,5 +1,5 @@
 // Twelve Chromium tabs as hops and twenty users in Node, with real encryption and the real tick.
-// Messages are on their way when one hop of each layer is closed.
+// Messages are in flight when one hop of each layer is closed.
 
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
@@ -45,7 +45,8 @@ function writeAround(
 }
 
 type Sent = Awaited<ReturnType<typeof writeAround>>
-const copiesOf = ({ text, recipient }: Sent[0]) => recipient.heard.filter((heard) => heard.text === text)
+const copiesOf = ({ text, recipient }: Sent[0]) =>
+  recipient.received.filter((received) => received.text === text)
 
 function summaryOf(sent: Sent): string {
   const seconds = (all: number[]) => {

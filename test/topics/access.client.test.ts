@@ -45,7 +45,7 @@ async function attacker(name: string, access: Access) {
   return { socket, frames, state, codec, ...signed }
 }
 
-it('closed edge: a listener sees the user of a publisher key, and may not send', async () => {
+it('tells subscribers which user published a message, and refuses messages from read-only users', async () => {
   const name = newRoom()
   const viewer = await subscribe(edge.url, name, {}, as({ readOnly: ['room *'] }))
   const host = await subscribe(edge.url, name, {}, as({ userId: 'ada', claims: { role: 'host' } }))
@@ -57,7 +57,7 @@ it('closed edge: a listener sees the user of a publisher key, and may not send',
   expect(await codeOf(subscribe(edge.url, name, {}, as({ rooms: ['other'] })))).toBe('not-allowed')
 })
 
-it('uninvited publisher: neither an accomplice’s relay nor a subscriber accepts its publisher key', async () => {
+it('rejects an unauthorized publisher key, both at the relay and at subscribers, even if an accomplice submits it', async () => {
   const name = newRoom()
   const { publisherKey, message } = await attacker(name, { readOnly: [name] })
   const { socket, frames, codec } = await attacker(name, {})
@@ -70,7 +70,7 @@ it('uninvited publisher: neither an accomplice’s relay nor a subscriber accept
   expect(await codec.checkPublisherKey(publisherKey)).toEqual({ verdict: 'invalid' })
 })
 
-it('forged message: the relay closes the socket, and passes nothing on', async () => {
+it('closes the socket that sent a forged message, and does not forward the message', async () => {
   const name = newRoom()
   const bob = await attacker(name, {})
   const { socket, state, publisherKey, message } = await attacker(name, {})
@@ -82,7 +82,7 @@ it('forged message: the relay closes the socket, and passes nothing on', async (
   expect(bob.frames.map(({ kind }) => kind)).not.toContain('message')
 })
 
-it('relay socket: reconnects at a refusal, and does not wait for the close', async () => {
+it('reconnects as soon as the relay sends a refusal, without waiting for the socket to close', async () => {
   const { socket, frames, state } = await attacker(newRoom(), {})
   const bytes = encode({ kind: 'refusal', code: 'edge-busy', refusedType: 0, retryAfterMs: 0 })
   socket.receive(bytes)
@@ -90,7 +90,7 @@ it('relay socket: reconnects at a refusal, and does not wait for the close', asy
   await expect.poll(() => frames.filter(({ kind }) => kind === 'welcome').length).toBeGreaterThan(1)
 })
 
-it('lease: is renewed at a child object, and the topic closes when the access ends', {
+it('renews the lease at a child relay object, and closes the topic when access expires', {
   tags: ['slow'],
 }, async () => {
   const name = newRoom()
@@ -108,12 +108,12 @@ it('lease: is renewed at a child object, and the topic closes when the access en
   ])
 })
 
-it('closed edge: a tag cannot turn an allowed topic into another one', async () => {
+it('refuses a tag that would turn an allowed topic into a different one', async () => {
   const host = hostOf(await openClient(edge.url, as({ rooms: ['chat'] })), 'topics')
   const seen: string[] = []
   const socket = new RelaySocket(
     host,
-    // With an empty tag, the object of the topic `acme/chat` has the same name as this one would have.
+    // Without validation, this name and tag would address the same object as the public topic `acme/chat`.
     { name: 'chat', tag: '/acme' },
     { received: ([frame]) => seen.push(`${frame?.kind}`), lost: () => {}, ended: () => seen.push('refused') },
   )

@@ -7,7 +7,10 @@ import { converse, hasNeighbours, subscribeIn } from './pages.ts'
 
 const NATS = ['full-cone', 'restricted', 'port-restricted', 'symmetric']
 const PAGES_EACH = 3
-/** One message a second. Without the edge, each is about a hundred sends between pages that share one machine. */
+/**
+ * The pages send one message per second in total. Without the edge, each message causes about a hundred sends
+ * on one machine.
+ */
 const ROUNDS = 3
 const ROUND_MS = 12_000
 const LATE_MS_MAX = 3_000

@@ -1,5 +1,6 @@
-// Topics in the simulation of whole clients (test/sim/clients). Subscribers come, go and publish while faults strike. Each of them must get
-// every message once, or be told that it may have missed some.
+// The topics workload for the whole-client simulation (test/sim/clients). Subscribers join, leave and publish
+// while faults are injected. Each subscriber must receive every message exactly once, or be told that it may
+// have missed some.
 
 import type { Waypost } from '../../client/core/api.ts'
 import type { openTopic, Topic } from '../../client/topics/index.ts'
@@ -13,14 +14,14 @@ import type { Random } from '../sim/random.ts'
 
 /** The share of schedules that use a topic. */
 const SHARE = 0.2
-/** `openTopic` has a default timeout of its own. */
+/** The timeout that this workload passes to `openTopic`. */
 const OPEN_TIMEOUT_MS = 20_000
-/** A send may fail only if the network was troubled in this period before. */
+/** A send may fail only if the network had a fault within this period before the failure. */
 const PROGRESS_MS = 10_000
 
 interface Subscriber {
   readonly client: Client
-  /** Undefined while it opens. */
+  /** Undefined while the topic is opening. */
   topic: Topic<number> | undefined
   missedAtMs: number
   readonly received: Set<number>
@@ -29,7 +30,7 @@ interface Subscriber {
 interface Publication {
   readonly from: Subscriber
   readonly call: Call
-  /** Those that were subscribed when it was sent. */
+  /** The subscribers at the time when the message was sent. */
   readonly audience: readonly Subscriber[]
 }
 

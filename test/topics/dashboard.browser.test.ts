@@ -8,7 +8,7 @@ import { WatchingPage } from '../dashboard/network-page.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { subscribe } from './subscribers.ts'
 
-it('dashboard: shows a topic with its name as text, its size, rate and shape', async () => {
+it('lists a topic with its size, rate and topology, and renders its name as plain text', async () => {
   const vars = { NETWORK_VIEW: 'open', REPORT_EVERY_MS: 200, TOPIC_SOCKETS_MAX: 2 }
   const [edge, browser] = await Promise.all([startEdgeWithDashboard(vars), TestBrowser.launch()])
   onTestFinished(async () => void (await Promise.all([browser.close(), edge.stop()])))

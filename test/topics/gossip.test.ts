@@ -14,50 +14,53 @@ import {
 import { BEGAN_AT_MS } from '../sim/simulator.ts'
 import { isForged, type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
 
-/** A subscriber with the neighbours a, b and c, of which b wants bodies. It knows the publisher key. */
+/**
+ * Creates a subscriber with the neighbours a, b and c, of which b wants full messages. It already knows the
+ * publisher key.
+ */
 function subscriber(verdict: Verdict = 'valid') {
   const machine = new Gossip({ settings: GOSSIP_DEFAULTS, random: () => 0.5 })
   const clock = { nowMs: BEGAN_AT_MS }
   const publisherKey = toyPublisherKey(0, clock.nowMs)
   const effects: GossipEffect[] = []
-  const give = (input: GossipInput) => {
+  const dispatch = (input: GossipInput) => {
     for (const effect of machine.receive(input, clock.nowMs)) {
       effects.push(effect)
       if (effect.kind !== 'check') continue
-      give({
+      dispatch({
         kind: 'checked',
         check: effect,
         verdict: isForged(effect.message) ? 'forged' : effect.message ? verdict : 'valid',
       })
     }
   }
-  const hear = (from: string, ...frames: TopicFrame[]) => give({ kind: 'frames', from, frames })
+  const receive = (from: string, ...frames: TopicFrame[]) => dispatch({ kind: 'frames', from, frames })
   const wait = (ms: number) => {
     const untilMs = clock.nowMs + ms
     while ((machine.wakeAtMs ?? Number.POSITIVE_INFINITY) <= untilMs) {
       clock.nowMs = machine.wakeAtMs as number
-      give({ kind: 'wake' })
+      dispatch({ kind: 'wake' })
     }
     clock.nowMs = untilMs
   }
-  hear(
+  receive(
     RELAY,
     { kind: 'welcome', nowMs: clock.nowMs, node: '', edgeKey: new Uint8Array(), pass: '' },
     { kind: 'size', size: 100 },
     { kind: 'publisherKey', publisherKey },
   )
   for (const [i, neighbour] of ['a', 'b', 'c'].entries()) {
-    give({ kind: 'linked', neighbour, peer: toyPeer(i + 1) })
-    hear(neighbour, { kind: 'bodies', wantsBodies: neighbour === 'b', isCarrier: true })
+    dispatch({ kind: 'linked', neighbour, peer: toyPeer(i + 1) })
+    receive(neighbour, { kind: 'bodies', wantsBodies: neighbour === 'b', isCarrier: true })
   }
   effects.length = 0
   return {
-    ...{ machine, publisherKey, clock, give, hear, wait },
-    /** Replaces the socket. The edge's clock shows `edgeMs`, and the relay replays these frames. */
+    ...{ machine, publisherKey, clock, dispatch, receive, wait },
+    /** Simulates a reconnect after which the edge's clock shows `edgeMs` and the relay replays these frames. */
     reconnect: (edgeMs: number, ...replay: TopicFrame[]) => {
-      give({ kind: 'relayLost' })
-      hear(RELAY, { kind: 'welcome', nowMs: edgeMs, node: '', edgeKey: new Uint8Array(), pass: '' })
-      hear(RELAY, ...replay, { kind: 'replayed' })
+      dispatch({ kind: 'relayLost' })
+      receive(RELAY, { kind: 'welcome', nowMs: edgeMs, node: '', edgeKey: new Uint8Array(), pass: '' })
+      receive(RELAY, ...replay, { kind: 'replayed' })
     },
     next: (options?: ToyOptions) =>
       ({ kind: 'message', message: toyMessage(publisherKey, ++clock.nowMs, options) }) as const,
@@ -69,53 +72,53 @@ function subscriber(verdict: Verdict = 'valid') {
   }
 }
 
-it('gossip: sends the body to a neighbour that wants bodies, and the id to the others', () => {
-  const { hear, wait, next, sent } = subscriber()
-  hear(RELAY, next())
+it('sends the full message to neighbours that asked for it, and only the id to the others', () => {
+  const { receive, wait, next, sent } = subscriber()
+  receive(RELAY, next())
   wait(1_000)
   expect(sent()).toEqual(['message b', 'have a', 'have c'])
 })
 
-it('forged message: blames its carrier, is not passed on, and does not block the real one', () => {
-  const { publisherKey, hear, of, sent } = subscriber()
-  hear('a', { kind: 'message', message: toyMessage(publisherKey, BEGAN_AT_MS, { isForged: true }) })
+it('penalizes the neighbour that sent a forged message, drops it, and still delivers the genuine one', () => {
+  const { publisherKey, receive, of, sent } = subscriber()
+  receive('a', { kind: 'message', message: toyMessage(publisherKey, BEGAN_AT_MS, { isForged: true }) })
   expect([of('conduct'), of('deliver'), sent()]).toMatchObject([
     [{ neighbour: 'a', conduct: 'forged' }],
     [],
     [],
   ])
-  hear('c', { kind: 'message', message: toyMessage(publisherKey, BEGAN_AT_MS) })
+  receive('c', { kind: 'message', message: toyMessage(publisherKey, BEGAN_AT_MS) })
   expect(of('deliver')).toHaveLength(1)
 })
 
-it('invalid message: is not delivered, passed on or wanted again, and its carrier is not blamed', () => {
-  const { hear, wait, next, of, sent } = subscriber('invalid')
+it('drops an invalid message without forwarding it, requesting it again or penalizing the neighbour', () => {
+  const { receive, wait, next, of, sent } = subscriber('invalid')
   const frame = next()
-  hear('a', frame)
-  hear('c', { kind: 'have', ids: [frame.message.id] })
+  receive('a', frame)
+  receive('c', { kind: 'have', ids: [frame.message.id] })
   wait(5_000)
   expect([of('deliver'), of('conduct'), sent()]).toEqual([[], [], []])
 })
 
-it('replayed message: is delivered once, also after its id is forgotten', () => {
-  const { hear, wait, next, of } = subscriber()
+it('delivers a replayed message only once, even after its id has been forgotten', () => {
+  const { receive, wait, next, of } = subscriber()
   const frame = next()
   for (let i = 0; i < 4; i++) {
-    hear('a', frame)
+    receive('a', frame)
     wait(AGE_MAX_MS - 1_000)
-    hear(RELAY, next())
+    receive(RELAY, next())
   }
   expect(of('deliver')).toHaveLength(5)
 })
 
-it('withheld message: the next neighbour is asked after 300 ms, and the first has broken its promise', () => {
-  const { hear, wait, next, of, sent } = subscriber()
+it('asks the next neighbour after 300 ms if the first withholds a message, and penalizes the first', () => {
+  const { receive, wait, next, of, sent } = subscriber()
   const frame = next()
-  for (const from of ['a', 'c']) hear(from, { kind: 'have', ids: [frame.message.id] })
+  for (const from of ['a', 'c']) receive(from, { kind: 'have', ids: [frame.message.id] })
   wait(599)
   expect(sent()).toEqual(['want a'])
   wait(1)
-  hear('c', frame)
+  receive('c', frame)
   wait(3_000)
   expect(of('conduct')).toMatchObject([
     { neighbour: 'c', conduct: 'kept' },
@@ -123,69 +126,69 @@ it('withheld message: the next neighbour is asked after 300 ms, and the first ha
   ])
 })
 
-it('flood: a neighbour gets no more checks and no more answers than its rate allows', () => {
-  const { hear, next, of, sent } = subscriber()
+it("verifies and answers no more of a flooding neighbour's frames than its rate limit allows", () => {
+  const { receive, next, of, sent } = subscriber()
   const frames = Array.from({ length: 1_000 }, () => next())
-  hear('a', ...frames)
+  receive('a', ...frames)
   expect(of('check')).toHaveLength(MESH_RATE.burst)
-  for (let i = 0; i < 1_000; i++) hear('c', { kind: 'want', ids: [frames[0]?.message.id ?? ''] })
+  for (let i = 0; i < 1_000; i++) receive('c', { kind: 'want', ids: [frames[0]?.message.id ?? ''] })
   expect(sent().filter((frame) => frame === 'message c')).toHaveLength(MESH_RATE.burst)
 })
 
-it('light peer: delivers messages, and passes on neither bodies nor ids', () => {
-  const { give, hear, wait, next, of, sent } = subscriber()
-  give({ kind: 'carrier', isCarrier: false })
-  hear('a', { ...next(), kind: 'unrelayed' })
+it('delivers messages as a light peer, but forwards neither messages nor ids', () => {
+  const { dispatch, receive, wait, next, of, sent } = subscriber()
+  dispatch({ kind: 'carrier', isCarrier: false })
+  receive('a', { ...next(), kind: 'unrelayed' })
   wait(5_000)
   expect([of('deliver').length, sent()]).toEqual([1, ['bodies a', 'bodies b', 'bodies c']])
 })
 
-it('critical message: takes the relay and the links at once', () => {
-  const { publisherKey, give, next, sent } = subscriber()
-  give({ kind: 'publish', publisherKey, message: next({ priority: 'critical' }).message })
+it('sends a critical message to the relay and over the links at the same time', () => {
+  const { publisherKey, dispatch, next, sent } = subscriber()
+  dispatch({ kind: 'publish', publisherKey, message: next({ priority: 'critical' }).message })
   expect(sent()).toEqual(['publisherKey', 'message', 'unrelayed a', 'unrelayed b', 'unrelayed c'])
 })
 
-it('swallowed message: goes to the neighbours if the relay took it and none of them hears of it', () => {
-  const { publisherKey, give, hear, wait, next, sent } = subscriber()
+it('sends a confirmed message to the neighbours if none of them announces it', () => {
+  const { publisherKey, dispatch, receive, wait, next, sent } = subscriber()
   const frame = next()
-  give({ kind: 'publish', publisherKey, message: frame.message })
-  hear(RELAY, frame)
+  dispatch({ kind: 'publish', publisherKey, message: frame.message })
+  receive(RELAY, frame)
   wait(2_000)
   expect(sent()).toContain('unrelayed a')
 })
 
-it('send without the relay: takes the links at once, and resolves only when the relay has the message', () => {
-  const { publisherKey, clock, give, hear, wait, reconnect, next, of, sent } = subscriber()
+it('sends over the links immediately while the relay is down, but resolves only once the relay confirms', () => {
+  const { publisherKey, clock, dispatch, receive, wait, reconnect, next, of, sent } = subscriber()
   const { message } = next()
-  give({ kind: 'relayLost' })
-  give({ kind: 'publish', publisherKey, message })
+  dispatch({ kind: 'relayLost' })
+  dispatch({ kind: 'publish', publisherKey, message })
   expect(sent()).toContain('unrelayed a')
-  for (const from of ['a', 'b', 'c']) hear(from, { kind: 'have', ids: [message.id] })
+  for (const from of ['a', 'b', 'c']) receive(from, { kind: 'have', ids: [message.id] })
   wait(20_000)
   reconnect(clock.nowMs)
   expect([of('sent'), sent().at(-1)]).toEqual([[], 'message'])
-  hear(RELAY, { kind: 'message', message })
+  receive(RELAY, { kind: 'message', message })
   expect(of('sent')).toHaveLength(1)
 })
 
-it('small topic: the first message on the links does not overtake one that takes the relay', () => {
-  const { publisherKey, give, hear, next, of } = subscriber()
+it('keeps messages in order when a small topic starts sending over its links', () => {
+  const { publisherKey, dispatch, receive, next, of } = subscriber()
   const [first, second, third] = [next(), next(), next()]
-  hear(RELAY, { kind: 'size', size: 2 })
-  for (const { message } of [first, second]) give({ kind: 'publish', publisherKey, message })
-  hear(RELAY, first)
-  give({ kind: 'publish', publisherKey, message: third.message })
+  receive(RELAY, { kind: 'size', size: 2 })
+  for (const { message } of [first, second]) dispatch({ kind: 'publish', publisherKey, message })
+  receive(RELAY, first)
+  dispatch({ kind: 'publish', publisherKey, message: third.message })
   const toA = of('send').flatMap((effect) =>
     effect.kind === 'send' && effect.to === 'a' ? effect.frames : [],
   )
   expect(toA).toEqual([first, second, third])
 })
 
-it('flood of ids: wanted messages count against the neighbour too, before they are checked', () => {
-  const { hear, wait, next, of } = subscriber()
+it("charges requested messages to the neighbour's rate limit before verifying them", () => {
+  const { receive, wait, next, of } = subscriber()
   const frames = Array.from({ length: 1_000 }, () => next())
-  hear(
+  receive(
     'a',
     ...idFrames(
       'have',
@@ -193,31 +196,31 @@ it('flood of ids: wanted messages count against the neighbour too, before they a
     ),
   )
   wait(300)
-  hear('a', ...frames)
+  receive('a', ...frames)
   expect(of('check').length).toBeLessThanOrEqual(MESH_RATE.burst)
 })
 
 it.each([
   ['is reported once if nobody fills it', false, 1],
   ['is not reported if a neighbour fills it', true, 0],
-])('gap between two messages of a publisher: %s', (_, isFilled, reports) => {
-  const { hear, wait, next, of } = subscriber()
+])('a gap between two messages of a publisher %s', (_, isFilled, reports) => {
+  const { receive, wait, next, of } = subscriber()
   wait(2_000)
   const skipped = next()
-  hear(RELAY, next({ previousId: skipped.message.id }))
+  receive(RELAY, next({ previousId: skipped.message.id }))
   wait(REPAIR_MS - 1)
-  if (isFilled) hear('a', skipped)
+  if (isFilled) receive('a', skipped)
   wait(200_000)
   expect(of('missed')).toHaveLength(reports)
 })
 
-it('predecessor of a message: is not missing if it is from before the subscription, or was delivered long ago', () => {
-  const { publisherKey, hear, wait, next, of } = subscriber()
+it('does not report a predecessor as missing if it predates the subscription or was delivered long ago', () => {
+  const { publisherKey, receive, wait, next, of } = subscriber()
   wait(2_000)
   const first = next({ previousId: toyMessage(publisherKey, BEGAN_AT_MS - 1).id })
-  hear(RELAY, first)
+  receive(RELAY, first)
   wait(10 * AGE_MAX_MS)
-  hear(RELAY, next({ previousId: first.message.id }))
+  receive(RELAY, next({ previousId: first.message.id }))
   wait(REPAIR_MS)
   expect([of('deliver').length, of('missed')]).toEqual([2, []])
 })
@@ -225,29 +228,29 @@ it('predecessor of a message: is not missing if it is from before the subscripti
 it.each([
   ['is delivered when the key comes late', true, [1, 0]],
   ['is reported if the key never comes', false, [0, 1]],
-])('message of an unknown publisher: %s', (_, doesKeyCome, expected) => {
-  const { clock, hear, wait, of } = subscriber()
+])('a message with an unknown publisher key %s', (_, doesKeyCome, expected) => {
+  const { clock, receive, wait, of } = subscriber()
   const publisherKey = toyPublisherKey(7, clock.nowMs)
-  hear(RELAY, { kind: 'message', message: toyMessage(publisherKey, clock.nowMs) })
+  receive(RELAY, { kind: 'message', message: toyMessage(publisherKey, clock.nowMs) })
   wait(8_000)
-  if (doesKeyCome) hear(RELAY, { kind: 'publisherKey', publisherKey })
+  if (doesKeyCome) receive(RELAY, { kind: 'publisherKey', publisherKey })
   wait(REPAIR_MS)
   expect([of('deliver').length, of('missed').length]).toEqual(expected)
 })
 
-it('clock that jumps a day ahead: causes neither a duplicate nor a loss', () => {
-  const { publisherKey, clock, give, hear, wait, reconnect, next, of } = subscriber()
+it('neither duplicates nor loses messages when the clock jumps a day ahead', () => {
+  const { publisherKey, clock, dispatch, receive, wait, reconnect, next, of } = subscriber()
   const [before, after] = [next(), next()]
   const edgeMs = clock.nowMs
-  hear(RELAY, before)
+  receive(RELAY, before)
   clock.nowMs += 86_400_000
-  give({
+  dispatch({
     kind: 'publish',
     publisherKey: toyPublisherKey(9, clock.nowMs),
     message: toyMessage(toyPublisherKey(9, 0), clock.nowMs),
   })
-  give({ kind: 'pong', pingedAtMs: clock.nowMs })
-  hear(RELAY, after)
+  dispatch({ kind: 'pong', pingedAtMs: clock.nowMs })
+  receive(RELAY, after)
   expect(of('reconnect')).toHaveLength(1)
   reconnect(edgeMs + 500, before, after)
   wait(REPAIR_MS)
@@ -260,9 +263,9 @@ it('clock that jumps a day ahead: causes neither a duplicate nor a loss', () => 
   expect(of('missed')).toEqual([])
 })
 
-it('move to another edge: is reported, whatever its relay replays', () => {
-  const { clock, give, reconnect, of } = subscriber()
-  give({ kind: 'moved' })
+it('emits missed after switching to another edge, whatever the new relay replays', () => {
+  const { clock, dispatch, reconnect, of } = subscriber()
+  dispatch({ kind: 'moved' })
   reconnect(clock.nowMs)
   expect(of('missed')).toHaveLength(1)
 })

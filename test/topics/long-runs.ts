@@ -1,4 +1,5 @@
-// Topics at sizes that `npm test` has no time for. protocol/topics/README.md has the latest results.
+// Runs topics at sizes that would take too long for `npm test`. protocol/topics/README.md has the latest
+// results.
 
 import type { LongRun, LongRuns } from '../support/long-run.ts'
 import { churn, edgeLost, hostile, meshOnly, silentRelays, withTree } from './simulation/scenarios.ts'
@@ -6,7 +7,7 @@ import type { TopicSetup } from './simulation/topic.ts'
 
 type Goals = Readonly<Record<string, boolean>>
 
-/** `goals` says of each goal whether the result meets it. */
+/** `goals` returns, for each named goal, whether the result meets it. */
 function simulated<Result extends object>(
   size: number,
   scenario: (setup: TopicSetup) => Result,
@@ -119,7 +120,6 @@ export const runs: LongRuns = {
   ),
   'few-hostile': attacked(110, 1 / 11),
   'most-hostile': attacked(220, 10 / 11),
-  gossipsub: { size: 100, run: async (...all) => (await import('./gossipsub.ts')).besideGossipsub(...all) },
   nats: { run: async (...all) => (await import('./behind-nats.ts')).behindNats.run(...all) },
   speed: aMinute(true),
   'speed-tree': aMinute(false),

@@ -24,7 +24,7 @@ async function enterLobby(access: Access) {
   return waypost
 }
 
-it('closed edge: a user who shares a room with a subscriber, but may not open the topic, cannot become its neighbour', async () => {
+it('does not let a user who shares a room with a subscriber, but may not open the topic, become its neighbour', async () => {
   const [ada, bob, eve] = [await enterLobby({}), await enterLobby({}), await enterLobby({ rooms: ['lobby'] })]
   await Promise.all([ada, bob].map((waypost) => openTopic(waypost, 'plans')))
   await expect.poll(() => (ada.status().report as FeatureStatus).connections?.overlays[0]?.neighbours).toBe(1)
@@ -36,7 +36,7 @@ it('closed edge: a user who shares a room with a subscriber, but may not open th
     const frame = tryDecodeFrame(bytes)
     if (frame?.kind === 'topology') answers.push(frame.message.kind)
   })
-  // All that Eve knows of the overlay is the name of the topic. Frames carry the FNV-1a hash of that.
+  // Eve knows only the topic's name. Frames identify an overlay by the FNV-1a hash of its name.
   const overlay =
     utf8('topics//plans').reduce((hash, byte) => Math.imul(hash ^ byte, 0x0100_0193), 0x811c_9dc5) >>> 0
   const message = { kind: 'graft', seat: 'random', isNeedy: true } as const

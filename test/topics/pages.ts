@@ -8,7 +8,7 @@ declare global {
   var subscriber: {
     readonly waypost: Waypost
     readonly topic: Topic<string>
-    readonly heard: {
+    readonly received: {
       readonly text: string
       readonly via: TopicMessageInfo['via']
       readonly lateMs: number
@@ -28,12 +28,12 @@ export function subscribeIn(page: Page, edge: string, name: string, relayOnly = 
       globalThis.subscriber = {
         waypost,
         topic,
-        heard: [],
+        received: [],
         outcomes: [],
         neighbours: () => report().connections?.overlays[0]?.neighbours ?? 0,
       }
       topic.on('message', (text, { via, sentAt }) =>
-        subscriber.heard.push({ text, via, lateMs: Date.now() - sentAt }),
+        subscriber.received.push({ text, via, lateMs: Date.now() - sentAt }),
       )
     },
     [edge, name, relayOnly] as const,
@@ -44,7 +44,7 @@ export async function hasNeighbours(page: Page, count: number, timeout = 60_000)
   await page.waitForFunction((count) => subscriber.neighbours() >= count, count, { timeout, polling: 200 })
 }
 
-/** Each page sends a message in each round. `halfway` runs while messages are on their way. */
+/** Makes each page send one message per round. `halfway` runs while messages are in flight. */
 export async function converse(
   pages: readonly Page[],
   rounds: number,
@@ -68,12 +68,15 @@ export async function converse(
   )
   const each = (pages.length - 1) * rounds
   const hears = (page: Page, count: number) =>
-    page.waitForFunction((count) => subscriber.heard.length >= count, count, { timeout: 30_000, polling: 50 })
+    page.waitForFunction((count) => subscriber.received.length >= count, count, {
+      timeout: 30_000,
+      polling: 50,
+    })
   await hears(pages[0] as Page, each / 3)
   await halfway()
   await Promise.all(talking)
   await Promise.allSettled(pages.map((page) => hears(page, each)))
-  const lists = await Promise.all(pages.map((page) => page.evaluate(() => subscriber.heard)))
+  const lists = await Promise.all(pages.map((page) => page.evaluate(() => subscriber.received)))
   const distinct = lists.reduce((sum, list) => sum + new Set(list.map(({ text }) => text)).size, 0)
   const all = lists.flat()
   const outcomes = await Promise.all(pages.map((page) => page.evaluate(() => subscriber.outcomes)))

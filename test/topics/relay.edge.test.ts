@@ -36,7 +36,7 @@ async function subscriber(name: string, continent: string, peer = newPeer()) {
   return { socket, got, last, send: (...frames: TopicFrame[]) => socket.send(encodeFrames(frames)) }
 }
 
-it('regions: get objects of their own, which pass on messages and publisher keys after they all slept', async () => {
+it('creates regional objects that still forward messages and publisher keys after all of them have hibernated', async () => {
   const topic = { network: 'default', name: 'world', tag: '' }
   const crowd = async (continent: string, count: number) => {
     const all: Awaited<ReturnType<typeof subscriber>>[] = []
@@ -75,7 +75,7 @@ it('regions: get objects of their own, which pass on messages and publisher keys
   expect(home[0]?.last('size')).toMatchObject({ size: 12 })
 })
 
-it('replay: survives hibernation, also when the socket that carried it closes meanwhile', async () => {
+it('keeps the replay log through hibernation, even if the socket that held it closes in the meantime', async () => {
   const topic = { network: 'default', name: 'quiet', tag: '' }
   const { id: bytes, key } = await identityFromSeed(suite, newPeer())
   const signatures = new TopicSignatures(subtle, suite, topic)
@@ -111,7 +111,7 @@ it.each([
   ['before hibernation', false, 100],
   ['during hibernation', true, 100],
   ['and whose messages fill the log', false, HIBERNATED_LOG_BYTES_MAX - 200],
-])('replay: keeps the key of a publisher that has left %s', async (_, leavesAsleep, bodyBytes) => {
+])('keeps the key for replays when a publisher has left %s', async (_, leavesAsleep, bodyBytes) => {
   const topic = { network: 'default', name: crypto.randomUUID(), tag: '' }
   const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespace }
   const hibernate = () => evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, '')))
@@ -144,7 +144,7 @@ it.each([
   )
   await expect.poll(() => back.last('replayed')).toBeDefined()
   expect(back.last('publisherKey')?.kind).toBe('publisherKey')
-  // The attachment that carries the log must still have room for a key of its own.
+  // The attachment that holds the log must still have room for its own subscriber's key.
   const own = await staying.sign(
     messageHeader(staying.publisherKey.session, Date.now(), FLAGS),
     new Uint8Array(1),
@@ -159,7 +159,7 @@ it.each([
 it.each([
   ['a crash is reported to the other objects when the object next runs its alarm', true],
   ['hibernation is not mistaken for a crash when the last socket closes during it', false],
-])('region: %s', async (_, doesCrash) => {
+])('in a regional object, %s', async (_, doesCrash) => {
   const topic = { network: 'default', name: `crash-${doesCrash}`, tag: '' }
   const home = await subscriber(topic.name, 'NA')
   for (let i = 0; i < 8; i++) await subscriber(topic.name, 'NA')
@@ -186,13 +186,13 @@ it.each([
   ['malformed', Uint8Array.of(1, 2, 3)],
   ['unexpected', encodeFrames([{ kind: 'size', size: 1 }])],
   ['too-large', new Uint8Array(600_000)],
-])('relay: closes a socket whose message is %s', async (reason, message) => {
+])('closes a socket whose message is %s', async (reason, message) => {
   const { socket, got } = await subscriber('junk', 'NA')
   socket.send(message)
   await expect.poll(() => got.closed).toBe(reason)
 })
 
-it('routes: refuse a reserved name, a request without upgrade, and a list without the admin token', async () => {
+it('refuses a reserved name, a request without an upgrade, and a list request without the admin token', async () => {
   expect((await ask('/v1/topics/waypost%2Fx')).body.error.code).toBe('bad-name')
   expect((await ask('/v1/topics/news')).status).toBe(426)
   expect((await ask('/network/topics')).body.error.code).toMatch(/^admin-/)

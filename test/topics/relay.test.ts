@@ -23,15 +23,15 @@ function relayOf(sockets: number) {
   const closed = new Map<number, string>()
   const clock = { nowMs: BEGAN_AT_MS }
   const publisherKey = toyPublisherKey(0, clock.nowMs)
-  const give = (input: RelayInput<number>) => {
+  const dispatch = (input: RelayInput<number>) => {
     for (const effect of machine.receive(input, clock.nowMs)) {
       if (effect.kind === 'write') for (const socket of effect.sockets) got[socket]?.push(...effect.frames)
       if (effect.kind === 'close') closed.set(effect.socket, effect.code)
-      if (effect.kind === 'verify') give({ ...effect, kind: 'verified' })
+      if (effect.kind === 'verify') dispatch({ ...effect, kind: 'verified' })
     }
   }
   const send = (socket: number, frame: TopicFrame, maySend = true) =>
-    give({ kind: 'frame', socket, frame, maySend })
+    dispatch({ kind: 'frame', socket, frame, maySend })
   const publish = (afterMs: number, options?: ToyOptions) => {
     clock.nowMs += afterMs
     send(0, { kind: 'message', message: toyMessage(publisherKey, clock.nowMs, options) })
@@ -43,15 +43,15 @@ function relayOf(sockets: number) {
       address: `${socket}`,
       region: '' as const,
     }
-    give({ kind: 'join', socket, subscriber: { ...who, joinedAtMs: 0, paidUntilMs: 0 } })
+    dispatch({ kind: 'join', socket, subscriber: { ...who, joinedAtMs: 0, paidUntilMs: 0 } })
   }
   send(0, { kind: 'publisherKey', publisherKey })
   const of = (socket: number, kind: TopicFrame['kind']) =>
     (got[socket] ?? []).filter((frame) => frame.kind === kind)
-  return { machine, clock, publisherKey, closed, unread, give, send, publish, of }
+  return { machine, clock, publisherKey, closed, unread, dispatch, send, publish, of }
 }
 
-it('relay: passes a replayed message on once, and refuses an old one', () => {
+it('forwards a replayed message only once, and refuses a stale one', () => {
   const { clock, publisherKey, send, of } = relayOf(2)
   const frame = { kind: 'message', message: toyMessage(publisherKey, clock.nowMs) } as const
   send(0, frame)
@@ -62,13 +62,13 @@ it('relay: passes a replayed message on once, and refuses an old one', () => {
   expect(of(1, 'refused')).toMatchObject([{ reason: 'stale' }])
 })
 
-it('relay: refuses the message of a subscriber that may only listen', () => {
+it('refuses a message from a read-only subscriber', () => {
   const { clock, publisherKey, send, of } = relayOf(2)
   send(0, { kind: 'message', message: toyMessage(publisherKey, clock.nowMs) }, false)
   expect([of(0, 'refused'), of(1, 'message')]).toMatchObject([[{ reason: 'not-allowed' }], []])
 })
 
-it('relay: lets a subscriber that may only listen hand over the message of a publisher', () => {
+it("lets a read-only subscriber submit another publisher's message", () => {
   const { clock, send, of } = relayOf(3)
   const publisherKey = toyPublisherKey(7, clock.nowMs)
   const frame = { kind: 'message', message: toyMessage(publisherKey, clock.nowMs) } as const
@@ -76,7 +76,7 @@ it('relay: lets a subscriber that may only listen hand over the message of a pub
   expect(of(2, 'message')).toEqual([frame])
 })
 
-it('relay: refuses messages above the rate of the topic, and closes a socket that floods', () => {
+it("refuses messages above the topic's rate limit, and closes a socket that floods", () => {
   const { closed, publish, of } = relayOf(2)
   for (let i = 0; i < 2_000; i++) publish(1)
   expect(of(1, 'message').length).toBeLessThan(400)
@@ -84,17 +84,17 @@ it('relay: refuses messages above the rate of the topic, and closes a socket tha
   expect([...closed]).toEqual([[0, 'flooding']])
 })
 
-it('relay: a busy object batches the messages that come during its pause', () => {
-  const { machine, clock, give, publish, of } = relayOf(1_000)
+it('batches the messages that arrive while a busy object pauses', () => {
+  const { machine, clock, dispatch, publish, of } = relayOf(1_000)
   for (let i = 0; i < 5; i++) publish(1)
   expect(of(1, 'message')).toHaveLength(1)
   expect(machine.wakeAtMs).toBe(BEGAN_AT_MS + 1 + 124)
   clock.nowMs += 120
-  give({ kind: 'wake' })
+  dispatch({ kind: 'wake' })
   expect(of(1, 'message')).toHaveLength(5)
 })
 
-it('slow reader: loses low and unreliable messages first, then its socket', () => {
+it('skips low-priority and unreliable messages for a slow reader before closing its socket', () => {
   const { closed, unread, publish, of } = relayOf(3)
   publish(1_000, { bodyBytes: 60_000 })
   unread.set(2, 600_000)
@@ -106,7 +106,7 @@ it('slow reader: loses low and unreliable messages first, then its socket', () =
   expect([...closed]).toEqual([[2, 'slow-reader']])
 })
 
-it('topic rate: a quiet sender passes while fifty others flood', () => {
+it('lets a quiet sender through while fifty others flood the topic', () => {
   const rate = new FairRate({ perSecond: 100, burst: 200 })
   const passed = { flood: 0, quiet: 0 }
   for (let ms = 0; ms < 30_000; ms++) {
@@ -117,7 +117,7 @@ it('topic rate: a quiet sender passes while fifty others flood', () => {
   expect(passed.flood).toBeLessThanOrEqual(30 * 100 + 400)
 })
 
-it('relay: does not verify a known publisher key again', () => {
+it('does not verify a known publisher key again', () => {
   const { machine, clock, publisherKey } = relayOf(2)
   const input = {
     kind: 'frame',

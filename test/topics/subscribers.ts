@@ -1,4 +1,4 @@
-// Subscribers in the process of the test, each with a list of what it received.
+// Subscribers that run in the test process, each with a record of what it received.
 
 import { expect, vi } from 'vitest'
 import { openTopic, type TopicMessageInfo, type TopicOptions } from '../../client/topics/index.ts'

@@ -15,7 +15,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-it('edge killed: subscribers go on over their links, and one without links catches up when it returns', {
+it('keeps delivering over links while the edge is down, and a subscriber without links catches up afterwards', {
   tags: ['slow'],
 }, async () => {
   const first = await browser.page()
@@ -29,11 +29,11 @@ it('edge killed: subscribers go on over their links, and one without links catch
   expect(result).toMatchObject({ rejected: 0, missed: 0, doubled: 0 })
   expect(result.direct).toBeGreaterThan(0)
   await edge.up()
-  await expect.poll(() => hidden.evaluate(() => subscriber.heard.length), { timeout: 40_000 }).toBe(24)
+  await expect.poll(() => hidden.evaluate(() => subscriber.received.length), { timeout: 40_000 }).toBe(24)
   await expect.poll(() => first.evaluate(() => subscriber.outcomes)).toEqual(Array(6).fill('sent'))
 })
 
-it('silent neighbour: delays no other, and catches up when it recovers', {
+it('is not delayed by an unresponsive neighbour, which catches up when it recovers', {
   tags: ['slow'],
 }, async () => {
   const [ada, bob, eve] = await Promise.all([browser.page(), browser.page(), browser.page()])
@@ -51,9 +51,9 @@ it('silent neighbour: delays no other, and catches up when it recovers', {
   // Without the relay, `send` does not resolve.
   for (const text of ['first', 'second'])
     await ada.evaluate((text) => void subscriber.topic.send(text).catch(() => {}), text)
-  await expect.poll(() => eve.evaluate(() => subscriber.heard.length)).toBe(2)
+  await expect.poll(() => eve.evaluate(() => subscriber.received.length)).toBe(2)
   await bobsDebugger.detach()
   await expect
-    .poll(() => bob.evaluate(() => subscriber.heard.map(({ text }) => text).sort()))
+    .poll(() => bob.evaluate(() => subscriber.received.map(({ text }) => text).sort()))
     .toEqual(['first', 'second'])
 })

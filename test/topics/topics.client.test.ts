@@ -31,7 +31,7 @@ async function proxied() {
   return proxy
 }
 
-it('topic: delivers values in order to the other subscribers, with their sender', async () => {
+it('delivers values to the other subscribers in order, together with their sender', async () => {
   const [ada, bob] = await pair()
   const values = ['Hello', new Map([[1n, new Date(5)]]), Uint8Array.of(1, 2), 'ab'.repeat(400_000)]
   await Promise.all(values.map((value) => ada.topic.send(value)))
@@ -45,7 +45,7 @@ it('topic: delivers values in order to the other subscribers, with their sender'
   await ada.has('Hi')
 })
 
-it('topic: counts its subscribers as they come and go', async () => {
+it('counts subscribers as they join and leave', async () => {
   const [ada, bob] = await pair()
   expect(bob.topic.size).toBe(2)
   await expect.poll(() => ada.topic.size).toBe(2)
@@ -55,7 +55,7 @@ it('topic: counts its subscribers as they come and go', async () => {
   expect(await codeOf(bob.topic.send('late'))).toBe('closed')
 })
 
-it('topic: grows into a tree of objects that delivers to all, and is listed with its shape', async () => {
+it('grows into a tree of relay objects that delivers to everyone, and is listed with its topology', async () => {
   const name = newRoom()
   const all: Awaited<ReturnType<typeof subscribe>>[] = []
   for (let i = 0; i < 8; i++) all.push(await subscribe(edge.url, name))
@@ -72,14 +72,15 @@ it('topic: grows into a tree of objects that delivers to all, and is listed with
     }
     return topics.find((topic) => topic.name === name)
   }
-  // The Worker remembers the last object for five seconds. On a slower machine, newcomers fill more objects.
+  // The Worker caches the last object for five seconds, so on a slower machine the subscribers spread over
+  // more objects.
   const objects = expect.toBeOneOf([4, 5, 6, 7])
   await expect.poll(listed).toMatchObject({ size: 8, objects, hasPassword: false })
   for (const { topic } of all) await topic.close()
   await expect.poll(listed).toBeUndefined()
 })
 
-it('topic: another password is another topic', async () => {
+it('treats the same name with a different password as a different topic', async () => {
   const [ada, bob] = await pair({ password: 'correct horse' })
   const open = await subscribe(edge.url, ada.topic.name)
   await ada.topic.send('secret')
@@ -87,7 +88,7 @@ it('topic: another password is another topic', async () => {
   expect([open.topic.size, open.messages]).toEqual([1, []])
 })
 
-it('topic: drops messages that fail the schema, and those of a blocked peer', async () => {
+it('drops messages that fail the schema or come from a blocked peer', async () => {
   const validate = (value: unknown) => (typeof value === 'string' ? { value: value.trim() } : { issues: [] })
   const [ada, bob] = await pair({ schema: { '~standard': { validate } } })
   const eve = await subscribe(edge.url, ada.topic.name)
@@ -98,7 +99,7 @@ it('topic: drops messages that fail the schema, and those of a blocked peer', as
   await bob.has('fine')
 })
 
-it('topic: keeps messages for its first listener', async () => {
+it('buffers messages until the first listener is added', async () => {
   const [ada, bob] = await pair()
   const late = await openTopic(await openClient(edge.url), ada.topic.name)
   await ada.topic.send('early')
@@ -106,7 +107,7 @@ it('topic: keeps messages for its first listener', async () => {
   expect(await new Promise((resolve) => late.on('message', resolve))).toBe('early')
 })
 
-it('topic: emits missed if more messages wait for the first listener than it keeps', async () => {
+it('emits missed if the buffer overflows before the first listener is added', async () => {
   const [ada] = await pair()
   const bob = await subscribe(edge.url, ada.topic.name)
   const late = await openTopic(bob.waypost, ada.topic.name)
@@ -118,7 +119,7 @@ it('topic: emits missed if more messages wait for the first listener than it kee
   expect(bob.missed).not.toHaveBeenCalled()
 })
 
-it('short reconnect: replays the messages of the outage, and does not emit missed', async () => {
+it('replays the messages of a short outage without emitting missed', async () => {
   const proxy = await proxied()
   const ada = await subscribe(edge.url, newRoom())
   const bob = await subscribe(proxy.url, ada.topic.name)
@@ -132,7 +133,7 @@ it('short reconnect: replays the messages of the outage, and does not emit misse
   expect(bob.missed).not.toHaveBeenCalled()
 })
 
-it('silent connection: a publisher notices it within seconds, and its message arrives afterwards', {
+it('detects a silent connection within seconds of publishing, and delivers the message afterwards', {
   tags: ['slow'],
 }, async () => {
   const proxy = await proxied()
@@ -146,7 +147,7 @@ it('silent connection: a publisher notices it within seconds, and its message ar
   await bob.has('through the tunnel')
 })
 
-it('clock: sending goes on after the date of the device has jumped', async () => {
+it("keeps sending after the device's clock has jumped", async () => {
   const [ada, bob] = await pair()
   await ada.topic.send('before')
   const realNow = Date.now
@@ -157,7 +158,7 @@ it('clock: sending goes on after the date of the device has jumped', async () =>
   expect(bob.infos[1]?.sentAt).toBeLessThan(realNow() + 1_000)
 })
 
-it('openTopic: each caller has its own timeout', async () => {
+it('gives each caller of openTopic its own timeout', async () => {
   const proxy = await proxied()
   const waypost = await openClient(proxy.url)
   const name = newRoom()
@@ -170,7 +171,7 @@ it('openTopic: each caller has its own timeout', async () => {
   expect(await patient).toBe('none')
 })
 
-it('send: refuses a message that is too large, and a burst above the rate', async () => {
+it('refuses an oversized message, and a burst above the rate limit', async () => {
   const [ada] = await pair()
   expect(await codeOf(ada.topic.send(new Uint8Array(randomBytes(62_000))))).toBe('too-large')
   const sends = Array.from({ length: 20 }, () => codeOf(ada.topic.send(new Uint8Array(randomBytes(60_000)))))
@@ -178,7 +179,7 @@ it('send: refuses a message that is too large, and a burst above the rate', asyn
   expect(ada.topic.state).toBe('joined')
 })
 
-it('openTopic: names an invalid argument', async () => {
+it('names the invalid argument when openTopic is misused', async () => {
   const waypost = await openClient(edge.url)
   await expect(openTopic(waypost, 'waypost/x')).rejects.toThrow(/invalid name/)
   await expect(openTopic(waypost, 'a', { password: undefined as never })).rejects.toThrow(/password must be/)
@@ -186,7 +187,7 @@ it('openTopic: names an invalid argument', async () => {
   expect(await codeOf(openTopic(waypost, 'a', { signal: AbortSignal.abort() }))).toBe('aborted')
 })
 
-it('openTopic: a second handle outlives the first, and must have the same schema', async () => {
+it('keeps a second handle open after the first closes, and requires it to use the same schema', async () => {
   const [ada, bob] = await pair()
   const second = await openTopic(bob.waypost, bob.topic.name)
   const schema = { '~standard': { validate: (value: unknown) => ({ value }) } }
@@ -197,7 +198,7 @@ it('openTopic: a second handle outlives the first, and must have the same schema
   expect([bob.topic.state, bob.messages, second.state]).toEqual(['closed', [], 'joined'])
 })
 
-it('relay restart: a message that was sent meanwhile arrives once, and subscribers learn that others may be lost', async () => {
+it('delivers a message sent during a relay restart once, and warns subscribers that others may be lost', async () => {
   const [ada, bob] = await pair()
   await ada.topic.send(1)
   await bob.has(1)
@@ -210,7 +211,7 @@ it('relay restart: a message that was sent meanwhile arrives once, and subscribe
   await expect.poll(() => bob.missed.mock.calls.length).toBe(1)
 })
 
-it('slow reader: the relay removes a socket that does not read', { tags: ['slow'] }, async () => {
+it('removes a subscriber that does not read its socket', { tags: ['slow'] }, async () => {
   const { topic } = await subscribe(edge.url, 'slow-reader')
   const [peer, session, none] = [randomBytes(32), randomBytes(16), new Uint8Array()]
   const offer = await offerOf({
@@ -234,6 +235,6 @@ it('slow reader: the relay removes a socket that does not read', { tags: ['slow'
     await topic.send(new Uint8Array(randomBytes(60_000))).catch(() => {})
     return topic.size
   }
-  // The kernel buffers some megabytes first. A silent socket would be removed later than this.
+  // The kernel first buffers a few megabytes. The timeout is shorter than the one that removes silent sockets.
   await expect.poll(sizeAfterSending, { timeout: 85_000, interval: 300 }).toBe(1)
 })

@@ -1,4 +1,5 @@
-// Publisher keys and messages of the real layout, without cryptography. The last byte of a signature says whether it is forged.
+// Publisher keys and messages with the real layout but no cryptography. The last byte of a signature marks it
+// as forged.
 
 import { Writer } from '../../protocol/core/base/bytes.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'

@@ -20,7 +20,7 @@ const TOPIC = { network: 'default', name: 'news', tag: '' }
 const seed = (byte: number) => new Uint8Array(32).fill(byte)
 const flipped = (bytes: Uint8Array, at: number) => bytes.with(at, (bytes.at(at) as number) ^ 1)
 
-it('frames: decode to what was encoded', () => {
+it('decodes frames to what was encoded', () => {
   const publisherKey = toyPublisherKey(1, BEGAN_AT_MS)
   const message = toyMessage(publisherKey, BEGAN_AT_MS, { priority: 'low', isReliable: false })
   const frames: TopicFrame[] = [
@@ -38,7 +38,7 @@ it('frames: decode to what was encoded', () => {
   expect(decodeFrames(encodeFrames(frames))).toEqual(frames)
 })
 
-it('frames: decoding never throws', () => {
+it('never throws when decoding arbitrary frames', () => {
   const frame = fc.tuple(fc.integer({ min: 0xbf, max: 0xd0 }), fc.uint8Array({ maxLength: 100, size: 'max' }))
   fc.assert(
     fc.property(
@@ -48,20 +48,20 @@ it('frames: decoding never throws', () => {
   )
 })
 
-it('frames: a peer may not send more lists or frames at once than honest peers do', () => {
+it('rejects a batch with more id lists or frames than an honest peer would send', () => {
   const have = { kind: 'have', ids: ['00'.repeat(12)] } as const
   expect(decodeFrames(encodeFrames(Array(16).fill(have)))).toHaveLength(16)
   expect(decodeFrames(encodeFrames(Array(17).fill(have)))).toBeUndefined()
   expect(decodeFrames(encodeFrames(Array(513).fill({ kind: 'wantGroups' })))).toBeUndefined()
 })
 
-it('message time: is read correctly where its 32 bits wrap', () => {
+it("reads a message's time correctly when its 32 bits wrap around", () => {
   const wrapMs = 420 * 2 ** 32
   const { id } = toyMessage(toyPublisherKey(1, wrapMs), wrapMs - 5)
   expect(timeOf(id, wrapMs + 5)).toBe(wrapMs - 5)
 })
 
-it('signatures: a changed publisher key, message or endorsement is invalid, and so is a publisher key of another topic', async () => {
+it('rejects a modified publisher key, message or endorsement, and a key that was signed for another topic', async () => {
   const signatures = new TopicSignatures(subtle, suite, TOPIC)
   const { id: bytes, key } = await identityFromSeed(suite, seed(1))
   const { publisherKey, sign } = await signatures.makePublisherKey({ bytes, key }, seed(2), BEGAN_AT_MS)
@@ -88,7 +88,7 @@ it('signatures: a changed publisher key, message or endorsement is invalid, and 
   expect(await Promise.all(invalid)).not.toContain(true)
 })
 
-it('sybils: are spread over all groups, and get the same group when they ask again', async () => {
+it('spreads sybils over all groups, and assigns the same groups when a peer asks again', async () => {
   const { groupsOf } = await relayKeys(subtle, suite.hash, seed(3), TOPIC)
   const drawn = await Promise.all(Array.from({ length: 160 }, (_, i) => groupsOf(`sybil ${i}`, 16)))
   const sizes = [...Map.groupBy(drawn, ({ home }) => home).values()].map(({ length }) => length)
@@ -98,10 +98,12 @@ it('sybils: are spread over all groups, and get the same group when they ask aga
   expect(await groupsOf('sybil 0', 16)).toEqual(drawn[0])
 })
 
-it('compression: is skipped if it saves little, and a bomb is not inflated', async () => {
+it('skips compression that saves little, and refuses to inflate a decompression bomb', async () => {
   expect(await compress(crypto.getRandomValues(new Uint8Array(1_000)))).toBeUndefined()
   const zeros = new Uint8Array(100_000)
   expect((await decompress((await compress(zeros)) as Uint8Array)).length).toBe(zeros.length)
   const bomb = deflateRawSync(zeros)
-  await expect(decompress(new Writer().u16(bomb.length).bytes(bomb).done())).rejects.toThrow(/too far/)
+  await expect(decompress(new Writer().u16(bomb.length).bytes(bomb).done())).rejects.toThrow(
+    /exceeds its size limit/,
+  )
 })

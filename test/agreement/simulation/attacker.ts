@@ -1,4 +1,5 @@
-// The hostile members and the lying edge, as one attacker that sees every vote. It tries for two certificates with one number.
+// Models the hostile members and a dishonest edge as one attacker that sees every vote. Its goal is two
+// conflicting certificates for the same number.
 
 import { Epoch } from '../../../protocol/agreement/ledger.ts'
 import {
@@ -27,11 +28,11 @@ interface Attack {
   readonly tactic: Tactic
   readonly members: readonly string[]
   readonly vertices: readonly [Vertex, Vertex]
-  /** Honest members that should end with the first vertex. */
+  /** The honest members that the attacker wants to decide the first vertex. */
   readonly targets: ReadonlySet<string>
   /** Rounds that the attacker leads. */
   readonly led: Set<number>
-  /** The last round that it has asked each member for. */
+  /** The last round that the attacker has requested from each member. */
   readonly asked: Map<string, number>
   isOver: boolean
 }
@@ -66,7 +67,8 @@ export class Attacker implements Adversary {
   ): void {
     const world = this.#world
     const honest = members.filter((id) => world.byId.get(id)?.machine)
-    // A member that refuses must not always spoil a large attack.
+    // Add spare targets, so that a single member's refusal does not always spoil an attack on a large
+    // agreement.
     const spare = this.#isLarge ? world.random.pick([0, 12]) : 0
     const targets = new Set(honest.slice(0, this.#missing('prepare', number) + spare))
     const attack = {
@@ -90,7 +92,10 @@ export class Attacker implements Adversary {
     return this.#isLarge && this.#attack?.led.has(0) === true
   }
 
-  /** From now on the edge is honest, and hostile members sign what gives a certificate. */
+  /**
+   * Ends the attack. From now on the edge is honest, and hostile members sign whatever completes a
+   * certificate.
+   */
   relent(): void {
     const attack = this.#attack
     if (attack === undefined) return
@@ -98,7 +103,7 @@ export class Attacker implements Adversary {
     if (this.hasMadeFinalOffers) this.#offerFinally(attack)
     for (const votes of this.#votes[attack.number]?.values() ?? []) this.#certify(attack, votes, 1)
     for (const peer of this.#world.honest)
-      this.#world.give(peer, { kind: 'edge', isConnected: peer.side === 0 })
+      this.#world.dispatch(peer, { kind: 'edge', isConnected: peer.side === 0 })
   }
 
   signed(vote: Vote): void {
@@ -166,7 +171,7 @@ export class Attacker implements Adversary {
     return this.#isLarge && phase === 'prepare' ? 'precommit' : 'commit'
   }
 
-  /** Backs each request for a new leader, so that the rounds reach a hostile one. */
+  /** Supports every request for a new leader, so that the rounds advance to a hostile one. */
   #echo(attack: Attack, self: Peer, from: string, status: Status): void {
     const { number, members, asked, led } = attack
     const key = self.id + from
@@ -193,7 +198,10 @@ export class Attacker implements Adversary {
     }
   }
 
-  /** The edge of a large agreement makes final offers without a lock. Later each target gets the other vertex too. */
+  /**
+   * In a large agreement, the edge makes final offers without a lock. Later, it offers each target the other
+   * vertex too.
+   */
   #offerFinally(attack: Attack, isAgain = false): void {
     const { number, vertices, targets, members, tactic } = attack
     attack.led.add(0)
@@ -215,7 +223,7 @@ export class Attacker implements Adversary {
     this.#world.send(signer === EDGE_KEY ? EDGE : signer, to, { kind: 'certificate', ...offer, votes })
   }
 
-  /** Adds the hostile votes. Shows the certificate to a share of the peers, some of them late. */
+  /** Adds the hostile votes to form a certificate, and sends it to a fraction of the peers, sometimes late. */
   #certify({ vertices, isOver, tactic }: Attack, honest: readonly Vote[], share: number): void {
     const world = this.#world
     const ballot = honest[0] as Ballot

@@ -1,4 +1,4 @@
-// Seeded runs of many decisions: under attack, and in peace for their times.
+// Seeded runs of many decisions, both under attack and undisturbed to measure latency.
 
 import { TWO_PHASE_MEMBERS_MAX } from '../../../protocol/agreement/limits.ts'
 import type { MemberMachine } from '../../../protocol/agreement/member/machine.ts'
@@ -11,15 +11,15 @@ export interface Setup extends WorldOptions {
   readonly decisions: number
   readonly seed: number | string
   readonly tactics?: readonly Tactic[]
-  /** Partitions, reloads, refusals and changes of members. Default: true. */
+  /** Whether to inject partitions, reloads, refusals and membership changes. Default: true. */
   readonly hasFaults?: boolean
   /** The attack on each number lasts at most this long. Default: seeded. */
   readonly attackMs?: number
-  /** Gets each agreement when it ends. */
+  /** Called with each agreement when it ends. */
   ended?(world: World): void
 }
 
-/** A reload reads the whole history. So each agreement ends after this many decisions, and a new one begins. */
+/** A reload replays the whole history, so each agreement is replaced by a new one after this many decisions. */
 const HISTORY = 40
 
 const newCounts = () => ({
@@ -29,7 +29,10 @@ const newCounts = () => ({
   twoPrecommitted: 0,
   /** Numbers that stayed open for five minutes after the attack had ended. */
   undecided: 0,
-  /** The same, after the edge of a large agreement made final offers without a lock. Nothing can mend that. */
+  /**
+   * Numbers that stayed open because the edge of a large agreement made final offers without a lock, which
+   * cannot be recovered from.
+   */
   haltedByEdge: 0,
   ledByMembers: 0,
   edgeAccused: 0,
@@ -100,7 +103,7 @@ function propose(
   if (able.length === 0) return undefined
   const peer = world.random.pick(able)
   const vertex = world.vertex(peer.id, seen, key, makeValue(machineOf(peer).ledger.epoch.members))
-  world.give(peer, { kind: 'propose', vertex })
+  world.dispatch(peer, { kind: 'propose', vertex })
   return vertex
 }
 
@@ -108,7 +111,7 @@ function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Count
   const { random, queue } = world
   const isLarge = setup.members > TWO_PHASE_MEMBERS_MAX
   // Most peers learn the last decision before the next proposal.
-  queue.runUntil(() => false, random.pick([50, 300, 300]))
+  queue.runs(random.pick([50, 300, 300]))
   const number = world.decisions.length + 1
   const listed = world.decisions.findLast(({ vertex }) => vertex.key === 'members')?.vertex.value
   const members = (listed ?? (world.founding.value as string[]).slice(1)) as string[]
@@ -139,7 +142,7 @@ function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Count
   return false
 }
 
-/** Replaces an honest member by the one peer outside. */
+/** Replaces an honest member with the one peer that is not a member. */
 function swapOne(world: World, members: readonly string[]): string[] {
   const outside = world.honest.find(({ id }) => !members.includes(id)) as Peer
   const leaving = world.random.pick(world.honest).id
@@ -168,12 +171,12 @@ function addFaults(world: World, counts: Counts, withinMs: number): void {
 }
 
 /** Measures from `propose` until the proposer has the certificate. */
-export function inPeace({ members, decisions, seed }: Pick<Setup, 'members' | 'decisions' | 'seed'>) {
+export function undisturbed({ members, decisions, seed }: Pick<Setup, 'members' | 'decisions' | 'seed'>) {
   const times: number[] = []
   for (let run = 0; times.length < decisions; run++) {
     const world = new World({ members, hostile: 0 }, new Random(`${seed}/${run}`))
     for (let number = 1; number <= HISTORY && times.length < decisions; number++) {
-      world.queue.runUntil(() => false, 1_000)
+      world.queue.runs(1_000)
       const beganAtMs = world.queue.nowMs
       const { ledger } = machineOf(
         world.byId.get(propose(world, 'key', () => number)?.proposer ?? '') as Peer,

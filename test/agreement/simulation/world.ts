@@ -1,7 +1,9 @@
-// One agreement in simulated time: the real machines of the members and of the edge, on seeded latencies.
+// One agreement in simulated time. It runs the real machines of the members and the edge, with seeded
+// latencies.
 //
-// Signatures have a stand-in. A vote carries its signer's name, and only this host writes the names of honest members.
-// So an attacker has every vote that was signed, and can forge none. Bandwidth and the time to verify are not simulated.
+// Signatures are simulated: a vote carries its signer's name, and only this host writes the names of honest
+// members. An attacker therefore sees every vote that was signed, but cannot forge any. Bandwidth and
+// verification time are not simulated.
 
 import { Epoch, Ledger } from '../../../protocol/agreement/ledger.ts'
 import { SIGNERS_MAX } from '../../../protocol/agreement/limits.ts'
@@ -18,18 +20,17 @@ import {
   type Vertex,
   type Vote,
 } from '../../../protocol/agreement/types.ts'
-import { NEVER } from '../../../protocol/core/base/units.ts'
+import { NEVER, NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { centreOf, oneWayMs, placed } from '../../sim/latency.ts'
 import type { Random } from '../../sim/random.ts'
-import { EventQueue } from './event-queue.ts'
+import { World as Simulator } from '../../sim/simulator.ts'
 
 export const EDGE_KEY = 'key of the edge'
-const NO_BYTES = new Uint8Array()
 const SYNC_DECISIONS = 8
 
 export interface Peer {
   readonly id: string
-  /** To the edge. Messages between peers take the slower way, through the room's relay. */
+  /** The latency to the edge. Messages between peers take the slower path through the room's relay. */
   readonly latencyMs: number
   /** Undefined for a hostile member. */
   machine: MemberMachine | undefined
@@ -42,7 +43,7 @@ export interface Peer {
 export interface Adversary {
   /** Gets the messages for a hostile member. */
   receive(to: Peer, from: string, message: Message): void
-  /** Returns true if the edge keeps this message from its machine. */
+  /** Returns true if the dishonest edge withholds this message from its machine. */
   intercepts(from: string, message: Message): boolean
   /** Sees each vote of an honest member. */
   signed(vote: Vote): void
@@ -51,19 +52,33 @@ export interface Adversary {
 export interface WorldOptions {
   readonly members: number
   readonly hostile: number
-  /** Hostile members in each draw of signers. Default: as chance has it. */
+  /** The number of hostile members in each draw of signers. By default, the draw is random. */
   readonly hostileSigners?: number | undefined
 }
 
-/** Equal property names share their memory, so comparing them is fast. */
+/** Interns a string by using it as a property name, which makes comparing it fast. */
 const interned = (text: string) => Object.keys({ [text]: 0 })[0] as string
 
 const idsOf = (peers: readonly Peer[]) => peers.map(({ id }) => id)
 
+/** Rounds times to whole milliseconds, so that messages on the same connection keep their order. */
+class WholeMsSimulator extends Simulator {
+  override at(atMs: number, run: () => void) {
+    return super.at(Math.round(atMs), run)
+  }
+
+  /** Runs events until the condition holds. Returns false if it does not hold within this time. */
+  runUntil(condition: () => boolean, withinMs: number): boolean {
+    const untilMs = this.nowMs + withinMs
+    while (!condition()) if (!this.step(untilMs)) return false
+    return true
+  }
+}
+
 export class World {
-  readonly queue = new EventQueue()
+  readonly queue = new WholeMsSimulator(0)
   readonly random: Random
-  /** The hostile members come first. The last peer is no member at first. */
+  /** The hostile members come first. The last peer is initially not a member. */
   readonly peers: readonly Peer[]
   readonly byId: ReadonlyMap<string, Peer>
   readonly honest: readonly Peer[]
@@ -119,15 +134,15 @@ export class World {
     peer.machine = new MemberMachine(peer.id, new Ledger(this.founding, new Map(), 1, this.#firstEpoch), () =>
       this.random.unit(),
     )
-    for (const message of saved) this.give(peer, { kind: 'message', from: EDGE, message })
-    this.give(peer, { kind: 'restore', record: peer.record })
-    this.give(peer, { kind: 'edge', isConnected: peer.side === 0 })
+    for (const message of saved) this.dispatch(peer, { kind: 'message', from: EDGE, message })
+    this.dispatch(peer, { kind: 'restore', record: peer.record })
+    this.dispatch(peer, { kind: 'edge', isConnected: peer.side === 0 })
   }
 
   moveTo(peer: Peer, side: number): void {
     const changes = (side === 0) !== (peer.side === 0)
     peer.side = side
-    if (changes) this.give(peer, { kind: 'edge', isConnected: side === 0 })
+    if (changes) this.dispatch(peer, { kind: 'edge', isConnected: side === 0 })
   }
 
   isSigner(peer: string, number: number): boolean {
@@ -148,17 +163,17 @@ export class World {
     return signers.has(peer)
   }
 
-  give(peer: Peer, input: MemberInput): void {
+  dispatch(peer: Peer, input: MemberInput): void {
     const { machine } = peer
     if (machine === undefined) return
     for (const effect of machine.receive(input, this.queue.nowMs)) this.#perform(peer, machine, effect)
     const atMs = machine.wakeAtMs ?? NEVER
     if (atMs >= peer.wakeAtMs) return
     peer.wakeAtMs = atMs
-    this.queue.at(atMs, () => {
+    this.queue.at(Math.ceil(atMs), () => {
       if (peer.wakeAtMs !== atMs) return
       peer.wakeAtMs = NEVER
-      this.give(peer, { kind: 'wake' })
+      this.dispatch(peer, { kind: 'wake' })
     })
   }
 
@@ -171,7 +186,7 @@ export class World {
     this.queue.after(latencyMs + delayMs, () => {
       if (receiver === undefined) this.#receiveAtEdge(from, message)
       else if (receiver.machine === undefined) this.adversary?.receive(receiver, from, message)
-      else this.give(receiver, { kind: 'message', from, message })
+      else this.dispatch(receiver, { kind: 'message', from, message })
     })
   }
 
@@ -180,7 +195,7 @@ export class World {
     if (effect.kind === 'save') peer.record = effect.record
     else if (effect.kind === 'decided') this.decisions[effect.certificate.number - 1] ??= effect.certificate
     else if (effect.kind === 'requestApproval' && this.approves(peer, effect.vertex))
-      this.queue.after(1, () => this.give(peer, { kind: 'approved', vertex: effect.vertex.id }))
+      this.queue.after(1, () => this.dispatch(peer, { kind: 'approved', vertex: effect.vertex.id }))
     else if (
       effect.kind === 'vote' &&
       (effect.ballot.phase !== 'commit' || this.isSigner(peer.id, effect.ballot.number))

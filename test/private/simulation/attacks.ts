@@ -23,12 +23,12 @@ async function hopUnderAttack(layer: 'entry' | 'middle') {
   const ports = { layer, tickMs: TICK_MS, usersMax: 50, random: () => random.unit(), nextHops: () => [NEXT] }
   const machine = new HopMachine({ ...ports, layerOf: () => 'entry', listDigest: () => new Uint8Array(32) })
   let tick = 100
-  const give = async (input: HopInput): Promise<Uint8Array[]> => {
+  const dispatch = async (input: HopInput): Promise<Uint8Array[]> => {
     const sent: Uint8Array[] = []
     for (const effect of machine.receive(input, tick * TICK_MS)) {
       if (effect.kind === 'send' && effect.frame.kind === 'cell') sent.push(effect.frame.box)
       if (effect.kind === 'open')
-        await give({
+        await dispatch({
           kind: 'opened',
           tick: effect.cell.tick,
           content: await openBox(suite, key, layer, effect.cell),
@@ -42,16 +42,16 @@ async function hopUnderAttack(layer: 'entry' | 'middle') {
       const route = { tick: dueTick(), middleKey: key.publicKey, delivery: NEXT, deliveryKey: key.publicKey }
       return (await sealBoxes(suite, route, { kind: 'cover' })) as Uint8Array
     },
-    /** Gives the hop these cells in one tick. Returns the boxes that it forwards. */
+    /** Sends these cells to the hop within one tick, and returns the boxes that it forwards. */
     async mix(cells: readonly (readonly [from: PeerId, box: Uint8Array])[]): Promise<Uint8Array[]> {
       for (const [from, box] of cells) {
         const cell: Cell = { kind: 'cell', tick: dueTick(), next: NEXT, box }
-        if (layer === 'entry') await give({ kind: 'hello', from, mailbox: from })
-        await give({ kind: 'cell', from, cell })
-        if (layer === 'middle') await give({ kind: 'end', from, tick: cell.tick })
+        if (layer === 'entry') await dispatch({ kind: 'hello', from, mailbox: from })
+        await dispatch({ kind: 'cell', from, cell })
+        if (layer === 'middle') await dispatch({ kind: 'end', from, tick: cell.tick })
       }
       tick++
-      return give({ kind: 'wake' })
+      return dispatch({ kind: 'wake' })
     },
   }
 }
@@ -85,7 +85,7 @@ export const ATTACKS = {
     return out.some((one, at) => out.slice(0, at).some((other) => equalBytes(one, other)))
   },
 
-  /** It sends the box again in the next tick. */
+  /** A hostile entry hop replays a box in the next tick. */
   async wrongTick() {
     const hop = await hopUnderAttack('middle')
     const box = await hop.newBox()
@@ -100,7 +100,7 @@ export const ATTACKS = {
     return second.some((one) => first.some((other) => equalBytes(one, other)))
   },
 
-  /** It flips a bit. A hostile delivery hop would see which box is damaged. */
+  /** A hostile entry hop flips a bit, so that a hostile delivery hop could recognise the damaged box. */
   async tagging() {
     const hop = await hopUnderAttack('middle')
     const box = await hop.newBox()
@@ -128,7 +128,7 @@ export const ATTACKS = {
     return (await (await hopUnderAttack('entry')).mix([...flood, ...others])).length > 3
   },
 
-  /** A hundred new users try to overload a hop, or to take the places of its users. */
+  /** A hundred new users try to overload a hop, or to displace its existing users. */
   async crowd() {
     const hop = await hopUnderAttack('entry')
     const known = [101, 102, 103].map((user) => [idOf(user), Uint8Array.of(1)] as const)
@@ -267,7 +267,7 @@ export const ATTACKS = {
     return passed.size > 2
   },
 
-  /** The edge admits only a few users, so that each has little company. */
+  /** The edge admits only a few users, so that each has a small anonymity set. */
   smallCrowd() {
     const network = new SimNetwork({ seed: 1, users: 15 })
     network.run(30)

@@ -1,5 +1,5 @@
-// A network of the real hop and sender machines, one tick at a time. Frames arrive within their
-// tick. A box is a label for its content here, because encryption would take nearly all the time.
+// A simulated network of real hop and sender machines, advanced one tick at a time. Frames arrive within their
+// tick. Boxes are just labels for their content, because real encryption would dominate the run time.
 
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import type { BoxContent, Payload } from '../../../protocol/private/crypto/boxes.ts'
@@ -27,11 +27,11 @@ export interface Message {
 
 export interface Item extends Outgoing {
   readonly to: SimUser
-  /** A receipt without a message only tells the new address. */
+  /** A receipt without a message only announces a new address. */
   readonly message?: Message | undefined
 }
 
-/** A cell as its sender made it. Observers may look only at what they could see. */
+/** A cell as its sender created it. Observers must use only the fields that they could really see. */
 export interface SentCell extends CellOrder<Item> {
   readonly user: SimUser
 }
@@ -39,9 +39,9 @@ export interface SentCell extends CellOrder<Item> {
 export interface SimUser {
   readonly id: PeerId
   readonly machine: SenderMachine<Item>
-  /** The delivery hops of contacts, as this user last heard them. */
+  /** The delivery hop of each contact, as far as this user knows. */
   readonly known: Map<SimUser, PeerId>
-  isAway: boolean
+  isOffline: boolean
 }
 
 export interface SimHop extends Hop {
@@ -65,7 +65,7 @@ class Label extends Uint8Array {
   content?: BoxContent
   cell?: SentCell
   delivery?: PeerId | undefined
-  /** Hops only take the beginning of a box, and a label is shorter than that. */
+  /** Hops read only the beginning of a box, and a label is shorter than that anyway. */
   override subarray(): this {
     return this
   }
@@ -122,7 +122,7 @@ export class SimNetwork {
       isOnline: () => true,
       listDigest: () => list,
     }
-    const user = { id, machine: new SenderMachine<Item>(ports), known: new Map(), isAway: false }
+    const user = { id, machine: new SenderMachine<Item>(ports), known: new Map(), isOffline: false }
     this.users.set(id, user)
     return user
   }
@@ -131,13 +131,16 @@ export class SimNetwork {
     return [...this.hops.values()].filter((hop) => hop.layer === layer && hop.endTick === undefined)
   }
 
-  /** The hop's room tells its users, unless it crashes. The directory lists it for a while longer. */
+  /** Closes a hop. Its users are notified unless it crashes, and the directory keeps listing it for a while. */
   closeHop(hop: SimHop, crashes = false): void {
     hop.endTick = this.tick
-    if (!crashes) for (const user of this.users.values()) this.#give(user, { kind: 'gone', hop: hop.id })
+    if (!crashes) for (const user of this.users.values()) this.#dispatch(user, { kind: 'gone', hop: hop.id })
   }
 
-  /** Sends at a random moment of the current tick. A first message has a current address. */
+  /**
+   * Sends at a random moment of the current tick. The first message to a peer uses that peer's current
+   * address.
+   */
   send(from: SimUser, to: SimUser): Message {
     if (!from.known.has(to)) from.known.set(to, to.machine.hopAt('delivery') ?? to.id)
     const message = { from, to, sentAtMs: (this.tick + this.random.unit()) * TICK_MS, attempts: 0 }
@@ -164,7 +167,9 @@ export class SimNetwork {
     for (let calm = 0, left = 600; calm < 2 * POLL_TICKS; left--) {
       if (left === 0) throw new Error('the users do not become ready')
       this.#step()
-      calm = [...this.users.values()].every(({ machine, isAway }) => machine.isReady || isAway) ? calm + 1 : 0
+      calm = [...this.users.values()].every(({ machine, isOffline }) => machine.isReady || isOffline)
+        ? calm + 1
+        : 0
     }
     return this
   }
@@ -172,11 +177,11 @@ export class SimNetwork {
   #step(): void {
     this.tick++
     if (this.tick % POLL_TICKS === 0) this.#poll()
-    for (const hop of this.hops.values()) this.#giveHop(hop, { kind: 'wake' })
+    for (const hop of this.hops.values()) this.#dispatchToHop(hop, { kind: 'wake' })
     for (const user of this.users.values()) {
       if (this.random.chance(this.#misses)) continue
       const before = user.machine.hopAt('delivery')
-      this.#give(user, { kind: 'wake' })
+      this.#dispatch(user, { kind: 'wake' })
       if (before !== user.machine.hopAt('delivery'))
         for (const to of user.known.keys()) this.#add(user, to, 'receipt')
     }
@@ -198,7 +203,7 @@ export class SimNetwork {
     deadlineMs = (this.tick + 24) * TICK_MS,
   ): Item {
     const item = { kind, to, message, deadlineMs, delivery: () => from.known.get(to) as PeerId }
-    this.#give(from, { kind: 'add', item })
+    this.#dispatch(from, { kind: 'add', item })
     return item
   }
 
@@ -207,14 +212,14 @@ export class SimNetwork {
     if (item === undefined) return
     this.#items.delete(message)
     Object.assign(message, { outcome, settledAtMs: this.tick * TICK_MS })
-    this.#give(message.from, { kind: 'remove', item })
+    this.#dispatch(message.from, { kind: 'remove', item })
   }
 
-  #give(user: SimUser, input: SenderInput<Item>): void {
-    if (user.isAway) return
+  #dispatch(user: SimUser, input: SenderInput<Item>): void {
+    if (user.isOffline) return
     for (const effect of user.machine.receive(input, this.tick * TICK_MS)) {
       if (effect.kind === 'hello')
-        this.#giveHop(this.hops.get(effect.to), { kind: 'hello', from: user.id, mailbox: user.id })
+        this.#dispatchToHop(this.hops.get(effect.to), { kind: 'hello', from: user.id, mailbox: user.id })
       else if (effect.kind === 'cell') this.#sendCell({ ...effect, user })
       else if (effect.item.kind === 'message') this.#settle(effect.item.message as Message, 'failed')
     }
@@ -239,11 +244,11 @@ export class SimNetwork {
     this.#carry(user.id, cell.entry, { kind: 'cell', tick, next: cell.middle, box })
   }
 
-  #giveHop(hop: SimHop | undefined, input: HopInput): void {
+  #dispatchToHop(hop: SimHop | undefined, input: HopInput): void {
     if (hop === undefined || hop.endTick !== undefined) return
     for (const effect of hop.machine.receive(input, this.tick * TICK_MS)) {
       if (effect.kind === 'open')
-        this.#giveHop(hop, {
+        this.#dispatchToHop(hop, {
           kind: 'opened',
           tick: effect.cell.tick,
           content: (effect.cell.box as Label).content,
@@ -259,18 +264,19 @@ export class SimNetwork {
     this.onPut(cell)
     const message = (cell.load as { item: Item }).item.message as Message
     this.#stored.push(message)
-    if (!message.to.isAway) this.#receive(message.to, cell, cell.user.machine.hopAt('delivery'))
+    if (!message.to.isOffline) this.#receive(message.to, cell, cell.user.machine.hopAt('delivery'))
   }
 
   #carry(from: PeerId, to: PeerId, frame: RouteFrame | undefined): void {
     const [hop, user] = [this.hops.get(to), this.users.get(to)]
-    if (frame?.kind === 'end') this.#giveHop(hop, { ...frame, from })
-    if (frame?.kind === 'status' && user !== undefined) this.#give(user, { ...frame, from })
+    if (frame?.kind === 'end') this.#dispatchToHop(hop, { ...frame, from })
+    if (frame?.kind === 'status' && user !== undefined) this.#dispatch(user, { ...frame, from })
     if (frame?.kind !== 'cell') return
     const { cell, delivery } = frame.box as Label
     this.onCell(from, to, frame.tick, cell)
-    if (user === undefined || user.isAway) return this.#giveHop(hop, { kind: 'cell', from, cell: frame })
-    this.#give(user, {
+    if (user === undefined || user.isOffline)
+      return this.#dispatchToHop(hop, { kind: 'cell', from, cell: frame })
+    this.#dispatch(user, {
       kind: 'cell',
       from,
       content: cell === undefined ? 'cover' : cell.load === 'loop' ? cell.tick : 'envelope',

@@ -7,13 +7,13 @@ import type { SentCell, SimNetwork, SimUser } from './network.ts'
 export type Accomplices = 'none' | 'delivery' | 'entry and delivery'
 
 interface TickRecord {
-  /** Cells on each link, by `from + to`. And all cells that a peer sent or got, by `from` and by `> + to`. */
+  /** Cell counts per link (key `from + to`), per sender (key `from`) and per recipient (key `'>' + to`). */
   readonly counts: Map<string, number>
   /** The cell of each user. */
   readonly sent: Map<PeerId, SentCell>
 }
 
-/** Ticks that the observer remembers. A cell is on its way for fewer. */
+/** How many ticks the observer remembers, which is longer than any cell is in transit. */
 const MEMORY_TICKS = 16
 
 export class Observer {
@@ -35,8 +35,9 @@ export class Observer {
   }
 
   /**
-   * Returns for each user the chance that its cell of this tick took the way of this cell, given
-   * the cells on all links. Of `cell` it uses the tick, the delivery hop, and what accomplices see.
+   * Returns, for each user, the probability that its cell in this tick took the same path as `cell`, given
+   * the traffic on all links. From `cell` it uses only the tick, the delivery hop and what the accomplices
+   * can see.
    */
   likelihoods(cell: SentCell, accomplices: Accomplices): Map<PeerId, number> {
     const { tick } = cell
@@ -71,7 +72,7 @@ export class Suspects {
     this.#chances = new Map([...users].map((user) => [user, 1]))
   }
 
-  /** 2 to the power of the entropy: the number of equally likely senders that would leave the same doubt. */
+  /** The effective size of the anonymity set, which is 2 to the power of the entropy. */
   get possibleSenders(): number {
     return (
       2 **

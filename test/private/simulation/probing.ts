@@ -7,7 +7,7 @@ import { SimNetwork, type SimUser } from './network.ts'
 /**
  * The attacker counts one of these events.
  * - `receipts`: those that it gets from the user.
- * - `arrivals`: its envelopes that reach the user. It would know them if receipts had cells of their own.
+ * - `arrivals`: its envelopes that reach the user. It could count these if receipts had dedicated cells.
  * - `mail`: the envelopes that the directory lists as stored. This needs no receipts.
  */
 export const SIGNALS = ['receipts', 'arrivals', 'mail'] as const

@@ -25,8 +25,8 @@ export function dropCells(hop: SimHop): void {
 }
 
 /**
- * Returns how many users could have sent the messages to one recipient, after each number of messages in `after`. Without
- * accomplices, the recipients are away, and the observer sees their mailboxes fill. It is the mean of 20 recipients.
+ * Returns the size of the sender's anonymity set after each number of messages in `after`, averaged over 20
+ * recipients. Without accomplices, the recipients are offline and the observer watches their mailboxes fill.
  */
 export function possibleSenders(
   setup: NetworkSetup,
@@ -37,7 +37,7 @@ export function possibleSenders(
   const everyone = [...network.users.keys()]
   const pairs = pairsOf(network, Math.min(20, setup.users / 2))
   if (accomplices === 'none')
-    for (const pair of pairs) pair[1] = Object.assign(network.addUser(), { isAway: true })
+    for (const pair of pairs) pair[1] = Object.assign(network.addUser(), { isOffline: true })
   const cases = new Map(
     pairs.map(([, to]) => [to, { suspects: new Suspects(everyone), left: [] as number[] }]),
   )
@@ -90,7 +90,10 @@ export function correlationAttack(setup: NetworkSetup, messages: number, seesCov
 }
 
 export interface Trouble {
-  /** The chance in each tick that a hop's tab closes. A new hop takes its place. Three in ten crash without a word. */
+  /**
+   * The probability per tick that a hop's tab closes and a new hop replaces it. 30% of them crash without
+   * notice.
+   */
   readonly churn?: number
   /** The chance that a hop drops all cells, and otherwise behaves well. */
   readonly droppers?: number

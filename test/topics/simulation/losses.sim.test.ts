@@ -1,22 +1,22 @@
-// Topics never lose messages silently: a subscriber gets each confirmed message once, or is told that it may have missed some.
-// It is not told so when a replay or its neighbours have closed the gap.
+// Topics never lose messages silently: a subscriber receives each confirmed message once, or is told that it
+// may have missed some. It is not told so if a replay or its neighbours have filled the gap.
 
 import { expect, it } from 'vitest'
 import { parentOf, ROOT } from '../../../protocol/topics/address.ts'
 import { REPLAY_MS } from '../../../protocol/topics/limits.ts'
 import type { SimPeer } from './peer.ts'
 import type { RelayObject } from './relay-tree.ts'
-import { warmPublisherKeys } from './scenarios.ts'
+import { warmPublishers } from './scenarios.ts'
 import { SimTopic, type TopicSetup } from './topic.ts'
 
-const COMPLETE = { missed: 0, doubled: 0, told: 0, unconfirmed: 0 }
-/** Covers the longest wait between two attempts to reconnect, and then the wait for a repair. */
+const COMPLETE = { missed: 0, doubled: 0, notified: 0, unconfirmed: 0 }
+/** Long enough for the longest reconnect delay, followed by the wait for a repair. */
 const RECOVERY_MS = 30_000
 
 /** Returns a topic without links, a publisher whose key is known, and another subscriber. */
 function topicOf(setup: Partial<TopicSetup> = {}) {
   const topic = new SimTopic({ size: 3, seed: 1, hasLinks: false, unconnectable: 0, ...setup })
-  const [ada] = warmPublisherKeys(topic, 1) as [SimPeer]
+  const [ada] = warmPublishers(topic, 1) as [SimPeer]
   const bob = topic.all.find((peer) => peer !== ada) as SimPeer
   return { topic, ada, bob, root: topic.relays.objectOf(ROOT) }
 }
@@ -43,14 +43,14 @@ it('reports an outage that is longer than the replay', () => {
   topic.talk([ada], 1)
   topic.wheel.run(REPLAY_MS)
   bob.isOffline = false
-  expect(topic.report(RECOVERY_MS)).toMatchObject({ missed: 1, silent: 0, told: 1 })
+  expect(topic.report(RECOVERY_MS)).toMatchObject({ missed: 1, silent: 0, notified: 1 })
 })
 
 it.each([
-  ['the replay log', 12, () => {}],
-  ['what survives hibernation', 1, (topic: SimTopic) => topic.relays.objectOf(ROOT).hibernate()],
+  ['the replay log holds', 12, () => {}],
+  ['survive hibernation', 1, (topic: SimTopic) => topic.relays.objectOf(ROOT).hibernate()],
   ['a restarted relay knows', 1, (topic: SimTopic) => topic.relays.objectOf(ROOT).restart()],
-])('reports a short outage with more messages than %s', (_, count, then) => {
+])('reports a loss when a short outage spans more messages than %s', (_, count, then) => {
   const { topic, ada, bob } = topicOf()
   cutOff(bob)
   topic.talk([ada], count, { bodyBytes: 50_000 })
@@ -82,12 +82,12 @@ it('reports a last message that one relay object could not pass to another', () 
   topic.talk([ada], 1)
   topic.wheel.run(20_000)
   for (const object of unreachable) object.isUnreachable = false
-  const { missed, silent, told } = topic.report(RECOVERY_MS)
+  const { missed, silent, notified } = topic.report(RECOVERY_MS)
   expect(missed).toBeGreaterThan(50)
-  expect({ silent, told }).toEqual({ silent: 0, told: missed })
+  expect({ silent, notified }).toEqual({ silent: 0, notified: missed })
 })
 
-it('confirms no message that only the neighbours of its publisher have, because they may all leave', () => {
+it("does not confirm a message that only the publisher's neighbours have, because they might all leave", () => {
   const { topic, ada } = topicOf({ size: 5, hasLinks: true })
   const linked = [...topic.all]
   topic.canLink = () => false
@@ -101,7 +101,7 @@ it('confirms no message that only the neighbours of its publisher have, because 
   expect(topic.report(RECOVERY_MS)).toMatchObject({ unconfirmed: 1, silent: 0 })
 })
 
-it('delivers a last message to a newcomer that its publisher has not heard of', () => {
+it("delivers a publisher's last message to a new subscriber that the publisher does not know about", () => {
   const { topic, ada } = topicOf({ hasLinks: true })
   ada.isRelaySilent = true
   topic.canLink = () => false
@@ -114,7 +114,7 @@ it('delivers a last message to a newcomer that its publisher has not heard of', 
   expect(topic.report(RECOVERY_MS)).toMatchObject(COMPLETE)
 })
 
-it('neither reports nor repeats the last message of a publisher that leaves a calm topic', () => {
+it('neither reports a loss nor resends when a publisher leaves an idle topic', () => {
   const { topic, ada, root } = topicOf({ hasLinks: true })
   topic.talk([ada], 1)
   topic.wheel.run(10_000)
@@ -189,7 +189,7 @@ it('reports nothing when relay objects hibernate, with or without subscribers', 
   for (const peer of topic.all) if (peer.object === root) topic.leave(peer)
   topic.wheel.run(20_000)
   for (const object of topic.relays.objects.values()) object.hibernate()
-  for (const object of topic.relays.objects.values()) object.give({ kind: 'wake' })
+  for (const object of topic.relays.objects.values()) object.dispatch({ kind: 'wake' })
   expect(topic.report(RECOVERY_MS)).toMatchObject(COMPLETE)
 })
 
@@ -202,12 +202,12 @@ it.each([1, 2, 3, 4, 5, 6])('loses nothing silently under random faults, seed %i
   }
   const topic = new SimTopic(setup)
   const { draws, wheel } = topic
-  const publisherKeys = warmPublisherKeys(topic, 3)
+  const publishers = warmPublishers(topic, 3)
   for (let step = 0; step < 40; step++) {
     const peer = draws.pick(topic.all)
     const object = draws.pick([...topic.relays.objects.values()])
     const laterMs = draws.pick([1_000, 20_000, 100_000])
-    topic.publish(draws.pick(publisherKeys), { bodyBytes: draws.pick([100, 100, 20_000]) })
+    topic.publish(draws.pick(publishers), { bodyBytes: draws.pick([100, 100, 20_000]) })
     wheel.run(draws.pick([1_000, 3_000, 12_000]))
     const fault = draws.below(5)
     if (fault === 0) object.restart()

@@ -1,4 +1,5 @@
-// One simulated subscriber: the real gossip and topology machines, a home line with a queue, and its conduct.
+// One simulated subscriber. It runs the real gossip and topology machines over a home connection with a send
+// queue.
 
 import { DEFAULTS } from '../../../protocol/connections/settings.ts'
 import { Topology } from '../../../protocol/connections/topology/machine.ts'
@@ -19,9 +20,9 @@ import { type TimeWheel, WheelAlarm } from './time-wheel.ts'
 export interface PeerTraits {
   readonly place: Place
   readonly joinedAtMs: number
-  /** A phone is a light peer on a slow line. */
+  /** A phone is a light peer on a slow connection. */
   readonly isPhone: boolean
-  /** A dropper announces messages, and sends no body. */
+  /** A dropper announces messages, but never sends them. */
   readonly isDropper: boolean
   readonly network: number
 }
@@ -40,9 +41,9 @@ export interface PeerWorld {
   answered(peer: SimPeer, effect: Extract<GossipEffect, { kind: 'sent' | 'refused' }>): void
 }
 
-/** Decrypting, verifying and encrypting again in a browser. */
+/** The time that a browser takes to decrypt, verify and re-encrypt a message. */
 const HOP_MS = 10
-/** IP, UDP, DTLS, SCTP and our own record around each message of a link. */
+/** The overhead of IP, UDP, DTLS, SCTP and our own record for each message on a link. */
 const PACKET_BYTES = 120
 const UPLOAD_KBPS = { home: 10_000, phone: 1_000 }
 
@@ -58,12 +59,12 @@ export class SimPeer implements RelayClient {
   readonly topology: Topology
   readonly neighbours = new Map<string, SimPeer>()
   object: RelayObject | undefined
-  /** The socket stays open, and nothing passes. */
+  /** If true, the socket to the relay stays open but carries nothing. */
   isRelaySilent = false
-  /** Attempts to reconnect fail. */
+  /** If true, attempts to reconnect fail. */
   isOffline = false
   /** When the application was last told that it may have missed messages. */
-  toldAtMs: number | undefined
+  notifiedAtMs: number | undefined
   hasLeft = false
   size = 0
   readonly #world: PeerWorld
@@ -72,7 +73,7 @@ export class SimPeer implements RelayClient {
   #publisherKey: PublisherKey | undefined
   #lastTimeMs = 0
   #previousId: string | undefined
-  #lineFreeAtMs = 0
+  #uplinkFreeAtMs = 0
 
   constructor(world: PeerWorld, number: number, traits: PeerTraits) {
     const { place, joinedAtMs, isPhone, network } = traits
@@ -96,13 +97,13 @@ export class SimPeer implements RelayClient {
     }
     this.gossip = new Gossip({ settings: GOSSIP_DEFAULTS, random })
     this.topology = new Topology({ self: this.member, settings: DEFAULTS, random })
-    this.#gossipAlarm = new WheelAlarm(wheel, () => this.give({ kind: 'wake' }))
-    this.#topologyAlarm = new WheelAlarm(wheel, () => this.giveTopology({ kind: 'wake' }))
+    this.#gossipAlarm = new WheelAlarm(wheel, () => this.dispatch({ kind: 'wake' }))
+    this.#topologyAlarm = new WheelAlarm(wheel, () => this.dispatchTopology({ kind: 'wake' }))
     wheel.every(TOPIC_PING_MS, () => {
       if (this.object !== undefined && !this.isRelaySilent)
-        this.give({ kind: 'pong', pingedAtMs: wheel.nowMs })
+        this.dispatch({ kind: 'pong', pingedAtMs: wheel.nowMs })
     })
-    if (isPhone) this.give({ kind: 'carrier', isCarrier: false })
+    if (isPhone) this.dispatch({ kind: 'carrier', isCarrier: false })
   }
 
   /** Returns a new message of this peer, without sending it. */
@@ -116,12 +117,15 @@ export class SimPeer implements RelayClient {
     }
   }
 
-  /** Returns the id of a new message, which names the last reliable one. `signed` is called before it is sent. */
+  /**
+   * Publishes a message that names the last reliable one as its predecessor, and returns its id. `signed` is
+   * called before it is sent.
+   */
   publish(options?: ToyOptions, signed?: (id: string) => void): string {
     const { publisherKey, message } = this.sign({ previousId: this.#previousId, ...options })
     if (message.isReliable) this.#previousId = message.id
     signed?.(message.id)
-    this.give({ kind: 'publish', publisherKey, message })
+    this.dispatch({ kind: 'publish', publisherKey, message })
     return message.id
   }
 
@@ -130,13 +134,13 @@ export class SimPeer implements RelayClient {
     const [first] = frames
     if (first?.kind === 'size') {
       this.size = first.size
-      this.giveTopology({ kind: 'size', size: first.size })
+      this.dispatchTopology({ kind: 'size', size: first.size })
     }
-    this.give({ kind: 'frames', from: RELAY, frames })
+    this.dispatch({ kind: 'frames', from: RELAY, frames })
   }
 
   relayClosed(): void {
-    this.give({ kind: 'relayLost' })
+    this.dispatch({ kind: 'relayLost' })
     this.#reconnect(RECONNECT_BASE_MS)
   }
 
@@ -144,33 +148,33 @@ export class SimPeer implements RelayClient {
     this.#world.enterGroups(this, count)
   }
 
-  give(input: GossipInput): void {
+  dispatch(input: GossipInput): void {
     if (this.hasLeft) return
     for (const effect of this.gossip.receive(input, this.#world.wheel.nowMs)) this.#perform(effect)
     this.#gossipAlarm.set(this.gossip.wakeAtMs)
   }
 
-  giveTopology(input: TopologyInput): void {
+  dispatchTopology(input: TopologyInput): void {
     if (this.hasLeft) return
     for (const effect of this.topology.receive(input, this.#world.wheel.nowMs)) this.#performTopology(effect)
     this.#topologyAlarm.set(this.topology.wakeAtMs)
   }
 
-  /** Sends past the gossip machine, as an attacker does. */
+  /** Sends frames directly, bypassing the gossip machine as an attacker would. */
   send(to: string, frames: readonly TopicFrame[]): void {
     const { wheel, bytes } = this.#world
     let length = PACKET_BYTES
     for (const frame of frames) length += bytesOf(frame)
     const kbps = this.traits.isPhone ? UPLOAD_KBPS.phone : UPLOAD_KBPS.home
-    this.#lineFreeAtMs = Math.max(this.#lineFreeAtMs, wheel.nowMs) + (length * 8) / kbps
+    this.#uplinkFreeAtMs = Math.max(this.#uplinkFreeAtMs, wheel.nowMs) + (length * 8) / kbps
     if (to === RELAY)
-      return this.isRelaySilent ? undefined : this.object?.send(this, frames, this.#lineFreeAtMs)
+      return this.isRelaySilent ? undefined : this.object?.send(this, frames, this.#uplinkFreeAtMs)
     const other = this.neighbours.get(to)
     if (other === undefined) return
     if (hasBody(frames)) bytes.bodies += length
     else bytes.other += length
     const input = { kind: 'frames', from: this.name, frames } as const
-    wheel.at(this.#lineFreeAtMs + HOP_MS + oneWayMs(this.place, other.place), () => other.give(input))
+    wheel.at(this.#uplinkFreeAtMs + HOP_MS + oneWayMs(this.place, other.place), () => other.dispatch(input))
   }
 
   #reconnect(withinMs: number): void {
@@ -187,7 +191,7 @@ export class SimPeer implements RelayClient {
         if (this.traits.isDropper && hasBody(effect.frames)) return
         return this.send(effect.to, effect.frames)
       case 'check':
-        return this.give({
+        return this.dispatch({
           kind: 'checked',
           check: effect,
           verdict: isForged(effect.message) ? 'forged' : 'valid',
@@ -195,14 +199,14 @@ export class SimPeer implements RelayClient {
       case 'deliver':
         return this.#world.delivered(this, effect.message, effect.from)
       case 'missed':
-        this.toldAtMs = this.#world.wheel.nowMs
+        this.notifiedAtMs = this.#world.wheel.nowMs
         return
       case 'sent':
       case 'refused':
         return this.#world.answered(this, effect)
       case 'conduct':
         if (!this.traits.isDropper)
-          this.giveTopology({ kind: 'conduct', peer: effect.neighbour, conduct: effect.conduct })
+          this.dispatchTopology({ kind: 'conduct', peer: effect.neighbour, conduct: effect.conduct })
     }
   }
 
@@ -219,7 +223,9 @@ export class SimPeer implements RelayClient {
         const link = { kind: 'link', peer, state: isUp ? 'up' : 'failed', roundTripMs: 2 * wayMs } as const
         // The side that accepts a graft has the link already. A new one takes five round trips.
         if (this.topology.neighbours.includes(peer)) return
-        return world.wheel.after(isUp ? 10 * wayMs : DEFAULTS.connectTimeoutMs, () => this.giveTopology(link))
+        return world.wheel.after(isUp ? 10 * wayMs : DEFAULTS.connectTimeoutMs, () =>
+          this.dispatchTopology(link),
+        )
       }
       case 'send': {
         const input = {
@@ -228,12 +234,12 @@ export class SimPeer implements RelayClient {
           message: effect.message,
           member: this.member,
         } as const
-        return world.wheel.after(wayMs, () => other.giveTopology(input))
+        return world.wheel.after(wayMs, () => other.dispatchTopology(input))
       }
       case 'neighbour':
         if (effect.isNeighbour) this.neighbours.set(peer, other)
         else this.neighbours.delete(peer)
-        return this.give(
+        return this.dispatch(
           effect.isNeighbour
             ? { kind: 'linked', neighbour: peer, peer: other.peer }
             : { kind: 'unlinked', neighbour: peer },
@@ -244,7 +250,7 @@ export class SimPeer implements RelayClient {
 
 const hasBody = ([first]: readonly TopicFrame[]) => first !== undefined && 'message' in first
 
-/** Exact for the frames that count: messages, publisher keys and ids. */
+/** Exact for the frames that dominate traffic: messages, publisher keys and ids. */
 function bytesOf(frame: TopicFrame): number {
   if ('ids' in frame) return 3 + frame.ids.length * ID_BYTES
   if ('message' in frame) return 3 + frame.message.bytes.length

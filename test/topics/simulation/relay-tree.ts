@@ -1,4 +1,5 @@
-// The relay objects of one simulated topic. Each runs the real machine in the middle of its region.
+// The relay objects of one simulated topic. Each runs the real machine and is located at the centre of its
+// region.
 
 import { readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { ROOT, regionOfNode } from '../../../protocol/topics/address.ts'
@@ -66,7 +67,7 @@ export class RelayTree {
     for (;;) {
       const next = object.machine.place({ region, redirect }, nowMs)
       if (next === undefined) break
-      object.give({ kind: 'wake' })
+      object.dispatch({ kind: 'wake' })
       redirect = next
       object = this.objectOf(next.node)
     }
@@ -77,7 +78,7 @@ export class RelayTree {
       [client],
       [{ kind: 'welcome', nowMs, node: object.machine.tree.node, edgeKey: new Uint8Array(), pass: '' }],
     )
-    object.give({ kind: 'join', socket: client, subscriber, outside: redirect?.outside })
+    object.dispatch({ kind: 'join', socket: client, subscriber, outside: redirect?.outside })
     return true
   }
 
@@ -90,13 +91,13 @@ export class RelayTree {
 export class RelayObject {
   machine: Relay<RelayClient>
   readonly place: Place
-  /** The object takes no calls. Its sockets stay open. */
+  /** If true, calls to the object fail, but its sockets stay open. */
   isUnreachable = false
   stored: StoredTree | undefined
   readonly #tree: RelayTree
   readonly #node: string
   readonly #alarm: WheelAlarm
-  /** When the last write has left. A later one must not overtake it. */
+  /** When the last write was sent. Later writes must not overtake it. */
   #writtenAtMs = 0
   #calls = 0
 
@@ -104,7 +105,7 @@ export class RelayObject {
     this.#tree = tree
     this.#node = node
     this.place = place
-    this.#alarm = new WheelAlarm(tree.wheel, () => this.give({ kind: 'wake' }))
+    this.#alarm = new WheelAlarm(tree.wheel, () => this.dispatch({ kind: 'wake' }))
     this.machine = this.#start([])
   }
 
@@ -113,27 +114,27 @@ export class RelayObject {
     return this.machine.wakeAtMs === undefined && this.#calls === 0
   }
 
-  /** Loses memory and sockets, and keeps the row. */
+  /** Simulates a crash, which loses memory and sockets but keeps the stored row. */
   restart(): void {
-    if (this.machine.needsAlarm) this.#tree.wheel.after(CRASH_CHECK_MS, () => this.give({ kind: 'wake' }))
+    if (this.machine.needsAlarm) this.#tree.wheel.after(CRASH_CHECK_MS, () => this.dispatch({ kind: 'wake' }))
     for (const client of this.machine.subscribers.keys()) this.#close(client)
     this.machine = this.#start([])
     this.#calls = 0
     this.#alarm.set(undefined)
   }
 
-  /** Loses memory, and keeps sockets and the row. */
+  /** Simulates hibernation, which loses memory but keeps sockets and the stored row. */
   hibernate(): void {
     this.machine = this.#start([...this.machine.subscribers.keys()])
   }
 
   send(socket: RelayClient, frames: readonly TopicFrame[], leavesAtMs: number): void {
     this.#tree.wheel.at(leavesAtMs + oneWayMs(socket.place, this.place), () => {
-      for (const frame of frames) this.give({ kind: 'frame', socket, frame, maySend: true })
+      for (const frame of frames) this.dispatch({ kind: 'frame', socket, frame, maySend: true })
     })
   }
 
-  give(input: RelayInput<RelayClient>): void {
+  dispatch(input: RelayInput<RelayClient>): void {
     if (input.kind === 'reply') this.#calls--
     for (const effect of this.machine.receive(input, this.#tree.wheel.nowMs)) this.#perform(effect)
     this.#alarm.set(this.machine.wakeAtMs)
@@ -170,7 +171,7 @@ export class RelayObject {
   /** The client's connection is reset. */
   reset(client: RelayClient): void {
     this.#close(client)
-    this.give({ kind: 'leave', socket: client })
+    this.dispatch({ kind: 'leave', socket: client })
   }
 
   #close(client: RelayClient): void {
@@ -183,7 +184,7 @@ export class RelayObject {
       case 'write':
         return this.write(effect.sockets, effect.frames)
       case 'verify':
-        if (!isForged(effect.message)) return this.give({ ...effect, kind: 'verified' })
+        if (!isForged(effect.message)) return this.dispatch({ ...effect, kind: 'verified' })
         return this.reset(effect.socket)
       case 'sendGroups':
         return effect.socket.gotGroups(effect.count)
@@ -204,17 +205,17 @@ export class RelayObject {
     const { machine } = this
     // An object that has restarted gets no replies to its earlier calls.
     const reply = (tally?: Tally) =>
-      machine === this.machine && this.give({ kind: 'reply', from: to, call, tally })
+      machine === this.machine && this.dispatch({ kind: 'reply', from: to, call, tally })
     this.#calls++
     const wayMs = CALL_MS + oneWayMs(this.place, other.place)
     wheel.after(wayMs, () => {
       if (other.isUnreachable || !tree.isUp) return wheel.after(2 * RELAY_CALL_TIMEOUT_MS, () => reply())
       const callee = other.machine
       const earlier = other.#calls
-      other.give({ kind: 'call', call })
+      other.dispatch({ kind: 'call', call })
       const answer = (): unknown => {
         if (other.machine !== callee) return reply()
-        // As in the real object, one without subscribers answers after it has passed the call on.
+        // Like the real object, an object without subscribers replies only after it has forwarded the call.
         if (callee.subscribers.size === 0 && other.#calls > earlier) return wheel.after(CALL_MS, answer)
         const tally = callee.replyTo(call, wheel.nowMs)
         return wheel.after(wayMs, () => reply(tally))

@@ -1,10 +1,11 @@
-// Virtual time in whole milliseconds. Planning an event takes constant time, which a heap of a million events does not.
+// Virtual time in whole milliseconds. Unlike the heap in test/sim/simulator.ts, it schedules an event in
+// constant time, which matters with a million pending events.
 
 import { BEGAN_AT_MS } from '../../sim/simulator.ts'
 
 export class TimeWheel {
   nowMs = BEGAN_AT_MS
-  /** By milliseconds since the beginning. */
+  /** Keyed by milliseconds since the start. */
   readonly #slots = new Map<number, (() => void)[]>()
 
   /** A time in the past means now, after the events that are planned for now. */
@@ -36,7 +37,10 @@ export class TimeWheel {
   }
 }
 
-/** Wakes a machine when it asks. An alarm that is too early stays, and finds nothing to do. */
+/**
+ * Wakes a machine at the time it asks for. An alarm that has become too early is not cancelled, and simply
+ * finds nothing to do.
+ */
 export class WheelAlarm {
   readonly #wheel: TimeWheel
   readonly #ring: () => void

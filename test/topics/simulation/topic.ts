@@ -16,12 +16,12 @@ import { TimeWheel } from './time-wheel.ts'
 export interface TopicSetup {
   readonly size: number
   readonly seed: number
-  /** Shares of the subscribers. */
+  /** Fractions of the subscribers. */
   readonly droppers?: number
   readonly phones?: number
   /** Share of the pairs that cannot connect. Default: a fifth. */
   readonly unconnectable?: number
-  /** False: subscribers have no links. */
+  /** If false, subscribers have no direct links. */
   readonly hasLinks?: boolean
   readonly relay?: Partial<RelaySettings>
 }
@@ -29,16 +29,16 @@ export interface TopicSetup {
 interface Published {
   readonly from: SimPeer
   readonly atMs: number
-  /** Peers with a lower number were there when it was sent. */
+  /** Peers with a lower number had already joined when the message was sent. */
   readonly before: number
-  /** By peer number: how often it was delivered. */
+  /** How often the message was delivered to each peer, indexed by peer number. */
   readonly copies: Uint8Array
   state: 'waiting' | 'sent' | 'refused'
 }
 
 const HOUR_MS = 3_600_000
 const NETWORKS = 200
-/** Links form, fail and are replaced in this time. */
+/** The time allowed for links to form, fail and be replaced before a scenario starts. */
 const SETTLE_MS = 45_000
 const LATENCY_MAX_MS = 60_000
 
@@ -56,7 +56,10 @@ export class SimTopic implements PeerWorld {
   readonly #changed = new Set<number>()
   #groupCount: number | undefined
   #published = new Map<string, Published>()
-  /** Deliveries to honest peers by latency in ms, and the same for direct lines. */
+  /**
+   * Histograms of the latency in ms of deliveries to honest peers, and of the direct paths between the same
+   * peers.
+   */
   #latencies = new Float64Array(LATENCY_MAX_MS + 1)
   #direct = new Float64Array(LATENCY_MAX_MS + 1)
 
@@ -69,7 +72,8 @@ export class SimTopic implements PeerWorld {
       this.join(this.wheel.nowMs - this.random() * HOUR_MS)
       if (size < 1_000 || i % 10 === 0) this.wheel.run(2)
     }
-    // Subscribers that came early have changed groups as the topic grew. The simulation begins after that.
+    // Early subscribers would have changed groups as the topic grew. We skip that and start with the final
+    // groups.
     if (hasLinks) this.#groupCount = groupCount(size)
     for (const peer of this.all) this.enterGroups(peer, groupCount(size))
     this.wheel.every(1_000, () => this.#sendRosters())
@@ -102,13 +106,13 @@ export class SimTopic implements PeerWorld {
   /** Neighbours notice a silent departure only by their timeout. */
   leave(peer: SimPeer, isSilent = false): void {
     peer.hasLeft = true
-    peer.object?.give({ kind: 'leave', socket: peer })
+    peer.object?.dispatch({ kind: 'leave', socket: peer })
     for (const other of peer.neighbours.values()) {
       const suspected = { kind: 'unlinked', neighbour: peer.name } as const
-      if (isSilent) this.wheel.after(DEFAULTS.suspectMs, () => other.give(suspected))
+      if (isSilent) this.wheel.after(DEFAULTS.suspectMs, () => other.dispatch(suspected))
       const noticedMs = isSilent ? DEFAULTS.failMs : oneWayMs(peer.place, other.place)
       this.wheel.after(noticedMs, () =>
-        other.giveTopology({ kind: 'link', peer: peer.name, state: 'failed' }),
+        other.dispatchTopology({ kind: 'link', peer: peer.name, state: 'failed' }),
       )
     }
     const home = this.#homes.get(peer)
@@ -120,7 +124,7 @@ export class SimTopic implements PeerWorld {
   setEdge(isUp: boolean): void {
     if (isUp) this.relays.isUp = true
     else this.relays.stop()
-    for (const peer of this.all) peer.giveTopology({ kind: 'edge', isAway: !isUp })
+    for (const peer of this.all) peer.dispatchTopology({ kind: 'edge', isAway: !isUp })
   }
 
   publish(from: SimPeer, options?: ToyOptions): string {
@@ -129,10 +133,10 @@ export class SimTopic implements PeerWorld {
     return from.publish(options, (id) => this.#published.set(id, { ...published, state: 'waiting' }))
   }
 
-  /** The publisher keys take turns, one message each second. */
-  talk(publisherKeys: readonly SimPeer[], seconds: number, options?: ToyOptions): void {
+  /** The publishers take turns, sending one message per second. */
+  talk(publishers: readonly SimPeer[], seconds: number, options?: ToyOptions): void {
     for (let i = 0; i < seconds; i++) {
-      this.publish(publisherKeys[i % publisherKeys.length] as SimPeer, options)
+      this.publish(publishers[i % publishers.length] as SimPeer, options)
       this.wheel.run(1_000)
     }
   }
@@ -142,14 +146,14 @@ export class SimTopic implements PeerWorld {
   }
 
   /**
-   * Waits for late messages, and returns the metrics of all that were published since the last report. `told` counts the subscribers
+   * Waits for late messages, and returns the metrics of all that were published since the last report. `notified` counts the subscribers
    * that got the event `missed`, and `silent` the confirmed messages that a subscriber missed without being told afterwards.
    */
   report(waitMs = 8_000) {
     this.wheel.run(waitMs)
     const counts = { messages: 0, unconfirmed: 0, refused: 0, expected: 0, missed: 0, silent: 0, doubled: 0 }
     const { honest } = this
-    const told = honest.filter(({ toldAtMs }) => toldAtMs !== undefined).length
+    const notified = honest.filter(({ notifiedAtMs }) => notifiedAtMs !== undefined).length
     for (const { from, atMs, before, copies, state } of this.#published.values()) {
       counts[state === 'refused' ? 'refused' : 'messages']++
       if (state === 'waiting') counts.unconfirmed++
@@ -157,7 +161,7 @@ export class SimTopic implements PeerWorld {
         if (peer === from || peer.number >= before) continue
         counts.expected++
         if (copies[peer.number] === 0) counts.missed++
-        if (copies[peer.number] === 0 && state === 'sent' && (peer.toldAtMs ?? 0) < atMs) counts.silent++
+        if (copies[peer.number] === 0 && state === 'sent' && (peer.notifiedAtMs ?? 0) < atMs) counts.silent++
         if ((copies[peer.number] as number) > 1) counts.doubled++
       }
     }
@@ -169,12 +173,12 @@ export class SimTopic implements PeerWorld {
     const ratio = Math.round((100 * p99) / percentile(this.#direct, 0.99)) / 100
     const perDelivery = (bytes: number) => Math.round(bytes / Math.max(1, counts.expected))
     const linkBytes = { bodies: perDelivery(this.bytes.bodies), other: perDelivery(this.bytes.other) }
-    for (const peer of this.all) peer.toldAtMs = undefined
+    for (const peer of this.all) peer.notifiedAtMs = undefined
     this.#published = new Map()
     this.#latencies.fill(0)
     this.#direct.fill(0)
     Object.assign(this.bytes, { bodies: 0, other: 0 })
-    return { ...counts, told, p50, p99, max, ratio, linkBytes }
+    return { ...counts, notified, p50, p99, max, ratio, linkBytes }
   }
 
   canLink(a: SimPeer, b: SimPeer): boolean {
@@ -197,7 +201,11 @@ export class SimTopic implements PeerWorld {
     const count = this.#groupCount ?? 1
     const index = ((this.#homes.get(peer) ?? 0) + 1 + (peer.number % Math.max(1, count - 1))) % count
     this.wheel.after(200, () =>
-      peer.giveTopology({ kind: 'group', group: 'visit', members: this.#groups.get(index)?.roster ?? [] }),
+      peer.dispatchTopology({
+        kind: 'group',
+        group: 'visit',
+        members: this.#groups.get(index)?.roster ?? [],
+      }),
     )
   }
 
@@ -220,7 +228,7 @@ export class SimTopic implements PeerWorld {
     this.#changed.clear()
     for (const group of groups) group.roster = [...group.residents].map(({ member }) => member)
     for (const { residents, roster } of groups)
-      for (const peer of residents) peer.giveTopology({ kind: 'group', group: 'home', members: roster })
+      for (const peer of residents) peer.dispatchTopology({ kind: 'group', group: 'home', members: roster })
   }
 }
 

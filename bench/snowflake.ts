@@ -1,17 +1,20 @@
-// The baseline: plain Snowflake+ among 400 members, of which 80 are hostile. It shows why agreements do not use sampling.
+// A study of plain Snowflake+ among 400 members, of which 80 are hostile. It shows why agreements do not use sampling.
 //
-// The edge offers the second value to 15 % of the members. Hostile members answer with the first value to 40 targets, and with the second
-// value to all others. An edge that drops answers also hides each answer with the first value from those others.
+// The edge offers the second value to 15% of the members. Hostile members answer with the first value to 40 targets,
+// and with the second value to everyone else. An edge that drops answers also hides every answer with the first value
+// from those other members.
+//
+//   node bench/snowflake.ts [attacks] [seed]
 
-import type { Random } from '../../sim/random.ts'
+import { Random } from '../test/sim/random.ts'
 
 const [MEMBERS, HOSTILE, TARGETS, PARTNERS] = [400, 80, 40, 64]
 const [SAMPLE, TO_PREFER, TO_SUCCEED, TO_ACCEPT] = [20, 11, 15, 8]
-/** Four at a time with a timeout of 2 s, so 90 s. */
+/** The number of polls in 90 s, with four at a time and a timeout of 2 s. */
 const POLLS = 180
 
 /** Returns true if honest members accept both values. */
-export function snowflakeAcceptsTwo(random: Random, dropsAnswers: boolean): boolean {
+function snowflakeAcceptsTwo(random: Random, dropsAnswers: boolean): boolean {
   const ids = Array.from({ length: MEMBERS }, (_, id) => id)
   const honest = ids.slice(HOSTILE).map((id, at) => ({
     isTarget: at < TARGETS,
@@ -32,4 +35,13 @@ export function snowflakeAcceptsTwo(random: Random, dropsAnswers: boolean): bool
     }
   const accepted = honest.filter(({ successes }) => successes === TO_ACCEPT)
   return new Set(accepted.map(({ prefersFirst }) => prefersFirst)).size === 2
+}
+
+const [attacks = 100, seed = 1] = process.argv.slice(2).map(Number)
+const random = new Random(seed)
+for (const dropsAnswers of [false, true]) {
+  const forks = Array.from({ length: attacks }).filter(() => snowflakeAcceptsTwo(random, dropsAnswers)).length
+  process.stdout.write(
+    `edge drops answers: ${dropsAnswers}; two values accepted in ${forks} of ${attacks} attacks\n`,
+  )
 }

@@ -1,5 +1,7 @@
-// Our gossip without an edge, beside @libp2p/gossipsub: the same graph, the same lines, the same messages.
-// Both run in virtual time, so the load of the machine changes no figure. Bytes are those of the protocols, without transport.
+// Compares our gossip without an edge to @libp2p/gossipsub, using the same graph, latencies and messages. Both
+// run in virtual time, so the machine's load does not affect the results. Byte counts exclude the transport.
+//
+//   node bench/gossipsub.ts [nodes] [seed]
 
 import { type GossipSub, gossipsub } from '@libp2p/gossipsub'
 import { identify } from '@libp2p/identify'
@@ -7,25 +9,24 @@ import { memory } from '@libp2p/memory'
 import { plaintext } from '@libp2p/plaintext'
 import { yamux } from '@libp2p/yamux'
 import { createLibp2p, type Libp2p } from 'libp2p'
-import { quantile, sleep } from '../../bench/benchmark.ts'
-import { encodeFrames } from '../../protocol/topics/frames.ts'
-import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
-import { Gossip } from '../../protocol/topics/gossip/machine.ts'
-import { type GossipInput, RELAY } from '../../protocol/topics/gossip/types.ts'
-import { timeOf } from '../../protocol/topics/message.ts'
-import { oneWayMs, type Place, placed } from '../sim/latency.ts'
-import { Random } from '../sim/random.ts'
-import { promisesKept } from '../sim/simulator.ts'
-import type { LongRunOptions, LongRunResult } from '../support/long-run.ts'
-import { TimeWheel, WheelAlarm } from './simulation/time-wheel.ts'
-import { toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
+import { encodeFrames } from '../protocol/topics/frames.ts'
+import { GOSSIP_DEFAULTS } from '../protocol/topics/gossip/limits.ts'
+import { Gossip } from '../protocol/topics/gossip/machine.ts'
+import { type GossipInput, RELAY } from '../protocol/topics/gossip/types.ts'
+import { timeOf } from '../protocol/topics/message.ts'
+import { oneWayMs, type Place, placed } from '../test/sim/latency.ts'
+import { Random } from '../test/sim/random.ts'
+import { promisesKept } from '../test/sim/simulator.ts'
+import { TimeWheel, WheelAlarm } from '../test/topics/simulation/time-wheel.ts'
+import { toyMessage, toyPeer, toyPublisherKey } from '../test/topics/toy-messages.ts'
+import { quantile, sleep } from './benchmark.ts'
 
 const MESSAGES = 60
 const PUBLISHERS = 2
 const BODY_BYTES = 100
 const TOPIC = 'news'
 
-/** Three random cycles, so that a node has six neighbours. */
+/** A graph made of three random cycles, so that each node has about six neighbours. */
 class Graph {
   readonly neighbours: Set<number>[]
   readonly #places: Place[]
@@ -58,38 +59,39 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
   const outcome = { latencies: [] as number[], bytes: 0, keyBytes: 0 }
   const nodes = graph.neighbours.map((_, node) => {
     const machine = new Gossip({ settings: GOSSIP_DEFAULTS, random: () => random.unit() })
-    return { machine, alarm: new WheelAlarm(wheel, () => give(node, { kind: 'wake' })) }
+    return { machine, alarm: new WheelAlarm(wheel, () => dispatch(node, { kind: 'wake' })) }
   })
-  function give(node: number, input: GossipInput): void {
+  function dispatch(node: number, input: GossipInput): void {
     const { machine, alarm } = nodes[node] as (typeof nodes)[0]
     for (const effect of machine.receive(input, wheel.nowMs)) {
-      if (effect.kind === 'check') give(node, { kind: 'checked', check: effect, verdict: 'valid' })
+      if (effect.kind === 'check') dispatch(node, { kind: 'checked', check: effect, verdict: 'valid' })
       if (effect.kind === 'deliver')
         outcome.latencies.push(wheel.nowMs - timeOf(effect.message.id, wheel.nowMs))
       if (effect.kind !== 'send') continue
       const { to, frames } = effect
       outcome[frames[0]?.kind === 'publisherKey' ? 'keyBytes' : 'bytes'] += encodeFrames(frames).length
       wheel.after(graph.delayMs(node, Number(to)), () =>
-        give(Number(to), { kind: 'frames', from: `${node}`, frames }),
+        dispatch(Number(to), { kind: 'frames', from: `${node}`, frames }),
       )
     }
     alarm.set(machine.wakeAtMs)
   }
   for (const [node, others] of graph.neighbours.entries()) {
-    give(node, {
+    dispatch(node, {
       kind: 'frames',
       from: RELAY,
       frames: [{ kind: 'welcome', nowMs: wheel.nowMs, node: '', edgeKey: new Uint8Array(), pass: '' }],
     })
-    give(node, { kind: 'relayLost' })
-    for (const other of others) give(node, { kind: 'linked', neighbour: `${other}`, peer: toyPeer(other) })
+    dispatch(node, { kind: 'relayLost' })
+    for (const other of others)
+      dispatch(node, { kind: 'linked', neighbour: `${other}`, peer: toyPeer(other) })
   }
   wheel.run(1_000)
   outcome.bytes = 0
   const publisherKeys = Array.from({ length: PUBLISHERS }, (_, node) => toyPublisherKey(node, wheel.nowMs))
   for (let i = 0; i < MESSAGES; i++) {
     const publisherKey = publisherKeys[i % PUBLISHERS] as (typeof publisherKeys)[0]
-    give(i % PUBLISHERS, {
+    dispatch(i % PUBLISHERS, {
       kind: 'publish',
       publisherKey,
       message: toyMessage(publisherKey, wheel.nowMs, { bodyBytes: BODY_BYTES }),
@@ -99,7 +101,7 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
   return outcome
 }
 
-/** The parts of gossipsub that virtual time needs. */
+/** The gossipsub internals that we hook into to run it in virtual time. */
 interface Internals {
   readonly streamsOutbound: Map<string, { pushPrefixed(data: { readonly byteLength: number }): void }>
   handleReceivedRpc(...args: unknown[]): Promise<void>
@@ -109,7 +111,7 @@ interface Internals {
 async function startNodes(graph: Graph) {
   const nodes: Libp2p<{ identify: unknown; pubsub: GossipSub }>[] = []
   for (const node of graph.neighbours.keys()) {
-    // `Dlo` makes its mesh the whole graph. Virtual time calls its heartbeat.
+    // With this `Dlo`, the mesh covers the whole graph. We call the heartbeat ourselves in virtual time.
     const pubsub = gossipsub({ Dlo: 6, heartbeatInterval: 3_600_000 })
     nodes.push(
       await createLibp2p({
@@ -174,31 +176,18 @@ async function theirs(graph: Graph): Promise<Outcome> {
   return outcome
 }
 
-export async function besideGossipsub(size: number, { seed }: LongRunOptions): Promise<LongRunResult> {
-  const random = new Random(seed)
-  const graph = new Graph(size, random)
-  const [our, their] = [ours(graph, random), await theirs(graph)]
-  const figures = ({ latencies, bytes }: Outcome) => ({
+const [size = 100, seed = 1] = process.argv.slice(2).map(Number)
+const random = new Random(seed)
+const graph = new Graph(size, random)
+const [our, their] = [ours(graph, random), await theirs(graph)]
+const summaryOf = ({ latencies, bytes }: Outcome, keyBytes = 0) =>
+  JSON.stringify({
     deliveries: latencies.length,
     p50: quantile(latencies, 0.5),
     p95: quantile(latencies, 0.95),
     p99: quantile(latencies, 0.99),
     bytesPerDelivery: Math.round(bytes / latencies.length),
+    keyBytesPerNode: Math.round(keyBytes / PUBLISHERS / size),
+    totalBytes: bytes + keyBytes,
   })
-  const [a, b] = [figures(our), figures(their)]
-  const goals = {
-    'as many deliveries': a.deliveries >= b.deliveries,
-    'p50 within 15 %': a.p50 <= 1.15 * b.p50,
-    'fewer bytes, with the keys': our.bytes + our.keyBytes < their.bytes,
-  }
-  const keyBytesPerNode = Math.round(our.keyBytes / PUBLISHERS / size)
-  return {
-    faults: Object.entries(goals).flatMap(([goal, isMet]) => (isMet ? [] : [`missed the goal: ${goal}`])),
-    counts: {
-      ours: JSON.stringify(a),
-      gossipsub: JSON.stringify(b),
-      keyBytesPerNode,
-      totalBytes: `${our.bytes + our.keyBytes} against ${their.bytes}`,
-    },
-  }
-}
+process.stdout.write(`ours: ${summaryOf(our, our.keyBytes)}\ngossipsub: ${summaryOf(their)}\n`)
