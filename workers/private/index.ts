@@ -1,4 +1,7 @@
 // Private routes at the edge: the hop directory and the mailboxes. Cells never pass through these routes.
+//
+// Every peer reads the whole directory, so a request reveals nothing about who it talks to. The mailboxes use mail's
+// Durable Objects under separate ids, so ordinary mail never sees a private message and never sends a receipt for one.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -49,9 +52,6 @@ import {
   text,
 } from '../core/schema.ts'
 import type { MailboxStub } from '../mail/index.ts'
-
-// The routes of the hop directory. Every peer reads the whole list, so a request reveals nothing about who it
-// talks to.
 
 /** A hop has a key for this period, and perhaps one for the next. */
 const RECORDS_MAX = 2
@@ -145,9 +145,6 @@ async function renewHop(c: EdgeContext): Promise<Response> {
     NOT_CACHED,
   )
 }
-
-// The routes of mailboxes for private messages. They use mail's Durable Objects under separate ids, so
-// ordinary mail never sees a private message and never sends a receipt for one.
 
 interface Bindings extends Env {
   readonly MAILBOXES: Namespace<MailboxStub>

@@ -1,3 +1,5 @@
+// The settings of gossip between subscribers, and the limits that its parts share.
+
 import { RELAYED_AGE_MAX_MS, RELAYED_AHEAD_MAX_MS } from '../limits.ts'
 
 export interface GossipSettings {
