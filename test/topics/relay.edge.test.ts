@@ -110,7 +110,7 @@ it('keeps the replay log through hibernation, even if the socket that held it cl
 it.each([
   ['before hibernation', false, 100],
   ['during hibernation', true, 100],
-  ['and whose messages fill the log', false, HIBERNATED_LOG_BYTES_MAX - 200],
+  ['after filling the log', false, HIBERNATED_LOG_BYTES_MAX - 200],
 ])('keeps the key for replays when a publisher has left %s', async (_, leavesAsleep, bodyBytes) => {
   const topic = { network: 'default', name: crypto.randomUUID(), tag: '' }
   const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespace }
