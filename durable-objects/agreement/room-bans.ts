@@ -14,8 +14,7 @@ export type BanChanges = readonly (readonly [key: string, isBanned: boolean])[]
 const BANNED: Refusal = { code: 'not-allowed', retryAfterMs: 0 }
 const NO_PASSWORDS: Refusal = {
   ...BANNED,
-  detail:
-    'rooms in AGREEMENT_ROOMS cannot have a password; add the room to the setting AGREEMENT_PASSWORD_ROOMS of the edge',
+  detail: 'this room cannot have a password; add it to the setting AGREEMENT_PASSWORD_ROOMS of the edge',
 }
 
 export function userIdOf(lease: Lease | undefined): string | undefined {
