@@ -270,7 +270,7 @@ export class Mesh implements DhtSource {
       case 'put':
         return this.#put(query.key, query.record, signal)
       case 'provide':
-        return this.#provide(query.announcement)
+        return this.#provide(query.announcement, signal)
       case 'closest':
         return undefined // Node ids are not PeerIds, so the mesh knows no peers close to one.
     }
@@ -299,12 +299,7 @@ export class Mesh implements DhtSource {
     const record = await verifyRecord(this.#host.suite, bytes, key, dateMs)
     if (typeof record === 'string') return refusal(record)
     const item = ofRecord(record, dateMs)
-    const { copies } = await this.#lookUp(
-      (lookup) => ({ kind: 'put', lookup, itemKind: 'record', key, item }),
-      signal,
-    )
-    if (copies === 0) return refusal('busy')
-    this.#publish('record', key, item)
+    if (!(await this.#storeAndRepublish('record', key, item, signal))) return refusal('busy')
     return { kind: 'stored', expiresAtMs: item.expiresAtMs, isNew: true }
   }
 
@@ -312,25 +307,37 @@ export class Mesh implements DhtSource {
    * Publishes a provider list. Each key travels with the whole signed head, so long lists are refused here and stored only at
    * the edge.
    */
-  async #provide(announcement: Uint8Array): Promise<DhtAnswer> {
+  async #provide(announcement: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
     const list = await verifyProvided(this.#host.suite, announcement, this.#host.clock.dateMs())
     if (typeof list === 'string') return refusal(list)
     if (list.keys.length > MESH_PROVIDED_MAX) return refusal('too-large')
-    for (const provided of list.keys) this.#publish('provided', provided.key, ofProvided(list.head, provided))
-
+    const stored = await Promise.all(
+      list.keys.map((provided) =>
+        this.#storeAndRepublish('provided', provided.key, ofProvided(list.head, provided), signal),
+      ),
+    )
+    if (stored.includes(false)) return refusal('busy')
     return { kind: 'stored', expiresAtMs: expiryOf(list.head), isNew: true }
   }
 
   /**
-   * Schedules an item for republishing. If the machine's limit is reached, the item keeps only the copies that were already
-   * stored.
+   * Stores an item at the closest nodes and schedules it for republishing. Resolves to false if no node stored it. If the machine's
+   * limit for republishing is reached, the item keeps only its first copies.
    */
-  #publish(itemKind: 'record' | 'provided', key: Uint8Array, item: VerifiedItem): void {
+  async #storeAndRepublish(
+    itemKind: 'record' | 'provided',
+    key: Uint8Array,
+    item: VerifiedItem,
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    const { copies } = await this.#lookUp((lookup) => ({ kind: 'put', lookup, itemKind, key, item }), signal)
+    if (copies === 0) return false
     try {
       this.#runner?.dispatch({ kind: 'publish', itemKind, key, item })
     } catch (error) {
       if (!(error instanceof RangeError)) throw error
     }
+    return true
   }
 
   // ---- effects of the machine ----------------------------------------------------------------------------------

@@ -72,7 +72,7 @@ describe('mesh while the DHT of the edge is unreachable', () => {
     away = true
     const cid = 'bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy'
     await alice.dht.provide(cid)
-    await expect.poll(async () => (await bob.dht.providers(cid)).map(({ peer }) => peer)).toEqual([alice.id])
+    expect((await bob.dht.providers(cid)).map(({ peer }) => peer)).toEqual([alice.id])
   })
 
   it('finds every provider when several peers provide the same CID', async () => {
