@@ -45,7 +45,7 @@ export class Circuits {
   }
 
   introducerOf(tab: Endpoint): string | undefined {
-    return this.#introducers.get(this.#host.links.of(tab)?.tab ?? tab)
+    return this.#introducers.get(this.#host.links.of(tab)?.endpoint ?? tab)
   }
 
   /** Does nothing if the peer has a path already. */
@@ -56,7 +56,7 @@ export class Circuits {
     const link = this.#host.links.of(tabOf(peer))
     if (end === undefined || link === undefined) return undefined
     this.#open.set(peer, { carrier, end })
-    this.#introducers.set(link.tab, carrier)
+    this.#introducers.set(link.endpoint, carrier)
     return this.#open.get(peer)
   }
 

@@ -36,7 +36,7 @@ export class Connections {
     this.pool = new Pool(host, this.settings, this.traffic, this.circuits)
     host.extend({ streamShaper: this.traffic })
     host.showStatus(() => ({
-      held: host.links.all.filter(({ tab }) => this.pool.isHeld(keyOf(tab))).length,
+      held: host.links.all.filter(({ endpoint: tab }) => this.pool.isHeld(keyOf(tab))).length,
       circuits: this.circuits.size,
       isLive: this.traffic.isLive,
       supernodes: this.settings.supernodes,
@@ -59,7 +59,7 @@ export class Connections {
     )
     if (link === undefined)
       throw new WaypostError('peer-unreachable', `the peer ${id} is in no room with this client`)
-    return holdLink(link.tab, this.host, this.pool, this.traffic)
+    return holdLink(link.endpoint, this.host, this.pool, this.traffic)
   }
 
   receive(from: Endpoint, bytes: Uint8Array): void {

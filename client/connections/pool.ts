@@ -92,7 +92,7 @@ export class Pool {
 
   /** A circuit has no pings. Its carrier watches both of its links, and says when one is gone. */
   *#reports(): Iterable<LinkReport> {
-    for (const { tab, isReachable, isConnecting, isUsed, heardAtMs } of this.#host.links.all) {
+    for (const { endpoint: tab, isReachable, isConnecting, isUsed, heardAtMs } of this.#host.links.all) {
       const peer = keyOf(tab)
       const isCircuit = this.#circuits.carrierOf(peer) !== undefined
       if (!isConnecting && !isCircuit) continue

@@ -213,7 +213,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
       return handling.refuse('not-in-room')
     }
     // Only features make links to tabs that the application has not met.
-    if (!from.isMet)
+    if (!from.isVisible)
       return this.features
         ? this.features.hold(from, bytes, via, handling)
         : reject(this, message, 'unwanted')
@@ -292,7 +292,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     if (router === undefined || isForEndpoint || id === undefined) return byLink(link, options.timeoutMs)
     // The router may hold the message for a while, and by then another link may lead to the peer.
     const newest = link && {
-      tab: () => this.#linkTo(to, 'send')?.connectionId,
+      endpoint: () => this.#linkTo(to, 'send')?.connectionId,
       send: (timeoutMs: number) => byLink(this.#linkTo(to, 'send'), timeoutMs),
     }
     return router.send({ to: peer, channel, id, data: bytes, options, link: newest })
@@ -316,7 +316,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     throw new TypeError('sendFile: `to` is missing; name a peer')
   }
 
-  tabOf(to: To): Endpoint {
+  endpointOf(to: To): Endpoint {
     return this.#linkTo(to, 'request') ?? this.#unreachable(typeof to === 'string' ? to : to.id)
   }
 
@@ -324,9 +324,9 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   #linkTo(to: To, what: string): PeerLink | undefined {
     const { id, connectionId = '' } = (typeof to === 'string' ? { id: to } : to) as Partial<Endpoint> &
       Contact
-    const toTab = this.links.all.get(connectionId)
-    const link = toTab?.isKnown && toTab.id === id ? toTab : this.links.find(id, what)
-    return link?.isMet ? link : undefined
+    const toEndpoint = this.links.all.get(connectionId)
+    const link = toEndpoint?.isKnown && toEndpoint.id === id ? toEndpoint : this.links.find(id, what)
+    return link?.isVisible ? link : undefined
   }
 
   #unreachable(peer: string): never {
@@ -335,8 +335,8 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
 
   // ---- streams -------------------------------------------------------------------------------------------------------
 
-  async openStream(tab: Endpoint): Promise<PeerStream> {
-    return (await this.#openStreams()).openForChannel(tab)
+  async openStream(endpoint: Endpoint): Promise<PeerStream> {
+    return (await this.#openStreams()).openForChannel(endpoint)
   }
 
   /** All calls wait for the same promise, so that messages stay in order while the code loads. */
@@ -351,14 +351,14 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   pathChanged(link: PeerLink): void {
     this.features?.linkChanged(link)
     this.#statusChanged()
-    if (!link.isReachable && !link.isKnown) this.tabLeft(link)
+    if (!link.isReachable && !link.isKnown) this.endpointLeft(link)
   }
 
   directChanged({ connectionId }: PeerLink): void {
     for (const view of this.views.values()) view.linkChanged(connectionId)
   }
 
-  tabLeft({ id }: PeerLink): void {
+  endpointLeft({ id }: PeerLink): void {
     this.features?.extensions.messageRouter?.peerLeft(id)
   }
 

@@ -43,7 +43,7 @@ export interface RoutedMessage {
 /** Leads to the peer's newest endpoint, which can change while the router holds the message. */
 export interface MessageLink {
   /** Returns the connection id of that endpoint. */
-  tab(): string | undefined
+  endpoint(): string | undefined
   /** Sends the message over the link. Settles when the link has delivered it or given up. */
   send(timeoutMs: number): Promise<Via>
 }

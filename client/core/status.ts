@@ -52,7 +52,7 @@ function reportOf({ parts, links, rooms, streams, features, drops }: StatusSourc
     turn: links.direct?.turn,
     rooms: [...rooms.values()].filter(({ isHidden }) => !isHidden).map(({ status }) => status),
     links: [...links.all.values()]
-      .filter(({ isMet, isReachable }) => isMet || isReachable)
+      .filter(({ isVisible, isReachable }) => isVisible || isReachable)
       .map((link) => ({ ...link.status, streams: streams?.count(link) ?? 0 })),
     ...features?.status,
     crypto: suite.status,

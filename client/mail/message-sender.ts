@@ -327,7 +327,7 @@ export class MessageSender {
     flow.waiting.delete(id)
     flow.onLink.add(id)
     try {
-      flow.tab = link.tab()
+      flow.tab = link.endpoint()
       const via = await link.send(message.ttlMs ?? MAIL_TTL_MS)
       flow.onLink.delete(id)
       const isMailed = flow.unread.delete(id) && this.#needsMail(flow)

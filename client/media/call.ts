@@ -7,9 +7,9 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { type Endpoint, type FeatureHost, type RoomAccess, withCurrentRole } from '../core/index.ts'
 
 /** For the pictures that all receivers of a stream get together. Most lines send twice as much. */
-const PICTURE_BITS_PER_SECOND = 3_000_000
+const VIDEO_BITS_PER_SECOND = 3_000_000
 /** Video is unusable below this rate. */
-const PICTURE_BITS_MIN = 150_000
+const VIDEO_BITS_MIN = 150_000
 /** A call without a path for this long counts as blocked. A browser that has no candidates never reports a failure. */
 const CONNECT_MS_MAX = 10_000
 
@@ -38,7 +38,7 @@ interface RemoteStream {
 }
 
 export class Call {
-  readonly #tab: Endpoint
+  readonly #endpoint: Endpoint
   readonly #host: FeatureHost
   readonly #isPolite: boolean
   readonly #senders = new Map<MediaStream, readonly RTCRtpSender[]>()
@@ -56,10 +56,10 @@ export class Call {
   /** Signals are handled one after another. */
   #work: Promise<void>
 
-  constructor(tab: Endpoint, host: FeatureHost) {
-    this.#tab = tab
+  constructor(endpoint: Endpoint, host: FeatureHost) {
+    this.#endpoint = endpoint
     this.#host = host
-    this.#isPolite = host.self.connectionId < tab.connectionId
+    this.#isPolite = host.self.connectionId < endpoint.connectionId
     this.#work = this.#open()
   }
 
@@ -98,17 +98,18 @@ export class Call {
     this.#senders.set(stream, senders)
   }
 
-  async #fitPictures(): Promise<void> {
-    for (const sender of [...this.#senders.values()].flat()) await fitPicture(sender, this.#receivers)
+  async #scaleVideos(): Promise<void> {
+    for (const sender of [...this.#senders.values()].flat()) await scaleVideo(sender, this.#receivers)
   }
 
   get status(): CallStatus {
-    const tab = { peer: this.#tab.id, connectionId: this.#tab.connectionId }
-    if (this.#connectingSinceMs === undefined) return { ...tab, state: 'connected' }
-    if (performance.now() - this.#connectingSinceMs < CONNECT_MS_MAX) return { ...tab, state: 'connecting' }
+    const endpoint = { peer: this.#endpoint.id, connectionId: this.#endpoint.connectionId }
+    if (this.#connectingSinceMs === undefined) return { ...endpoint, state: 'connected' }
+    if (performance.now() - this.#connectingSinceMs < CONNECT_MS_MAX)
+      return { ...endpoint, state: 'connecting' }
     const urls = this.#pc?.getConfiguration().iceServers?.flatMap(({ urls }) => urls) ?? []
     const hasTurn = urls.some((url) => url.startsWith('turn'))
-    return { ...tab, state: 'blocked', problem: hasTurn ? TURN_FAILS : NEEDS_TURN }
+    return { ...endpoint, state: 'blocked', problem: hasTurn ? TURN_FAILS : NEEDS_TURN }
   }
 
   get isActive(): boolean {
@@ -135,7 +136,7 @@ export class Call {
       }
       for (const stream of streams.keys()) if (!this.#senders.has(stream)) this.#addTracks(pc, stream)
       this.#receivers = receivers
-      await this.#fitPictures()
+      await this.#scaleVideos()
     })
   }
 
@@ -157,7 +158,7 @@ export class Call {
   }
 
   #signal(signal: Signal): void {
-    this.#host.send(this.#tab, utf8(JSON.stringify(signal))).catch(() => {}) // See `linkReturned`.
+    this.#host.send(this.#endpoint, utf8(JSON.stringify(signal))).catch(() => {}) // See `linkReturned`.
   }
 
   receive(bytes: Uint8Array): void {
@@ -176,7 +177,7 @@ export class Call {
       await answering.setRemoteDescription({ type: 'offer', sdp })
       await answering.setLocalDescription()
       this.#describe(answering)
-      if (answering !== pc) await this.#fitPictures()
+      if (answering !== pc) await this.#scaleVideos()
     })
   }
 
@@ -199,14 +200,14 @@ export class Call {
       if (remote.isAnnounced || room === undefined || !this.#isMember(room)) continue
       remote.isAnnounced = true
       const { stream, ended } = remote
-      room.emitFrom(this.#tab, (listeners, from) =>
+      room.emitFrom(this.#endpoint, (listeners, from) =>
         listeners.emit('media', stream, { from, ended: ended.promise }),
       )
     }
   }
 
   #isMember(room: RoomAccess | undefined): boolean {
-    return room?.members.some(({ connectionId }) => connectionId === this.#tab.connectionId) === true
+    return room?.members.some(({ connectionId }) => connectionId === this.#endpoint.connectionId) === true
   }
 
   /** Looks for a new path, because the network changed or the path is lost. */
@@ -241,12 +242,12 @@ export class Call {
 }
 
 /** The more receivers, the smaller the picture: we send it to each of them. The browser adapts it further to each receiver's line. */
-async function fitPicture(sender: RTCRtpSender, receivers: number): Promise<void> {
+async function scaleVideo(sender: RTCRtpSender, receivers: number): Promise<void> {
   if (sender.track?.kind !== 'video') return
   const parameters = sender.getParameters()
   const [encoding] = parameters.encodings
   if (encoding === undefined) return // Firefox has none before the first offer.
-  encoding.maxBitrate = Math.max(PICTURE_BITS_MIN, PICTURE_BITS_PER_SECOND / receivers)
+  encoding.maxBitrate = Math.max(VIDEO_BITS_MIN, VIDEO_BITS_PER_SECOND / receivers)
   encoding.scaleResolutionDownBy = Math.sqrt(Math.max(1, receivers))
   await sender.setParameters(parameters).catch(() => {}) // Another offer is under way. The next change sets them.
 }

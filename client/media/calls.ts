@@ -49,16 +49,19 @@ export class Calls {
 
   /** Gives each member the streams that are meant for it, and ends calls with those who left. */
   membersChanged(): void {
-    const streams = new Map<string, { readonly tab: Endpoint; readonly rooms: Map<MediaStream, string> }>()
+    const streams = new Map<
+      string,
+      { readonly endpoint: Endpoint; readonly rooms: Map<MediaStream, string> }
+    >()
     for (const { room, stream, to } of this.#shared) {
-      for (const tab of room.members) {
-        if (to !== undefined && !isTo(tab, to)) continue
-        const known = streams.get(tab.connectionId) ?? { tab, rooms: new Map() }
-        streams.set(tab.connectionId, known)
+      for (const endpoint of room.members) {
+        if (to !== undefined && !isTo(endpoint, to)) continue
+        const known = streams.get(endpoint.connectionId) ?? { endpoint, rooms: new Map() }
+        streams.set(endpoint.connectionId, known)
         known.rooms.set(stream, room.name)
       }
     }
-    for (const { tab, rooms } of streams.values()) this.#call(tab).send(rooms, streams.size)
+    for (const { endpoint, rooms } of streams.values()) this.#call(endpoint).send(rooms, streams.size)
     for (const [connectionId, call] of this.#calls) {
       if (!streams.has(connectionId)) call.send(new Map(), streams.size)
       if (call.hasLeft) this.#end(connectionId, call)
@@ -71,9 +74,9 @@ export class Calls {
     for (const [connectionId, call] of this.#calls) this.#end(connectionId, call)
   }
 
-  #call(tab: Endpoint): Call {
-    const call = this.#calls.get(tab.connectionId) ?? new Call(tab, this.#host)
-    this.#calls.set(tab.connectionId, call)
+  #call(endpoint: Endpoint): Call {
+    const call = this.#calls.get(endpoint.connectionId) ?? new Call(endpoint, this.#host)
+    this.#calls.set(endpoint.connectionId, call)
     return call
   }
 

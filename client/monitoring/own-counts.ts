@@ -26,7 +26,7 @@ export class OwnCounts {
     }
     host.edges.on('online', (isOnline, hadFailed) => this.#onlineChanged(isOnline, hadFailed))
     host.links.onChange((tab) => this.#linkChanged(tab))
-    for (const { tab } of host.links.all) this.#linkChanged(tab)
+    for (const { endpoint: tab } of host.links.all) this.#linkChanged(tab)
   }
 
   /** Returns the counts, and begins anew. */

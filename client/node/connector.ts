@@ -77,7 +77,7 @@ export class NodeConnector implements Connector, PathOwner {
       addresses: this.addresses.map(addressText),
       mapping: this.#mapping?.status,
       connections: [...this.paths].flatMap(({ listener, transport }) =>
-        transport ? [{ peer: listener.tab.id, transport }] : [],
+        transport ? [{ peer: listener.endpoint.id, transport }] : [],
       ),
     }
   }

@@ -342,7 +342,7 @@ export class Finder {
     const peer = { id, connectionId, source: this.#candidates.get(connectionId)?.source ?? 'incoming' }
     this.#found.set(connectionId, peer)
     this.#introductions.verified(peer)
-    this.#host.links.meet(peer)
+    this.#host.links.reveal(peer)
     this.#host.links.connect(peer)
     this.#listeners.emit('join', peer)
   }

@@ -155,7 +155,7 @@ export class NodePath implements DirectPath {
   #startTcp(): void {
     const peer = tcpDescriptionIn(this.#peerSdp)
     if (peer && !this.#isClosed)
-      this.#tcp?.start(peer, this.#owner.dialled.get(this.listener.tab.connectionId))
+      this.#tcp?.start(peer, this.#owner.dialled.get(this.listener.endpoint.connectionId))
   }
 
   #useSocket(socket: FrameSocket, transport: Transport): void {

@@ -54,7 +54,7 @@ export class PrivateChannels {
       room: '',
       audience: () => [],
       send: (bytes, options, id) => this.#send(bytes, options, id),
-      tabOf: (to) => recipientOf(this.#addressOf(to), false),
+      endpointOf: (to) => recipientOf(this.#addressOf(to), false),
       checkRight: () => {},
       openStream: () => Promise.reject(new TypeError('private routes have no streams')),
       dropped: context.host.dropped,
@@ -92,7 +92,7 @@ export class PrivateChannels {
     try {
       const values = decodeCbor(data).slice(1)
       const message = {
-        tab: recipientOf(from, true),
+        endpoint: recipientOf(from, true),
         from: { id: from.id },
         room: '',
         values,

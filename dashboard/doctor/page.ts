@@ -1,7 +1,7 @@
 // The page "Doctor" says in plain words why this browser can or cannot connect. It checks when it opens, and again on request.
 
 import { openParts } from '../../client/core/client-parts.ts'
-import { gather } from '../../client/core/webrtc/probes.ts'
+import { gather } from '../../client/core/webrtc/local-network.ts'
 import { DEFAULT_NETWORK as NETWORK } from '../../protocol/core/base/names.ts'
 import { type NatType, natOf } from '../../protocol/core/webrtc/paths/nat.ts'
 import { announce, make, setPill, setText, type Tone } from '../dom.ts'

@@ -1,7 +1,7 @@
 // The STUN servers that the doctor asks, and how it writes its report.
 
 import { describe, expect, it } from 'vitest'
-import { stunUrls } from '../../client/core/webrtc/probes.ts'
+import { stunUrls } from '../../client/core/webrtc/local-network.ts'
 import { reportOf, shortAddress, verdictOf } from '../../dashboard/doctor/finding.ts'
 
 describe('doctor: STUN servers', () => {

@@ -56,7 +56,7 @@ describe('documents', () => {
 
   it('client/core/README.md: shows a feature that the tests run', () => {
     const [, example] = read('client/core/README.md').match(/```ts\n([\s\S]*?)```/) ?? []
-    const tested = read('test/core/echo-feature.ts').replaceAll('../../client/', '../')
+    const tested = read('test/core/features/echo-feature.ts').replaceAll('../../../client/', '../')
     expect(example).toBe(tested)
   })
 

@@ -38,11 +38,11 @@ export function refuseUnknown(problem: string, word: string, known: readonly str
   throw new TypeError(`${problem} '${word}'. Did you mean '${nearest}'? Also known: ${others.join(', ')}`)
 }
 
-export function checkDuration(what: string, ms: number | undefined, most: number): void {
+export function checkDuration(what: string, ms: number | undefined, maxMs: number): void {
   if (ms === undefined) return
   if (typeof ms !== 'number' || Number.isNaN(ms))
     throw new TypeError(`${what} must be a number of milliseconds`)
-  if (ms <= 0 || ms > most) throw new RangeError(`${what} must be more than 0 and at most ${most}`)
+  if (ms <= 0 || ms > maxMs) throw new RangeError(`${what} must be more than 0 and at most ${maxMs}`)
 }
 
 export function checkChoice(what: string, choice: unknown, choices: readonly string[]): void {

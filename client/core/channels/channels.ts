@@ -5,6 +5,7 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
+import { DAY_MS, MIB } from '../../../protocol/core/base/units.ts'
 import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/messages.ts'
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
@@ -36,13 +37,13 @@ import type { IncomingStream } from './transfers.ts'
 
 interface SentRequest {
   /** Only this tab can answer. */
-  readonly tab: Endpoint
+  readonly endpoint: Endpoint
   readonly number: number
   readonly sending: Promise<unknown>
 }
 
 interface Waiting {
-  readonly tab: Endpoint
+  readonly endpoint: Endpoint
   readonly resolve: (reply: unknown) => void
   readonly reject: (error: unknown) => void
 }
@@ -57,7 +58,7 @@ class Requests {
 
   /** Resolves to the reply. */
   async answer(
-    { tab, number, sending }: SentRequest,
+    { endpoint, number, sending }: SentRequest,
     { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
   ): Promise<unknown> {
     const { promise, resolve, reject } = Promise.withResolvers<unknown>()
@@ -65,7 +66,7 @@ class Requests {
     const abort = () => reject(new WaypostError('aborted', 'request: aborted', { cause: signal?.reason }))
     const alarm = setAlarm(nowMs() + timeoutMs, timeout)
     signal?.addEventListener('abort', abort)
-    this.#waiting.set(number, { tab, resolve, reject })
+    this.#waiting.set(number, { endpoint, resolve, reject })
     sending.catch(reject)
     try {
       return await promise
@@ -76,20 +77,20 @@ class Requests {
     }
   }
 
-  settle({ tab, values, handling }: ReceivedMessage): void {
+  settle({ endpoint, values, handling }: ReceivedMessage): void {
     handling.finish()
     const request = this.#waiting.get(values[0] as number)
-    if (request?.tab.connectionId !== tab.connectionId) return this.#owner.dropped('stale')
+    if (request?.endpoint.connectionId !== endpoint.connectionId) return this.#owner.dropped('stale')
     if (values.length > 1) request.resolve(values[1])
     else request.reject(new WaypostError('declined', 'request: the listener of the peer threw an error'))
   }
 
   /** The reply is the first result that is not undefined. */
-  reply({ tab, values }: ReceivedMessage, results: readonly unknown[]): void {
+  reply({ endpoint, values }: ReceivedMessage, results: readonly unknown[]): void {
     const reply = results.find((result) => result !== undefined && result !== FAILED)
     const hasFailed = reply === undefined && results.includes(FAILED)
     // We cannot know how long the caller waits, so the reply waits for as long as any message can.
-    const options = { to: tab, timeoutMs: LINK_TTL_MS, isUnordered: true }
+    const options = { to: endpoint, timeoutMs: LINK_TTL_MS, isUnordered: true }
     const send = (items: readonly unknown[]) => {
       const bytes = encodeCbor([this.#owner.room, values[3], ...items], 'reply')
       if (bytes.length > LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX)
@@ -108,9 +109,9 @@ class Requests {
     }
   }
 
-  tabLeft({ connectionId }: Endpoint): void {
-    for (const { tab, reject } of this.#waiting.values())
-      if (tab.connectionId === connectionId)
+  endpointLeft({ connectionId }: Endpoint): void {
+    for (const { endpoint, reject } of this.#waiting.values())
+      if (endpoint.connectionId === connectionId)
         reject(new WaypostError('peer-unreachable', 'request: the peer left before it answered'))
   }
 
@@ -129,8 +130,8 @@ const MESSAGE_ID_BYTES = 16
  * Bytes that wait for a first listener, from one peer and from all. Above this, new messages are rejected. One peer's share is smaller, so
  * that it cannot use up the space of the others.
  */
-const WAITING_BYTES_OF_PEER_MAX = 20 * 2 ** 20
-const WAITING_BYTES_MAX = 64 * 2 ** 20
+const WAITING_BYTES_OF_PEER_MAX = 20 * MIB
+const WAITING_BYTES_MAX = 64 * MIB
 /** Peers may write to any name. A channel that the application has not opened counts this much against the peer that named it. */
 const CHANNEL_BYTES = 8_192
 /** Each waiting message counts this much more than its size, for the memory of its record. */
@@ -139,7 +140,7 @@ const WAITING_OVERHEAD_BYTES = 512
 /** Streams and files of a channel that wait for its first listener. Above this, new ones are refused. */
 const WAITING_STREAMS_MAX = 16
 /** The longest `ttlMs`. No mailbox keeps a message for more than 30 days. */
-const TTL_MAX_MS = 30 * 24 * 3_600_000
+const TTL_MAX_MS = 30 * DAY_MS
 const TRANSFER_OPTIONS = ['to', 'timeoutMs', 'signal', 'onProgress']
 
 export function isReservedChannel(name: string): boolean {
@@ -226,8 +227,8 @@ export class Channels<From extends Contact> {
   }
 
   /** Rejects requests that the tab has not answered. */
-  tabLeft(tab: Endpoint): void {
-    this.#requests.tabLeft(tab)
+  endpointLeft(endpoint: Endpoint): void {
+    this.#requests.endpointLeft(endpoint)
   }
 
   close(error: WaypostError): void {
@@ -301,12 +302,16 @@ export class Channels<From extends Contact> {
     checkSendOptions('request', options)
     if (!isReservedChannel(channel)) this.#owner.checkRight(options.to)
     if (options.to === undefined) throw new TypeError('request: `to` is missing; name a peer')
-    const tab = this.#owner.tabOf(options.to)
+    const endpoint = this.#owner.endpointOf(options.to)
     const number = ++this.#lastRequest
     const bytes = encodeCbor([this.#owner.room, channel, newMessageId(false), message, number], 'message')
     checkSize('request', bytes, options)
-    const sending = this.#owner.send(bytes, { ...options, to: tab, isUnordered: isReservedChannel(channel) })
-    return this.#requests.answer({ tab, number, sending }, options)
+    const sending = this.#owner.send(bytes, {
+      ...options,
+      to: endpoint,
+      isUnordered: isReservedChannel(channel),
+    })
+    return this.#requests.answer({ endpoint, number, sending }, options)
   }
 }
 
@@ -495,9 +500,9 @@ function checkSize(what: string, { length }: Uint8Array, { reliable }: SendOptio
 }
 
 /** The lowest bit of the first byte tells the receiving tab whether to pass the message on to its other tabs. */
-function newMessageId(isForAllTabs: boolean): Uint8Array {
+function newMessageId(isForAllEndpoints: boolean): Uint8Array {
   const id = crypto.getRandomValues(new Uint8Array(MESSAGE_ID_BYTES))
-  id[0] = ((id[0] as number) << 1) | Number(isForAllTabs)
+  id[0] = ((id[0] as number) << 1) | Number(isForAllEndpoints)
   return id
 }
 

@@ -1,7 +1,7 @@
 // The parts of a room, or of the client, that channels use, and the messages that pass between them.
 
-import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { unlessMalformed } from '../../../protocol/core/base/codec.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { isPosition, type Position } from '../../../protocol/core/room/delivery/messages.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
@@ -22,14 +22,14 @@ export interface ChannelOwner {
   /** Sends to one peer. Without `to`, sends to everyone in the room. Resolves with the way that the message took. */
   send(bytes: Uint8Array, options: OwnerSendOptions, id?: Uint8Array, channel?: string): Promise<Via>
   /** Returns the tab that answers a request, or gets a stream. Throws if the peer has none. */
-  tabOf(to: To): Endpoint
+  endpointOf(to: To): Endpoint
   /** Throws `not-allowed` if the user may not send on these channels. */
   checkRight(to: To | undefined): void
   /** Returns the tabs that get a file for everyone. Throws if we cannot know who they are. */
   audience(): readonly Endpoint[]
   /** The message was rejected, because too many already wait for a listener. */
   overflowed?(message: ReceivedMessage): void
-  openStream(tab: Endpoint): Promise<PeerStream>
+  openStream(endpoint: Endpoint): Promise<PeerStream>
   dropped(reason: DropReason): void
 }
 
@@ -39,7 +39,7 @@ export function whenHandled(receive: (handling: Handling) => void): Promise<void
 }
 
 export interface ReceivedMessage {
-  readonly tab: Endpoint
+  readonly endpoint: Endpoint
   readonly room: string
   /** The values after the room's name: see `Channels`. */
   readonly values: readonly unknown[]
@@ -56,7 +56,7 @@ export interface ChannelMessage<From> extends ReceivedMessage {
 
 /** Returns undefined if the bytes are no message. */
 export function decodeMessage(
-  tab: Endpoint,
+  endpoint: Endpoint,
   bytes: Uint8Array,
   via: Via,
   handling: Handling,
@@ -65,18 +65,13 @@ export function decodeMessage(
   const position = isPosition(all[0]) ? all[0] : undefined
   const [room, ...values] = position === undefined ? all : all.slice(1)
   return typeof room === 'string'
-    ? { tab, room, values, position, via, size: bytes.length, handling }
+    ? { endpoint, room, values, position, via, size: bytes.length, handling }
     : undefined
 }
 
 /** Returns no values if the bytes are malformed. */
 export function tryDecodeCbor(bytes: Uint8Array): readonly unknown[] {
-  try {
-    return decodeCbor(bytes)
-  } catch (error) {
-    if (error instanceof WireError) return []
-    throw error
-  }
+  return unlessMalformed(() => decodeCbor(bytes)) ?? []
 }
 
 const DROP_REASONS: Readonly<Record<Rejection, DropReason>> = {

@@ -2,6 +2,7 @@
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact } from '../api.ts'
@@ -15,7 +16,7 @@ import type { Channels } from './channels.ts'
 import { type IncomingStream, notConnectedError, receiveStream } from './transfers.ts'
 
 /** How long `close()` waits for peers to learn that streams have ended. */
-const FAREWELL_MS = 1_000
+const FLUSH_TIMEOUT_MS = 1_000
 
 /** Streams of channels. Features have labels of their own. */
 const CHANNEL_STREAM = 'waypost/channel'
@@ -60,7 +61,7 @@ export class Streams {
     }
     const view = views.get(incoming.room)
     // A blocked peer gets the same answer as a stranger.
-    if (links.blocked.has(from.id) || !from.isMet) stream.refuse('not-a-member')
+    if (links.blocked.has(from.id) || !from.isVisible) stream.refuse('not-a-member')
     else if (view !== undefined) view.receiveStream(from, incoming)
     else if (incoming.room !== '') stream.refuse('not-a-member')
     else if (lacks(from, DENIED.mail)) stream.refuse('not-allowed')
@@ -101,12 +102,7 @@ export class Streams {
   /** Ends all streams. Resolves when the peers know, or after a second. Call it before the links close. */
   async close(): Promise<void> {
     const open = [...this.#links].filter(([link]) => link.isReachable)
-    let timer: ReturnType<typeof setTimeout> | undefined
-    const timeout = new Promise<void>((resolve) => {
-      timer = setTimeout(resolve, FAREWELL_MS)
-    })
-    await Promise.race([Promise.all(open.map(([, streams]) => streams.farewell())), timeout])
-    clearTimeout(timer)
+    await withDeadline(Promise.all(open.map(([, streams]) => streams.shutDown())), FLUSH_TIMEOUT_MS, () => {})
     for (const streams of this.#links.values()) streams.close()
     this.#links.clear()
   }

@@ -36,7 +36,7 @@ export interface IncomingStream {
   readonly stream: PeerStream
 }
 
-type Owner = Pick<ChannelOwner, 'room' | 'audience' | 'tabOf' | 'checkRight' | 'openStream'>
+type Owner = Pick<ChannelOwner, 'room' | 'audience' | 'endpointOf' | 'checkRight' | 'openStream'>
 
 export async function openStream(
   owner: Owner,
@@ -44,7 +44,7 @@ export async function openStream(
   { to, ...limits }: CallOptions & { readonly to: To },
 ): Promise<ByteStream> {
   if (to === undefined) throw new TypeError('open: `to` is missing; a stream goes to one peer')
-  return begin(owner, tabOf(owner, to), [owner.room, channel], limits)
+  return begin(owner, endpointOf(owner, to), [owner.room, channel], limits)
 }
 
 /** Sends to one peer, or to everyone. Resolves when all who accept the file have it. Rejects if one of them fails, or if nobody accepts. */
@@ -56,28 +56,28 @@ export async function sendFile(
 ): Promise<void> {
   if (!(file instanceof Blob)) throw new TypeError('sendFile: the file must be a File or a Blob')
   const { name = 'file', type, size } = file as File
-  const tabs = to === undefined ? owner.audience() : [tabOf(owner, to)]
+  const endpoints = to === undefined ? owner.audience() : [endpointOf(owner, to)]
   /** The progress of each tab that has accepted the file. */
   const fractions = new Map<Endpoint, number>()
   const failures = new Map<Endpoint, WaypostError>()
   await Promise.all(
-    tabs.map(async (tab) => {
+    endpoints.map(async (endpoint) => {
       try {
-        const stream = await begin(owner, tab, [owner.room, channel, { name, type, size }], limits)
+        const stream = await begin(owner, endpoint, [owner.room, channel, { name, type, size }], limits)
         await awaitAnswer(stream)
         await sendContents(stream, file, (fraction) => {
-          fractions.set(tab, fraction)
+          fractions.set(endpoint, fraction)
           onProgress?.([...fractions.values()].reduce((sum, each) => sum + each, 0) / fractions.size)
         })
       } catch (error) {
         if (!(error instanceof WaypostError) || error.code === 'aborted' || error.code === 'closed')
           throw error
-        failures.set(tab, error)
+        failures.set(endpoint, error)
       }
     }),
   )
-  const failed = [...failures].filter(([tab]) => fractions.has(tab))
-  const [first] = failed[0] ?? (fractions.size === 0 ? tabs : [])
+  const failed = [...failures].filter(([endpoint]) => fractions.has(endpoint))
+  const [first] = failed[0] ?? (fractions.size === 0 ? endpoints : [])
   const error = first && failures.get(first)
   if (error === undefined) return
   if (to !== undefined || failed.length === 0) throw error
@@ -95,9 +95,9 @@ export function notConnectedError(options: { readonly cause?: unknown } = {}): W
   return new WaypostError('peer-unreachable', 'the peer is not connected', { ...options, hint })
 }
 
-function tabOf(owner: Owner, to: To): Endpoint {
+function endpointOf(owner: Owner, to: To): Endpoint {
   try {
-    return owner.tabOf(to)
+    return owner.endpointOf(to)
   } catch (cause) {
     throw (cause as WaypostError).code === 'peer-unreachable' ? notConnectedError({ cause }) : cause
   }
@@ -106,17 +106,17 @@ function tabOf(owner: Owner, to: To): Endpoint {
 /** Resolves when the peer's client has accepted the stream. */
 async function begin(
   owner: Owner,
-  tab: Endpoint,
+  endpoint: Endpoint,
   header: readonly unknown[],
   limits: CallOptions,
 ): Promise<PeerStream> {
-  owner.checkRight(tab)
+  owner.checkRight(endpoint)
   if (limits.signal?.aborted)
     throw new WaypostError('aborted', 'the signal was aborted before the stream opened', {
       cause: limits.signal.reason,
     })
   const bytes = encodeCbor(header, 'file')
-  const stream = await owner.openStream(tab)
+  const stream = await owner.openStream(endpoint)
   stream.room = owner.room
   stream.hasWriteTimeout = true
   stream.limit(limits)

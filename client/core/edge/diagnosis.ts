@@ -9,7 +9,8 @@ const SOCKET_PROBE_MS = 3_000
 
 /** Notes a refusal of the edge, or sets its `tunnel`. `isSilent`: the edge did not say why the socket failed. */
 export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boolean): Promise<void> {
-  if (!wasAccepted && !edge.isKnown) await edge.ask().catch((problem: unknown) => noteRefusal(edge, problem))
+  if (!wasAccepted && !edge.isKnown)
+    await edge.fetchInfo().catch((problem: unknown) => noteRefusal(edge, problem))
   // A lost tunnel may mean another network, in which WebSockets work.
   const isInDoubt = edge.tunnel === undefined ? isSilent && !wasAccepted : wasAccepted
   if (!isInDoubt || !(await answersHttp(edge))) return
@@ -27,7 +28,7 @@ function noteRefusal(edge: Edge, problem: unknown): void {
 }
 
 function answersHttp(edge: Edge): Promise<boolean> {
-  return edge.askAgain(AbortSignal.timeout(SOCKET_PROBE_MS)).then(
+  return edge.refreshInfo(AbortSignal.timeout(SOCKET_PROBE_MS)).then(
     () => true,
     () => false, // `edge.problem` has the cause.
   )

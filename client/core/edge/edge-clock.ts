@@ -7,13 +7,15 @@
 // An edge that lies about the time could pass off expired records as valid. So only an edge that the application named is asked, and it is
 // believed only up to CORRECTION_MAX_MS.
 
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import { HOUR_MS } from '../../../protocol/core/base/units.ts'
 import { nowMs, wallClockMs, watchClock } from '../base/clock.ts'
 import type { Edges } from './edges.ts'
 
 /** A device within this distance of the edge is right. The edge states its time in whole seconds, and its answer takes time to arrive. */
 const TOLERANCE_MS = 30_000
 /** Covers every wrong time zone, and a date that is off by one day. A larger error is not corrected, and errors then name the clock. */
-const CORRECTION_MAX_MS = 48 * 3_600_000
+const CORRECTION_MAX_MS = 48 * HOUR_MS
 /** How long the first call waits for the edge's time before it goes on with the device's. */
 const FIRST_ANSWER_MS = 1_000
 
@@ -40,7 +42,7 @@ export class EdgeClock {
   /** Describes the error of the device's clock if it is too large to be corrected. */
   get problem(): string | undefined {
     if (Math.abs(this.#skewMs) <= CORRECTION_MAX_MS) return undefined
-    const hours = Math.round(Math.abs(this.#skewMs) / 3_600_000)
+    const hours = Math.round(Math.abs(this.#skewMs) / HOUR_MS)
     return `the clock of this device is ${hours} hours ${this.#skewMs > 0 ? 'behind' : 'ahead of'} the edge's`
   }
 
@@ -51,10 +53,7 @@ export class EdgeClock {
 
   /** Resolves when the clock has been set for the first time, or when the edge has taken too long for that. */
   ready(): Promise<void> {
-    this.#ready ??= new Promise((resolve) => {
-      const timer = setTimeout(resolve, FIRST_ANSWER_MS)
-      void this.synchronize().then(() => resolve(clearTimeout(timer)))
-    })
+    this.#ready ??= withDeadline(this.synchronize(), FIRST_ANSWER_MS, () => {})
     return this.#ready
   }
 
@@ -71,7 +70,7 @@ export class EdgeClock {
     const { named, current } = this.#edges
     const edge = named.includes(current) ? current : named[0]
     // An edge that does not answer is reported by the calls that need it.
-    const info = await (edge?.info ? edge.askAgain() : edge?.ask())?.catch(() => undefined)
+    const info = await (edge?.info ? edge.refreshInfo() : edge?.fetchInfo())?.catch(() => undefined)
     if (info?.dateMs !== undefined) this.#skewMs = info.dateMs - wallClockMs()
   }
 

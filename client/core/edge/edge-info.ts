@@ -4,19 +4,14 @@ import { readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import {
-  type AttemptInfo,
-  type IceServer,
-  type PathInfo,
-  parseAttemptInfo,
-  parseIceServers,
-  parsePathInfo,
-} from '../../../protocol/core/edge/bootstrap.ts'
+import { type AttemptInfo, type IceServer, type PathInfo, parseAttemptInfo, parseIceServers, parsePathInfo } from '../../../protocol/core/edge/bootstrap.ts'
 import { quotaProblemOfResponse } from '../../../protocol/core/edge/budget/quota.ts'
 import { REGION_LENGTH_MAX } from '../../../protocol/core/edge/regions.ts'
-import { EDGE_URL_LENGTH_MAX, EDGES_LEARNT_MAX } from '../../../protocol/core/failover/limits.ts'
+import { EDGE_URL_LENGTH_MAX, EDGES_LEARNT_MAX, EDGE_REFERRERS_MAX, REFERRED_EDGE_KEPT_MS, REFERRED_EDGES_KEPT_MAX } from '../../../protocol/core/failover/limits.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Storage } from '../identity/storage.ts'
+import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
+import type { ReferredEdge } from '../../../protocol/core/edge/referred-edge.ts'
 
 export interface EdgeAddress {
   readonly url: URL
@@ -61,7 +56,7 @@ export const isTemporaryStatus = (status: number) => status >= 500 || status ===
  * Rejects with `edge-unreachable` or `quota`, or with `not-allowed` or `version-mismatch` if a retry would not help. The names of other edges are stored, in
  * case this one fails.
  */
-export async function askEdge(
+export async function requestEdgeInfo(
   edge: EdgeAddress,
   storage: Storage,
   signal = AbortSignal.timeout(ANSWER_TIMEOUT_MS),
@@ -175,4 +170,61 @@ function parseJson(text: string): unknown {
   } catch {
     return undefined // The caller treats it as any other unexpected content.
   }
+}
+
+// ---- edges that peers have referred us to (see protocol/peer-exchange/) ----------------------------------------------
+
+const storageKey = (network: string) => `referred edges ${network}`
+
+/** Returns false if the client may contact only edges that the application named. An edge sees the client's IP address and its token. */
+export function mayUseLearntEdges(client: {
+  readonly notDirect?: string | undefined
+  readonly tokens?: unknown
+}): boolean {
+  return client.notDirect !== 'relay-only' && client.tokens === undefined
+}
+
+/** Skips entries that are damaged or too old. */
+export async function readReferredEdges(
+  store: Pick<Storage, 'get'>,
+  network: string,
+  isSecure: boolean,
+  nowMs: number,
+): Promise<readonly ReferredEdge[]> {
+  // A cache that cannot be read is an empty one.
+  const bytes = await store.get(storageKey(network)).catch(() => undefined)
+  const stored = parseJson(new TextDecoder().decode(bytes))
+  return (Array.isArray(stored) ? stored : []).slice(0, REFERRED_EDGES_KEPT_MAX).flatMap((one) => {
+    const { url, referrers, referredAtMs } = (one ?? {}) as Record<string, unknown>
+    const read = edgeUrl(url, isSecure)
+    if (read === undefined || !isTexts(referrers) || typeof referredAtMs !== 'number') return []
+    if (nowMs - referredAtMs >= REFERRED_EDGE_KEPT_MS) return []
+    return [{ url: read, referrers: referrers.slice(0, EDGE_REFERRERS_MAX), referredAtMs }]
+  })
+}
+
+/** Does nothing if the device cannot store them: they are a cache, and peers name them again. */
+export async function storeReferredEdges(
+  store: Pick<Storage, 'commit'>,
+  network: string,
+  edges: readonly ReferredEdge[],
+): Promise<void> {
+  await store.commit(new Map([[storageKey(network), utf8(JSON.stringify(edges))]])).catch(() => {})
+}
+
+/**
+ * Returns edges that several peers named before those that one peer named. Otherwise an attacker could invent an address that comes first.
+ */
+export function rankReferredEdges(edges: readonly ReferredEdge[], network: string): readonly string[] {
+  const ranked = (some: readonly ReferredEdge[]) =>
+    rendezvousOrder(
+      some.map(({ url }) => url),
+      network,
+    )
+  const isOfSeveral = ({ referrers }: ReferredEdge) => referrers.length > 1
+  return [...ranked(edges.filter(isOfSeveral)), ...ranked(edges.filter((edge) => !isOfSeveral(edge)))]
+}
+
+function isTexts(value: unknown): value is string[] {
+  return Array.isArray(value) && value.every((each) => typeof each === 'string')
 }

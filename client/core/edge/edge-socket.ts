@@ -170,7 +170,7 @@ export class EdgeSocket {
     if (isAccepted) this.#closeError = this.edge.problem = undefined
     if (isAccepted && !this.#wasAccepted && this.#work === undefined) this.#options.edges.forgetRefusal()
     this.#wasAccepted ||= isAccepted
-    this.#options.edges.heard(this.edge, isAccepted ? 'accepted' : lost, this.#isSilent)
+    this.#options.edges.socketEvent(this.edge, isAccepted ? 'accepted' : lost, this.#isSilent)
   }
 
   /** Takes the next pass, which the edge gave on this socket. */

@@ -10,6 +10,7 @@ import {
 } from '../../../protocol/core/admission/pass-request.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lazy } from '../../../protocol/core/base/promises.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
@@ -76,7 +77,6 @@ export class Edge {
   #restored: Promise<void> | undefined
   /** Of the edge, as base64url. The next request for a pass must answer it. */
   #challenge = ''
-  #asked: Promise<EdgeInfo> | undefined
 
   constructor(url: URL, client: EdgeClient) {
     this.url = url
@@ -150,23 +150,17 @@ export class Edge {
   }
 
   /** Asks the edge about itself, once. Direct connections and some features need it. The first message does not. */
-  ask(): Promise<EdgeInfo> {
-    this.#asked ??= this.askAgain()
-    this.#asked.catch(() => {
-      this.#asked = undefined // The caller gets the error, and the next one asks again.
-    })
-    return this.#asked
-  }
+  readonly fetchInfo = lazy(() => this.refreshInfo())
 
   /** True if what answers here was an edge of this client before. */
   get isKnown(): boolean {
     return !!(this.info ?? this.#held)
   }
 
-  async askAgain(signal?: AbortSignal): Promise<EdgeInfo> {
-    const { askEdge } = await import('./edge-info.ts').catch(loadFailed)
+  async refreshInfo(signal?: AbortSignal): Promise<EdgeInfo> {
+    const { requestEdgeInfo } = await import('./edge-info.ts').catch(loadFailed)
     try {
-      this.info = await askEdge(this, this.client.storage, signal)
+      this.info = await requestEdgeInfo(this, this.client.storage, signal)
       this.problem = undefined
       return this.info
     } catch (error) {

@@ -80,23 +80,23 @@ export class Edges {
   }
 
   /** `isSilent`: the edge said nothing on the socket, or stopped answering pings. */
-  heard(edge: Edge, news: SocketOutcome, isSilent = false): void {
-    if (news === 'accepted') this.isTroubled = false
+  socketEvent(edge: Edge, outcome: SocketOutcome, isSilent = false): void {
+    if (outcome === 'accepted') this.isTroubled = false
     else
       edge.diagnosis ??= import('./diagnosis.ts')
-        .then((code) => code.diagnose(edge, news === 'lost', isSilent))
+        .then((code) => code.diagnose(edge, outcome === 'lost', isSilent))
         .catch(() => {}) // The page is offline and cannot load the code. The next failure imports it again.
         .then(() => {
           edge.diagnosis = undefined
         })
-    if (this.failover !== undefined) return this.failover.heard(edge, news, isSilent)
-    if (news === 'accepted') {
-      if (this.client.isPersistent) edge.ask().catch(() => {}) // Whoever needs the answer asks again.
+    if (this.failover !== undefined) return this.failover.socketEvent(edge, outcome, isSilent)
+    if (outcome === 'accepted') {
+      if (this.client.isPersistent) edge.fetchInfo().catch(() => {}) // Whoever needs the answer asks again.
       return
     }
     void this.#load().then((failover) => {
       if (failover === undefined) this.troubled()
-      else failover.heard(edge, news, isSilent)
+      else failover.socketEvent(edge, outcome, isSilent)
     })
   }
 

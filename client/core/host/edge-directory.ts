@@ -6,15 +6,9 @@ import type { On } from '../api.ts'
 import { wallClockMs } from '../base/clock.ts'
 import type { Edge } from '../edge/edge.ts'
 import { type EdgeRequest, fetchFromEdge } from '../edge/edge-fetch.ts'
-import { edgeUrl } from '../edge/edge-info.ts'
+import { edgeUrl, mayUseLearntEdges, rankReferredEdges, readReferredEdges, storeReferredEdges } from '../edge/edge-info.ts'
 import type { EdgeEvents, Edges } from '../edge/edges.ts'
 import { FeatureSocket, type FeatureSocketOptions } from '../edge/feature-socket.ts'
-import {
-  mayUseLearntEdges,
-  rankReferredEdges,
-  readReferredEdges,
-  storeReferredEdges,
-} from '../edge/referred-edges.ts'
 
 export interface EdgeAccess {
   readonly url: URL
@@ -51,7 +45,7 @@ export interface EdgeDirectory {
 
 export function edgeDirectory(edges: Edges): EdgeDirectory {
   const { network, storage } = edges.client
-  let keeping: Promise<unknown> = Promise.resolve()
+  let storing: Promise<unknown> = Promise.resolve()
   const known = new WeakMap<Edge, EdgeAccess>()
   const accessTo = (edge: Edge): EdgeAccess => {
     const access = known.get(edge) ?? edgeAccess(edge, edges)
@@ -59,7 +53,7 @@ export function edgeDirectory(edges: Edges): EdgeDirectory {
     return access
   }
   const isSecure = () => edges.current.url.protocol === 'https:'
-  const info = () => edges.current.ask().catch(() => undefined) // Callers have defaults, and the next one asks again.
+  const info = () => edges.current.fetchInfo().catch(() => undefined) // Callers have defaults, and the next one asks again.
   return {
     get named() {
       return edges.named.map(accessTo)
@@ -87,7 +81,7 @@ export function edgeDirectory(edges: Edges): EdgeDirectory {
     learn: (referred) => {
       // The edge of a stranger would let in everyone whom a closed edge refuses.
       if (!mayUseLearntEdges(edges.client) || edges.named.some(({ info }) => info?.isClosed)) return
-      keeping = keeping.then(() => storeReferredEdges(storage, network, referred))
+      storing = storing.then(() => storeReferredEdges(storage, network, referred))
       learnEdges(edges, rankReferredEdges(referred, network))
     },
   }
@@ -112,7 +106,7 @@ function edgeAccess(edge: Edge, edges: Edges): EdgeAccess {
         isAnswered = response.status < 500
         return response
       } finally {
-        if (!isAnswered && !init?.signal?.aborted) edges.heard(edge, 'refused')
+        if (!isAnswered && !init?.signal?.aborted) edges.socketEvent(edge, 'refused')
       }
     },
     createSocket: (options) => new FeatureSocket(edges, edge, options),

@@ -10,7 +10,7 @@ import type { FeatureSocket, FeatureSocketOptions } from '../edge/feature-socket
 import type { Extensions } from '../extensions.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { Storage } from '../identity/storage.ts'
-import type { Carry, Circuit } from '../link/circuit.ts'
+import type { Circuit, Forward } from '../link/circuit.ts'
 import type { Handling } from '../link/peer-link.ts'
 import type { ActiveRoom } from '../room/active-room.ts'
 import type { SelectiveRoom, SelectiveRoomOptions } from '../room/selective-room.ts'
@@ -38,7 +38,7 @@ export interface FeatureHost {
    * Calls the handler when a tab connects or disconnects, and at once for each tab that is connected already. A tab that shares no room
    * with the application counts as connected while the link to it is direct.
    */
-  onPeer(handler: (tab: Endpoint, isConnected: boolean) => void): void
+  onPeer(handler: (endpoint: Endpoint, isConnected: boolean) => void): void
   /**
    * Sends bytes to the same feature of a connected peer: to one tab, or to the peer's latest tab.
    * Resolves when the tab has them. Rejects with `queue-full` if too many messages wait for the peer.
@@ -138,21 +138,21 @@ export interface LinkControl {
   readonly isEdgeClosed: boolean
   readonly all: readonly LinkView[]
   /** Returns the link to a tab, or to the peer's latest tab. */
-  of(tab: Endpoint | PeerId): LinkView | undefined
+  of(endpoint: Endpoint | PeerId): LinkView | undefined
   /** Calls the handler when a link has changed its path, or has ended. */
-  onChange(handler: (tab: Endpoint) => void): void
+  onChange(handler: (endpoint: Endpoint) => void): void
   /** Makes a direct connection to a tab that a room or a circuit reaches. */
-  connect(tab: Endpoint): void
+  connect(endpoint: Endpoint): void
   /** Lets the application exchange messages with the tab, as if they had met in a room. */
-  meet(tab: Endpoint): void
+  reveal(endpoint: Endpoint): void
   /** Replaces the browser's WebRTC. Call it before the client has any link. */
   connectWith(connector: Connector): Promise<void>
   /** Ends the link, unless the application has met the tab. */
-  close(tab: Endpoint): void
+  close(endpoint: Endpoint): void
   /** Sets the number of direct connections above which those that only features want are declined. */
   limit(connections: number): Promise<void>
   /** Makes a link through another peer. Returns undefined if the tab is blocked, or has a path already. */
-  openCircuit(tab: Endpoint, carry: Carry): Pick<Circuit, 'receive' | 'close'> | undefined
+  openCircuit(endpoint: Endpoint, forward: Forward): Pick<Circuit, 'receive' | 'close'> | undefined
   readonly activity: LinkActivity
   /** Resolves to what an `RTCPeerConnection` needs, with credentials that are good now. */
   rtcConfiguration(): Promise<RTCConfiguration>
@@ -177,7 +177,7 @@ export interface LinkActivity {
 }
 
 export interface LinkView {
-  readonly tab: Endpoint
+  readonly endpoint: Endpoint
   readonly isReachable: boolean
   /** True if a direct connection exists or is being made. */
   readonly isConnecting: boolean

@@ -62,7 +62,7 @@ class EarlyMessages {
     this.#held.delete(from)
     clearTimeout(held.timer)
     for (const [bytes, via, handling] of held.messages)
-      if (from.isMet) this.#client.receive(from, bytes, via, handling)
+      if (from.isVisible) this.#client.receive(from, bytes, via, handling)
       else reject(this.#client, { handling }, 'unwanted')
   }
 
@@ -72,7 +72,7 @@ class EarlyMessages {
 }
 
 interface Feature {
-  readonly peerHandlers: ((tab: Endpoint, isConnected: boolean) => void)[]
+  readonly peerHandlers: ((endpoint: Endpoint, isConnected: boolean) => void)[]
   readonly messageHandlers: ((from: Endpoint, bytes: Uint8Array) => void)[]
   readStatus: () => unknown
   right?: 'mail' | 'dht'
@@ -89,13 +89,13 @@ export function hostOf(waypost: object, feature: string): FeatureHost {
 /** For features that do not care which tab of a peer is connected. Calls the handler for the first tab and after the last. */
 export function perPeer(
   handler: (peer: PeerId, isConnected: boolean) => void,
-): (tab: Endpoint, isConnected: boolean) => void {
-  const tabs = new Map<PeerId, number>()
+): (endpoint: Endpoint, isConnected: boolean) => void {
+  const endpoints = new Map<PeerId, number>()
   return ({ id }, isConnected) => {
-    const before = tabs.get(id) ?? 0
+    const before = endpoints.get(id) ?? 0
     const now = before + (isConnected ? 1 : -1)
-    if (now === 0) tabs.delete(id)
-    else tabs.set(id, now)
+    if (now === 0) endpoints.delete(id)
+    else endpoints.set(id, now)
     if (before === 0 || now === 0) handler(id, isConnected)
   }
 }
@@ -109,7 +109,7 @@ class FeatureRegistry implements ClientFeatures {
   readonly #hosts = new Map<string, FeatureHost>()
   readonly #features = new Map<string, Feature>()
   readonly #connected = new Set<PeerLink>()
-  readonly #linkHandlers: ((tab: Endpoint) => void)[] = []
+  readonly #linkHandlers: ((endpoint: Endpoint) => void)[] = []
   readonly #memberHandlers: (() => void)[] = []
   readonly #closeHandlers: (() => Promise<unknown>)[] = []
   readonly #closing = new AbortController()
@@ -199,7 +199,7 @@ class FeatureRegistry implements ClientFeatures {
     const link = links.all.get(connectionId)
     const access = link?.featureAccess
     // No room states the rights of a tab that only a circuit has reached, or that the application met with a key of its own.
-    const isAllowed = access ? !lacks({ access }, DENIED[right]) : link?.isMet || !links.hasSeenRights
+    const isAllowed = access ? !lacks({ access }, DENIED[right]) : link?.isVisible || !links.hasSeenRights
     if (!isAllowed) this.#client.dropped('not-allowed')
     return isAllowed
   }
@@ -227,7 +227,7 @@ class FeatureRegistry implements ClientFeatures {
 
   /** Tells all features if a tab connected or disconnected. */
   linkChanged(link: PeerLink): void {
-    if (link.isMet) this.#early.release(link)
+    if (link.isVisible) this.#early.release(link)
     for (const handler of this.#linkHandlers) handler(link)
     const isConnected = isForFeatures(link) && !link.isClosed
     if (this.#connected.has(link) === isConnected) return
@@ -290,8 +290,8 @@ function roomControl(client: WaypostClient, onMembersChange: RoomControl['onMemb
 }
 
 /** Features use only direct paths to a tab that the application has not met, so that they cost the edge nothing. */
-function isForFeatures({ isReachable, isMet, via }: PeerLink): boolean {
-  return isReachable && (isMet || via === 'direct')
+function isForFeatures({ isReachable, isVisible, via }: PeerLink): boolean {
+  return isReachable && (isVisible || via === 'direct')
 }
 
 function restrictedIdentity({ id, bytes, session, connectionId, key }: Identity): FeatureHost['self'] {

@@ -33,29 +33,29 @@ export function linkControl(
     get all() {
       return [...links.all.values()].map((link) => viewOf(link, client))
     },
-    of: (tab) => {
-      const link = typeof tab === 'string' ? links.of(tab) : find(tab)
+    of: (endpoint) => {
+      const link = typeof endpoint === 'string' ? links.of(endpoint) : find(endpoint)
       return link && viewOf(link, client)
     },
     onChange,
-    connect: (tab) => find(tab)?.connect(),
-    meet: (tab) => find(tab) && links.meet(tab),
+    connect: (endpoint) => find(endpoint)?.connect(),
+    reveal: (endpoint) => find(endpoint) && links.reveal(endpoint),
     connectWith: (connector) => connectWith(client, connector),
-    close: (tab) => {
-      const link = find(tab)
-      if (link !== undefined && !link.isMet) links.end(link)
+    close: (endpoint) => {
+      const link = find(endpoint)
+      if (link !== undefined && !link.isVisible) links.end(link)
     },
     limit: async (connections) => {
       const direct = await links.loadDirect()
       if (direct !== undefined) direct.featureLinksMax = connections
     },
-    openCircuit: (tab, carry) => {
+    openCircuit: (endpoint, forward) => {
       // A carrier can forge signals and drop records, so it must not get between peers that have a path.
-      const known = links.all.get(tab.connectionId)
-      const isTaken = known !== undefined && (known.id !== tab.id || known.via !== undefined)
-      if (isTaken || links.blocked.has(tab.id) || tab.connectionId === parts.identity.connectionId)
+      const known = links.all.get(endpoint.connectionId)
+      const isTaken = known !== undefined && (known.id !== endpoint.id || known.via !== undefined)
+      if (isTaken || links.blocked.has(endpoint.id) || endpoint.connectionId === parts.identity.connectionId)
         return undefined
-      return new Circuit(tab, carry, parts, links)
+      return new Circuit(endpoint, forward, parts, links)
     },
     get activity() {
       return {
@@ -91,12 +91,12 @@ function viewOf(link: PeerLink, { links, rooms, connections, streams }: WaypostC
     (each) => keepingLinks.has(each) && each.machine.roster.of(connectionId),
   )
   return {
-    tab: link,
+    endpoint: link,
     isReachable,
     isConnecting,
     roundTripMs,
     heardAtMs: links.direct?.heardAtMs(link),
-    isUsed: link.isMet || isInRoom || isPersistent || (streams?.count(link) ?? 0) > 0,
+    isUsed: link.isVisible || isInRoom || isPersistent || (streams?.count(link) ?? 0) > 0,
   }
 }
 

@@ -63,11 +63,11 @@ export interface Row {
 
 /** Closing waits for commits, releases all locks and closes the database. */
 export async function encryptedStorage(
-  keeping: StorageCrypto,
+  cryptography: StorageCrypto,
   storageKey: Uint8Array,
   database: Database,
 ): Promise<Storage & { close(): Promise<void> }> {
-  const encryption = await entryEncryption(keeping, storageKey)
+  const encryption = await entryEncryption(cryptography, storageKey)
   const closing = new AbortController()
   const locks = new Set<() => void>()
   /** Commits take effect in the order they are called, and each read sees the commits before it. */
@@ -100,7 +100,10 @@ export async function encryptedStorage(
     list: (folder, range) => read(() => readFolder(database, encryption, folder, range)),
     commit: async (changes) => void (await commit(changes)),
     fence: async (name, onLost) => {
-      const fence = { name: await encryption.placeOf(name), token: toBase64url(keeping.suite.random(16)) }
+      const fence = {
+        name: await encryption.placeOf(name),
+        token: toBase64url(cryptography.suite.random(16)),
+      }
       await write(async () => fence, database.raise.bind(database))
       return async (changes) => {
         if (await commit(changes, fence)) return

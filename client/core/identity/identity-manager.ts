@@ -96,19 +96,19 @@ export async function openPersistentIdentity(
   chosen: IdentityChoice,
 ): Promise<OpenIdentity & { readonly suite: Suite }> {
   const { name, passphrase, directory } = checkChosen('connect: identity', chosen)
-  const { device, keeping } = await deviceFor(directory)
-  const { suite } = keeping
+  const { device, cryptography } = await deviceFor(directory)
+  const { suite } = cryptography
   const database = await device.open(name)
   try {
     if ((await database.identity()) === undefined)
-      await add(device, database, keeping, name, newSecrets(suite.random), passphrase)
+      await add(device, database, cryptography, name, newSecrets(suite.random), passphrase)
     const stored = await database.identity()
-    const secrets = await secretsOf(device, keeping, name, stored, passphrase)
+    const secrets = await secretsOf(device, cryptography, name, stored, passphrase)
     const identity = {
       ...(await withSession(suite, await identityFromRoot(suite, secrets.root))),
       featureKey: await suite.hash.hmac(secrets.root, FEATURE_KEY_LABEL),
     }
-    const storage = await encryptedStorage(keeping, secrets.store, database)
+    const storage = await encryptedStorage(cryptography, secrets.store, database)
     wipe(secrets)
     return { suite, identity, storage, passes: new PassStore(storage), release: storage.close }
   } catch (problem) {
@@ -142,9 +142,9 @@ async function exportBackup(
   checkName('export: name', name)
   checkPassphrase('export: passphrase', passphrase)
   const unlock = takeOption('export', 'unlock', options)
-  const { device, keeping } = await deviceFor(directory)
-  const secrets = await secretsOf(device, keeping, name, await read(device, name), unlock)
-  const text = await makeBackup(keeping, secrets.root, passphrase)
+  const { device, cryptography } = await deviceFor(directory)
+  const secrets = await secretsOf(device, cryptography, name, await read(device, name), unlock)
+  const text = await makeBackup(cryptography, secrets.root, passphrase)
   wipe(secrets)
   return text
 }
@@ -166,16 +166,16 @@ async function importBackup(
   checkBackup('import: backup', backup)
   checkPassphrase('import: passphrase', passphrase)
   const lock = takeOption('import', 'lock', options)
-  const { device, keeping } = await deviceFor(directory)
+  const { device, cryptography } = await deviceFor(directory)
   const taken = () =>
     new WaypostError('identity-taken', `there is already an identity '${name}' ${device.where}`)
   if ((await read(device, name)) !== undefined) throw taken()
-  const root = await openBackup(keeping, backup, passphrase)
+  const root = await openBackup(cryptography, backup, passphrase)
   if (typeof root === 'string') throw new WaypostError(...BACKUP_CODES[root])
-  const secrets = newSecrets(keeping.suite.random, root)
+  const secrets = newSecrets(cryptography.suite.random, root)
   const database = await device.open(name)
   try {
-    const id = await add(device, database, keeping, name, secrets, lock)
+    const id = await add(device, database, cryptography, name, secrets, lock)
     if (id === undefined) throw taken()
     return peerIdText(id)
   } finally {
@@ -192,7 +192,9 @@ async function forget(directory: string | undefined, name: string): Promise<void
   await device.erase(name)
 }
 
-async function deviceFor(directory: string | undefined): Promise<{ device: Device; keeping: StorageCrypto }> {
+async function deviceFor(
+  directory: string | undefined,
+): Promise<{ device: Device; cryptography: StorageCrypto }> {
   checkDirectory('identities', directory)
   const subtle = (globalThis.crypto as Crypto | undefined)?.subtle as unknown as Subtle | undefined
   if (subtle === undefined)
@@ -205,7 +207,7 @@ async function deviceFor(directory: string | undefined): Promise<{ device: Devic
     throw new TypeError('identities: a browser has no directories; leave out the directory')
   const device = isBrowser ? browserDevice : nodeDevice(subtle, directory)
   if (device === undefined) throw new WaypostError('unsupported', 'identities need IndexedDB or Node')
-  return { device, keeping: { subtle, suite: await openSuite() } }
+  return { device, cryptography: { subtle, suite: await openSuite() } }
 }
 
 /** Returns undefined if there is no identity of this name. */
@@ -223,20 +225,20 @@ async function read(device: Device, name: string): Promise<StoredIdentity | 'dam
 async function add(
   device: Device,
   database: Database,
-  keeping: StorageCrypto,
+  cryptography: StorageCrypto,
   name: string,
   secrets: Secrets,
   passphrase: string | undefined,
 ): Promise<Uint8Array | undefined> {
-  const { id } = await identityFromRoot(keeping.suite, secrets.root)
+  const { id } = await identityFromRoot(cryptography.suite, secrets.root)
   const algorithm = { name: 'AES-GCM', length: 256 }
   // WebCrypto returns one key for a symmetric algorithm. The type knows only pairs.
-  const key: SubtleKey = await keeping.subtle.generateKey(algorithm, device.extractable, [
+  const key: SubtleKey = await cryptography.subtle.generateKey(algorithm, device.extractable, [
     'encrypt',
     'decrypt',
   ])
   const locked = passphrase !== undefined
-  const sealed = await sealSecrets(keeping, key, { name, id, locked }, secrets, passphrase)
+  const sealed = await sealSecrets(cryptography, key, { name, id, locked }, secrets, passphrase)
   return (await database.add({ id, locked, sealed, key })) ? id : undefined
 }
 
@@ -248,20 +250,20 @@ const OPEN_CODES: Readonly<Record<OpenProblem, readonly [ErrorCode, string]>> = 
 
 async function secretsOf(
   device: Device,
-  keeping: StorageCrypto,
+  cryptography: StorageCrypto,
   name: string,
   stored: StoredIdentity | 'damaged' | undefined,
   passphrase: string | undefined,
 ): Promise<Secrets> {
   if (stored === undefined || stored === 'damaged') throw notFound(device, name, stored)
   const { id, locked, sealed, key } = stored
-  const secrets = await openSecrets(keeping, key, { name, id, locked }, sealed, passphrase)
+  const secrets = await openSecrets(cryptography, key, { name, id, locked }, sealed, passphrase)
   if (typeof secrets === 'string') {
     const [code, why] = OPEN_CODES[secrets]
     const more = !locked && secrets === 'wrong-passphrase' ? '; it has none' : ''
     throw new WaypostError(code, `the identity '${name}' ${device.where} ${why}${more}`)
   }
-  const opened = await identityFromRoot(keeping.suite, secrets.root)
+  const opened = await identityFromRoot(cryptography.suite, secrets.root)
   if (!equalBytes(opened.id, id)) throw notFound(device, name, 'damaged')
   return secrets
 }

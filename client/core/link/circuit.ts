@@ -12,7 +12,7 @@ import type { PeerLink } from './peer-link.ts'
 import { type Relay, RelayPath } from './relay-path.ts'
 
 /** Brings bytes to the other end, which gives them to its circuit. It may lose them. */
-export type Carry = (as: 'relay' | 'signal', bytes: Uint8Array) => void
+export type Forward = (as: 'relay' | 'signal', bytes: Uint8Array) => void
 
 export class Circuit implements Relay {
   readonly name = 'waypost/circuit'
@@ -21,13 +21,13 @@ export class Circuit implements Relay {
   /** A circuit grants no rights. */
   readonly machine = { roster: { access: new Map() } }
   readonly #links: Links
-  readonly #carry: Carry
+  readonly #forward: Forward
   readonly #path: RelayPath
   readonly #link: PeerLink
 
   constructor(
     { id, connectionId }: Endpoint,
-    carry: Carry,
+    forward: Forward,
     { network, identity }: ClientParts,
     links: Links,
   ) {
@@ -44,7 +44,7 @@ export class Circuit implements Relay {
     }
     this.network = network
     this.#links = links
-    this.#carry = carry
+    this.#forward = forward
     this.#path = new RelayPath(this, { address: 0, session: identity.session }, member)
     const isUnverified = links.all.get(connectionId)?.isUnverified ?? true
     this.#link = links.arrived(this, member, false)
@@ -56,7 +56,7 @@ export class Circuit implements Relay {
   }
 
   dispatch(input: RoomClientInput): void {
-    if (input.kind === 'relay' || input.kind === 'signal') this.#carry(input.kind, input.payload)
+    if (input.kind === 'relay' || input.kind === 'signal') this.#forward(input.kind, input.payload)
   }
 
   receive(as: 'relay' | 'signal', bytes: Uint8Array): void {

@@ -1,6 +1,7 @@
 // Does the cryptography that the key exchange machine asks for, and keeps the sessions that come of it. The machine decides what
 // happens next.
 
+import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { FULL, take } from '../../../protocol/core/base/token-bucket.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -65,7 +66,7 @@ export class HandshakeTasks {
   begin(effect: Begin, path: Path): void {
     const task = this.#begin(effect, path).catch(() => undefined) // The machine hears of it below, and tries again later.
     this.#tasks.set(effect.task, task)
-    void task.then((begun) => begun ?? this.#tell(effect.task, { kind: 'impossible' }))
+    void task.then((begun) => begun ?? this.#report(effect.task, { kind: 'impossible' }))
   }
 
   /** Messages are received one after the other. Two that come at once would both be answered. */
@@ -75,7 +76,7 @@ export class HandshakeTasks {
     const copy = bytes.slice() // The bytes may be a view of a buffer that is used again.
     const received = begun.then(async (task) => {
       if (task !== undefined && this.#tasks.has(id))
-        this.#tell(id, await task.receive(copy).catch((): TaskResult => ({ kind: 'impossible' })))
+        this.#report(id, await task.receive(copy).catch((): TaskResult => ({ kind: 'impossible' })))
       return task
     })
     this.#tasks.set(id, received)
@@ -99,7 +100,7 @@ export class HandshakeTasks {
   }
 
   /** Results of a task that was ended are ignored, and its session is erased. */
-  #tell(id: number, result: TaskResult): void {
+  #report(id: number, result: TaskResult): void {
     if (this.#tasks.has(id)) this.#done(id, result)
     else if (result.kind === 'established') this.retire(id)
   }
@@ -111,7 +112,7 @@ export class HandshakeTasks {
       return effect.as === 'dial' ? this.#dial(task, path) : this.#answer(task, path)
     const keys = await this.#sessions.get(effect.session)?.later()
     if (effect.as === 'accept') return keys?.accept(path)
-    return keys?.join(path, (bytes) => this.#tell(task, { kind: 'send', bytes }))
+    return keys?.join(path, (bytes) => this.#report(task, { kind: 'send', bytes }))
   }
 
   async #dial(id: number, path: Path): Promise<Task> {
@@ -119,7 +120,7 @@ export class HandshakeTasks {
     const hello = path.sentHello
     const binding = path.binding('initiator')
     const initiator = await Initiator.start(suite, { identity, peer, binding, hello })
-    this.#tell(id, { kind: 'send', bytes: initiator.m1, isSent: hello !== undefined })
+    this.#report(id, { kind: 'send', bytes: initiator.m1, isSent: hello !== undefined })
     return {
       receive: async (bytes) => {
         const answer = await initiator.receive(bytes)
@@ -170,15 +171,15 @@ export class HandshakeTasks {
   }
 }
 
-const OF_ALL = { perSecond: HANDSHAKES_PER_SECOND, burst: HANDSHAKES_BURST }
-const OF_ONE = { perSecond: HANDSHAKES_OF_PEER_PER_SECOND, burst: HANDSHAKES_OF_PEER_BURST }
+const TOTAL_RATE = { perSecond: HANDSHAKES_PER_SECOND, burst: HANDSHAKES_BURST }
+const PEER_RATE = { perSecond: HANDSHAKES_OF_PEER_PER_SECOND, burst: HANDSHAKES_OF_PEER_BURST }
 /** Peers whose handshakes are remembered: more than are answered in the time that a peer needs to save up its burst. */
 const PEERS_MAX = 256
 
 /** Limits how many handshakes are answered: of all peers, and of each. So one peer cannot use up the answers for the others. */
 export class HandshakeLimit {
   readonly #nowMs: () => number
-  readonly #paidUntilMs = new Map<string, number>()
+  readonly #paidUntilMs = new BoundedMap<string, number>(PEERS_MAX)
   #allPaidUntilMs = FULL
 
   constructor(nowMs: () => number) {
@@ -188,14 +189,11 @@ export class HandshakeLimit {
   /** Counts a handshake of a peer. Returns false if it must not be answered. */
   admits(peer: string): boolean {
     const nowMs = this.#nowMs()
-    const one = take(this.#paidUntilMs.get(peer) ?? FULL, OF_ONE, 1, nowMs)
-    const all = take(this.#allPaidUntilMs, OF_ALL, 1, nowMs)
+    const one = take(this.#paidUntilMs.get(peer) ?? FULL, PEER_RATE, 1, nowMs)
+    const all = take(this.#allPaidUntilMs, TOTAL_RATE, 1, nowMs)
     if (!one.ok || !all.ok) return false
     this.#allPaidUntilMs = all.paidUntilMs
-    this.#paidUntilMs.delete(peer)
     this.#paidUntilMs.set(peer, one.paidUntilMs)
-    const [oldest] = this.#paidUntilMs.keys()
-    if (oldest !== undefined && this.#paidUntilMs.size > PEERS_MAX) this.#paidUntilMs.delete(oldest)
     return true
   }
 }

@@ -147,7 +147,7 @@ export interface Handling {
 export const UNACKNOWLEDGED: Handling = { accept() {}, refuse() {}, finish() {} }
 
 export interface PeerLinkOptions {
-  readonly tab: Endpoint
+  readonly endpoint: Endpoint
   /** True on exactly one side. It decides whose handshake and whose offer goes on if both start at once. */
   readonly isFirst: boolean
   readonly counts: DeliveryCounts
@@ -181,7 +181,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   readonly id: PeerId
   readonly connectionId: string
   /** True once the application is in a room with the tab. Otherwise only features use the link. */
-  isMet = false
+  isVisible = false
   /** Counts while the tab is in no room of the application. */
   #accessOutside: Endpoint['access']
   /** The rights with which the tab left its last room of any kind. */
@@ -206,8 +206,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   datagramAtMs = 0
 
   constructor(options: PeerLinkOptions, listener: LinkListener) {
-    this.id = options.tab.id
-    this.connectionId = options.tab.connectionId
+    this.id = options.endpoint.id
+    this.connectionId = options.endpoint.connectionId
     this.#options = options
     this.#listener = listener
     this.#link = new LinkMachine(newEpoch(), { needsVerdicts: true, resumeAt: options.resumeAt })
@@ -362,7 +362,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       ...link.directQuality,
       waitingMessages: link.waitingMessages,
       unacknowledgedBytes: link.flyingBytes,
-      isOfFeature: !this.isMet,
+      isOfFeature: !this.isVisible,
     }
   }
 

@@ -65,7 +65,7 @@ interface PathState {
   attached: { readonly session: LiveSession; readonly number: number } | undefined
   open: boolean
   /** Channels on which a record of the current session came. */
-  readonly heard: Set<ChannelName>
+  readonly receivedOn: Set<ChannelName>
   /** The path had another session before. Records of that one may still be in the buffer of a channel. */
   inherited: boolean
   readonly writers: Map<ChannelName, RecordWriter>
@@ -106,7 +106,7 @@ export class SecureLink {
 
   addPath(path: Path): void {
     const id = ++this.#lastPath
-    const parts = { heard: new Set<ChannelName>(), writers: new Map<ChannelName, RecordWriter>() }
+    const parts = { receivedOn: new Set<ChannelName>(), writers: new Map<ChannelName, RecordWriter>() }
     this.#paths.set(path, { id, path, attached: undefined, open: false, inherited: false, ...parts })
     this.#runner.dispatch({ kind: 'pathUp', path: id, via: path.via })
   }
@@ -176,7 +176,7 @@ export class SecureLink {
         const session = this.#tasks.session(effect.session)
         if (state === undefined || session === undefined) return
         state.attached = { session, number: effect.number }
-        return state.heard.clear()
+        return state.receivedOn.clear()
       }
       case 'open':
         return state && this.#open(state, effect.first)
@@ -285,7 +285,7 @@ export class SecureLink {
       if (state.attached !== attached) return this.#listener.dropped('stale')
       if (opened.kind === 'opened') return this.#opened(state, channel, attached.session, opened)
       this.#listener.dropped(opened.reason)
-      const isLeftOver = state.inherited && !state.heard.has(channel)
+      const isLeftOver = state.inherited && !state.receivedOn.has(channel)
       if (from.ordered && !isLeftOver) this.#runner.dispatch({ kind: 'broken', path: state.id })
     })
   }
@@ -316,8 +316,8 @@ export class SecureLink {
   }
 
   #opened(state: PathState, channel: ChannelName, session: LiveSession, { type, body }: OpenedRecord): void {
-    const isFirst = state.heard.size === 0
-    state.heard.add(channel)
+    const isFirst = state.receivedOn.size === 0
+    state.receivedOn.add(channel)
     if (isFirst) this.#runner.dispatch({ kind: 'heard', session: session.id, path: state.id })
     if (type !== 'data') {
       const copy = body.slice()

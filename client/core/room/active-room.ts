@@ -13,6 +13,7 @@ import type { RoomStatus } from '../base/types.ts'
 import { roomErrorOf } from '../edge/socket-error.ts'
 import type { BroadcastOwner } from './broadcasts.ts'
 import { RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
 
 export interface RoomOwner extends BroadcastOwner {
   readonly streams: { closeRoom(room: string): Promise<void> } | undefined
@@ -40,7 +41,7 @@ export interface RoomObserver {
 }
 
 /** How long last messages may take after we left: as long as a handshake over a slow relay. */
-const FAREWELL_MS = 1_000
+const FLUSH_TIMEOUT_MS = 1_000
 
 export class ActiveRoom {
   readonly name: string
@@ -112,7 +113,7 @@ export class ActiveRoom {
   show(view: RoomObserver): void {
     this.#view = view
     for (const member of this.members) {
-      this.#owner.links.meet(member)
+      this.#owner.links.reveal(member)
       view.arrived(member)
     }
     if (this.state === 'joined' || this.state === 'reconnecting') view.stateChanged(this.state)
@@ -168,13 +169,8 @@ export class ActiveRoom {
   }
 
   async #leave(sending?: Promise<unknown>): Promise<void> {
-    let timer: ReturnType<typeof setTimeout> | undefined
-    const timeout = new Promise<void>((resolve) => {
-      timer = setTimeout(resolve, FAREWELL_MS)
-    })
     const streams = this.#view && this.#owner.streams?.closeRoom(this.name)
-    await Promise.race([Promise.all([sending, streams]), timeout])
-    clearTimeout(timer)
+    await withDeadline(Promise.all([sending, streams]), FLUSH_TIMEOUT_MS, () => {})
     this.connection.dispatch({ kind: 'leave' })
   }
 
@@ -223,7 +219,7 @@ export class ActiveRoom {
         this.#view?.reachChanged(member)
       },
       broadcastReported: (report) => this.#view?.delivery.report(report),
-      heard: (as, from, payload) => {
+      received: (as, from, payload) => {
         const { connectionId } = from
         if (as === 'relay') return links.all.get(connectionId)?.relayed(this.connection, payload)
         if (as === 'signal') return links.all.get(connectionId)?.signalled(payload)

@@ -32,7 +32,7 @@ import type { BroadcastOwner } from './broadcasts.ts'
 import { type RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
 
 type Timer = ReturnType<typeof setTimeout>
-type Heard = Parameters<RoomListener['heard']>
+type Frame = Parameters<RoomListener['received']>
 
 interface ProtectedRoom {
   readonly password: unknown
@@ -52,7 +52,7 @@ interface PasswordCheck {
   nextAnswerAtMs: number
   retry?: Timer
   /** Frames that came before the proof was verified. */
-  readonly held: Heard[]
+  readonly held: Frame[]
   heldBytes: number
 }
 
@@ -155,13 +155,13 @@ class PasswordFilter implements RoomListener {
     this.#listener.broadcastReported?.(report)
   }
 
-  heard(...[as, from, payload]: Heard): void {
+  received(...[as, from, payload]: Frame): void {
     const check = this.#checks.get(from)
     if (check === undefined) return this.dropped('unknown-peer')
     const signal = as === 'signal' ? payload[0] : undefined
     if (signal === PASSWORD_SIGNAL.challenge) return this.#receiveChallenge(check, payload.slice(1))
     if (signal === PASSWORD_SIGNAL.proof) return void this.#verify(check, payload.slice(1))
-    if (this.proven.has(from)) return this.#listener.heard(as, from, payload)
+    if (this.proven.has(from)) return this.#listener.received(as, from, payload)
     check.heldBytes += payload.length + LINK_OVERHEAD_BYTES
     if (check.state === 'different' || check.heldBytes > UNPROVEN_BYTES_MAX) this.dropped('not-a-member')
     else check.held.push([as, from, payload.slice()])
@@ -271,6 +271,6 @@ class PasswordFilter implements RoomListener {
     if (link !== undefined && link.id !== member.id) return this.dropped('wrong-peer')
     this.proven.add(member)
     this.#listener.arrived(member)
-    for (const frame of held.splice(0)) this.#listener.heard(...frame)
+    for (const frame of held.splice(0)) this.#listener.received(...frame)
   }
 }

@@ -30,7 +30,7 @@ export interface RoomListener {
   returned(member: KnownMember): void
   reachChanged(member: KnownMember): void
   broadcastReported?(report: BroadcastReport): void
-  heard(as: 'relay' | 'signal' | 'broadcast', from: KnownMember, payload: Uint8Array): void
+  received(as: 'relay' | 'signal' | 'broadcast', from: KnownMember, payload: Uint8Array): void
   dropped(reason: DropReason): void
   /** With what went wrong before it, if anything did. */
   ended(reason: EndReason, cause: unknown, edge: URL): void
@@ -56,7 +56,7 @@ export class RoomConnection implements Relay {
   readonly #options: RoomConnectionOptions
   /** A password filter replaces it before the start. */
   listener: RoomListener
-  readonly #host: MachineRunner<RoomClientInput, RoomClientEffect>
+  readonly #runner: MachineRunner<RoomClientInput, RoomClientEffect>
   readonly #socket: EdgeSocket
   /** Undefined once the links have had the chance to use it. */
   #hello: Hello | undefined
@@ -83,7 +83,7 @@ export class RoomConnection implements Relay {
       firstJoinWithinMs,
       dropsLostMembers,
     })
-    this.#host = new MachineRunner(this.machine, (effect) => this.#perform(effect))
+    this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
   }
 
   /** Returns undefined if the member cannot be reached through this room now. */
@@ -128,7 +128,7 @@ export class RoomConnection implements Relay {
   }
 
   dispatch(input: RoomClientInput): void {
-    this.#host.dispatch(input)
+    this.#runner.dispatch(input)
     if (COLLECTED.has(input.kind)) this.#collect()
   }
 
@@ -147,7 +147,7 @@ export class RoomConnection implements Relay {
     this.#isCollecting = true
     void Promise.allSettled(this.#sealing).then(() => {
       this.#isCollecting = false
-      this.#host.dispatch({ kind: 'endOfTurn' })
+      this.#runner.dispatch({ kind: 'endOfTurn' })
     })
   }
 
@@ -178,14 +178,14 @@ export class RoomConnection implements Relay {
       case 'missedVisitor':
         return this.listener.broadcastReported?.(effect)
       case 'heard':
-        return this.listener.heard(effect.as, effect.from, effect.payload)
+        return this.listener.received(effect.as, effect.from, effect.payload)
       case 'drop':
         return this.listener.dropped(effect.reason)
       case 'blocked':
         this.#socket.cause = blockedError(effect.retryAfterMs)
         return
       case 'ended':
-        this.#host.stop()
+        this.#runner.stop()
         this.#socket.stop()
         this.#forgetHello()
         return this.listener.ended(effect.reason, this.problem, this.edge)

@@ -6,24 +6,8 @@ import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import type { BroadcastReport } from '../../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { type InboxEffect, type InboxInput, RoomInbox } from '../../../protocol/core/room/delivery/inbox.ts'
-import {
-  encodeRepair,
-  isRepairRequest,
-  isStatus,
-  type RepairRequest,
-  type Status,
-  type StreamStatus,
-} from '../../../protocol/core/room/delivery/messages.ts'
-import {
-  type FirstNumbers,
-  type LinkMessage,
-  type LinkOutcome,
-  type OutboxEffect,
-  type OutboxInput,
-  RoomOutbox,
-  type SendOutcome,
-  UNCONFIRMED_MAX,
-} from '../../../protocol/core/room/delivery/outbox.ts'
+import { encodeRepair, isRepairRequest, isStatus, type RepairRequest, type Status, type StreamStatus } from '../../../protocol/core/room/delivery/messages.ts'
+import { type FirstNumbers, type LinkMessage, type LinkOutcome, type OutboxEffect, type OutboxInput, RoomOutbox, type SendOutcome, UNCONFIRMED_MAX } from '../../../protocol/core/room/delivery/outbox.ts'
 import type { Reach } from '../../../protocol/core/room/membership/machine.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import type { Via } from '../api.ts'
@@ -35,6 +19,7 @@ import { decodeMessage, type ReceivedMessage } from '../channels/messages.ts'
 import { type LinkSendOptions, UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { BroadcastOwner, Broadcasts } from './broadcasts.ts'
 import type { RoomConnection } from './room-connection.ts'
+import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 
 /** Rooms whose message numbers we remember after leaving them. */
 const FORMER_ROOMS_MAX = 16
@@ -70,7 +55,9 @@ interface RoomNumbers {
 
 /** Members may not notice that we left and joined again, so the numbers in both directions continue where they were. */
 export class FormerRooms {
-  readonly #rooms = new Map<string, RoomNumbers>()
+  readonly #rooms = new BoundedMap<string, RoomNumbers>(FORMER_ROOMS_MAX, ({ counts }) => {
+    this.#floor = Math.max(this.#floor, ...counts)
+  })
   /** At least the highest number in any room that is forgotten. */
   #floor = 0
 
@@ -85,11 +72,6 @@ export class FormerRooms {
 
   keep(room: string, numbers: RoomNumbers): void {
     this.#rooms.set(room, numbers)
-    for (const [oldest, { counts }] of this.#rooms) {
-      if (this.#rooms.size <= FORMER_ROOMS_MAX) return
-      this.#rooms.delete(oldest)
-      this.#floor = Math.max(this.#floor, ...counts)
-    }
   }
 }
 
@@ -123,12 +105,12 @@ export class RoomDelivery {
 
   // ---- members and the edge --------------------------------------------------------------------------------------------
 
-  added(tab: KnownMember): void {
-    const member = tab.connectionId
-    this.#members.set(member, tab)
+  added(endpoint: KnownMember): void {
+    const member = endpoint.connectionId
+    this.#members.set(member, endpoint)
     void this.#broadcasts?.then((broadcasts) => broadcasts?.arrived(member))
     this.#outbox.dispatch({ kind: 'added', member })
-    if (tab.joinedWhileOffline) this.#inbox.dispatch({ kind: 'joinedWhileOffline', member })
+    if (endpoint.joinedWhileOffline) this.#inbox.dispatch({ kind: 'joinedWhileOffline', member })
   }
 
   /** We send the member nothing more. */
@@ -312,10 +294,10 @@ export class RoomDelivery {
   // ---- receiving -----------------------------------------------------------------------------------------------------
 
   receive(message: ReceivedMessage): void {
-    const { tab, position, size, handling } = message
+    const { endpoint, position, size, handling } = message
     if (position === undefined) return this.#listener.deliver(message)
     const frameBytes = handling === UNACKNOWLEDGED ? size : undefined
-    this.#inbox.dispatch({ kind: 'message', member: tab.connectionId, position, message, frameBytes })
+    this.#inbox.dispatch({ kind: 'message', member: endpoint.connectionId, position, message, frameBytes })
   }
 
   receiveRepair(from: Endpoint, value: unknown): void {
@@ -344,11 +326,11 @@ export class RoomDelivery {
       void this.openBroadcasts().then((broadcasts) => broadcasts?.receive(member, payload))
   }
 
-  #decode(tab: Endpoint, bytes: Uint8Array): ReceivedMessage | undefined {
+  #decode(endpoint: Endpoint, bytes: Uint8Array): ReceivedMessage | undefined {
     const message = decodeMessage(
-      tab,
+      endpoint,
       bytes,
-      this.#client.links.all.get(tab.connectionId)?.via ?? 'relay',
+      this.#client.links.all.get(endpoint.connectionId)?.via ?? 'relay',
       UNACKNOWLEDGED,
     )
     return message?.room === this.#connection.name ? message : void this.#client.dropped('malformed')

@@ -51,13 +51,13 @@ class RoomPeer<Presence extends object> implements Peer<Presence> {
   readonly #links: Links
   readonly #access: Endpoint['access']
 
-  constructor(tab: Endpoint, state: PeerState, presence: Partial<Presence>, links: Links) {
-    Object.assign(this, contactOf(tab))
-    this.connectionId = tab.connectionId
+  constructor(endpoint: Endpoint, state: PeerState, presence: Partial<Presence>, links: Links) {
+    Object.assign(this, contactOf(endpoint))
+    this.connectionId = endpoint.connectionId
     this.state = state
     this.presence = presence
     this.#links = links
-    this.#access = tab.access
+    this.#access = endpoint.access
   }
 
   /** True if the tab's user or rights have changed since the peer was made. */
@@ -105,11 +105,11 @@ export interface RoomClient extends DeliveryClient {
   /** The last version that a presence of this client had. It also grows across joins, because members may remember an earlier one. */
   presenceVersion: number
   loadFeatures(): Promise<ClientFeatures | undefined>
-  openStream(tab: Endpoint): Promise<PeerStream>
+  openStream(endpoint: Endpoint): Promise<PeerStream>
 }
 
 interface Member<Presence extends object> {
-  readonly tab: KnownMember
+  readonly endpoint: KnownMember
   peer: RoomPeer<Presence>
   heardAtMs: number
 }
@@ -155,7 +155,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   #version = 0
   /** Undefined until the room has been large. */
   #roster: Promise<RosterPresence | undefined> | undefined
-  #isExcluded: (tab: Endpoint) => boolean = () => false
+  #isExcluded: (endpoint: Endpoint) => boolean = () => false
   #hasMissedVisitor = false
   #state: RoomState | 'joining' = 'joining'
 
@@ -211,42 +211,47 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
 
   // ---- what the room's connection reports ------------------------------------------------------------------------------
 
-  arrived(tab: KnownMember): void {
+  arrived(endpoint: KnownMember): void {
     const { links } = this.#client
-    const member = tab.connectionId
+    const member = endpoint.connectionId
     // A lying edge can give a tab the session of another peer's link.
-    if (this.#state === 'closed' || this.#isHidden(tab) || links.all.get(member)?.id !== tab.id) return
-    this.#members.set(member, { tab, peer: new RoomPeer(tab, 'connected', {}, links), heardAtMs: 0 })
-    this.delivery.added(tab)
-    this.#dispatch({ kind: 'arrived', member, reach: reachOf(tab) })
+    if (this.#state === 'closed' || this.#isHidden(endpoint) || links.all.get(member)?.id !== endpoint.id)
+      return
+    this.#members.set(member, {
+      endpoint,
+      peer: new RoomPeer(endpoint, 'connected', {}, links),
+      heardAtMs: 0,
+    })
+    this.delivery.added(endpoint)
+    this.#dispatch({ kind: 'arrived', member, reach: reachOf(endpoint) })
     this.linkChanged(member)
-    this.#readRoster(tab)
+    this.#readRoster(endpoint)
     this.#client.features?.membersChanged()
   }
 
-  departed(tab: KnownMember, departure: Departure): void {
-    if (!this.#isMember(tab.connectionId)) return
-    this.delivery.removed(tab.connectionId, departure === 'left')
-    this.#channels.tabLeft(tab)
-    this.#dispatch({ kind: 'departed', member: tab.connectionId, hasLeft: departure === 'left' })
+  departed(endpoint: KnownMember, departure: Departure): void {
+    if (!this.#isMember(endpoint.connectionId)) return
+    this.delivery.removed(endpoint.connectionId, departure === 'left')
+    this.#channels.endpointLeft(endpoint)
+    this.#dispatch({ kind: 'departed', member: endpoint.connectionId, hasLeft: departure === 'left' })
     this.#client.features?.membersChanged()
   }
 
-  reachChanged(tab: KnownMember): void {
-    const reach = reachOf(tab)
-    this.delivery.reachChanged(tab.connectionId, reach)
-    this.#dispatch({ kind: 'reachChanged', member: tab.connectionId, reach })
+  reachChanged(endpoint: KnownMember): void {
+    const reach = reachOf(endpoint)
+    this.delivery.reachChanged(endpoint.connectionId, reach)
+    this.#dispatch({ kind: 'reachChanged', member: endpoint.connectionId, reach })
   }
 
-  returned(tab: KnownMember): void {
-    this.reachChanged(tab)
-    this.delivery.returned(tab.connectionId)
+  returned(endpoint: KnownMember): void {
+    this.reachChanged(endpoint)
+    this.delivery.returned(endpoint.connectionId)
   }
 
-  described(tab: KnownMember): void {
-    if (this.#members.get(tab.connectionId)?.peer.isOutdated(tab))
-      this.#dispatch({ kind: 'accessChanged', member: tab.connectionId })
-    this.#readRoster(tab)
+  described(endpoint: KnownMember): void {
+    if (this.#members.get(endpoint.connectionId)?.peer.isOutdated(endpoint))
+      this.#dispatch({ kind: 'accessChanged', member: endpoint.connectionId })
+    this.#readRoster(endpoint)
   }
 
   /** Tells the roster whether a direct link keeps this member in the room. */
@@ -268,7 +273,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       this.#dispatch({ kind: state === 'joined' ? 'entered' : 'interrupted' })
     }
     if (isFirst) return
-    if (state === 'reconnecting') for (const tab of this.everyone) this.reachChanged(tab)
+    if (state === 'reconnecting') for (const endpoint of this.everyone) this.reachChanged(endpoint)
     if (state === this.#state) this.#listeners.emit('state', state, error)
   }
 
@@ -285,13 +290,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     if (effect.kind === 'publishPresence') return void this.#publish()
     const member = this.#members.get(effect.member)
     if (member === undefined) return // A listener has closed the room.
-    const { tab } = member
+    const { endpoint } = member
     switch (effect.kind) {
       case 'listed':
       case 'join':
       case 'update': {
-        const presence = lacks(tab, DENIED.presence) ? {} : effect.presence
-        member.peer = new RoomPeer(tab, effect.state, presence, this.#client.links)
+        const presence = lacks(endpoint, DENIED.presence) ? {} : effect.presence
+        member.peer = new RoomPeer(endpoint, effect.state, presence, this.#client.links)
         this.#listed.add(member)
         this.#peers = undefined
         return void (effect.kind !== 'listed' && this.#listeners.emit(effect.kind, member.peer))
@@ -301,13 +306,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         this.#peers = undefined
         return void this.#listeners.emit('leave', member.peer)
       case 'silenced':
-        return this.delivery.forget(effect.member, this.#isHidden(tab))
+        return this.delivery.forget(effect.member, this.#isHidden(endpoint))
       case 'forgotten':
         return void this.#members.delete(effect.member)
       case 'evict':
         return this.#active.connection.dispatch({ kind: 'forget', connectionId: effect.member })
       case 'sendPresence':
-        return this.#sendPresence(tab, effect.as)
+        return this.#sendPresence(endpoint, effect.as)
     }
   }
 
@@ -322,22 +327,23 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       return void (this.#state !== 'closed' && this.#listeners.emit('missed', undefined))
     }
     const member = this.#members.get(connectionId)
-    if (member !== undefined && !lacks(member.tab, DENIED.send)) this.#listeners.emit('missed', member.peer)
+    if (member !== undefined && !lacks(member.endpoint, DENIED.send))
+      this.#listeners.emit('missed', member.peer)
   }
 
   /** Hides the tabs that the application has blocked or a feature has excluded, and shows the others again. */
   refilter(isExcluded = this.#isExcluded): void {
     this.#isExcluded = isExcluded
-    for (const tab of this.#active.members) {
-      if (this.#isHidden(tab)) {
-        this.departed(tab, 'revoked')
-        this.linkChanged(tab.connectionId)
-      } else if (!this.#isMember(tab.connectionId)) this.arrived(tab)
+    for (const endpoint of this.#active.members) {
+      if (this.#isHidden(endpoint)) {
+        this.departed(endpoint, 'revoked')
+        this.linkChanged(endpoint.connectionId)
+      } else if (!this.#isMember(endpoint.connectionId)) this.arrived(endpoint)
     }
   }
 
-  #isHidden(tab: Endpoint): boolean {
-    return this.#client.links.blocked.has(tab.id) || this.#isExcluded(tab)
+  #isHidden(endpoint: Endpoint): boolean {
+    return this.#client.links.blocked.has(endpoint.id) || this.#isExcluded(endpoint)
   }
 
   // ---- presence ------------------------------------------------------------------------------------------------------
@@ -365,7 +371,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     message.handling.finish()
     this.#dispatch({
       kind: 'presence',
-      member: message.tab.connectionId,
+      member: message.endpoint.connectionId,
       version,
       presence,
       isQuestion: isQuestion === true,
@@ -373,9 +379,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   /** Reads what a member has published in the roster. The first byte is for `PASSWORD_MARK`. */
-  #readRoster(tab: KnownMember): void {
-    if (tab.metadata.length <= 1 || !this.#isMember(tab.connectionId)) return
-    void this.#openRoster().then((roster) => roster?.receive(tab, tab.metadata.subarray(1)))
+  #readRoster(endpoint: KnownMember): void {
+    if (endpoint.metadata.length <= 1 || !this.#isMember(endpoint.connectionId)) return
+    void this.#openRoster().then((roster) => roster?.receive(endpoint, endpoint.metadata.subarray(1)))
   }
 
   async #publish(): Promise<void> {
@@ -397,7 +403,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     const [channel] = message.values
     const isPresence = channel === ''
     this.#admit({
-      from: message.tab,
+      from: message.endpoint,
       bytes: message.size,
       // Replies and our own channels do not wait, because a newcomer in a large room needs them to publish its presence.
       followsJoin:
@@ -435,9 +441,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
 
   #admitContent(from: Endpoint, receive: (peer: Peer<Presence>) => void, refuse: Arrival['refuse']): void {
     const proceed = () => {
-      const { tab, peer } = this.#members.get(from.connectionId) as Member<Presence>
-      if (lacks(tab, DENIED.send)) refuse('not-allowed')
-      else if (this.#isMember(tab.connectionId)) receive(peer)
+      const { endpoint, peer } = this.#members.get(from.connectionId) as Member<Presence>
+      if (lacks(endpoint, DENIED.send)) refuse('not-allowed')
+      else if (this.#isMember(endpoint.connectionId)) receive(peer)
       else refuse('not-in-room')
     }
     this.#admit({ from, bytes: 0, followsJoin: true, proceed, refuse })
@@ -453,25 +459,25 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     if (state === undefined) this.#active.connection.dispatch({ kind: 'suspected' })
     if (state === undefined || (state === 'arriving' && arrival.followsJoin))
       this.#dispatch({ kind: 'hold', member, message: arrival, bytes: arrival.bytes })
-    else if (this.#members.get(member)?.tab.id === id) arrival.proceed()
+    else if (this.#members.get(member)?.endpoint.id === id) arrival.proceed()
     else arrival.refuse('not-in-room')
   }
 
   #deliver(message: ReceivedMessage): void {
-    const member = this.#members.get(message.tab.connectionId)
+    const member = this.#members.get(message.endpoint.connectionId)
     if (member === undefined) return reject(this, message, 'not-in-room')
-    if (this.#isHidden(member.tab)) return reject(this, message, 'unwanted')
+    if (this.#isHidden(member.endpoint)) return reject(this, message, 'unwanted')
     // A member without the right may still answer requests, and ask for the key of presence.
     const [channel] = message.values
-    if (lacks(member.tab, DENIED.send) && typeof channel === 'string' && !isReservedChannel(channel))
+    if (lacks(member.endpoint, DENIED.send) && typeof channel === 'string' && !isReservedChannel(channel))
       return reject(this, message, 'not-allowed')
     member.heardAtMs = nowMs()
     this.#channels.receive({ ...message, from: member.peer })
   }
 
-  overflowed({ tab, position }: ReceivedMessage): void {
+  overflowed({ endpoint, position }: ReceivedMessage): void {
     // The sender of a room-wide message does not learn about one member's rejection, so the member's application has to.
-    if (position?.length === 3) this.#missed(tab.connectionId)
+    if (position?.length === 3) this.#missed(endpoint.connectionId)
   }
 
   // ---- sending -------------------------------------------------------------------------------------------------------
@@ -489,15 +495,15 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     const { links } = this.#client
     links.messageAtMs = nowMs()
     if (options.reliable === false) {
-      const tabs = to === undefined ? this.everyone : this.#tabsOf(to)
-      for (const { connectionId } of tabs) this.#sendDatagram(connectionId, bytes)
-      return links.all.get(tabs[0]?.connectionId ?? '')?.via ?? 'relay'
+      const endpoints = to === undefined ? this.everyone : this.#endpointsOf(to)
+      for (const { connectionId } of endpoints) this.#sendDatagram(connectionId, bytes)
+      return links.all.get(endpoints[0]?.connectionId ?? '')?.via ?? 'relay'
     }
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
     if (to === undefined) return this.delivery.sendAll(bytes, limits)
     const method = options.isUnordered ? 'sendUnordered' : 'sendTo'
     // A peer's id can name several tabs. All get the message, and the first to confirm it is enough.
-    const sending = this.#tabsOf(to).map(({ connectionId }) =>
+    const sending = this.#endpointsOf(to).map(({ connectionId }) =>
       this.delivery[method](connectionId, bytes, limits),
     )
     return Promise.any(sending).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
@@ -509,12 +515,14 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     link?.sendDatagram(bytes)
   }
 
-  openStream(tab: Endpoint): Promise<PeerStream> {
-    return this.#client.openStream(tab)
+  openStream(endpoint: Endpoint): Promise<PeerStream> {
+    return this.#client.openStream(endpoint)
   }
 
   get everyone(): readonly KnownMember[] {
-    return [...this.#members.values()].map(({ tab }) => tab).filter((tab) => this.#isMember(tab.connectionId))
+    return [...this.#members.values()]
+      .map(({ endpoint }) => endpoint)
+      .filter((endpoint) => this.#isMember(endpoint.connectionId))
   }
 
   audience(): readonly Endpoint[] {
@@ -530,18 +538,18 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   /** Of a peer's tabs, returns the reachable one that we heard from last. */
-  tabOf(to: To): Endpoint {
-    const rank = (tab: KnownMember) =>
-      reachOf(tab) === 'none' ? -1 : (this.#members.get(tab.connectionId)?.heardAtMs ?? 0)
-    return this.#tabsOf(to).reduce((best, tab) => (rank(tab) > rank(best) ? tab : best))
+  endpointOf(to: To): Endpoint {
+    const rank = (endpoint: KnownMember) =>
+      reachOf(endpoint) === 'none' ? -1 : (this.#members.get(endpoint.connectionId)?.heardAtMs ?? 0)
+    return this.#endpointsOf(to).reduce((best, endpoint) => (rank(endpoint) > rank(best) ? endpoint : best))
   }
 
-  #tabsOf(to: To): readonly KnownMember[] {
+  #endpointsOf(to: To): readonly KnownMember[] {
     if (this.#state === 'closed') throw this.#closedError()
     const { id, connectionId } = (typeof to === 'string' ? { id: to } : to) as Partial<Endpoint>
     const member = this.#members.get(connectionId ?? '')
-    if (member !== undefined && this.#isMember(member.tab.connectionId)) return [member.tab]
-    const found = connectionId === undefined ? this.everyone.filter((tab) => tab.id === id) : []
+    if (member !== undefined && this.#isMember(member.endpoint.connectionId)) return [member.endpoint]
+    const found = connectionId === undefined ? this.everyone.filter((endpoint) => endpoint.id === id) : []
     if (found.length > 0) return found
     if (typeof id !== 'string') throw new TypeError('`to` must be a peer or the id of a peer')
     throw new WaypostError('peer-unreachable', `the peer ${id} is not in the room '${this.room}'`)

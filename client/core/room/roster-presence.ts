@@ -27,11 +27,11 @@ const KEY_RETRY_MS = 5_000
 export interface RosterPresenceOwner {
   /** True for one member of the room. */
   readonly isFirst: boolean
-  isMember(tab: Endpoint): boolean
-  askForKey(tab: Endpoint, id: string): Promise<unknown>
+  isMember(endpoint: Endpoint): boolean
+  askForKey(endpoint: Endpoint, id: string): Promise<unknown>
   publish(sealed: Uint8Array): void
   /** A member's presence, decrypted. */
-  received(tab: Endpoint, presence: Uint8Array): void
+  received(endpoint: Endpoint, presence: Uint8Array): void
 }
 
 interface RoomKey {
@@ -41,7 +41,7 @@ interface RoomKey {
 }
 
 interface SealedPresence {
-  readonly tab: Endpoint
+  readonly endpoint: Endpoint
   readonly sealed: Uint8Array
 }
 
@@ -94,24 +94,24 @@ export class RosterPresence {
   }
 
   /** Reads a member's presence from the roster, as soon as there is a key for it. */
-  async receive(tab: Endpoint, sealed: Uint8Array): Promise<void> {
-    this.#unanswered.delete(tab.connectionId)
-    this.#unread.delete(tab.connectionId)
+  async receive(endpoint: Endpoint, sealed: Uint8Array): Promise<void> {
+    this.#unanswered.delete(endpoint.connectionId)
+    this.#unread.delete(endpoint.connectionId)
     if (sealed.length < SEALED_AT || this.#isClosed) return
     const id = keyIdOf(sealed)
     const key = this.#keys.get(id)
-    if (key !== undefined) return this.#open(key, { tab, sealed })
-    this.#unread.set(tab.connectionId, { tab, sealed })
+    if (key !== undefined) return this.#open(key, { endpoint, sealed })
+    this.#unread.set(endpoint.connectionId, { endpoint, sealed })
     if (this.#asked.has(id)) return
     this.#asked.add(id)
-    const answer = await this.#owner.askForKey(tab, id).catch(() => undefined) // We ask again below.
+    const answer = await this.#owner.askForKey(endpoint, id).catch(() => undefined) // We ask again below.
     this.#asked.delete(id)
     const isKey = answer instanceof Uint8Array && answer.length === SIZES.aeadKey
     if (isKey && (await this.#learn(answer)) === id) return
-    const unread = this.#unread.get(tab.connectionId)
+    const unread = this.#unread.get(endpoint.connectionId)
     if (unread !== undefined && keyIdOf(unread.sealed) === id) {
-      this.#unread.delete(tab.connectionId)
-      this.#unanswered.set(tab.connectionId, unread)
+      this.#unread.delete(endpoint.connectionId)
+      this.#unanswered.set(endpoint.connectionId, unread)
       if (!this.#isClosed) this.#retry ??= setTimeout(() => this.#askAgain(), KEY_RETRY_MS)
     }
     await this.#askNext(id)
@@ -121,13 +121,14 @@ export class RosterPresence {
     this.#retry = undefined
     const unanswered = [...this.#unanswered.values()]
     this.#unanswered.clear()
-    for (const { tab, sealed } of unanswered) if (this.#owner.isMember(tab)) void this.receive(tab, sealed)
+    for (const { endpoint, sealed } of unanswered)
+      if (this.#owner.isMember(endpoint)) void this.receive(endpoint, sealed)
   }
 
   /** The member did not answer. Others may have the same key. */
   async #askNext(id: string): Promise<void> {
     const next = [...this.#unread.values()].find(({ sealed }) => keyIdOf(sealed) === id)
-    if (next !== undefined) await this.receive(next.tab, next.sealed)
+    if (next !== undefined) await this.receive(next.endpoint, next.sealed)
     else if (this.#presence !== undefined) await this.publish(this.#presence)
   }
 
@@ -144,7 +145,7 @@ export class RosterPresence {
     const unread = [...this.#unread.values(), ...this.#unanswered.values()].filter(
       ({ sealed }) => keyIdOf(sealed) === id,
     )
-    await Promise.all(unread.map(({ tab, sealed }) => this.receive(tab, sealed)))
+    await Promise.all(unread.map(({ endpoint, sealed }) => this.receive(endpoint, sealed)))
     return id
   }
 
@@ -156,10 +157,10 @@ export class RosterPresence {
     if (presence === this.#presence) this.#owner.publish(concat([id, nonce, sealed]))
   }
 
-  async #open({ aead }: RoomKey, { tab, sealed }: SealedPresence): Promise<void> {
+  async #open({ aead }: RoomKey, { endpoint, sealed }: SealedPresence): Promise<void> {
     const nonce = sealed.slice(KEY_ID_BYTES, SEALED_AT)
-    const presence = await aead.open(nonce, addressOf(tab), sealed.slice(SEALED_AT))
-    if (presence !== undefined) this.#owner.received(tab, presence)
+    const presence = await aead.open(nonce, addressOf(endpoint), sealed.slice(SEALED_AT))
+    if (presence !== undefined) this.#owner.received(endpoint, presence)
   }
 }
 
@@ -184,11 +185,11 @@ export function openRosterPresence<From extends Contact>(
     isMember: ({ connectionId }) => connection.machine.roster.of(connectionId) !== undefined,
     askForKey: (to, id) => keys.request(id, { to, timeoutMs: KEY_ANSWER_MS }),
     publish: (sealed) => connection.dispatch({ kind: 'describe', metadata: concat([mark, sealed]) }),
-    received: (tab, bytes) => {
-      if (connection.machine.roster.of(tab.connectionId) === undefined) return
+    received: (endpoint, bytes) => {
+      if (connection.machine.roster.of(endpoint.connectionId) === undefined) return
       const values = ['', ...tryDecodeCbor(bytes).slice(0, 2)]
       room.receive({
-        tab,
+        endpoint,
         room: room.room,
         values,
         position: undefined,

@@ -31,7 +31,7 @@ export class LinkStreams {
   readonly #peer: PeerId
   readonly #listener: StreamsListener
   readonly #machine: StreamsMachine
-  readonly #host: MachineRunner<StreamsInput, StreamsEffect>
+  readonly #runner: MachineRunner<StreamsInput, StreamsEffect>
   readonly #open = new Map<number, PeerStream>()
   readonly #port: StreamPort
   #isClosing = false
@@ -41,9 +41,9 @@ export class LinkStreams {
     this.#peer = peer
     this.#listener = listener
     this.#machine = new StreamsMachine({ instance: newInstance(), even })
-    this.#host = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
+    this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     this.#port = {
-      dispatch: (input) => this.#host.dispatch(input),
+      dispatch: (input) => this.#runner.dispatch(input),
       turn: listener.turn,
       isFull: (stream) => this.#machine.isFull(stream),
       isReachable: listener.isReachable,
@@ -67,16 +67,16 @@ export class LinkStreams {
       })
     }
     const stream = this.#keep(id, label)
-    this.#host.dispatch({ kind: 'open', stream: id, label })
+    this.#runner.dispatch({ kind: 'open', stream: id, label })
     return stream
   }
 
   message(message: Uint8Array): void {
-    this.#host.dispatch({ kind: 'message', message })
+    this.#runner.dispatch({ kind: 'message', message })
   }
 
   abandoned(): void {
-    this.#host.dispatch({ kind: 'abandoned' })
+    this.#runner.dispatch({ kind: 'abandoned' })
   }
 
   /** Ends the streams of a room. Resolves when the peer knows this, and has our earlier confirmations. */
@@ -87,7 +87,7 @@ export class LinkStreams {
   }
 
   /** Ends all streams. Resolves when the peer knows this and has all earlier messages. */
-  async farewell(): Promise<void> {
+  async shutDown(): Promise<void> {
     this.#isClosing = true
     if (this.size > 0) this.abandoned()
     await this.#lastSending
@@ -96,7 +96,7 @@ export class LinkStreams {
   close(): void {
     this.#isClosing = true
     this.abandoned()
-    this.#host.stop()
+    this.#runner.stop()
   }
 
   #keep(id: number, label: string): PeerStream {
@@ -107,7 +107,7 @@ export class LinkStreams {
 
   #send(token: number, message: Uint8Array): void {
     this.#lastSending = this.#listener.send(message).then(
-      () => this.#host.dispatch({ kind: 'settled', token }),
+      () => this.#runner.dispatch({ kind: 'settled', token }),
       () => {}, // The link has given up, and `abandoned` fails all streams at once.
     )
   }

@@ -5,8 +5,8 @@ import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import type { TurnStatus } from '../base/types.ts'
 import { IceServers, type IceSource } from './ice-servers.ts'
+import { LocalNetwork } from './local-network.ts'
 import { Negotiation, type NegotiationLink } from './negotiation.ts'
-import { OwnNetwork } from './own-network.ts'
 import { BROWSER_CONNECTOR } from './webrtc-path.ts'
 
 export interface ConnectableLink extends NegotiationLink {
@@ -24,7 +24,7 @@ export interface DirectOptions extends IceSource {
 export class DirectConnections {
   readonly #options: DirectOptions
   readonly #servers: IceServers
-  readonly #network: OwnNetwork
+  readonly #network: LocalNetwork
   readonly #negotiations = new WeakMap<ConnectableLink, Negotiation>()
   /** Above this many connections, those that only features want are declined. */
   featureLinksMax = FEATURE_LINKS_MAX
@@ -33,12 +33,12 @@ export class DirectConnections {
   constructor(options: DirectOptions) {
     this.#options = options
     this.#servers = new IceServers(options)
-    this.#network = new OwnNetwork(options.edges, this.#servers)
+    this.#network = new LocalNetwork(options.edges, this.#servers)
   }
 
   /** `polite` is true on exactly one side. Of two offers that cross, the polite side gives up its own. */
   negotiate(link: ConnectableLink, polite: boolean): Negotiation {
-    if (this.#options.notDirect === undefined) void this.#servers.askEdge()
+    if (this.#options.notDirect === undefined) void this.#servers.requestEdgeInfo()
     const negotiation = new Negotiation(
       link,
       { polite, declineReason: () => this.#declineReason(link) },
@@ -74,12 +74,14 @@ export class DirectConnections {
    * Returns why the link gets no direct connection now, if that is so. The application's connections have a limit of their own, so that
    * features take none away.
    */
-  #declineReason({ id, isMet }: ConnectableLink): DeclineReason | undefined {
+  #declineReason({ id, isVisible }: ConnectableLink): DeclineReason | undefined {
     const { notDirect, links, blocked } = this.#options
     if (notDirect !== undefined) return notDirect
     if (blocked.has(id)) return 'too-many'
-    const connecting = [...links.values()].filter((other) => other.isConnecting && (other.isMet || !isMet))
-    return connecting.length >= (isMet ? this.connector.connectionsMax : this.featureLinksMax)
+    const connecting = [...links.values()].filter(
+      (other) => other.isConnecting && (other.isVisible || !isVisible),
+    )
+    return connecting.length >= (isVisible ? this.connector.connectionsMax : this.featureLinksMax)
       ? 'too-many'
       : undefined
   }

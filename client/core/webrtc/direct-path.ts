@@ -26,7 +26,7 @@ export interface DirectPath extends Path {
 }
 
 export interface DirectPathListener {
-  readonly tab: Endpoint
+  readonly endpoint: Endpoint
   /** For the negotiation machine. */
   input(input: NegotiationInput): void
   received(path: DirectPath, channel: ChannelName, bytes: Uint8Array): void

@@ -1,6 +1,8 @@
 // The ICE servers of a client's direct connections. The client requests TURN credentials from the edge with the first connection, and
 // renews them while it has connections. It does not request them if the edge has no TURN, or if the application has its own servers.
 
+import { backoffMs } from '../../../protocol/core/base/backoff.ts'
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import {
   DEFAULT_PATH_INFO,
   type IceServer,
@@ -24,7 +26,7 @@ const TURN_FAILED_RETRY_MAX_MS = 120_000
 export interface IceSource {
   readonly edges: Edges
   /** The application's servers. They replace those of the edge. */
-  readonly own: readonly IceServer[] | undefined
+  readonly custom: readonly IceServer[] | undefined
 }
 
 interface Held {
@@ -61,8 +63,8 @@ export class IceServers {
 
   /** The servers that are known now. */
   get now(): readonly IceServer[] {
-    const { own, edges } = this.#source
-    return own ?? (this.#good ? this.#held?.servers : undefined) ?? edges.current.info?.iceServers ?? []
+    const { custom, edges } = this.#source
+    return custom ?? (this.#good ? this.#held?.servers : undefined) ?? edges.current.info?.iceServers ?? []
   }
 
   /** Returns the servers for a link. Of the TURN servers it gets none if they cost too much, and only the chosen one if there is one. */
@@ -73,8 +75,8 @@ export class IceServers {
     return chosen === undefined ? this.now : [...stun, chosen.server]
   }
 
-  get isOwn(): boolean {
-    return this.#source.own !== undefined
+  get isCustom(): boolean {
+    return this.#source.custom !== undefined
   }
 
   get hasTurnForLinks(): boolean {
@@ -82,7 +84,7 @@ export class IceServers {
   }
 
   get prices(): PathInfo {
-    return (this.isOwn ? undefined : this.#source.edges.current.info?.paths) ?? DEFAULT_PATH_INFO
+    return (this.isCustom ? undefined : this.#source.edges.current.info?.paths) ?? DEFAULT_PATH_INFO
   }
 
   /** The servers that a pair can choose from. */
@@ -104,28 +106,23 @@ export class IceServers {
 
   /** When `now` is as good as it will be for the next connection; undefined: at once. Bounded: a connection without TURN may do. */
   ready(purpose: 'link' | 'call' = 'call'): Promise<void> | undefined {
-    const { own, edges } = this.#source
-    if (own !== undefined) return undefined
+    const { custom, edges } = this.#source
+    if (custom !== undefined) return undefined
     if (edges.current.info === undefined)
-      return this.#awaited(this.askEdge().then(() => edges.current.info && this.ready(purpose)))
+      return this.#awaited(this.requestEdgeInfo().then(() => edges.current.info && this.ready(purpose)))
     if (!(purpose === 'link' ? this.hasTurnForLinks : this.#wanted)) return undefined
     if (leaseClockMs() >= this.#askAtMs) this.#ask()
     return this.#good || this.#asking === undefined ? undefined : this.#awaited(this.#asking)
   }
 
   /** Asks the edge which servers it has. Called when a link is made, so that they are known when its direct connection is. */
-  async askEdge(): Promise<void> {
-    const { own, edges } = this.#source
-    if (own === undefined) await edges.current.ask().catch(() => {}) // Joining a room reports an edge that is down.
+  async requestEdgeInfo(): Promise<void> {
+    const { custom, edges } = this.#source
+    if (custom === undefined) await edges.current.fetchInfo().catch(() => {}) // Joining a room reports an edge that is down.
   }
 
-  async #awaited(answer: Promise<void>): Promise<void> {
-    let timer: ReturnType<typeof setTimeout> | undefined
-    const enough = new Promise<void>((resolve) => {
-      timer = setTimeout(resolve, TURN_AWAITED_MS)
-    })
-    await Promise.race([answer, enough])
-    clearTimeout(timer)
+  #awaited(answer: Promise<void>): Promise<void> {
+    return withDeadline(answer, TURN_AWAITED_MS, () => {})
   }
 
   /** Renews credentials until the returned function is called, and calls `renewed` each time. */
@@ -144,7 +141,7 @@ export class IceServers {
   }
 
   get #wanted(): boolean {
-    return this.#source.own === undefined && this.#source.edges.current.info?.turn === true
+    return this.#source.custom === undefined && this.#source.edges.current.info?.turn === true
   }
 
   get #good(): boolean {
@@ -194,8 +191,13 @@ export class IceServers {
       // Offline, silent, refused a pass, or no edge at all: asked again as for any other failure.
     }
     this.#failures++
-    const backoffMs = Math.min(TURN_FAILED_RETRY_MAX_MS, TURN_FAILED_RETRY_MS * 2 ** this.#failedInARow++)
-    this.#askAtMs = leaseClockMs() + Math.max(retryAfterMs, backoffMs * (0.5 + Math.random() / 2))
+    const delayMs = backoffMs(
+      this.#failedInARow++,
+      TURN_FAILED_RETRY_MS,
+      TURN_FAILED_RETRY_MAX_MS,
+      Math.random,
+    )
+    this.#askAtMs = leaseClockMs() + Math.max(retryAfterMs, delayMs)
     return 'failed'
   }
 

@@ -17,12 +17,12 @@ import type { DirectStatus, Endpoint } from '../base/types.ts'
 import type { SecureLink } from '../link/secure-link.ts'
 import type { Connector, DirectPath } from './direct-path.ts'
 import type { IceServers } from './ice-servers.ts'
-import type { OwnNetwork } from './own-network.ts'
+import type { LocalNetwork } from './local-network.ts'
 import { ProfileExchange } from './profile-exchange.ts'
 
 export interface NegotiationLink extends Endpoint {
   /** False if only features use the link. */
-  readonly isMet: boolean
+  readonly isVisible: boolean
   /** Takes the direct path while it is open, and what comes on it. */
   readonly secure: Pick<SecureLink, 'addPath' | 'removePath' | 'receive'>
   /** Sends a signal to the tab, through a room. */
@@ -38,7 +38,7 @@ export class Negotiation {
   readonly #servers: IceServers
   readonly #machine: NegotiationMachine
   readonly #runner: MachineRunner<NegotiationInput, NegotiationEffect>
-  readonly #network: OwnNetwork
+  readonly #network: LocalNetwork
   readonly #profiles: ProfileExchange
   readonly #connector: Connector
   #path: DirectPath | undefined
@@ -47,7 +47,7 @@ export class Negotiation {
     link: NegotiationLink,
     config: Omit<NegotiationConfig, 'random'>,
     servers: IceServers,
-    network: OwnNetwork,
+    network: LocalNetwork,
     connector: Connector,
   ) {
     this.#connector = connector
@@ -166,7 +166,7 @@ export class Negotiation {
   /** Features use only direct paths, so that they cost the edge nothing. */
   #prices() {
     const { centsMax, turnCents } = this.#servers.prices
-    const mayRelay = this.#link.isMet && RELAY_CENTS <= centsMax
+    const mayRelay = this.#link.isVisible && RELAY_CENTS <= centsMax
     return {
       webrtc: this.#path?.usesTurn ? turnCents : 0,
       relay: mayRelay ? RELAY_CENTS : Number.POSITIVE_INFINITY,
@@ -183,7 +183,7 @@ export class Negotiation {
   #create(connection: number): void {
     try {
       this.#path = this.#connector.create(connection, this.#servers, {
-        tab: this.#link,
+        endpoint: this.#link,
         input: (input) => this.#runner.dispatch(input),
         turnServer: () => this.#profiles.turnServer,
         usesTurn: () => this.#profiles.usesTurn(),

@@ -12,7 +12,7 @@ import {
   skipReason,
 } from '../../../protocol/core/webrtc/paths/profile.ts'
 import type { IceServers } from './ice-servers.ts'
-import type { OwnNetwork } from './own-network.ts'
+import type { LocalNetwork } from './local-network.ts'
 
 export interface ProfileListener {
   readonly connectionId: string
@@ -28,7 +28,7 @@ export interface ProfileListener {
 export class ProfileExchange {
   /** The host that both peers measured best. Undefined: each uses its nearest servers. */
   turnServer: string | undefined
-  readonly #network: OwnNetwork
+  readonly #network: LocalNetwork
   readonly #servers: IceServers
   readonly #listener: ProfileListener
   readonly #explores = Math.random() < EXPLORED_SHARE
@@ -41,7 +41,7 @@ export class ProfileExchange {
   #wasOpen = false
   #hasSent = false
 
-  constructor(network: OwnNetwork, servers: IceServers, listener: ProfileListener) {
+  constructor(network: LocalNetwork, servers: IceServers, listener: ProfileListener) {
     this.#network = network
     this.#servers = servers
     this.#listener = listener

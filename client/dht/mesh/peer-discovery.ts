@@ -69,8 +69,8 @@ export class PeerDiscovery implements HolderListener {
   linked(peer: PeerId, node: Uint8Array): void {
     const link = this.#host.links.of(this.#held.get(peer)?.endpoint ?? peer)
     if (link?.isConnecting === true) {
-      this.#held.set(peer, { endpoint: link.tab, isGreeted: true })
-      this.#holder?.hold(link.tab)
+      this.#held.set(peer, { endpoint: link.endpoint, isGreeted: true })
+      this.#holder?.hold(link.endpoint)
     }
     this.#runner.dispatch({ kind: 'linked', peer, node })
   }
@@ -121,14 +121,14 @@ export class PeerDiscovery implements HolderListener {
   }
 
   #connect(bits: Bits, peer: PeerId): void {
-    const endpoint = this.#rooms.get(bits)?.tabOf(peer)
+    const endpoint = this.#rooms.get(bits)?.endpointOf(peer)
     if (endpoint === undefined) return this.#runner.dispatch({ kind: 'failed', peer })
     this.#held.set(peer, { endpoint, isGreeted: false })
     this.#holder?.hold(endpoint, () => this.#rooms.get(bits)?.connect(endpoint))
   }
 
   #endpointsOf(peer: PeerId): readonly Endpoint[] {
-    return [...this.#rooms.values()].flatMap((room) => room.tabOf(peer) ?? [])
+    return [...this.#rooms.values()].flatMap((room) => room.endpointOf(peer) ?? [])
   }
 
   #presence(isKeeper: boolean): Uint8Array {
@@ -143,7 +143,7 @@ export class PeerDiscovery implements HolderListener {
       accept: (member) => this.#accept(bits, room, member),
       joined: () => this.#runner.dispatch({ kind: 'entered', room: bits }),
       memberLeft: ({ id }) => {
-        if (room.tabOf(id) === undefined) this.#runner.dispatch({ kind: 'gone', room: bits, peer: id })
+        if (room.endpointOf(id) === undefined) this.#runner.dispatch({ kind: 'gone', room: bits, peer: id })
       },
       closed: (reason) => {
         this.#rooms.delete(bits)

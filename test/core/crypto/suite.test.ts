@@ -1,5 +1,5 @@
 // The choice of implementations, and a comparison of each with the next, in Node.
-// test/core/crypto/crypto.edge.test.ts does the same in workerd, test/core/crypto.browser.test.ts in
+// test/core/crypto/crypto.edge.test.ts does the same in workerd, test/core/crypto/crypto.browser.test.ts in
 // Chromium.
 
 import { beforeAll, describe, expect, it } from 'vitest'

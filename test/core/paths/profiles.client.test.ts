@@ -9,17 +9,17 @@ import { encode, tryDecode } from '../../../protocol/core/wire/frames.ts'
 
 function answersOf(notDirect: 'relay-only' | undefined): unknown[] {
   const info = { iceServers: [], paths: { ...DEFAULT_PATH_INFO, site: 'ours' } }
-  const edges = { current: { info, ask: async () => info } } as unknown as Edges
+  const edges = { current: { info, fetchInfo: async () => info } } as unknown as Edges
   const direct = new DirectConnections({
     edges,
-    own: undefined,
+    custom: undefined,
     notDirect,
     links: new Map(),
     blocked: new Set(),
   })
   const answers: unknown[] = []
   const signal = (payload: Uint8Array) => void answers.push(tryDecode(payload) ?? decodeProfile(payload))
-  const negotiation = direct.negotiate({ isMet: true, signal } as ConnectableLink, true)
+  const negotiation = direct.negotiate({ isVisible: true, signal } as ConnectableLink, true)
   negotiation.signalled(encodeProfile({ nat: 'udp-blocked', site: 'theirs' }))
   negotiation.signalled(encode({ kind: 'offer', connection: 1, round: 1, sdp: 'm=application' }))
   negotiation.close()

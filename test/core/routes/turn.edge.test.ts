@@ -1,6 +1,6 @@
 // GET /v1/turn in workerd: which peers get credentials, whether coturn would accept them, and the
-// errors for wrong settings. test/core/turn-service.client.test.ts tests Cloudflare’s service, and
-// test/core/turn.browser.test.ts a real coturn.
+// errors for wrong settings. test/core/webrtc/turn-service.client.test.ts tests Cloudflare’s service, and
+// test/core/webrtc/turn.browser.test.ts a real coturn.
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'

@@ -1,0 +1,179 @@
+// Facts about the network of this client: the type of its NAT, its site and ticket from the edge, and the times of TURN servers.
+// All links of the client share it.
+
+import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
+import {
+  ATTEMPT_REPORTS_MAX,
+  PROBE_TIMEOUT_MS,
+  PROBE_VALID_MS,
+} from '../../../protocol/core/webrtc/paths/limits.ts'
+import {
+  type Candidate,
+  type Gathered,
+  type NatType,
+  natOf,
+} from '../../../protocol/core/webrtc/paths/nat.ts'
+import { attemptKind, type Profile } from '../../../protocol/core/webrtc/paths/profile.ts'
+import { nowMs } from '../base/clock.ts'
+import { fetchFromEdge } from '../edge/edge-fetch.ts'
+import { type EdgeInfo, requestEdgeInfo } from '../edge/edge-info.ts'
+import type { Edges } from '../edge/edges.ts'
+import type { IceServers } from './ice-servers.ts'
+
+// Measures STUN and TURN servers. Each probe is a connection without a peer, which only gathers candidates.
+
+/** Returns the servers that answer STUN over UDP, including TURN servers. */
+export function stunUrls(servers: readonly IceServer[]): string[] {
+  const found = new Set<string>()
+  for (const url of servers.flatMap(({ urls }) => urls)) {
+    const [, scheme, place, transport] = /^(stun|turn):([^?]+)(?:\?transport=(\w+))?$/.exec(url) ?? []
+    if (scheme !== undefined && place !== undefined && transport !== 'tcp')
+      found.add(`stun:${/:\d+$/.test(place) ? place : `${place}:3478`}`)
+  }
+  return [...found]
+}
+
+/** Asks STUN servers for our addresses. Rejects if the browser cannot create a connection. */
+export async function gather(servers: readonly IceServer[]): Promise<Gathered> {
+  // Many servers slow the browser down, and two are enough.
+  const urls = stunUrls(servers).slice(0, 3)
+  const candidates: Candidate[] = []
+  let errors = 0
+  const finished =
+    urls.length > 0 &&
+    (await probe({ iceServers: [{ urls }] }, (pc, done) => {
+      pc.onicecandidateerror = () => errors++
+      pc.onicecandidate = ({ candidate }) => {
+        if (candidate === null) return done()
+        const { type, address, port, foundation } = candidate
+        if (type && address && port) candidates.push({ type, address, port, foundation: foundation ?? '' })
+      }
+    })) !== undefined
+  return { candidates, finished, errors, servers: urls.length }
+}
+
+/** Resolves to the time that the server needs to allocate a port: two round trips over UDP. Undefined if it does not. */
+function timeTurnServer(server: IceServer): Promise<number | undefined> {
+  return probe({ iceServers: [server as RTCIceServer], iceTransportPolicy: 'relay' }, (pc, done) => {
+    pc.onicecandidate = ({ candidate }) => candidate?.type === 'relay' && done()
+  }).catch(() => undefined)
+}
+
+/** Resolves to the time until `watch` calls `done`, or to undefined after the timeout. */
+async function probe(
+  configuration: RTCConfiguration,
+  watch: (pc: RTCPeerConnection, done: () => void) => void,
+): Promise<number | undefined> {
+  const pc = new RTCPeerConnection(configuration)
+  const { promise, resolve } = Promise.withResolvers<number | undefined>()
+  let timer: ReturnType<typeof setTimeout> | undefined
+  try {
+    watch(pc, () => resolve(performance.now()))
+    pc.createDataChannel('probe')
+    await pc.setLocalDescription()
+    const startedAtMs = performance.now()
+    timer = setTimeout(resolve, PROBE_TIMEOUT_MS, undefined)
+    const doneAtMs = await promise
+    return doneAtMs && Math.round(doneAtMs - startedAtMs)
+  } finally {
+    clearTimeout(timer)
+    pc.close()
+  }
+}
+
+interface Measurement<Value> {
+  readonly atMs: number
+  readonly done: Promise<Value>
+}
+
+export class LocalNetwork {
+  /** The last result. Undefined before the first direct attempt. */
+  nat: NatType | undefined
+  readonly #edges: Edges
+  readonly #servers: IceServers
+  /** Undefined until the NAT of the current network is measured. */
+  #known: { readonly nat: NatType; readonly info: EdgeInfo | undefined } | undefined
+  #measurement: Measurement<void> | undefined
+  /** True if the network may have changed since the edge's first answer. */
+  #hasMoved = false
+  readonly #turnTimes = new Map<string, Measurement<number | undefined>>()
+  readonly #reported = new Set<string>()
+
+  constructor(edges: Edges, servers: IceServers) {
+    this.#edges = edges
+    this.#servers = servers
+  }
+
+  /** Empty if this client skips no attempt. */
+  get profile(): Profile {
+    if (!this.#maySkip) return {}
+    if (this.#known === undefined) return this.#hasMoved ? {} : { site: this.#edges.current.info?.paths.site }
+    const { nat, info } = this.#known
+    // Without UDP, the candidates do not show our address. Then the peer must not learn our provider.
+    return { nat, site: info?.paths.site, ticket: nat === 'udp-blocked' ? undefined : info?.attempts?.ticket }
+  }
+
+  get hopelessKinds(): readonly string[] {
+    return this.#known?.info?.attempts?.hopeless ?? []
+  }
+
+  /** Measures the NAT, unless that was done lately. Never rejects. */
+  measure(): Promise<void> {
+    if (isFresh(this.#measurement)) return this.#measurement.done
+    const done: Promise<void> = this.#probe().then((known) => {
+      if (this.#measurement?.done !== done) return // The network has changed meanwhile.
+      this.#known = known
+      this.nat = known.nat
+    })
+    this.#measurement = { atMs: nowMs(), done }
+    return done
+  }
+
+  /** The device may be in another network now. */
+  forget(): void {
+    this.#known = undefined
+    this.#measurement = undefined
+    this.#hasMoved = true
+    this.#turnTimes.clear()
+  }
+
+  timeTurn(host: string, server: IceServer): Promise<number | undefined> {
+    const last = this.#turnTimes.get(host)
+    const measurement = isFresh(last) ? last : { atMs: nowMs(), done: timeTurnServer(server) }
+    this.#turnTimes.set(host, measurement)
+    return measurement.done
+  }
+
+  /** Tells the edge how an attempt ended, if it can learn from that. */
+  report(peer: Profile, endpoint: string, opened: boolean): void {
+    const kind = attemptKind(this.profile, peer)
+    if (kind === undefined || this.#reported.has(kind) || this.#reported.size === ATTEMPT_REPORTS_MAX) return
+    this.#reported.add(kind)
+    const body = JSON.stringify({
+      nat: this.nat,
+      peer: { tab: endpoint, nat: peer.nat, ticket: peer.ticket },
+      opened,
+    })
+    const request = { method: 'POST', headers: { 'Content-Type': 'application/json' }, body }
+    fetchFromEdge(this.#edges.current, 'v1/attempts', { ...request, isBackground: true }).catch(() => {}) // Only the edge's statistics miss it.
+  }
+
+  /** With TURN, no attempt is hopeless. The application's own servers may include one. */
+  get #maySkip(): boolean {
+    return !this.#servers.isCustom && !this.#servers.hasTurnForLinks
+  }
+
+  async #probe() {
+    const edge = this.#edges.current
+    const isOutdated = this.#maySkip && (this.#hasMoved || this.nat !== undefined)
+    const [nat, info] = await Promise.all([
+      gather(this.#servers.forLinks()).then(natOf, () => 'unknown' as const),
+      isOutdated ? requestEdgeInfo(edge, edge.client.storage).catch(() => undefined) : edge.info,
+    ])
+    return { nat, info }
+  }
+}
+
+function isFresh<Value>(measurement: Measurement<Value> | undefined): measurement is Measurement<Value> {
+  return measurement !== undefined && nowMs() - measurement.atMs < PROBE_VALID_MS
+}

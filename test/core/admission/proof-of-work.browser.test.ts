@@ -1,0 +1,172 @@
+// Proof of work in real Chromium. It runs in a Worker while the page keeps painting, or in the page
+// if Workers are forbidden. It stops at once when it is aborted.
+
+// @module-tag slow
+
+import type { Page } from 'playwright-core'
+import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import type * as Solver from '../../../client/core/edge/proof-of-work.ts'
+import type * as Challenges from '../../../protocol/core/admission/challenge.ts'
+import { PROOF_OF_WORK_BITS } from '../../../protocol/core/admission/limits.ts'
+import { isValidProofOfWork } from '../../../protocol/core/admission/proof-of-work.ts'
+import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
+import { TestBrowser } from '../../support/browser.ts'
+import { pageScript } from '../../support/page-script.ts'
+
+declare global {
+  var proofs: Pick<typeof Solver, 'solveChallenge'> & Pick<typeof Challenges, 'readChallenge'>
+}
+
+interface Made {
+  readonly proofOfWork: number[]
+  readonly tookMs: number
+  readonly frames: number
+  /** The longest time without a painted frame. */
+  readonly longestMs: number
+}
+
+const hash = nativeHash(crypto.subtle as unknown as Subtle)
+const PLACE = Uint8Array.from({ length: 32 }, (_, i) => 255 - i)
+let browser: TestBrowser
+let script = ''
+let page: Page | undefined
+
+beforeAll(async () => {
+  // Minified, as it is published. The program of the Worker is the text of functions, and must
+  // survive that.
+  script = await pageScript(
+    'proofs of work',
+    `export { solveChallenge } from './client/core/edge/proof-of-work.ts'
+export { readChallenge } from './protocol/core/crypto/admission/challenge.ts'`,
+  )
+  browser = await TestBrowser.launch()
+})
+afterEach(async () => {
+  await page?.context().close()
+  page = undefined
+})
+afterAll(async () => {
+  await browser?.close()
+})
+
+function challengeOf(bits: number): number[] {
+  const bytes = crypto.getRandomValues(new Uint8Array(32))
+  bytes.set([1, bits, 16, 0], 4)
+  return [...bytes]
+}
+
+/** Opens a page with solveChallenge. Workers are allowed, forbidden by the policy of the page, or missing. */
+async function open(workers: 'allowed' | 'forbidden' | 'missing' = 'allowed'): Promise<Page> {
+  page = await browser.page()
+  await page.evaluate((how) => {
+    if (how === 'missing') Reflect.deleteProperty(globalThis, 'Worker')
+    if (how !== 'forbidden') return
+    const policy = document.createElement('meta')
+    policy.httpEquiv = 'Content-Security-Policy'
+    policy.content = "worker-src 'none'"
+    document.head.append(policy)
+  }, workers)
+  await page.evaluate(script)
+  return page
+}
+
+function make(page: Page, challenge: number[]): Promise<Made> {
+  return page.evaluate(makeInPage, { challenge, place: [...PLACE] })
+}
+
+/** Runs in the page. */
+async function makeInPage(task: { challenge: number[]; place: number[] }): Promise<Made> {
+  const challenge = proofs.readChallenge(Uint8Array.from(task.challenge))
+  if (challenge === undefined) throw new Error('no challenge')
+  let [frames, longestMs, lastMs, going] = [0, 0, performance.now(), true]
+  const painted = () => {
+    const nowMs = performance.now()
+    longestMs = Math.max(longestMs, nowMs - lastMs)
+    lastMs = nowMs
+    frames++
+    if (going) requestAnimationFrame(painted)
+  }
+  await new Promise(requestAnimationFrame)
+  lastMs = performance.now()
+  requestAnimationFrame(painted)
+  const beganMs = performance.now()
+  const proofOfWork = await proofs.solveChallenge(challenge, Uint8Array.from(task.place))
+  const tookMs = performance.now() - beganMs
+  going = false
+  longestMs = Math.max(longestMs, performance.now() - lastMs)
+  return { proofOfWork: [...proofOfWork], tookMs, frames, longestMs }
+}
+
+const isGood = (made: Made, challenge: number[], bits: number) =>
+  isValidProofOfWork(
+    hash,
+    { bytes: Uint8Array.from(challenge), bits, scope: 1, timeMs: 0 },
+    PLACE,
+    Uint8Array.from(made.proofOfWork),
+  )
+
+describe('proof of work of the default difficulty', () => {
+  it.each(['allowed', 'forbidden', 'missing'] as const)(
+    'proof of work: the page keeps painting meanwhile (Workers %s)',
+    async (workers) => {
+      const challenge = challengeOf(PROOF_OF_WORK_BITS)
+      const page = await open(workers)
+      const begun: string[] = []
+      page.on('worker', (worker) => begun.push(worker.url()))
+      const made = await make(page, challenge)
+      expect(await isGood(made, challenge, PROOF_OF_WORK_BITS)).toBe(true)
+      expect(begun.filter((url) => url.startsWith('blob:'))).toHaveLength(workers === 'allowed' ? 1 : 0)
+      // An idle page paints every 17 ms. On a busy machine some frames are late.
+      expect(made.longestMs).toBeLessThan(250)
+      expect(made.frames).toBeGreaterThan(made.tookMs / 100)
+      expect(made.tookMs).toBeLessThan(30_000)
+    },
+  )
+})
+
+describe('aborted proof of work', () => {
+  it.each(['allowed', 'forbidden'] as const)('abort: ends the work at once, Workers %s', async (workers) => {
+    const page = await open(workers)
+    let running = 0
+    page.on('worker', (worker) => {
+      running++
+      worker.once('close', () => running--)
+    })
+    // This difficulty would take minutes.
+    const answer = await page.evaluate(
+      async ({ challenge, place }) => {
+        const hard = proofs.readChallenge(Uint8Array.from(challenge))
+        if (hard === undefined) throw new Error('no challenge')
+        const stop = new AbortController()
+        const made = proofs.solveChallenge(hard, Uint8Array.from(place), { signal: stop.signal })
+        await new Promise((resolve) => setTimeout(resolve, 300))
+        const atMs = performance.now()
+        stop.abort()
+        const code = await made.then(
+          () => 'made',
+          (error) => error.code,
+        )
+        return { code, afterMs: performance.now() - atMs }
+      },
+      { challenge: challengeOf(22), place: [...PLACE] },
+    )
+    expect(answer.code).toBe('aborted')
+    expect(answer.afterMs).toBeLessThan(100)
+    await expect.poll(() => running).toBe(0)
+  })
+
+  it('proof of work: does not start if it was aborted before', async () => {
+    const page = await open()
+    const code = await page.evaluate(
+      async ({ challenge, place }) => {
+        const hard = proofs.readChallenge(Uint8Array.from(challenge))
+        if (hard === undefined) throw new Error('no challenge')
+        const made = proofs.solveChallenge(hard, Uint8Array.from(place), { signal: AbortSignal.abort() })
+        return made.catch((error) => error.code)
+      },
+      { challenge: challengeOf(22), place: [...PLACE] },
+    )
+    expect(code).toBe('aborted')
+  })
+})

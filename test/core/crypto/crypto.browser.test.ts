@@ -1,0 +1,95 @@
+// Compares all implementations of the cryptography in real Chromium. Covers each primitive, and two
+// peers that connect and reconnect: one with the platform’s implementation, one with JavaScript’s.
+
+import type { Page } from 'playwright-core'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { TestBrowser } from '../../support/browser.ts'
+import { pageScript } from '../../support/page-script.ts'
+import type * as Differential from './differential.ts'
+import type { Report } from './differential.ts'
+import type * as Disagreements from './findings.ts'
+import type * as Meetings from './meetings.ts'
+import type * as Suites from './suites.ts'
+
+declare global {
+  var cryptography: typeof Differential & typeof Disagreements & typeof Meetings & typeof Suites
+}
+
+/** Signatures in JavaScript take five seconds on an idle machine. */
+const SLOW = { timeout: 240_000 }
+
+/**
+ * The algorithms that Chromium implements: all since version 150, before that SHA-256 and X25519.
+ * The test compares each with JavaScript’s.
+ */
+const KNOWN = [
+  { hash: 'native', aead: 'native', kem: 'native', signature: 'native' },
+  { hash: 'native', aead: 'pure', kem: 'mixed', signature: 'pure' },
+] as const
+
+let browser: TestBrowser
+let page: Page
+
+beforeAll(async () => {
+  const script = await pageScript(
+    'cryptography',
+    `export { differential } from './test/core/crypto/differential.ts'
+export { Findings } from './test/core/crypto/findings.ts'
+export { compareMeetings } from './test/core/crypto/meetings.ts'
+export { everySuite } from './test/core/crypto/suites.ts'`,
+  )
+  browser = await TestBrowser.launch()
+  page = await browser.page()
+  await page.evaluate(script)
+})
+afterAll(async () => {
+  await browser?.close()
+})
+
+describe('cryptography in Chromium', () => {
+  it('cryptography: all implementations in Chromium give the same results', SLOW, async () => {
+    const report: Report = await page.evaluate(async () =>
+      cryptography.differential(await cryptography.everySuite()),
+    )
+    const native = report.status.native
+    expect(KNOWN).toContainEqual(native)
+    expect(report.wrong).toEqual([])
+    expect(report.checks).toBeGreaterThan(1_000)
+    const all = native?.aead === 'native'
+    expect(report.compared).toEqual({
+      hash: ['native', 'pure'],
+      aead: all ? ['native', 'pure'] : ['pure'],
+      kem: all ? ['mixed', 'native', 'pure'] : ['mixed', 'pure'],
+      signature: all ? ['native', 'pure'] : ['pure'],
+    })
+  })
+
+  it.each([
+    ['native', 'pure'],
+    ['pure', 'native'],
+  ] as const)('peers: one with %s and one with %s cryptography exchange messages', async (one, other) => {
+    const found = await page.evaluate(
+      async ([one, other]) => {
+        const { compareMeetings, everySuite, Findings } = cryptography
+        const suites = await everySuite()
+        const findings = new Findings()
+        await compareMeetings(suites[one], suites[other], findings)
+        return { wrong: findings.wrong, checks: findings.checks }
+      },
+      [one, other] as const,
+    )
+    // A failed comparison ends early. This count shows that all checks ran.
+    expect(found).toEqual({ wrong: [], checks: 14 })
+  })
+
+  it('comparison: finds a wrong implementation in Chromium too', async () => {
+    const wrong = await page.evaluate(async () => {
+      const { native } = await cryptography.everySuite()
+      const aead = { key: (bytes: Uint8Array) => native.aead.key(bytes.toReversed()) }
+      return (await cryptography.differential({ right: native, wrong: { ...native, aead } })).wrong
+    })
+    expect(wrong.filter((what) => what.startsWith('aead, right with wrong'))).not.toEqual([])
+    expect(wrong.filter((what) => what.startsWith('handshake, wrong with right'))).not.toEqual([])
+    expect(wrong.filter((what) => what.includes('wrong with wrong'))).toEqual([])
+  })
+})

@@ -1,0 +1,205 @@
+// How a client gets its pass, and how long it uses it. Runs with a real edge, and with servers that
+// misbehave.
+
+import { createServer, type IncomingMessage, type Server } from 'node:http'
+import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
+import { nowMs } from '../../../client/core/base/clock.ts'
+import { Edge } from '../../../client/core/edge/edge.ts'
+import { newIdentity, openSuite } from '../../../client/core/identity/identity.ts'
+import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
+import { PassStore } from '../../../client/core/identity/pass-store.ts'
+import { makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
+import { SCOPE } from '../../../protocol/core/admission/layout.ts'
+import { edgeKeys } from '../../../protocol/core/admission/keys.ts'
+import { PASS_LIFETIME_MS, PASS_RENEWAL_MS } from '../../../protocol/core/admission/limits.ts'
+import { mintPass, readPass } from '../../../protocol/core/admission/pass.ts'
+import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+
+const suite = await openSuite()
+const { hash, random } = suite
+const { identity } = await newIdentity(suite)
+const keys = await edgeKeys(hash, random(32))
+
+const edgeAt = (url: string, storage = memoryStorage()) =>
+  new Edge(new URL(url), { network: 'demo', identity, suite, storage, passes: new PassStore(storage) })
+
+const passOf = (subject: Uint8Array, expiresAtMs = Date.now() + PASS_LIFETIME_MS) =>
+  mintPass(hash, keys, 'demo', { subject, capabilities: 1, expiresAtMs })
+
+const challengeIn = (request: string) => readChallenge((fromBase64url(request) as Uint8Array).slice(0, 32))
+
+/** A server with the answers that a test sets. It counts the requests. */
+class FalseEdge {
+  asked = { challenges: 0, passes: 0 }
+  bits = 2
+  refusals: { status: number; code: string }[] = []
+  subject = identity.bytes
+  url = ''
+  #server: Server | undefined
+
+  async start(): Promise<this> {
+    const server = createServer(async (request, response) => {
+      const { status, body } = await this.#answer(request)
+      response.writeHead(status, { 'Content-Type': 'application/json' }).end(JSON.stringify(body))
+    })
+    this.#server = server
+    await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+    const address = server.address()
+    if (typeof address === 'object' && address !== null) this.url = `http://127.0.0.1:${address.port}/`
+    return this
+  }
+
+  stop = () => this.#server?.close()
+
+  async challenge(): Promise<string> {
+    const terms = { scope: SCOPE.pass, resource: new Uint8Array(32) }
+    const bytes = await makeChallenge(hash, keys, terms, Math.min(22, this.bits), Date.now(), random)
+    bytes[5] = this.bits
+    return toBase64url(bytes)
+  }
+
+  async #answer(request: IncomingMessage): Promise<{ status: number; body: unknown }> {
+    if (request.url?.startsWith('/v1/bootstrap')) {
+      this.asked.challenges++
+      return { status: 200, body: { challenge: await this.challenge() } }
+    }
+    this.asked.passes++
+    for await (const _ of request);
+    const refusal = this.refusals.shift()
+    if (refusal === undefined) return { status: 200, body: { pass: await passOf(this.subject) } }
+    const { status, code } = refusal
+    return { status, body: { error: { code, message: `because ${code}` } } }
+  }
+}
+
+const servers: FalseEdge[] = []
+async function falseEdge(): Promise<FalseEdge> {
+  const server = await new FalseEdge().start()
+  servers.push(server)
+  return server
+}
+
+afterEach(() => {
+  vi.useRealTimers()
+  for (const server of servers.splice(0)) server.stop()
+})
+
+describe('real edge', () => {
+  let real: LocalEdge
+  beforeAll(async () => {
+    real = await LocalEdge.start({ vars: { FREE_PASSES_PER_HOUR: 0, PROOF_OF_WORK_BITS: 8 } })
+  }, 60_000)
+  afterAll(() => real?.stop())
+
+  it('pass: simultaneous requests do one proof of work and get the same pass', async () => {
+    const edge = edgeAt(`${real.url}/`)
+    const [one, two] = await Promise.all([edge.pass(), edge.pass()])
+    expect(two).toBe(one)
+    expect(await edge.pass()).toBe(one)
+    expect(readPass(one)).toMatchObject({ subject: identity.bytes, capabilities: 7 })
+  })
+})
+
+describe('pass of a first visitor', () => {
+  it('first pass request: is signed for the socket of a room, without an answer from the edge', async () => {
+    const edge = edgeAt('http://127.0.0.1:9')
+    vi.useFakeTimers({ toFake: ['Date'] })
+    const request = await edge.pass({ room: 'lobby' })
+    expect(fromBase64url(request)).toHaveLength(PASS_REQUEST_BYTES)
+    expect(challengeIn(request)?.timeMs).toBe(Math.floor(Date.now() / 1_000) * 1_000)
+    expect(await edge.pass({ room: 'lobby' })).not.toBe(request)
+  })
+
+  it('first pass request: answers the challenge of a refusal, once', async () => {
+    const edge = edgeAt('http://127.0.0.1:9')
+    const server = new FalseEdge()
+    const challenge = await server.challenge()
+    edge.refused(await edge.pass({ room: 'lobby' }), challenge)
+    expect(toBase64url(challengeIn(await edge.pass({ room: 'lobby' }))?.bytes ?? random(1))).toBe(challenge)
+    expect(challengeIn(await edge.pass({ room: 'lobby' }))?.scope).toBe(SCOPE.client)
+  })
+
+  it('first pass request: is replaced by the pass that the room issues', async () => {
+    const edge = edgeAt('http://127.0.0.1:9')
+    const pass = await passOf(identity.bytes)
+    edge.renewed(pass)
+    expect(await edge.pass({ room: 'lobby' })).toBe(pass)
+  })
+})
+
+describe('pass', () => {
+  it('pass: is used for 55 minutes of the client’s clock, even if the clock of the edge differs', async () => {
+    const edge = edgeAt('http://127.0.0.1:9')
+    vi.useFakeTimers({ toFake: ['Date', 'performance'] })
+    const startMs = Date.now()
+    const pass = await passOf(identity.bytes, startMs - 3 * PASS_LIFETIME_MS)
+    edge.renewed(pass)
+    expect(edge.renewAtMs - nowMs()).toBeGreaterThanOrEqual(PASS_LIFETIME_MS - PASS_RENEWAL_MS)
+    expect(edge.renewAtMs - nowMs()).toBeLessThan(PASS_LIFETIME_MS - PASS_RENEWAL_MS / 2 + 1)
+    vi.setSystemTime(startMs + PASS_LIFETIME_MS - 305_000)
+    expect(await edge.pass({ room: 'lobby' })).toBe(pass)
+    vi.setSystemTime(startMs + PASS_LIFETIME_MS - 295_000)
+    expect(await edge.pass({ room: 'lobby' })).not.toBe(pass)
+  })
+
+  it('pass: is stored for the next run of the identity, until the edge refuses it', async () => {
+    const storage = memoryStorage()
+    const pass = await passOf(identity.bytes)
+    edgeAt('http://127.0.0.1:9', storage).renewed(pass)
+    const next = edgeAt('http://127.0.0.1:9', storage)
+    expect(await next.pass({ room: 'lobby' })).toBe(pass)
+    next.refused('another')
+    expect(await next.pass({ room: 'lobby' })).toBe(pass)
+    next.refused(pass)
+    expect(await next.pass({ room: 'lobby' })).not.toBe(pass)
+    expect(await edgeAt('http://127.0.0.1:9', storage).pass({ room: 'lobby' })).not.toBe(pass)
+  })
+})
+
+describe('pass request over HTTP', () => {
+  it('pass request: takes one round trip, or three if the edge requires proof of work', async () => {
+    const server = await falseEdge()
+    await edgeAt(server.url).pass()
+    expect(server.asked).toEqual({ challenges: 0, passes: 1 })
+    server.refusals = [{ status: 410, code: 'expired' }]
+    await edgeAt(server.url).pass()
+    expect(server.asked).toEqual({ challenges: 1, passes: 3 })
+  })
+
+  it('pass request: fails temporarily if the edge refuses all its own challenges', async () => {
+    const server = await falseEdge()
+    server.refusals = ['expired', 'spent', 'forged'].map((code) => ({ status: 409, code }))
+    await expect(edgeAt(server.url).pass()).rejects.toMatchObject({ code: 'edge-unreachable' })
+    expect(server.asked).toEqual({ challenges: 2, passes: 3 })
+  })
+
+  it.each([
+    [403, 'wrong-signature', 'not-allowed'],
+    [403, 'blacklisted', 'not-allowed'],
+    [429, 'rate-limited', 'edge-unreachable'],
+    [500, 'misconfigured', 'edge-unreachable'],
+  ])('pass request: after %i %s rejects with %s, and can be repeated', async (status, code, told) => {
+    const server = await falseEdge()
+    server.refusals = [{ status, code }]
+    const edge = edgeAt(server.url)
+    await expect(edge.pass()).rejects.toMatchObject({ code: told })
+    expect(await edge.pass()).toHaveLength(84)
+  })
+
+  it('pass request: rejects if the edge demands more proof of work than allowed', async () => {
+    const server = await falseEdge()
+    server.bits = 23
+    server.refusals = [{ status: 410, code: 'expired' }]
+    await expect(edgeAt(server.url).pass()).rejects.toMatchObject({ code: 'not-allowed' })
+  })
+
+  it('pass request: rejects if the edge does not answer, or if its signal fires', async () => {
+    const server = await falseEdge()
+    server.stop()
+    const edge = edgeAt(server.url)
+    await expect(edge.pass()).rejects.toMatchObject({ code: 'edge-unreachable' })
+    await expect(edge.pass({ signal: AbortSignal.abort() })).rejects.toMatchObject({ code: 'aborted' })
+  })
+})

@@ -1,0 +1,185 @@
+// Servers that are not an edge, or are a broken one. `join()` rejects in time, with an error that
+// explains the problem.
+
+import { createHash } from 'node:crypto'
+import { createServer, type IncomingMessage, type RequestListener, type Server } from 'node:http'
+import type { Duplex } from 'node:stream'
+import { afterEach, describe, expect, it } from 'vitest'
+import type { JoinOptions } from '../../../client/index.ts'
+import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES, SCOPE } from '../../../protocol/core/admission/layout.ts'
+import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
+import { peerIdOf } from '../../../protocol/core/identity/keys.ts'
+import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
+import { CLOSE_CODE_BASE, REFUSAL, SUBPROTOCOL, WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
+import { codeOf, openClient } from '../../support/clients.ts'
+import { passFor } from '../../support/passes.ts'
+import { reportOf } from '../../support/report.ts'
+
+const servers: Server[] = []
+afterEach(() => {
+  for (const server of servers.splice(0)) {
+    server.closeAllConnections()
+    server.close()
+  }
+})
+
+async function serves(
+  listener: RequestListener,
+  onUpgrade?: (request: IncomingMessage, socket: Duplex) => void,
+): Promise<string> {
+  const server = createServer(listener)
+  if (onUpgrade !== undefined) server.on('upgrade', onUpgrade)
+  servers.push(server)
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  const address = server.address()
+  return `http://127.0.0.1:${typeof address === 'object' && address !== null ? address.port : 0}`
+}
+
+const answers = (status: number, body: string) =>
+  serves((_, response) => response.writeHead(status).end(body))
+const bootstrap = (wire: number, challenge?: string) =>
+  JSON.stringify({
+    version: { software: '1', wire },
+    network: 'default',
+    iceServers: [],
+    challenge,
+    limits: {},
+  })
+
+async function bytesOf(request: IncomingMessage): Promise<Uint8Array> {
+  const chunks: Buffer[] = []
+  for await (const chunk of request) chunks.push(chunk as Buffer)
+  return Buffer.concat(chunks)
+}
+
+/** Starts an edge that issues passes but has no rooms. */
+function withoutRooms(onUpgrade?: (request: IncomingMessage, socket: Duplex) => void): Promise<string> {
+  const hash = nativeHash(crypto.subtle as unknown as Subtle)
+  const challenge = new Uint8Array(32)
+  challenge.set([SCOPE.pass, 1, PROOF_OF_WORK_PUZZLES], 4)
+  new DataView(challenge.buffer).setUint32(0, Date.now() / 1_000)
+  return serves(async (request, response) => {
+    if (request.url?.startsWith('/v1/rooms/')) return response.writeHead(404).end()
+    if (request.method !== 'POST') return response.end(bootstrap(WIRE_VERSION, toBase64url(challenge)))
+    const body = await bytesOf(request)
+    const key = body.subarray(CHALLENGE_BYTES + PROOF_OF_WORK_BYTES).subarray(0, SIZES.signaturePublicKey)
+    return response.end(JSON.stringify({ pass: await passFor(await peerIdOf(hash, key)) }))
+  }, onUpgrade)
+}
+
+async function joinErrorAt(url: string, options: JoinOptions<object> = {}): Promise<unknown> {
+  const waypost = await openClient(url)
+  return waypost.join('lobby', options).catch((error: unknown) => error)
+}
+
+describe('join', () => {
+  it.each<[string, number, string]>([
+    ['a page', 200, '<html>'],
+    ['JSON of something else', 200, '{"hello":"world"}'],
+    ['nothing', 200, ''],
+    ['null', 200, 'null'],
+    ['not found', 404, '<html>'],
+    ['forbidden', 403, '{"error":{"message":"no"}}'],
+  ])('join: rejects as not-allowed if the server answers with %s', async (_, status, body) => {
+    const url = await answers(status, body)
+    expect(await joinErrorAt(url)).toMatchObject({
+      code: 'not-allowed',
+      message: expect.stringContaining(
+        status === 403 ? `${url} refused: no` : `${url}/ is not a Waypost edge`,
+      ),
+    })
+  })
+
+  it('join: rejects as version-mismatch if the edge has another protocol version', async () => {
+    const url = await answers(200, bootstrap(WIRE_VERSION + 1))
+    expect(await joinErrorAt(url)).toMatchObject({ code: 'version-mismatch' })
+  })
+
+  it.each([
+    ['nobody answers', async () => 'http://127.0.0.1:9', 'no answer from'],
+    ['the edge fails all the time', () => answers(503, ''), 'answers with status 503'],
+    [
+      'the answer never ends',
+      () => serves((_, response) => response.writeHead(200).write('{')),
+      'could not connect to',
+    ],
+  ])('join: rejects with edge-unreachable and names the cause when %s', async (_, start, cause) => {
+    const url = await start()
+    expect(await joinErrorAt(url, { timeoutMs: 1_500 })).toMatchObject({
+      code: 'edge-unreachable',
+      message: expect.stringContaining(cause),
+    })
+  })
+
+  it('join: rejects as aborted, with the reason of its signal', async () => {
+    const abort = new AbortController()
+    setImmediate(() => abort.abort(new Error('enough')))
+    const error = await joinErrorAt('http://127.0.0.1:9', { signal: abort.signal })
+    expect(error).toMatchObject({ code: 'aborted', cause: { message: 'enough' } })
+  })
+
+  it('join: rejects as edge-unreachable after its timeout if the edge has no rooms', async () => {
+    const waypost = await openClient(await withoutRooms())
+    const beganMs = performance.now()
+    expect(await codeOf(waypost.join('lobby', { timeoutMs: 300 }))).toBe('edge-unreachable')
+    expect(performance.now() - beganMs).toBeLessThan(2_000)
+    expect(reportOf(waypost).rooms).toEqual([])
+  })
+
+  it.each([
+    ['pass-forged', 3],
+    ['pass-expired', 3],
+    ['pass-foreign', 1],
+    ['pass-malformed', 1],
+  ] as const)('join: after %s rejects as not-allowed, with %i passes tried', async (refusal, shown) => {
+    const passes: unknown[] = []
+    const url = await withoutRooms((request, socket) => {
+      passes.push(offeredPass(request.headers['sec-websocket-protocol']))
+      const key = `${request.headers['sec-websocket-key']}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`
+      socket.write(
+        'HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n' +
+          `Sec-WebSocket-Accept: ${createHash('sha1').update(key).digest('base64')}\r\n` +
+          `Sec-WebSocket-Protocol: ${SUBPROTOCOL}\r\n\r\n`,
+      )
+      const code = Buffer.alloc(2)
+      code.writeUInt16BE(CLOSE_CODE_BASE + REFUSAL[refusal])
+      socket.end(Buffer.concat([Buffer.of(0x88, 2), code]))
+    })
+    const waypost = await openClient(url)
+    const error = await waypost.join('lobby').catch((each: unknown) => each)
+    expect(error).toMatchObject({ code: 'not-allowed', message: expect.stringContaining('pass-') })
+    expect(passes.map((pass) => typeof pass)).toEqual(Array.from({ length: shown }, () => 'string'))
+  })
+
+  it('join: aborting one call does not abort others for the same room', async () => {
+    const waypost = await openClient(await withoutRooms())
+    const abort = new AbortController()
+    const aborted = codeOf(waypost.join('lobby', { timeoutMs: 1_000, signal: abort.signal }))
+    const waiting = codeOf(waypost.join('lobby'))
+    abort.abort()
+    expect(await aborted).toBe('aborted')
+    expect(reportOf(waypost).rooms.length).toBe(1)
+    expect(await waiting).toBe('edge-unreachable')
+  })
+
+  it('join: leaves the room when all its calls are aborted', async () => {
+    const waypost = await openClient(await withoutRooms())
+    const aborts = [new AbortController(), new AbortController()]
+    const waiting = aborts.map(({ signal }) => codeOf(waypost.join('lobby', { signal })))
+    for (const abort of aborts) abort.abort()
+    expect(await Promise.all(waiting)).toEqual(['aborted', 'aborted'])
+    expect(reportOf(waypost).rooms).toEqual([])
+  })
+
+  it('join: rejects as closed when the client closes', async () => {
+    const waypost = await openClient(await withoutRooms())
+    const joining = codeOf(waypost.join('lobby'))
+    await waypost.close()
+    expect(await joining).toBe('closed')
+    expect(await codeOf(waypost.join('lobby'))).toBe('closed')
+  })
+})

@@ -1,0 +1,112 @@
+// Clients behind a proxy that refuses every upgrade. Their sockets run over HTTP.
+
+import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from 'vitest'
+import { TestBrowser } from '../../support/browser.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients.ts'
+import { HttpOnlyProxy } from '../../support/http-only-proxy.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { areLinked, openPair } from '../../support/page-client.ts'
+
+let edge: LocalEdge
+let browser: TestBrowser
+let proxy: HttpOnlyProxy
+
+beforeAll(async () => {
+  const vars = { ROOM_PEERS_MAX: 2, ICE_SERVERS: '[]' }
+  ;[edge, browser] = await Promise.all([LocalEdge.start({ vars }), TestBrowser.launch()])
+})
+beforeEach(async () => {
+  proxy = await HttpOnlyProxy.before(edge.port)
+})
+afterEach(() => proxy.close())
+afterAll(async () => {
+  await browser?.close()
+  await edge?.stop()
+})
+
+/** Returns a client behind the proxy, and one beside it, in one room. */
+async function openInsideAndOutside() {
+  const name = newRoom()
+  const [inside, outside] = [await openClient(proxy.url), await openClient(edge.url)]
+  const rooms = await Promise.all([inside.join(name), outside.join(name)])
+  await expect.poll(() => rooms.map(({ peers }) => peers.length)).toEqual([1, 1])
+  return { name, inside, outside, rooms }
+}
+
+it('tunnel: two pages behind the proxy chat, go direct, and notice a crashed page', {
+  tags: ['slow'],
+}, async () => {
+  const [alice, bob] = await openPair(browser, proxy.url)
+  await alice.sends('hello')
+  await bob.hears('hello')
+  await areLinked(alice, bob, 'direct')
+  expect(await bob.sends('direct', { to: alice })).toBe('direct')
+  expect(await alice.page.evaluate(() => tab.waypost.status())).toMatchObject({
+    online: true,
+    transport: 'http',
+  })
+  await bob.dies()
+  // Sooner than the room's presence timeout.
+  await expect.poll(() => alice.page.evaluate(() => tab.room.peers[0]?.state)).toBe('reconnecting')
+  await browser.closePages()
+})
+
+it('tunnel: a page that navigates away leaves its room at once', { tags: ['slow'] }, async () => {
+  const [alice, bob] = await openPair(browser, proxy.url, { relayOnly: true })
+  await bob.sends('hello', { to: alice })
+  await bob.page.goto('about:blank')
+  await expect.poll(() => alice.events()).toEqual([`join ${bob.id}`, `leave ${bob.id}`])
+  await browser.closePages()
+})
+
+it('tunnel: carries large messages both ways, and loses none if the proxy breaks it', {
+  tags: ['slow'],
+}, async () => {
+  const { inside, outside, rooms } = await openInsideAndOutside()
+  expect([inside.status().transport, outside.status().transport]).toEqual(['http', 'websocket'])
+  const messages = [new Uint8Array(600_000).map((_, i) => i * 7), 'größer', ...Array(20).keys()]
+  const heard = rooms.map((room) => {
+    const all: unknown[] = []
+    room.channel('chat').on('message', (message) => void (all.push(message) === 2 && proxy.cut()))
+    return all
+  })
+  await Promise.all(rooms.flatMap((room) => messages.map((message) => room.channel('chat').send(message))))
+  await expect.poll(() => heard.map(({ length }) => length)).toEqual([messages.length, messages.length])
+  for (const [large, ...others] of heard) {
+    expect(Buffer.compare(large as Uint8Array, messages[0] as Uint8Array)).toBe(0)
+    expect(others).toEqual(messages.slice(1))
+  }
+})
+
+it('tunnel: a refusal of the room reaches the application', async () => {
+  const { name } = await openInsideAndOutside()
+  expect(await codeOf((await openClient(proxy.url)).join(name))).toBe('room-full')
+})
+
+it('tunnel: the client returns to WebSockets in a network that allows them', async () => {
+  const { inside, rooms } = await openInsideAndOutside()
+  proxy.upgrades = 'allows'
+  proxy.cut()
+  await rooms[0].channel('chat').send('after the cut')
+  expect(inside.status()).toMatchObject({ online: true, transport: 'websocket' })
+})
+
+it('tunnel: is used if the proxy never answers upgrades, and the client stays at its first edge', {
+  tags: ['slow'],
+}, async () => {
+  proxy.upgrades = 'ignores'
+  const waypost = await openClient([proxy.url, edge.url])
+  await waypost.join(newRoom())
+  expect(waypost.status()).toMatchObject({ edge: `${proxy.url}/`, transport: 'http' })
+})
+
+it('tunnel: is not used after a restart of the edge', async () => {
+  const waypost = await openClient(edge.url)
+  const room = await waypost.join(newRoom())
+  await edge.kill()
+  await expect.poll(() => room.state).toBe('reconnecting')
+  expect(await codeOf(waypost.join(newRoom(), { timeoutMs: 1_000 }))).toBe('edge-unreachable')
+  await edge.up()
+  await expect.poll(() => room.state).toBe('joined')
+  expect(waypost.status().transport).toBe('websocket')
+})

@@ -1,0 +1,180 @@
+// Clients with two edges. While the first edge is down, rooms and mail use the second.
+
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
+import { Edge } from '../../../client/core/edge/edge.ts'
+import type { RoomState, Waypost } from '../../../client/index.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { codeOf, newRoom, openClient } from '../../support/clients.ts'
+import { freePort, LocalEdge } from '../../support/local-edge.ts'
+import { reportOf } from '../../support/report.ts'
+
+/** Edges share no secret. */
+const OTHER_SECRET = { PASS_SECRET: toBase64url(crypto.getRandomValues(new Uint8Array(32))) }
+
+let first: LocalEdge
+let second: LocalEdge
+let directory = ''
+
+beforeAll(async () => {
+  ;[first, second] = [await LocalEdge.start(), await LocalEdge.start({ vars: OTHER_SECRET })]
+}, 90_000)
+afterAll(async () => {
+  await first?.stop()
+  await second?.stop()
+})
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'waypost-edges-'))
+})
+afterEach(() => rmSync(directory, { recursive: true, force: true }))
+
+const both = () => [first.url, second.url]
+const as = (identity: string) => ({ identity, directory })
+
+const edgesOf = (waypost: Waypost) =>
+  (reportOf(waypost).edges ?? []).map(({ state, inUse }) => (inUse ? `${state}, in use` : state))
+
+const uses = (waypost: Waypost, edge: LocalEdge, timeout = 20_000) =>
+  expect.poll(() => waypost.status().edge, { timeout }).toBe(`${edge.url}/`)
+
+const isOpen = (waypost: Waypost) =>
+  expect.poll(() => reportOf(waypost).mail?.state, { timeout: 20_000 }).toBe('open')
+
+/** Returns a list that has each message of the channel when it arrives. */
+function messagesOf({ channel }: Pick<Waypost, 'channel'>): unknown[] {
+  const messages: unknown[] = []
+  channel('chat').on('message', (message) => void messages.push(message))
+  return messages
+}
+
+describe('two edges', () => {
+  it('edges: the first one in the list that answers is used', async () => {
+    const here = await openClient(both())
+    await expect.poll(() => edgesOf(here)).toEqual(['healthy, in use', 'healthy'])
+    const gone = `http://127.0.0.1:${await freePort()}`
+    const startedMs = performance.now()
+    const there = await openClient([gone, second.url])
+    await uses(there, second)
+    expect(performance.now() - startedMs).toBeLessThan(5_000)
+    const room = newRoom()
+    const other = await openClient([second.url])
+    expect(reportOf(other).edges).toBe(undefined)
+    const [one] = await Promise.all([there.join(room), other.join(room)])
+    await expect.poll(() => one.peers[0]?.id).toBe(other.id)
+  })
+
+  it('edges: join() rejects without a working edge, and connect() rejects an invalid list', async () => {
+    const gone = async () => `http://127.0.0.1:${await freePort()}`
+    const edges = [await gone(), await gone()]
+    const lost = await openClient(edges)
+    expect(await codeOf(lost.join(newRoom(), { timeoutMs: 1_500 }))).toBe('edge-unreachable')
+    await expect(openClient([])).rejects.toThrow(TypeError)
+    await expect(openClient([first.url, first.url])).rejects.toThrow(RangeError)
+    await expect(openClient([first.url, 'ftp://other'])).rejects.toThrow(TypeError)
+  })
+
+  it('edges: rooms and links continue at the second edge, and return to the first', {
+    tags: ['slow'],
+    timeout: 150_000,
+  }, async () => {
+    const [alice, bob] = await Promise.all([openClient(both()), openClient(both())])
+    const name = newRoom()
+    const [room, bobs] = await Promise.all([alice.join(name), bob.join(name)])
+    await expect.poll(() => [room.peers.length, bobs.peers.length]).toEqual([1, 1])
+    const states: RoomState[] = []
+    const left: string[] = []
+    room.on('state', (state) => void states.push(state))
+    room.on('leave', ({ id }) => void left.push(id))
+    const heard = messagesOf(bobs)
+    const chat = room.channel('chat')
+    await chat.send('before')
+
+    const killedMs = performance.now()
+    await first.kill()
+    const underWay = Array.from({ length: 20 }, (_, i) => chat.send(`under way ${i}`))
+    expect((await Promise.all(underWay)).map(({ via }) => via)).toEqual(Array(20).fill('relay'))
+    const backMs = performance.now() - killedMs
+    expect([alice.status().edge, bob.status().edge]).toEqual([`${second.url}/`, `${second.url}/`])
+    expect(edgesOf(alice)).toEqual(['failed', 'healthy, in use'])
+    expect(backMs).toBeLessThan(20_000)
+
+    await first.up()
+    await Promise.all([uses(alice, first, 90_000), uses(bob, first, 90_000)])
+    await chat.send('after')
+    const all = ['before', ...Array.from({ length: 20 }, (_, i) => `under way ${i}`), 'after']
+    expect(heard).toEqual(all)
+    expect(room.state).toBe('joined')
+    expect(states).toEqual(['reconnecting', 'joined', 'reconnecting', 'joined'])
+    expect(left).toEqual([])
+    expect(reportOf(alice).drops['pass-foreign']).toBe(undefined)
+  })
+
+  it('mail: arrives once, even if it was sent through different edges', {
+    tags: ['slow'],
+    timeout: 150_000,
+  }, async () => {
+    const [alice, bob] = [await openClient(both(), as('alice')), await openClient(both(), as('bob'))]
+    await Promise.all([isOpen(alice), isOpen(bob)])
+    // Mail needs the prekeys of a mailbox. By then both edges have them.
+    await expect
+      .poll(() => edgesOf(alice).concat(edgesOf(bob)))
+      .toEqual(['healthy, in use', 'healthy', 'healthy, in use', 'healthy'])
+    const bobsId = bob.id
+    const mail = alice.channel('chat')
+    await bob.close()
+    expect((await mail.send('at the first', { to: bobsId })).via).toBe('mailbox')
+    await first.kill()
+    expect((await mail.send('at the second', { to: bobsId })).via).toBe('mailbox')
+    expect((await mail.send('at the second too', { to: bobsId })).via).toBe('mailbox')
+
+    const again = await openClient(both(), as('bob'))
+    const heard = messagesOf(again)
+    await expect.poll(() => heard.length).toBe(2)
+    expect(heard).toEqual(['at the second', 'at the second too'])
+    await first.up()
+    await expect.poll(() => heard.length, { timeout: 60_000 }).toBe(3)
+    expect(heard[2]).toBe('at the first')
+    const receipts: string[] = []
+    mail.on('receipt', ({ state }) => void receipts.push(state))
+    await expect.poll(() => receipts.filter((state) => state === 'read').length, { timeout: 60_000 }).toBe(3)
+    expect(heard.length).toBe(3)
+  })
+})
+
+describe('learned edges', () => {
+  it('learned edge: is used by a stored identity if its own edges do not answer, but not with relayOnly', {
+    tags: ['slow'],
+  }, async () => {
+    const relays = JSON.stringify([{ url: first.url }, { url: second.url }])
+    await first.restart({ EDGES: relays })
+    const asked = vi.spyOn(Edge.prototype, 'refreshInfo')
+    const alice = await openClient(first.url, as('alice'))
+    await isOpen(alice)
+    expect(reportOf(alice).edges).toBe(undefined)
+    // After it connects, a client with a stored identity asks the edge for other edges.
+    // `refreshInfo` resolves after the answer is stored.
+    await vi.waitFor(() => expect(asked).toHaveResolved(), 20_000)
+    asked.mockRestore()
+    await alice.close()
+    await first.kill()
+    const again = await openClient(first.url, as('alice'))
+    await uses(again, second)
+    await expect
+      .poll(() => reportOf(again).edges)
+      .toEqual([
+        { url: `${first.url}/`, state: 'failed', inUse: false, learnt: false },
+        { url: `${second.url}/`, state: 'healthy', inUse: true, learnt: true },
+      ])
+    await again.join(newRoom())
+    await again.close()
+    const hidden = await openClient(first.url, { ...as('alice'), relayOnly: true })
+    expect(await codeOf(hidden.join(newRoom(), { timeoutMs: 1_000 }))).toBe('edge-unreachable')
+    expect(reportOf(hidden).edges).toBe(undefined)
+    await hidden.close()
+    const stranger = await openClient(first.url)
+    expect(await codeOf(stranger.join(newRoom(), { timeoutMs: 1_000 }))).toBe('edge-unreachable')
+    await first.up()
+  })
+})

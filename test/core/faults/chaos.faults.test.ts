@@ -1,0 +1,126 @@
+// Eight clients send to each other, while their networks fail at random and the edge restarts. All
+// acknowledged messages arrive once and in order. At the end all clients see each other.
+
+// @module-tag slow
+
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { connect, type Room, type Waypost, WaypostError } from '../../../client/index.ts'
+import { FlakyProxy } from '../../support/flaky-proxy.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { seeded } from '../../support/seeded-random.ts'
+
+const CLIENTS = 8
+const CHAOS_MS = 15_000
+/**
+ * The test lasts until this many messages are acknowledged. A busy machine takes longer, up to
+ * CHAOS_MS_MAX.
+ */
+const MESSAGES_LEAST = 500
+const CHAOS_MS_MAX = 150_000
+const SEED = 20_261_121
+
+interface Client {
+  readonly waypost: Waypost
+  readonly room: Room
+  readonly proxy: FlakyProxy
+  /** Received numbers, by sender. */
+  readonly heard: Map<string, number[]>
+  /** Number of acknowledged messages, by receiver. */
+  readonly acknowledged: Map<string, number>
+  failures: WaypostError[]
+}
+
+const sleep = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms))
+
+let edge: LocalEdge
+const clients: Client[] = []
+const roomErrors: string[] = []
+
+beforeAll(async () => {
+  edge = await LocalEdge.start()
+  for (let i = 0; i < CLIENTS; i++) {
+    const proxy = await FlakyProxy.before(edge.port)
+    const waypost = await connect(proxy.url)
+    const heard = new Map<string, number[]>()
+    const room = await waypost.join('chaos')
+    room.on('state', (_state, error) => void (error && roomErrors.push(error.message)))
+    room.channel<number>('chat').on('message', (n, { from }) => {
+      heard.set(from.id, [...(heard.get(from.id) ?? []), n])
+    })
+    clients.push({ waypost, room, proxy, heard, acknowledged: new Map(), failures: [] })
+  }
+})
+afterAll(async () => {
+  await Promise.all(clients.map(({ waypost }) => waypost.close()))
+  await Promise.all(clients.map(({ proxy }) => proxy.close()))
+  await edge?.stop()
+})
+
+/** Sends numbers to a peer, each after the previous one is acknowledged. */
+async function talk(from: Client, to: Client, going: () => boolean): Promise<void> {
+  for (let n = 0; going(); n++) {
+    try {
+      await from.room.channel('chat').send(n, { to: to.waypost.id })
+      from.acknowledged.set(to.waypost.id, n + 1)
+    } catch (error) {
+      if (!(error instanceof WaypostError)) throw error
+      from.failures.push(error)
+      n-- // The message may have arrived. Then the number arrives twice.
+      await sleep(200)
+    }
+    await sleep(50)
+  }
+}
+
+it('chaos: acknowledged messages arrive once and in order, and all clients see each other again', {
+  timeout: 300_000,
+}, async () => {
+  let going = true
+  const talks = clients.flatMap((from, i) =>
+    [1, 2, 5].map((step) => talk(from, clients[(i + step) % CLIENTS] as Client, () => going)),
+  )
+  const random = seeded(SEED)
+  const beganMs = performance.now()
+  const acknowledged = () =>
+    clients.flatMap(({ acknowledged }) => [...acknowledged.values()]).reduce((sum, count) => sum + count, 0)
+  const lasts = (ms: number) => performance.now() < beganMs + ms
+  let killed = false
+  while (lasts(CHAOS_MS) || (acknowledged() <= MESSAGES_LEAST && lasts(CHAOS_MS_MAX))) {
+    await sleep(100 + random() * 400)
+    const { proxy } = clients[Math.floor(random() * CLIENTS)] as Client
+    if (random() < 0.5) proxy.cut()
+    else {
+      proxy.goSilent()
+      setTimeout(() => proxy.speak(), 500 + random() * 6_000)
+    }
+    if (!killed && !lasts(CHAOS_MS / 2)) {
+      killed = true
+      await edge.kill()
+      await edge.up()
+    }
+  }
+  await sleep(7_000) // By then the last silence has ended.
+  going = false
+  await Promise.all(talks)
+  expect(roomErrors).toEqual([])
+  for (const client of clients) {
+    await expect.poll(() => client.room.peers.length, { timeout: 60_000 }).toBe(CLIENTS - 1)
+  }
+  for (const from of clients) {
+    for (const [to, count] of from.acknowledged) {
+      const receiver = clients.find(({ waypost }) => waypost.id === to)
+      const heard = receiver?.heard.get(from.waypost.id) ?? []
+      // Only a number whose first send failed may arrive twice.
+      const once = heard.filter((n, i) => i === 0 || n !== heard[i - 1])
+      expect(once).toEqual(Array.from({ length: count }, (_, n) => n))
+      expect(heard.length - once.length).toBeLessThanOrEqual(from.failures.length)
+    }
+  }
+  const messages = acknowledged()
+  const failures = clients.flatMap(({ failures }) => failures.map(({ code }) => code))
+  process.stdout.write(
+    `chaos: ${messages} messages acknowledged, ${failures.length} sends failed with a reason\n`,
+  )
+  expect(messages).toBeGreaterThan(MESSAGES_LEAST)
+  for (const code of failures) expect(['peer-unreachable', 'timeout']).toContain(code)
+})

@@ -1,0 +1,113 @@
+// Peers whose network fails. A peer that does not return leaves its rooms, and all others stay.
+
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import type { Room, Waypost } from '../../../client/index.ts'
+import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
+import { newRoom, openClient } from '../../support/clients.ts'
+import { FlakyProxy } from '../../support/flaky-proxy.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+
+interface Member {
+  readonly waypost: Waypost
+  readonly room: Room
+  /** Ids of the peers that left. */
+  readonly left: string[]
+}
+
+async function join(url: string, name: string): Promise<Member> {
+  const waypost = await openClient(url)
+  const room = await waypost.join(name, { presence: { name: 'Ada' } })
+  const left: string[] = []
+  room.on('leave', ({ id }) => left.push(id))
+  return { waypost, room, left }
+}
+
+const idsIn = ({ room }: Member) => room.peers.map(({ id }) => id)
+
+let edges: [LocalEdge, LocalEdge]
+
+beforeAll(async () => {
+  edges = await Promise.all([LocalEdge.start(), LocalEdge.start({ vars: { PRESENCE_TIMEOUT_MS: 3_000 } })])
+})
+afterAll(() => Promise.all((edges ?? []).map((edge) => edge.stop())))
+
+describe('peer whose network goes silent', () => {
+  /** Returns how long it takes until three others show the peer as reconnecting. */
+  async function measure(edge: LocalEdge): Promise<number> {
+    const proxy = await FlakyProxy.before(edge.port)
+    const name = newRoom()
+    const others: Member[] = []
+    for (let i = 0; i < 3; i++) others.push(await join(edge.url, name))
+    const { waypost } = await join(proxy.url, name)
+    for (const other of others) await expect.poll(() => other.room.peers.length).toBe(3)
+    proxy.goSilent()
+    const beganAtMs = performance.now()
+    const stateFor = ({ room }: Member) => room.peers.find(({ id }) => id === waypost.id)?.state
+    for (const other of others)
+      await expect.poll(() => stateFor(other), { timeout: 60_000 }).toBe('reconnecting')
+    const tookMs = performance.now() - beganAtMs
+    for (const { left } of others)
+      await expect.poll(() => left, { timeout: RECONNECT_GRACE_MS + 5_000 }).toEqual([waypost.id])
+    await waypost.close()
+    await proxy.close()
+    return tookMs
+  }
+
+  it('silent peer: is noticed within 45 s, or sooner with a lower PRESENCE_TIMEOUT_MS, and then leaves', {
+    tags: ['slow'],
+  }, async () => {
+    const [byDefault, configured] = await Promise.all([measure(edges[0]), measure(edges[1])])
+    process.stdout.write(
+      `presence: noticed after ${Math.round(byDefault)} ms, or ${Math.round(configured)} ms with 3,000 ms\n`,
+    )
+    expect(byDefault).toBeLessThan(45_000)
+    expect(configured).toBeLessThan(3_000 + 12_000)
+  })
+})
+
+describe('client whose network fails', () => {
+  it('failed network: the client returns as the same peer after a lost connection, and after a silence', {
+    tags: ['slow'],
+  }, async () => {
+    const proxy = await FlakyProxy.before(edges[0].port)
+    const name = newRoom()
+    const alice = await join(edges[0].url, name)
+    const bob = await join(proxy.url, name)
+    await expect.poll(() => idsIn(alice)).toEqual([bob.waypost.id])
+    const heard: unknown[] = []
+    alice.room.channel('chat').on('message', (text) => heard.push(text))
+    const chat = bob.room.channel('chat')
+    await chat.send('before')
+    proxy.cut()
+    await chat.send('after the cut')
+    proxy.goSilent()
+    const sending = chat.send('after the silence')
+    await expect.poll(() => bob.room.state, { timeout: 20_000 }).toBe('reconnecting')
+    proxy.speak()
+    await sending
+    expect(heard).toEqual(['before', 'after the cut', 'after the silence'])
+    await expect.poll(() => idsIn(alice)).toEqual([bob.waypost.id])
+    await bob.waypost.close()
+    await proxy.close()
+  })
+
+  it('failed network: the client has its presence again when it returns to a room that it left', {
+    tags: ['slow'],
+  }, async () => {
+    const proxy = await FlakyProxy.before(edges[1].port)
+    const name = newRoom()
+    const alice = await join(edges[1].url, name)
+    const bob = await join(proxy.url, name)
+    await expect.poll(() => alice.room.peers[0]?.presence).toEqual({ name: 'Ada' })
+    proxy.goSilent()
+    await expect.poll(() => alice.left, { timeout: 2 * RECONNECT_GRACE_MS }).toEqual([bob.waypost.id])
+    proxy.speak()
+    await expect.poll(() => idsIn(alice), { timeout: RECONNECT_GRACE_MS }).toEqual([bob.waypost.id])
+    try {
+      await expect.poll(() => alice.room.peers[0]?.presence, { timeout: 5_000 }).toEqual({ name: 'Ada' })
+    } finally {
+      await bob.waypost.close()
+      await proxy.close()
+    }
+  })
+})

@@ -1,0 +1,16 @@
+// Errors of background work have no caller, so they appear in the client's report.
+
+import { expect, it } from 'vitest'
+import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import { openClient } from '../../support/clients.ts'
+import { reportOf } from '../../support/report.ts'
+
+it('counts the background failures of a feature, except those that closing the client causes', async () => {
+  const waypost = await openClient('http://127.0.0.1:1')
+  const report = hostOf(waypost, 'test').reportFailure('saving')
+  report(new Error('first'))
+  report(new Error('the disk is full'))
+  await waypost.close()
+  report(new Error('closed'))
+  expect(reportOf(waypost).failures?.['test: saving']).toEqual({ count: 2, last: 'Error: the disk is full' })
+})

@@ -1,0 +1,48 @@
+// A feature connects to a client by its name only. The core has no list of features.
+
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import type { Waypost } from '../../../client/index.ts'
+import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
+import { codeOf, openClient, openRoom } from '../../support/clients.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { openEcho } from './echo-feature.ts'
+
+let edge: LocalEdge
+
+beforeAll(async () => {
+  edge = await LocalEdge.start()
+}, 90_000)
+afterAll(() => edge.stop())
+
+describe('feature', () => {
+  it('feature: receives only messages with its name', async () => {
+    const [alice, bob] = (await openRoom(edge.url, [{}, {}])).clients as [Waypost, Waypost]
+    openEcho(bob)
+    const [echo, other] = [hostOf(alice, 'echo'), hostOf(alice, 'other')]
+    const { id } = hostOf(bob, 'echo').self
+    const received: string[] = []
+    echo.onMessage((from, bytes) => void received.push(`echo ${from.id === id} ${bytes}`))
+    other.onMessage(() => void received.push('other'))
+    const connected = new Promise((resolve) => echo.onPeer(resolve))
+    expect(await connected).toMatchObject({ id })
+    await other.send(id, Uint8Array.of(1)) // Bob does not have this feature, so nothing happens.
+    await echo.send(id, Uint8Array.of(2, 3))
+    await expect.poll(() => received).toEqual(['echo true 2,3'])
+  })
+
+  it('feature: cannot sign a request for a pass', async () => {
+    const { self } = hostOf(await openClient(edge.url), 'echo')
+    await expect(self.key.sign(CONTEXTS.pass, Uint8Array.of(1))).rejects.toThrow(RangeError)
+    expect(self).not.toHaveProperty('sessionSecret')
+  })
+
+  it('feature: has one host for each client, which ends when the client closes', async () => {
+    const waypost = await openClient(edge.url)
+    const { signal } = hostOf(waypost, 'echo')
+    expect(hostOf(waypost, 'echo').signal).toBe(signal)
+    expect(signal.aborted).toBe(false)
+    await waypost.close()
+    expect(await codeOf(Promise.reject(signal.reason))).toBe('closed')
+  })
+})

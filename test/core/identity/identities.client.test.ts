@@ -1,0 +1,189 @@
+// Identities in Node: files, and several processes with one identity.
+
+import { chmodSync, copyFileSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, it } from 'vitest'
+import { identitiesIn, openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
+import type { PersistentIdentity } from '../../../client/index.ts'
+import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
+import { codeOf, openClient } from '../../support/clients.ts'
+import { as, create, directory, here, kill, program, url } from './identity-directory.ts'
+
+/** Starting a process takes a second, and much longer on a busy machine. */
+const SLOWLY = { timeout: 120_000 }
+
+describe('identity', () => {
+  it('identity: is created at first use, and stays the same', async () => {
+    const first = await openClient(url, as('alice'))
+    const { id } = first
+    await first.close()
+    const again = await openClient(url, as('alice'))
+    expect(again.id).toBe(id)
+    expect(await here().list()).toEqual([{ name: 'alice', id, locked: false }])
+    expect(isPeerId(id)).toBe(true)
+  })
+
+  it('identities: are separate for each name, and unnamed clients have ids of their own', async () => {
+    const names = ['alice', 'Alice', 'al.ice', 'al:ice~@', 'alice-2', 'alice-2-3']
+    const made: PersistentIdentity[] = []
+    for (const name of names) made.push(await create(name))
+    const [one, other] = [await openClient(url), await openClient(url)]
+    expect(new Set([...made.map(({ id }) => id), one.id, other.id]).size).toBe(names.length + 2)
+    expect((await here().list()).map(({ name }) => name)).toEqual([...names].sort())
+    // An identity whose name begins with the name of another does not affect it.
+    await openClient(url, as('alice-2-3'))
+    expect((await openClient(url, as('alice-2'))).id).toBe(made[4]?.id)
+  })
+
+  it('identity: only this user can read its folder and files', async () => {
+    const home = join(directory, 'made', 'here')
+    chmodSync(directory, 0o755)
+    const { storage, release } = await openPersistentIdentity({ name: 'alice', directory: home })
+    await storage.commit(new Map([['ticket', new Uint8Array(9)]]))
+    expect(statSync(home).mode & 0o777).toBe(0o700)
+    for (const file of readdirSync(home)) expect(statSync(join(home, file)).mode & 0o777).toBe(0o600)
+    await release()
+    expect(readdirSync(home)).toEqual(['alice.sqlite'])
+  })
+
+  it('identity: cannot be exported or forgotten before it exists', async () => {
+    expect(await codeOf(here().forget('bob'))).toBe('identity-unknown')
+    expect(await codeOf(here().export('bob', 'p'))).toBe('identity-unknown')
+    expect(await identitiesIn(join(directory, 'nowhere')).list()).toEqual([])
+  })
+
+  it('identity: forget() deletes it with all its stored data', async () => {
+    const { id } = await create('alice')
+    const opened = await openPersistentIdentity({ name: 'alice', directory })
+    await opened.storage.commit(new Map([['ticket', Uint8Array.of(1)]]))
+    await opened.storage.lock('a lock')
+    await here().forget('alice')
+    expect(readdirSync(directory)).toEqual([])
+    await opened.release()
+    const next = await openPersistentIdentity({ name: 'alice', directory })
+    expect(next.identity.id).not.toBe(id)
+    expect(await next.storage.get('ticket')).toBeUndefined()
+    await next.release()
+  })
+
+  it('identity: is created once, even if two clients request it at the same time', async () => {
+    const [bob, again] = await Promise.all([openClient(url, as('bob')), openClient(url, as('bob'))])
+    expect(bob.id).toBe(again.id)
+  })
+
+  it('identity: fails with the cause if its folder cannot be written', async () => {
+    writeFileSync(join(directory, 'a-file'), '')
+    const inFile = { name: 'alice', directory: join(directory, 'a-file', 'under') }
+    const error = await openPersistentIdentity(inFile).catch((problem: unknown) => problem)
+    expect(error).toMatchObject({ code: 'storage-failed', cause: { code: 'ENOTDIR' } })
+    mkdirSync(join(directory, 'bob.sqlite'))
+    expect(await codeOf(openClient(url, as('bob')))).toBe('storage-failed')
+  })
+
+  it('identity: does not open under another name', async () => {
+    await create('alice')
+    copyFileSync(join(directory, 'alice.sqlite'), join(directory, 'bob.sqlite'))
+    expect(await codeOf(openClient(url, as('bob')))).toBe('identity-damaged')
+  })
+})
+
+describe('several processes', () => {
+  it('identity: several processes can use it', { tags: ['slow'] }, async () => {
+    const source = `const { id } = await connect(url, { identity: 'alice', directory })
+      say(id)
+      setInterval(() => {}, 1_000)`
+    const all = Array.from({ length: 3 }, () => program(source))
+    await expect.poll(() => all.every(({ says }) => says().length === 1), SLOWLY).toBe(true)
+    const { id } = await openClient(url, as('alice'))
+    expect(all.map(({ says }) => says()[0])).toEqual([id, id, id])
+  })
+
+  it('process: releases its locks when it is killed', async () => {
+    const { child, says } =
+      program(`const { openPersistentIdentity } = await import('./client/core/identity/identity-manager.ts')
+      const { storage } = await openPersistentIdentity({ name: 'alice', directory })
+      await storage.lock('tab')
+      say('locked')
+      setInterval(() => {}, 1_000)`)
+    await expect.poll(() => says(), SLOWLY).toEqual(['locked'])
+    const { storage, release } = await openPersistentIdentity({ name: 'alice', directory })
+    let isHeld = false
+    const locking = storage.lock('tab').then(() => {
+      isHeld = true
+    })
+    await new Promise((resolve) => setTimeout(resolve, 250))
+    expect(isHeld).toBe(false)
+    await kill(child)
+    await locking
+    await release()
+  })
+})
+
+describe('passphrase', () => {
+  it('passphrase: locks and opens an identity', { tags: ['slow'] }, async () => {
+    const { id } = await create('alice', 'correct horse')
+    expect(await here().list()).toEqual([{ name: 'alice', id, locked: true }])
+    expect(await codeOf(openClient(url, as('alice')))).toBe('identity-locked')
+    expect(await codeOf(openClient(url, as('alice', 'wrong')))).toBe('wrong-passphrase')
+    expect((await openClient(url, as('alice', 'correct horse'))).id).toBe(id)
+  })
+
+  it('passphrase: locks a new identity, and is refused for an identity without a lock', async () => {
+    const waypost = await openClient(url, as('alice', 'correct horse'))
+    await waypost.close()
+    expect(await codeOf(openClient(url, as('alice')))).toBe('identity-locked')
+    await create('bob')
+    expect(await codeOf(openClient(url, as('bob', 'correct horse')))).toBe('wrong-passphrase')
+  })
+})
+
+describe('backup', () => {
+  it('backup: brings an identity to another folder, with another name and lock', {
+    tags: ['slow'],
+  }, async () => {
+    const there = identitiesIn(join(directory, 'elsewhere'))
+    const { id } = await create('alice')
+    const backup = await here().export('alice', 'of the backup')
+    expect(await there.import('Alice B', backup, 'x').catch((error) => error.name)).toBe('RangeError')
+    expect(await there.import('bob', backup, 'of the backup', { lock: 'of bob' })).toBe(id)
+    expect(await there.list()).toEqual([{ name: 'bob', id, locked: true }])
+    const bob = { ...as('bob', 'of bob'), directory: join(directory, 'elsewhere') }
+    expect((await openClient(url, bob)).id).toBe(id)
+  })
+
+  it('backup: needs the passphrase of a locked identity', { tags: ['slow'] }, async () => {
+    const { id } = await create('alice', 'of alice')
+    expect(await codeOf(here().export('alice', 'of the backup'))).toBe('identity-locked')
+    expect(await codeOf(here().export('alice', 'p', { unlock: 'of the backup' }))).toBe('wrong-passphrase')
+    const backup = await here().export('alice', 'of the backup', { unlock: 'of alice' })
+    expect(await here().import('bob', backup, 'of the backup')).toBe(id)
+  })
+
+  it('backup: can be exported while the identity is in use', async () => {
+    const { id } = await openClient(url, as('alice'))
+    expect(await here().import('copy', await here().export('alice', 'p'), 'p')).toBe(id)
+  })
+
+  it('backup: a failed import gives the reason and changes nothing', async () => {
+    const { id } = await create('alice')
+    const backup = await here().export('alice', 'p')
+    expect(await codeOf(here().import('alice', backup, 'p'))).toBe('identity-taken')
+    expect(await codeOf(here().import('bob', backup, 'q'))).toBe('wrong-passphrase')
+    expect(await codeOf(here().import('bob', backup.slice(0, -3), 'p'))).toBe('backup-damaged')
+    expect(await codeOf(here().import('bob', backup.replace('-1-', '-2-'), 'p'))).toBe('backup-damaged')
+    expect(await here().list()).toEqual([{ name: 'alice', id, locked: false }])
+  })
+
+  it('backup: restores an identity, without the data that its device stored', async () => {
+    const opened = await openPersistentIdentity({ name: 'alice', directory })
+    await opened.storage.commit(new Map([['ticket', Uint8Array.of(1)]]))
+    await opened.release()
+    const backup = await here().export('alice', 'p')
+    await here().forget('alice')
+    await here().import('alice', backup, 'p')
+    const again = await openPersistentIdentity({ name: 'alice', directory })
+    expect(again.identity.id).toBe(opened.identity.id)
+    expect(await again.storage.list('')).toEqual([])
+    await again.release()
+  })
+})

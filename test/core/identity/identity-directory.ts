@@ -1,0 +1,83 @@
+// For tests of identities in Node: a folder for each test, processes that use it, and a server with
+// the minimum that `connect()` needs.
+
+import { type ChildProcess, spawn } from 'node:child_process'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { createServer, type Server } from 'node:http'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, afterEach, beforeAll, beforeEach } from 'vitest'
+import { identitiesIn, openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
+import type { PersistentIdentity } from '../../../client/index.ts'
+import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
+import { root } from '../../../scripts/paths.ts'
+
+let server: Server
+export let url = ''
+export let directory = ''
+const children: ChildProcess[] = []
+
+beforeAll(async () => {
+  const bootstrap = { version: { software: '1', wire: WIRE_VERSION }, network: 'default', iceServers: [] }
+  server = createServer((request, response) => {
+    const refused = request.url?.includes('network=refused')
+    response.writeHead(refused ? 403 : 200).end(JSON.stringify(refused ? {} : bootstrap))
+  })
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  const address = server.address()
+  url = `http://127.0.0.1:${typeof address === 'object' && address !== null ? address.port : 0}`
+})
+afterAll(() => {
+  server.closeAllConnections()
+  server.close()
+})
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'waypost-identities-'))
+})
+afterEach(async () => {
+  for (const child of children.splice(0)) await kill(child)
+  rmSync(directory, { recursive: true, force: true })
+})
+
+export const here = () => identitiesIn(directory)
+
+/** Creates an identity in the directory, as connect() does. */
+export async function create(name: string, passphrase?: string): Promise<PersistentIdentity> {
+  const { identity, release } = await openPersistentIdentity({
+    name,
+    directory,
+    ...(passphrase && { passphrase }),
+  })
+  await release()
+  return { name, id: identity.id, locked: passphrase !== undefined }
+}
+
+export const as = (name: string, passphrase?: string) => ({
+  identity: passphrase === undefined ? name : { name, passphrase },
+  directory,
+})
+
+export async function kill(child: ChildProcess): Promise<void> {
+  const gone = new Promise((resolve) => child.once('exit', resolve))
+  child.kill('SIGKILL')
+  if (child.exitCode === null && child.signalCode === null) await gone
+}
+
+/** Runs this source in another process, with `url` and `directory`. `says` returns its output lines. */
+export function program(source: string): { child: ChildProcess; says: () => string[] } {
+  const head = `import { connect } from './test/support/relay-client.ts'
+    const [url, directory] = process.argv.slice(1)
+    const say = (text) => console.log(text)
+  `
+  const flags = ['--disable-warning=ExperimentalWarning', '--input-type=module']
+  const child = spawn(process.execPath, [...flags, '-e', head + source, url, directory], {
+    cwd: root,
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
+  children.push(child)
+  let text = ''
+  child.stdout?.on('data', (chunk: Buffer) => {
+    text += chunk.toString()
+  })
+  return { child, says: () => text.split('\n').slice(0, -1) }
+}

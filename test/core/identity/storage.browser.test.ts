@@ -1,0 +1,177 @@
+// The storage of identities in a real browser. Runs the checks of storage-suite.ts in a page, and
+// tests what only IndexedDB does: a full disk, a deleted database, and a tab that crashes.
+
+// @module-tag slow
+
+import type { Page } from 'playwright-core'
+import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { TestBrowser } from '../../support/browser.ts'
+import { pageScript } from '../../support/page-script.ts'
+import { KEPT_CHECKS, STORAGE_CHECKS } from './storage-suite.ts'
+
+declare global {
+  var storages: Pick<
+    typeof import('../../../client/core/identity/identity-manager.ts'),
+    'openPersistentIdentity' | 'identitiesIn'
+  > &
+    typeof import('./storage-suite.ts')
+  var opened: import('./storage-suite.ts').Opened
+}
+
+const SOURCE = `
+export { openPersistentIdentity, identitiesIn } from './client/core/identity/identity-manager.ts'
+export { bytesOf, KEPT_CHECKS, STORAGE_CHECKS } from './test/core/storage-suite.ts'`
+const DATABASE = 'waypost identity alice'
+
+let browser: TestBrowser
+let script: string
+const pages: Page[] = []
+
+beforeAll(async () => {
+  ;[browser, script] = await Promise.all([TestBrowser.launch(), pageScript('storages', SOURCE)])
+})
+afterEach(async () => {
+  await Promise.all(pages.splice(0).map((page) => page.context().close()))
+})
+afterAll(async () => {
+  await browser?.close()
+})
+
+/** Opens a page in a browser profile of its own, or a tab beside another. */
+async function page(beside?: Page): Promise<Page> {
+  const made = beside === undefined ? await browser.page() : await browser.tabBeside(beside)
+  pages.push(made)
+  await made.evaluate(script)
+  return made
+}
+
+const opens = (page: Page) =>
+  page.evaluate(async () => {
+    globalThis.opened = await storages.openPersistentIdentity('alice')
+  })
+
+/** Commits a value of this length for each seed. Returns 'done' or the code of the error. */
+const commits = (page: Page, changes: Record<string, number | null>, length = 10) =>
+  page.evaluate(
+    async ([changes, length]) => {
+      const bytes = Object.entries(changes).map(
+        ([key, seed]) => [key, seed === null ? undefined : storages.bytesOf(seed, length)] as const,
+      )
+      return opened.storage.commit(new Map(bytes)).then(
+        () => 'done',
+        (error: { code?: string }) => error.code ?? String(error),
+      )
+    },
+    [changes, length] as const,
+  )
+
+const lists = (page: Page) =>
+  page.evaluate(async () => (await opened.storage.list('')).map(([key]) => key).sort())
+
+describe('storage in IndexedDB', () => {
+  it.each(Object.keys({ ...STORAGE_CHECKS, ...KEPT_CHECKS }))('%s', async (name) => {
+    const tab = await page()
+    await tab.evaluate(async (name) => {
+      const host = {
+        open: (name: string) => storages.openPersistentIdentity(name),
+        forget: (name: string) => storages.identitiesIn().forget(name),
+      }
+      await { ...storages.STORAGE_CHECKS, ...storages.KEPT_CHECKS }[name]?.(host)
+    }, name)
+  })
+
+  it('storage in IndexedDB: outlives a reload, and hides keys and values', async () => {
+    const tab = await page()
+    await opens(tab)
+    expect(await commits(tab, { 'outbox/carol': 1, 'inbox/7': 2 })).toBe('done')
+    await tab.reload()
+    await tab.evaluate(script)
+    await opens(tab)
+    expect(await lists(tab)).toEqual(['inbox/7', 'outbox/carol'])
+    const { value, stored } = await tab.evaluate(async (name) => {
+      const database = await new Promise<IDBDatabase>((resolve) => {
+        const request = indexedDB.open(name)
+        request.onsuccess = () => resolve(request.result)
+      })
+      const rows = await new Promise<object[]>((resolve) => {
+        const request = database.transaction('rows').objectStore('rows').getAll()
+        request.onsuccess = () => resolve(request.result)
+      })
+      database.close()
+      const asText = (_: string, value: unknown) => (value instanceof Uint8Array ? value.join(' ') : value)
+      return { value: storages.bytesOf(1, 10).join(' '), stored: JSON.stringify(rows, asText) }
+    }, DATABASE)
+    expect(stored.length).toBeGreaterThan(300)
+    for (const word of ['carol', 'outbox', 'inbox', value]) expect(stored).not.toContain(word)
+  })
+
+  it('full disk: a failed commit changes nothing, and commits work again when there is space', async () => {
+    const tab = await page()
+    const session = await tab.context().newCDPSession(tab)
+    const origin = new URL(browser.url).origin
+    // Chromium caches the free space for a while. So this comes before the first write.
+    await session.send('Storage.overrideQuotaForOrigin', { origin, quotaSize: 500_000 })
+    await opens(tab)
+    expect(await commits(tab, { a: 1, b: 2 })).toBe('done')
+    const many = Object.fromEntries(Array.from({ length: 30 }, (_, i) => [`${i}`, i]))
+    expect(await commits(tab, { ...many, a: 3, b: null }, 60_000)).toBe('storage-failed')
+    expect(await commits(tab, { a: 3, b: null, c: 4 }, 1_000_000)).toBe('storage-failed')
+    expect(await lists(tab)).toEqual(['a', 'b'])
+    await session.send('Storage.overrideQuotaForOrigin', { origin })
+    expect(await commits(tab, many, 60_000)).toBe('done')
+    expect(await lists(tab)).toEqual([...Object.keys(many), 'a', 'b'].sort())
+  })
+
+  it('cleared site data: the storage does not prevent it, and then fails until it is opened again', async () => {
+    const tab = await page()
+    await opens(tab)
+    await commits(tab, { a: 1 })
+    const other = await page(tab)
+    await other.evaluate(
+      (name) =>
+        new Promise<void>((resolve) => {
+          indexedDB.deleteDatabase(name).onsuccess = () => resolve()
+        }),
+      DATABASE,
+    )
+    expect(await commits(tab, { b: 1 })).toBe('storage-failed')
+    await opens(tab)
+    expect(await lists(tab)).toEqual([])
+    expect(await commits(tab, { b: 1 })).toBe('done')
+  })
+
+  it('killed tab: each acknowledged commit is kept, and the next one completely or not at all', async () => {
+    let beside = await page()
+    let said = 0
+    for (let round = 0; round < 4; round++) {
+      const tab = await page(beside)
+      await opens(tab)
+      const found = await tab.evaluate(async () => {
+        const entries = await opened.storage.list('')
+        return entries.map(([, value]) => new TextDecoder().decode(value))
+      })
+      const numbers = new Set(found.map((text) => Number(text.split(' ')[0])))
+      expect(found.length).toBe(said === 0 ? found.length : 10)
+      expect(numbers.size).toBeLessThanOrEqual(1)
+      const last = [...numbers][0] ?? 0
+      expect(last).toBeGreaterThanOrEqual(said)
+      tab.on('console', (message) => {
+        if (message.text().startsWith('committed ')) said = Number(message.text().slice(10))
+      })
+      await tab.evaluate((last) => {
+        void (async () => {
+          for (let number = last + 1; ; number++) {
+            const value = new TextEncoder().encode(`${number} ${'x'.repeat((number * 977) % 20_000)}`)
+            await opened.storage.commit(new Map(Array.from({ length: 10 }, (_, i) => [`${i}`, value])))
+            console.log(`committed ${number}`)
+          }
+        })()
+      }, last)
+      await expect.poll(() => said, { interval: 5 }).toBeGreaterThan(last)
+      await new Promise((resolve) => setTimeout(resolve, Math.random() * 200))
+      await browser.killPage(tab)
+      beside = await page(beside)
+    }
+    expect(said).toBeGreaterThan(3)
+  })
+})

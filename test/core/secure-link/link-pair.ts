@@ -1,0 +1,277 @@
+// Two links with real cryptography, and a carrier between them that the test controls. The carrier
+// sees each message and decides what arrives instead. Time moves only when the test moves it.
+
+import { expect } from 'vitest'
+// Imported before a test stops the clock.
+import '../../../client/core/link/later-keys.ts'
+import { bothEnds, type Path } from '../../../client/core/base/path.ts'
+import { SecureLink } from '../../../client/core/link/secure-link.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import type { PathName } from '../../../protocol/core/base/traffic.ts'
+import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import { chooseSuite } from '../../../protocol/core/crypto/suite-selector.ts'
+import { type Identity, identityFromSeed } from '../../../protocol/core/identity/keys.ts'
+import type { ChannelName } from '../../../protocol/core/link/machine.ts'
+import type { Binding } from '../../../protocol/core/session/handshake/channel-binding.ts'
+import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'
+import { type MessageType, typeOf } from '../../../protocol/core/session/handshake/layout.ts'
+import type { Role } from '../../../protocol/core/session/handshake/session.ts'
+
+export type Kind = MessageType | 'record'
+
+export interface Carried {
+  readonly from: Party
+  readonly to: Party
+  readonly path: PathName
+  readonly channel: ChannelName
+  readonly kind: Kind
+  readonly bytes: Uint8Array
+}
+
+/** Returns the messages that arrive instead of this one. */
+export type Carrier = (carried: Carried) => readonly Carried[]
+
+interface Alarm {
+  readonly atMs: number
+  readonly ring: () => void
+}
+
+export class Clock {
+  ms = 1_800_000_000_000
+  readonly #alarms = new Set<Alarm>()
+  readonly time = {
+    nowMs: () => this.ms,
+    setAlarm: (atMs: number, ring: () => void) => {
+      const alarm = { atMs, ring }
+      this.#alarms.add(alarm)
+      return { atMs, cancel: () => void this.#alarms.delete(alarm) }
+    },
+  }
+
+  next(): Alarm | undefined {
+    return [...this.#alarms].sort((a, b) => a.atMs - b.atMs)[0]
+  }
+
+  rings(alarm: Alarm): void {
+    this.#alarms.delete(alarm)
+    this.ms = Math.max(this.ms, alarm.atMs)
+    alarm.ring()
+  }
+}
+
+export class Party {
+  readonly name: string
+  readonly identity: Identity
+  admits: () => boolean = () => true
+  link!: SecureLink
+  readonly paths = new Map<PathName, Path>()
+  heard: string[] = []
+  drops: string[] = []
+  up = new Set<PathName>()
+  /** How often a path closed, and how often the link gave one up. */
+  downs = 0
+  givenUp = 0
+
+  constructor(name: string, identity: Identity) {
+    this.name = name
+    this.identity = identity
+  }
+
+  says(path: PathName, channel: ChannelName, ...texts: readonly string[]): void {
+    for (const text of texts) this.link.transmit(path, channel, [utf8(text)])
+  }
+}
+
+/** The addresses and sessions as an honest room reports them. */
+export const HONEST = { addresses: [11, 22], lives: [1, 2] } as const
+
+export interface Said {
+  readonly addresses: readonly [number, number]
+  readonly lives: readonly [number, number]
+}
+
+export class Two {
+  readonly clock = new Clock()
+  readonly suite: Suite
+  readonly a: Party
+  readonly b: Party
+  readonly carried: Carried[] = []
+  carrier: Carrier = (carried) => [carried]
+  /** The handshake message that a sent with its join, if the room reports its delivery to b. */
+  hello: Hello | undefined
+  #queue: Carried[] = []
+
+  private constructor(suite: Suite, a: Identity, b: Identity) {
+    this.suite = suite
+    this.a = new Party('a', a)
+    this.b = new Party('b', b)
+    this.reloads(this.a)
+    this.reloads(this.b)
+  }
+
+  static async of(suite: Suite): Promise<Two> {
+    const [a, b] = [await identityOf(suite, 1), await identityOf(suite, 2)]
+    return new Two(suite, a, b)
+  }
+
+  other(party: Party): Party {
+    return party === this.a ? this.b : this.a
+  }
+
+  /** Gives the party a new link. With another `identity`, an impostor takes its place. */
+  reloads(party: Party, identity = party.identity): void {
+    party.link?.close()
+    party.paths.clear()
+    party.up.clear()
+    const peer = this.other(party)
+    const { suite, clock } = this
+    party.link = new SecureLink(
+      {
+        suite,
+        identity,
+        peer: peer.identity.id,
+        wins: party === this.a,
+        admits: () => party.admits(),
+        time: clock.time,
+      },
+      {
+        frame: (path, bytes) => party.heard.push(`${path} ${new TextDecoder().decode(bytes)}`),
+        pathUp: (path) => void party.up.add(path),
+        pathDown: (path) => {
+          party.up.delete(path)
+          party.downs++
+        },
+        dropped: (reason) => void party.drops.push(reason),
+      },
+    )
+  }
+
+  /**
+   * Opens a relay path for both. `toA` and `toB` are the reports of the room, which are true by
+   * default.
+   */
+  room(toA: Said = HONEST, toB: Said = HONEST): void {
+    this.#relay(this.a, toA, 0)
+    this.#relay(this.b, toB, 1)
+  }
+
+  #relay(party: Party, { addresses, lives }: Said, us: 0 | 1): void {
+    this.#down(party, 'relay')
+    const place = (who: 0 | 1) => ({ address: addresses[who], session: new Uint8Array(16).fill(lives[who]) })
+    const them = us === 0 ? 1 : 0
+    const ends = (role: Role) => bothEnds(role, place(us), place(them))
+    this.#up(party, 'relay', (role) => ({ kind: 'relay', network: 'n', room: 'r', ...ends(role) }))
+  }
+
+  #up(party: Party, via: PathName, binding: (role: Role) => Binding): void {
+    const path: Path = {
+      via,
+      binding,
+      sentHello: party === this.a ? this.hello : undefined,
+      send: (channel, bytes) => {
+        if (party.paths.get(via) === path) this.#carry(party, via, channel, bytes)
+      },
+      giveUp: () => {
+        party.givenUp++
+        for (const each of [this.a, this.b]) this.#down(each, via)
+      },
+    }
+    party.paths.set(via, path)
+    party.link.addPath(path)
+  }
+
+  /** Opens a direct connection. If `swapped`, an attacker sits in between. */
+  connects(swapped = false): void {
+    const [ofA, ofB, foreign] = [3, 4, 5].map((byte) => new Uint8Array(32).fill(byte)) as [
+      Uint8Array,
+      Uint8Array,
+      Uint8Array,
+    ]
+    const up = (party: Party, ours: Uint8Array, theirs: Uint8Array) =>
+      this.#up(party, 'webrtc', (role) => ({ kind: 'dtls', ...bothEnds(role, ours, theirs) }))
+    up(this.a, ofA, swapped ? foreign : ofB)
+    up(this.b, ofB, swapped ? foreign : ofA)
+  }
+
+  #down(party: Party, via: PathName): void {
+    const path = party.paths.get(via)
+    party.paths.delete(via)
+    if (path !== undefined) party.link.removePath(path)
+  }
+
+  #carry(from: Party, path: PathName, channel: ChannelName, bytes: Uint8Array): void {
+    const kind = bytes[0] === 0x57 ? (typeOf(bytes) ?? 'record') : 'record'
+    this.#queue.push({ from, to: this.other(from), path, channel, kind, bytes: bytes.slice() })
+  }
+
+  arrives({ to, path: via, channel, bytes }: Carried): void {
+    const path = to.paths.get(via)
+    if (path !== undefined) to.link.receive(path, channel, bytes.slice())
+  }
+
+  /** Waits until no message is in transit and no computation runs. */
+  async settles(): Promise<void> {
+    for (let idle = 0; idle < 3; idle++) {
+      await new Promise((resolve) => setImmediate(resolve))
+      const queue = this.#queue
+      this.#queue = []
+      for (const carried of queue) {
+        idle = -1
+        this.carried.push(carried)
+        for (const instead of this.carrier(carried)) this.arrives(instead)
+      }
+    }
+  }
+
+  async after(ms: number): Promise<void> {
+    const untilMs = this.clock.ms + ms
+    await this.settles()
+    for (let next = this.clock.next(); next !== undefined && next.atMs <= untilMs; next = this.clock.next()) {
+      this.clock.rings(next)
+      await this.settles()
+    }
+    this.clock.ms = untilMs
+  }
+
+  /** Completes a handshake in an honest room. a dials. */
+  async meet(): Promise<void> {
+    this.room()
+    this.a.link.want()
+    await this.settles()
+  }
+
+  /** Sends a message each way. Returns true if both arrive once, over this path. */
+  async talk(path: PathName = 'relay'): Promise<boolean> {
+    const word = `~${this.carried.length}`
+    this.a.says(path, 'control', `${word}a`)
+    this.b.says(path, 'control', `${word}b`)
+    await this.settles()
+    const times = (party: Party, text: string) =>
+      party.heard.filter((heard) => heard === `${path} ${text}`).length
+    return times(this.b, `${word}a`) === 1 && times(this.a, `${word}b`) === 1
+  }
+
+  of(kind: Kind): Carried[] {
+    return this.carried.filter((carried) => carried.kind === kind)
+  }
+
+  close(): void {
+    this.a.link.close()
+    this.b.link.close()
+  }
+}
+
+export function identityOf(suite: Suite, seed: number): Promise<Identity> {
+  return identityFromSeed(suite, new Uint8Array(32).fill(seed))
+}
+
+/** This cryptography uses only promises, so a test knows when it has finished. */
+export function pureSuite(): Promise<Suite> {
+  const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
+  return chooseSuite({ subtle: undefined, random, prefer: 'pure' })
+}
+
+export function expectUndisturbed(...parties: readonly Party[]): void {
+  for (const { name, downs, givenUp } of parties)
+    expect({ name, downs, givenUp }).toEqual({ name, downs: 0, givenUp: 0 })
+}

@@ -1,0 +1,301 @@
+// Attacks on a link by the room or by others on its path, with real cryptography. Rooms lie, and
+// repeat, reorder or reflect messages. Attackers sit in a direct connection, or use a false
+// identity.
+
+import { afterEach, describe, expect, it } from 'vitest'
+import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
+import { type Carried, expectUndisturbed, HONEST, identityOf, pureSuite, Two } from './link-pair.ts'
+
+const suite = await pureSuite()
+const [hello, old] = [await makeHello(suite), await makeHello(suite)]
+
+let two: Two
+afterEach(() => two.close())
+
+async function met(): Promise<Two> {
+  two = await Two.of(suite)
+  await two.meet()
+  expect(await two.talk()).toBe(true)
+  return two
+}
+
+async function connected(): Promise<Two> {
+  await met()
+  two.connects()
+  await two.settles()
+  expect(await two.talk('webrtc')).toBe(true)
+  return two
+}
+
+/** Connects both parties, reloads the page of a, and connects them again. */
+async function reloaded(): Promise<Two> {
+  await met()
+  two.reloads(two.a)
+  const lives = [3, HONEST.lives[1]] as const
+  two.room({ ...HONEST, lives }, { ...HONEST, lives })
+  two.a.link.want()
+  await two.settles()
+  expect(two.of('m3').length).toBe(2)
+  expect(await two.talk()).toBe(true)
+  return two
+}
+
+describe('room that lies', () => {
+  it.each([
+    ['to one about its own address', { ...HONEST, addresses: [12, 22] as const }, HONEST],
+    ["to one about the other's address", HONEST, { ...HONEST, addresses: [12, 22] as const }],
+    ['to one about a life', HONEST, { ...HONEST, lives: [9, 2] as const }],
+    ['to both about lives', { ...HONEST, lives: [1, 9] as const }, { ...HONEST, lives: [9, 2] as const }],
+  ])('lie %s: prevents the handshake until the room is honest', async (_, toA, toB) => {
+    two = await Two.of(suite)
+    two.room(toA, toB)
+    two.a.link.want()
+    two.b.link.want()
+    await two.after(60_000)
+    expect([two.a.up.size, two.b.up.size]).toEqual([0, 0])
+    expect([...two.a.drops, ...two.b.drops]).toContain('unopened')
+    two.room()
+    await two.after(20_000)
+    expect(await two.talk()).toBe(true)
+  })
+})
+
+describe('attacker in a direct connection', () => {
+  it('attacker in between: is detected, its connection is given up, and the relay continues', async () => {
+    await met()
+    two.connects(true)
+    await two.after(10_000)
+    expect([two.a.up.has('webrtc'), two.b.up.has('webrtc')]).toEqual([false, false])
+    expect(two.a.givenUp + two.b.givenUp).toBe(1)
+    expect(two.b.drops).toContain('mac')
+    expect(two.carried.filter(({ path, kind }) => path === 'webrtc' && kind !== 'join')).toEqual([])
+    expect(await two.talk()).toBe(true)
+    two.connects()
+    await two.settles()
+    expect(await two.talk('webrtc')).toBe(true)
+  })
+
+  it('attacker in between: swapping two ordered records ends only that connection', async () => {
+    await connected()
+    const kept: Carried[] = []
+    two.carrier = (carried) => {
+      kept.push(carried)
+      return []
+    }
+    two.a.says('webrtc', 'bulk', '~1')
+    await two.settles()
+    two.a.says('webrtc', 'bulk', '~2')
+    await two.settles()
+    two.carrier = (carried) => [carried]
+    for (const carried of kept.reverse()) two.arrives(carried)
+    await two.settles()
+    expect([two.a.givenUp, two.b.givenUp]).toEqual([0, 1])
+    expect(two.b.heard).not.toContain('webrtc ~2')
+    expect(await two.talk()).toBe(true)
+  })
+
+  it('new session: late records of the old session do not end the connection', async () => {
+    await connected()
+    const kept: Carried[] = []
+    two.carrier = (carried) => {
+      if (carried.channel !== 'bulk') return [carried]
+      kept.push(carried)
+      return []
+    }
+    for (const party of [two.a, two.b]) party.says('webrtc', 'bulk', '~left over')
+    await two.settles()
+    two.a.link.unanswered()
+    await two.after(2_000)
+    expect(await two.talk('webrtc')).toBe(true)
+    two.carrier = (carried) => [carried]
+    for (const carried of kept) two.arrives(carried)
+    await two.settles()
+    expect([two.a.givenUp, two.b.givenUp]).toEqual([0, 0])
+    two.a.says('webrtc', 'bulk', '~new')
+    await two.settles()
+    expect(two.b.heard.at(-1)).toBe('webrtc ~new')
+    // After that, another old record does end the connection.
+    two.arrives(kept[0] as Carried)
+    await two.settles()
+    expect(two.b.givenUp).toBe(1)
+  })
+
+  it('unordered records: can be lost, swapped and repeated without harm', async () => {
+    await connected()
+    two.carrier = (carried) => (carried.path === 'webrtc' ? [] : [carried])
+    for (const text of ['~1', '~2', '~3', '~4']) {
+      two.a.says('webrtc', 'gossip', text)
+      await two.settles()
+    }
+    const [one, , three, four] = two.carried.filter(({ channel }) => channel === 'gossip') as Carried[]
+    for (const carried of [four, one, three, one, four]) two.arrives(carried as Carried)
+    await two.settles()
+    expect(two.b.heard.slice(-3)).toEqual(['webrtc ~4', 'webrtc ~1', 'webrtc ~3'])
+    expect(two.b.givenUp).toBe(0)
+  })
+})
+
+describe('room that repeats', () => {
+  it.each([
+    ['a handshake', met],
+    ['a second handshake', reloaded],
+  ])('repeating %s and its records: delivers nothing twice, and the link stays up', async (_, begin) => {
+    await begin()
+    const { length } = two.carried
+    const heard = two.b.heard.length + two.a.heard.length
+    const before = [two.a, two.b].map(({ downs }) => downs)
+    for (const pauseMs of [0, 5_000, 30_000]) {
+      await two.after(pauseMs)
+      const old = two.carried.slice(0, length)
+      for (const carried of [...old, ...old.reverse()]) {
+        two.arrives(carried)
+        await two.settles()
+      }
+      expect(await two.talk()).toBe(true)
+    }
+    expect([two.a, two.b].map(({ downs }) => downs)).toEqual(before)
+    expect(two.a.heard.length + two.b.heard.length).toBe(heard + 6)
+    // Replayed first messages get an answer, but their handshakes never complete.
+    expect(two.of('m3').length).toBeLessThanOrEqual(1 + 12)
+  })
+
+  it('room that sends each message twice: the link still opens', async () => {
+    two = await Two.of(suite)
+    two.carrier = (carried) => [carried, carried]
+    await two.meet()
+    expect(await two.talk()).toBe(true)
+    two.connects()
+    two.carrier = (carried) => (carried.path === 'relay' ? [carried, carried] : [carried])
+    await two.settles()
+    expect(await two.talk('webrtc')).toBe(true)
+    two.reloads(two.a)
+    const lives = [3, 2] as const
+    two.room({ ...HONEST, lives }, { ...HONEST, lives })
+    two.a.link.want()
+    await two.settles()
+    expect(await two.talk()).toBe(true)
+    expect(two.of('m1').length).toBe(2)
+  })
+
+  it('room that reflects each message: the link still opens', async () => {
+    two = await Two.of(suite)
+    two.carrier = (carried) => [{ ...carried, to: carried.from }, carried, { ...carried, to: carried.from }]
+    await two.meet()
+    expect(await two.talk()).toBe(true)
+    expect(two.a.heard.length + two.b.heard.length).toBe(2)
+    expectUndisturbed(two.a, two.b)
+  })
+
+  it('room that reorders messages: each arrives once', async () => {
+    await met()
+    const kept: Carried[] = []
+    two.carrier = (carried) => {
+      kept.push(carried)
+      return []
+    }
+    const texts = Array.from({ length: 30 }, (_, i) => `~word ${i}`)
+    for (const text of texts) {
+      two.a.says('relay', 'control', text)
+      await two.settles()
+    }
+    for (const carried of kept.reverse()) two.arrives(carried)
+    await two.settles()
+    expect(two.b.heard.slice(-30)).toEqual(texts.map((text) => `relay ${text}`).reverse())
+    expectUndisturbed(two.a, two.b)
+  })
+})
+
+/** Party a enters the room of b. The room gives b these messages as the hello of a. */
+async function greeted(heard: readonly Uint8Array[] = [hello.m1]): Promise<void> {
+  two.hello = hello
+  two.room()
+  two.a.link.want()
+  for (const bytes of heard) gives(bytes)
+  await two.settles()
+}
+
+function gives(bytes: Uint8Array): void {
+  two.arrives({ from: two.a, to: two.b, path: 'relay', channel: 'control', kind: 'm1', bytes })
+}
+
+function changedAt(at: number): Uint8Array {
+  return hello.m1.map((byte, i) => (i === at ? byte ^ 1 : byte))
+}
+
+describe('hello in the join', () => {
+  it('hello: is answered at once, and no other first message is sent', async () => {
+    two = await Two.of(suite)
+    await greeted()
+    expect(two.carried.slice(0, 3).map(({ kind }) => kind)).toEqual(['m2', 'm3', 'record'])
+    expect(await two.talk()).toBe(true)
+    await two.after(10_000)
+    expect(two.of('m1')).toEqual([])
+    expect([...two.a.drops, ...two.b.drops]).toEqual([])
+  })
+
+  it.each([
+    ['is kept back', []],
+    ['has other suites', [changedAt(7)]],
+    ['has another key', [changedAt(100)]],
+    ['is an older one', [old.m1]],
+    ['is cut', [hello.m1.subarray(1)]],
+    ['comes with another', [hello.m1, old.m1]],
+  ])('hello in the join: only delays the handshake by a second if it %s', async (_, heard) => {
+    two = await Two.of(suite)
+    await greeted(heard)
+    expect([two.a.up.size, two.b.up.size]).toEqual([0, 0])
+    await two.after(1_100)
+    expect(two.of('m1').map(({ bytes }) => bytes)).toEqual([hello.m1])
+    expect(await two.talk()).toBe(true)
+  })
+
+  it('hello: has no effect when the room repeats it later', async () => {
+    two = await Two.of(suite)
+    await greeted()
+    for (const pauseMs of [0, 5_000, 60_000]) {
+      await two.after(pauseMs)
+      gives(hello.m1)
+      expect(await two.talk()).toBe(true)
+    }
+    expect(two.of('m3').length).toBe(1)
+    expectUndisturbed(two.a, two.b)
+  })
+
+  it('hello: does not reveal our identity to another peer', async () => {
+    two = await Two.of(suite)
+    two.reloads(two.b, await identityOf(suite, 3))
+    await greeted()
+    expect(two.a.drops).toContain('wrong-peer')
+    expect(two.of('m3')).toEqual([])
+  })
+})
+
+describe('impostor', () => {
+  it('impostor: cannot answer in place of a peer, or keep that peer from answering', async () => {
+    two = await Two.of(suite)
+    const thief = { id: two.b.identity.id, key: (await identityOf(suite, 3)).key }
+    two.reloads(two.b, thief)
+    await two.meet()
+    expect(two.a.drops).toContain('wrong-peer')
+    expect(two.of('m3')).toEqual([])
+    two.reloads(two.b)
+    two.room()
+    two.a.link.want()
+    await two.after(10_000)
+    expect(await two.talk()).toBe(true)
+  })
+
+  it('impostor: cannot dial in place of a peer', async () => {
+    two = await Two.of(suite)
+    two.reloads(two.a, await identityOf(suite, 3))
+    await two.meet()
+    await two.settles()
+    expect(two.b.drops).toContain('wrong-peer')
+    expect(two.b.up.size).toBe(0)
+    two.reloads(two.a)
+    two.room()
+    two.a.link.want()
+    await two.after(10_000)
+    expect(await two.talk()).toBe(true)
+  })
+})

@@ -1,0 +1,147 @@
+// Floods of a link by its carrier, and messages with one flipped bit, with real cryptography.
+
+import { afterEach, describe, expect, it } from 'vitest'
+import { Initiator } from '../../../protocol/core/session/handshake/initiator.ts'
+import {
+  HELD_RECORDS_BYTES_MAX,
+  HELD_RECORDS_MAX,
+} from '../../../protocol/core/session/key-exchange/limits.ts'
+import {
+  type Carried,
+  expectUndisturbed,
+  HONEST,
+  identityOf,
+  type Kind,
+  pureSuite,
+  Two,
+} from './link-pair.ts'
+
+const suite = await pureSuite()
+
+let two: Two
+afterEach(() => two.close())
+
+async function met(): Promise<Two> {
+  two = await Two.of(suite)
+  await two.meet()
+  expect(await two.talk()).toBe(true)
+  return two
+}
+
+describe('flood', () => {
+  it('flood of first messages: gets only the admitted number of answers, and the link stays up', async () => {
+    await met()
+    let left = 5
+    two.b.admits = () => left-- > 0
+    const place = (who: 0 | 1) => ({
+      address: HONEST.addresses[who],
+      session: new Uint8Array(16).fill(HONEST.lives[who]),
+    })
+    const answered = two.of('m2').length
+    for (let i = 0; i < 20; i++) {
+      const { m1 } = await Initiator.start(suite, {
+        identity: await identityOf(suite, 9),
+        peer: two.b.identity.id,
+        binding: { kind: 'relay', network: 'n', room: 'r', initiator: place(0), responder: place(1) },
+      })
+      const [like] = two.of('m1')
+      two.arrives({ ...(like as Carried), bytes: m1 })
+      await two.settles()
+    }
+    expect(two.of('m2').length).toBe(answered + 5)
+    expect(two.b.drops.filter((reason) => reason === 'rate-limited').length).toBe(15)
+    expect(await two.talk()).toBe(true)
+    expectUndisturbed(two.a, two.b)
+  })
+
+  it.each([
+    ['many', 10, HELD_RECORDS_MAX],
+    ['large', 60_000, Math.floor(HELD_RECORDS_BYTES_MAX / 60_000)],
+  ])('link: buffers a limited number of %s records before it has keys', async (_, bytes, most) => {
+    two = await Two.of(suite)
+    const junk = new Uint8Array(bytes)
+    two.carrier = (carried) =>
+      carried.kind === 'm2'
+        ? [...Array.from({ length: 500 }, () => ({ ...carried, bytes: junk })), carried]
+        : [carried]
+    await two.meet()
+    // The held records were dropped when the keys were ready.
+    expect(two.a.drops.filter((reason) => reason === 'stale').length).toBe(500 - most)
+    expect(two.a.drops.length).toBe(500)
+    expect(await two.talk()).toBe(true)
+  })
+
+  it('flood of records: is dropped if no handshake is running', async () => {
+    two = await Two.of(suite)
+    two.room()
+    const like = { from: two.a, to: two.b, path: 'relay', channel: 'control', kind: 'record' } as const
+    for (let i = 0; i < 100; i++) two.arrives({ ...like, bytes: new Uint8Array(100) })
+    expect(two.b.drops.length).toBe(100)
+  })
+})
+
+describe('flipped bit', () => {
+  /**
+   * Returns copies with one flipped bit each: in all header bytes, throughout the message, and at
+   * the end.
+   */
+  function flipped(bytes: Uint8Array): Uint8Array[] {
+    const step = Math.max(1, Math.floor(bytes.length / 24))
+    const places = new Set([0, 1, 2, 3, 4, 5, 6, 7, 8, bytes.length - 17, bytes.length - 1])
+    for (let at = 0; at < bytes.length; at += step) places.add(at)
+    return [...places]
+      .filter((at) => at >= 0 && at < bytes.length)
+      .map((at) => {
+        const copy = bytes.slice()
+        copy[at] = (copy[at] as number) ^ (1 << (at % 8))
+        return copy
+      })
+  }
+
+  /** Delivers damaged copies of the first message of this kind, and then the real one. */
+  async function spoils(kind: Kind): Promise<void> {
+    const kept: Carried[] = []
+    two.carrier = (carried) => {
+      if (carried.kind !== kind || kept.length > 0) return [carried]
+      kept.push(carried)
+      return []
+    }
+    await two.settles()
+    const [right] = kept as [Carried]
+    for (const bytes of flipped(right.bytes)) {
+      two.arrives({ ...right, bytes })
+      await two.settles()
+    }
+    const drops = two.a.drops.length + two.b.drops.length
+    expect(drops).toBeGreaterThan(20)
+    two.arrives(right)
+    await two.settles()
+    // The copies do not make the real message a repetition. A copy that looked like a record waited
+    // for keys, and may be dropped now.
+    expect(two.a.drops.length + two.b.drops.length - drops).toBeLessThanOrEqual(1)
+  }
+
+  it.each(['m1', 'm2', 'm3', 'record'] as const)(
+    'flipped bit in %s: only the real one is accepted',
+    async (kind) => {
+      two = await Two.of(suite)
+      two.room()
+      two.a.link.want()
+      await spoils(kind)
+      expect(await two.talk()).toBe(true)
+      // Each damaged M1 gets an answer, which does not open.
+      if (kind !== 'm1') expect(two.of('m2').length).toBe(1)
+      expect([two.of('m1').length, two.of('m3').length]).toEqual([1, 1])
+      expect(two.a.heard.length + two.b.heard.length).toBe(2)
+      expectUndisturbed(two.a, two.b)
+    },
+  )
+
+  it.each(['join', 'accept'] as const)('flipped bit in %s: only the real one is accepted', async (kind) => {
+    await met()
+    two.connects()
+    await spoils(kind)
+    expect(await two.talk('webrtc')).toBe(true)
+    expectUndisturbed(two.a, two.b)
+  })
+})

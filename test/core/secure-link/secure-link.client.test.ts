@@ -1,0 +1,80 @@
+// The encryption of a link, as a page uses it: floods, false peers, and the deletion of old keys.
+
+import { afterEach, describe, expect, it, vi } from 'vitest'
+import type { Path } from '../../../client/core/base/path.ts'
+import {
+  OPENING_BYTES_MAX,
+  OPENING_OVERHEAD_BYTES,
+} from '../../../protocol/core/session/key-exchange/limits.ts'
+import { EpochKeys } from '../../../protocol/core/session/records/epoch.ts'
+import { OLD_EPOCH_MS } from '../../../protocol/core/session/records/receiver.ts'
+import { STEP_MS } from '../../../protocol/core/session/records/sender.ts'
+import { type End, frame, meet, securePair } from './secure-link-pair.ts'
+
+const open: End[] = []
+
+afterEach(() => {
+  vi.useRealTimers()
+  vi.restoreAllMocks()
+  for (const { link } of open.splice(0)) link.close()
+})
+
+async function connected(): Promise<{ alice: End; bob: End }> {
+  const ends = await securePair()
+  open.push(...ends)
+  const [alice, bob] = ends
+  meet(ends)
+  alice.link.want()
+  await expect.poll(() => [alice.up, bob.up]).toEqual([1, 1])
+  return { alice, bob }
+}
+
+describe('encryption of a link', () => {
+  it('secure link: delivers messages in both directions', async () => {
+    const { alice, bob } = await connected()
+    alice.link.transmit('relay', 'control', [frame('hello')])
+    bob.link.transmit('relay', 'control', [frame('yes')])
+    await expect.poll(() => [alice.frames, bob.frames]).toEqual([['yes'], ['hello']])
+  })
+
+  it('secure link: limits the records that wait for decryption, and continues after a flood', async () => {
+    const { alice, bob } = await connected()
+    const rubbish = new Uint8Array(24)
+    const fit = Math.floor(OPENING_BYTES_MAX / (rubbish.length + OPENING_OVERHEAD_BYTES))
+    for (let i = 0; i < fit + 100; i++) bob.link.receive(bob.path as Path, 'control', rubbish)
+    // A message of the handshake may still be in the queue.
+    expect(bob.drops.length - 100).toBeOneOf([0, 1, 2])
+    expect(new Set(bob.drops)).toEqual(new Set(['over-window']))
+    await expect.poll(() => bob.drops.length).toBe(fit + 100)
+    alice.link.transmit('relay', 'control', [frame('after all')])
+    await expect.poll(() => bob.frames).toEqual(['after all'])
+  })
+
+  it('old keys: are erased in time, even if no more records arrive', async () => {
+    vi.useFakeTimers({ toFake: ['performance', 'setTimeout', 'clearTimeout'], shouldAdvanceTime: true })
+    const { alice, bob } = await connected()
+    alice.link.transmit('relay', 'control', [frame('one')])
+    await expect.poll(() => bob.frames.length).toBe(1)
+    await vi.advanceTimersByTimeAsync(STEP_MS)
+    alice.link.transmit('relay', 'control', [frame('two')])
+    await expect.poll(() => bob.frames.length).toBe(2)
+    // Alice erases her old keys at each step. Only Bob keeps his, for late records.
+    const erased = vi.spyOn(EpochKeys.prototype, 'erase')
+    await vi.advanceTimersByTimeAsync(OLD_EPOCH_MS - 2_000)
+    expect(erased).not.toHaveBeenCalled()
+    await vi.advanceTimersByTimeAsync(3_000)
+    await expect.poll(() => erased.mock.calls.length).toBe(1)
+  })
+
+  it('secure link: does not open if the room names another peer', async () => {
+    const [alice] = await securePair()
+    const [, stranger] = await securePair()
+    open.push(alice, stranger)
+    alice.other = stranger
+    stranger.other = alice
+    meet([alice, stranger])
+    alice.link.want()
+    await expect.poll(() => alice.drops).toContain('wrong-peer')
+    expect([alice.up, stranger.up]).toEqual([0, 0])
+  })
+})

@@ -1,0 +1,43 @@
+// A stream that opens as soon as its sender is in the room, while the receiver still loads the code for streams.
+
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { TestBrowser } from '../../support/browser.ts'
+import { newRoom } from '../../support/clients.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+
+declare global {
+  /** Exists in the receiving page. */
+  var received: Promise<number>
+}
+
+let edge: LocalEdge
+let browser: TestBrowser
+
+beforeAll(async () => {
+  ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch({ asPublished: true })])
+})
+afterAll(async () => {
+  await browser?.close()
+  await edge?.stop()
+})
+
+it('early stream: arrives completely', async () => {
+  const [receiver, sender] = await Promise.all([browser.page(), browser.page()])
+  const where = [edge.url, newRoom()] as const
+  await receiver.evaluate(async ([url, name]) => {
+    const room = await (await sdk.connect(url, { relayOnly: true })).join(name)
+    globalThis.received = new Promise((resolve, reject) => {
+      room.channel('bytes').on('stream', async ({ readable }) => {
+        new Response(readable).arrayBuffer().then(({ byteLength }) => resolve(byteLength), reject)
+      })
+    })
+  }, where)
+  await sender.evaluate(async ([url, name]) => {
+    const room = await (await sdk.connect(url, { relayOnly: true })).join(name)
+    const [to] = room.peers
+    if (to === undefined) throw new Error('the receiver is not in the room')
+    const stream = await room.channel('bytes').open({ to })
+    await new Blob([new Uint8Array(1_000_000)]).stream().pipeTo(stream.writable)
+  }, where)
+  expect(await receiver.evaluate(() => received)).toBe(1_000_000)
+})

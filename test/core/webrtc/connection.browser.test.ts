@@ -1,0 +1,72 @@
+// Two Chromium pages with a real edge. They connect by relay first, then directly.
+
+import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { TestBrowser } from '../../support/browser.ts'
+import { newRoom } from '../../support/clients.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { areLinked, openPair, PageClient } from '../../support/page-client.ts'
+
+let edge: LocalEdge
+let browser: TestBrowser
+
+beforeAll(async () => {
+  ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch()])
+})
+afterEach(() => browser?.closePages())
+afterAll(async () => {
+  await browser?.close()
+  await edge?.stop()
+})
+
+describe('two pages', () => {
+  it('presence: each page sees the presence of the other, and sees it leave', async () => {
+    const [alice, bob] = await openPair(browser, edge.url)
+    const isNamed = (name: string) =>
+      bob.page.waitForFunction((name) => tab.room.peers[0]?.presence.name === name, name)
+    expect(await alice.events()).toEqual([`join ${bob.id}`])
+    await alice.page.evaluate(() => tab.room.updatePresence({ name: 'Alice' }))
+    await isNamed('Alice')
+    await alice.leaves()
+    await bob.sees()
+    expect((await bob.events()).at(-1)).toBe(`leave ${alice.id}`)
+  })
+
+  it('message: goes by relay at once, and directly as soon as possible', async () => {
+    const [alice, bob] = await openPair(browser, edge.url)
+    expect(['relay', 'direct']).toContain(await alice.sends('at once', { to: bob }))
+    expect((await bob.hears('at once')).from).toBe(alice.id)
+    await areLinked(alice, bob, 'direct')
+    expect(await alice.sends('later', { to: bob })).toBe('direct')
+    expect((await bob.hears('later')).via).toBe('direct')
+    expect(await alice.sends('to all')).toBe('direct')
+    await bob.hears('to all')
+    expect(await alice.sends({ x: 1 }, { to: bob, reliable: false })).toBe('direct')
+    expect((await bob.hears({ x: 1 })).via).toBe('direct')
+    const [link] = (await alice.report()).links
+    expect(link?.direct).toEqual({ state: 'open' })
+    expect(link?.roundTripMs.direct).toBeGreaterThan(0)
+  })
+
+  it('relayOnly: if one page sets it, both use the relay and report why', async () => {
+    const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
+    const room = newRoom()
+    await alice.joins(edge.url, room, { relayOnly: true })
+    await bob.joins(edge.url, room)
+    await bob.sees(alice)
+    const notDirect = (peer: PageClient) => peer.page.evaluate(() => tab.waypost.status().links[0]?.notDirect)
+    await expect.poll(() => notDirect(bob)).toBe('relay-only')
+    expect(await notDirect(alice)).toBe('relay-only')
+    expect(await alice.sends('private', { to: bob })).toBe('relay')
+    expect(await bob.sends('private too', { to: alice })).toBe('relay')
+  })
+
+  it('direct connection: two simultaneous offers open only one', async () => {
+    const [alice, bob] = await openPair(browser, edge.url)
+    await Promise.all([alice.sends('glare', { to: bob }), bob.sends('glare', { to: alice })])
+    await areLinked(alice, bob, 'direct')
+    expect(await alice.sends('after', { to: bob })).toBe('direct')
+    expect(await bob.sends('after', { to: alice })).toBe('direct')
+    expect(await bob.messages()).toEqual(['glare', 'after'])
+    expect(await alice.messages()).toEqual(['glare', 'after'])
+  })
+})

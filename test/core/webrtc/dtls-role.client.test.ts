@@ -1,0 +1,20 @@
+// The DTLS role in a later offer of a connection.
+
+import { expect, it } from 'vitest'
+import { withCurrentRole } from '../../../client/core/webrtc/dtls-role.ts'
+
+const sdp = (role: string) => `v=0\r\nm=audio\r\na=setup:${role}\r\nm=video\r\na=setup:${role}\r\n`
+
+it.each([
+  [null, null, 'actpass'],
+  ['actpass', 'active', 'active'],
+  ['actpass', 'passive', 'passive'],
+  ['active', 'actpass', 'passive'],
+  ['passive', 'actpass', 'active'],
+])('DTLS role: after our %s and their %s, their offer says %s', (ours, theirs, expected) => {
+  const connection = {
+    currentLocalDescription: ours === null ? null : { sdp: sdp(ours) },
+    currentRemoteDescription: theirs === null ? null : { sdp: sdp(theirs) },
+  }
+  expect(withCurrentRole(sdp('actpass'), connection)).toBe(sdp(expected))
+})

@@ -1,0 +1,143 @@
+// Paths that fail while messages are sent. No message is lost or delivered twice, and the direct
+// path opens again.
+
+import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { goesOffline, TestBrowser } from '../../support/browser.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { areLinked, openPair, type PageClient } from '../../support/page-client.ts'
+
+let edge: LocalEdge
+let browser: TestBrowser
+
+beforeAll(async () => {
+  ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch()])
+})
+afterEach(() => browser?.closePages())
+afterAll(async () => {
+  await browser?.close()
+  await edge?.stop()
+})
+
+async function openDirectPair(): Promise<[PageClient, PageClient]> {
+  const [alice, bob] = await openPair(browser, edge.url)
+  await areLinked(alice, bob, 'direct')
+  return [alice, bob]
+}
+
+/** Silently drops everything that the page sends on data channels, or stops dropping it. */
+function muteDirectPath(peer: PageClient, muted: boolean): Promise<void> {
+  return peer.page.evaluate((muted) => {
+    const keep = globalThis as unknown as { realSend?: RTCDataChannel['send'] }
+    keep.realSend ??= RTCDataChannel.prototype.send
+    RTCDataChannel.prototype.send = muted ? () => {} : keep.realSend
+  }, muted)
+}
+
+/**
+ * Alice sends numbers to Bob. The returned function stops that, and resolves with their count when
+ * Bob has received all.
+ */
+function startCounting(alice: PageClient, bob: PageClient): Promise<() => Promise<number>> {
+  return alice.page
+    .evaluate((to) => {
+      const counting = { on: true, sends: [] as Promise<unknown>[], n: 0 }
+      Object.assign(globalThis, { counting })
+      const next = () => {
+        if (!counting.on) return
+        counting.sends.push(tab.room.channel('chat').send(counting.n++, { to }))
+        setTimeout(next, 20)
+      }
+      next()
+    }, bob.id)
+    .then(
+      () => () =>
+        alice.page.evaluate(async () => {
+          const { counting } = globalThis as unknown as {
+            counting: { on: boolean; sends: Promise<unknown>[]; n: number }
+          }
+          counting.on = false
+          await Promise.all(counting.sends)
+          return counting.n
+        }),
+    )
+}
+
+async function expectCounted(bob: PageClient, count: number): Promise<void> {
+  expect(count).toBeGreaterThan(20)
+  expect(await bob.messages()).toEqual(Array.from({ length: count }, (_, n) => n))
+}
+
+describe('direct path', () => {
+  it('silent direct path: is replaced by the relay, and used again when it works', {
+    tags: ['slow'],
+  }, async () => {
+    const [alice, bob] = await openDirectPair()
+    const stop = await startCounting(alice, bob)
+    await bob.hears(10)
+    await Promise.all([muteDirectPath(alice, true), muteDirectPath(bob, true)])
+    await alice.reaches(bob, 'relay', 10_000)
+    const heard = (await bob.heard()).length
+    await bob.hears(heard + 10)
+    await Promise.all([muteDirectPath(alice, false), muteDirectPath(bob, false)])
+    await alice.reaches(bob, 'direct', 20_000)
+    await expectCounted(bob, await stop())
+  })
+
+  it('slow direct path: is left for the faster relay, and used again when it is fast', {
+    tags: ['slow'],
+  }, async () => {
+    const [alice, bob] = await openDirectPair()
+    const stop = await startCounting(alice, bob)
+    // Datagrams and streams are not used here, so one queue keeps the order.
+    await bob.page.evaluate(() => {
+      const { send } = RTCDataChannel.prototype
+      const line = { delayMs: 250, last: Promise.resolve() }
+      Object.assign(globalThis, { line })
+      RTCDataChannel.prototype.send = function (this: RTCDataChannel, data: unknown) {
+        const due = new Promise((resolve) => setTimeout(resolve, line.delayMs))
+        line.last = line.last.then(() => due).then(() => send.call(this, data as never))
+      }
+    })
+    await expect
+      .poll(() => alice.page.evaluate(() => tab.waypost.status().links), { timeout: 30_000 })
+      .toMatchObject([{ via: 'relay', notDirect: 'relay-better' }])
+    await bob.page.evaluate('line.delayMs = 0')
+    await alice.reaches(bob, 'direct')
+    await expectCounted(bob, await stop())
+  })
+
+  it('closed direct path: is opened again', { tags: ['slow'] }, async () => {
+    const [alice, bob] = await openDirectPair()
+    const stop = await startCounting(alice, bob)
+    await bob.hears(10)
+    // The data channels of the page close when it sends, as when the browser gives up on a
+    // connection.
+    await bob.page.evaluate(() => {
+      const real = RTCDataChannel.prototype.send
+      RTCDataChannel.prototype.send = function (this: RTCDataChannel) {
+        this.close()
+      }
+      setTimeout(() => {
+        RTCDataChannel.prototype.send = real
+      }, 300)
+    })
+    await alice.reaches(bob, 'relay', 10_000)
+    await alice.reaches(bob, 'direct', 20_000)
+    await expectCounted(bob, await stop())
+  })
+
+  it('direct path: works while the edge is unreachable, and the room is joined again later', {
+    tags: ['slow'],
+  }, async () => {
+    const [alice, bob] = await openDirectPair()
+    await goesOffline(alice.page)
+    await alice.isIn('reconnecting')
+    expect(await alice.sends('still here', { to: bob })).toBe('direct')
+    await alice.page.context().setOffline(false)
+    await alice.isIn('joined')
+    await alice.sees(bob)
+    await alice.sends('back')
+    await bob.hears('back')
+    expect(await alice.events()).toEqual([`join ${bob.id}`])
+  })
+})
