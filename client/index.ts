@@ -38,7 +38,7 @@ export type {
 
 const load = async () => (await import('./core/identity/identity-manager.ts')).identitiesIn()
 
-/** Identities on this device. Each is made when `connect()` first names it. */
+/** The persistent identities on this device. Each is created when `connect()` first names it. */
 export const identities: Identities = {
   list: async () => (await load()).list(),
   export: async (...args) => (await load()).export(...args),

@@ -12,7 +12,7 @@ export type { Access }
 
 const LIFETIME_MS = 3_600_000
 
-// The client's own helpers would make a server load the whole client.
+// These are defined here, because importing the client's helpers would make a server load the whole client.
 const bytesOf = (text: string) => new TextEncoder().encode(text)
 const base64url = (bytes: Uint8Array) =>
   btoa(String.fromCharCode(...bytes))
@@ -20,7 +20,12 @@ const base64url = (bytes: Uint8Array) =>
     .replaceAll('/', '_')
     .replaceAll('=', '')
 
-/** Returns a JWT (HS256) for `connect(edge, { token })`. `secret` is the edge's TOKEN_SECRET. Never send it to a browser. */
+/**
+ * Returns a JWT (HS256) for `connect(edge, { token })`. `secret` is the edge's TOKEN_SECRET, which must never reach a browser.
+ *
+ * @example
+ * const token = await createToken(env.TOKEN_SECRET, { userId: user.id, rooms: ['team-*'] })
+ */
 export async function createToken(secret: string, access: Access): Promise<string> {
   if (typeof secret !== 'string' || secret.length < TOKEN_SECRET_LENGTH_MIN)
     throw new TypeError(

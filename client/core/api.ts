@@ -15,7 +15,7 @@ export type Via = 'direct' | 'relay' | 'mailbox'
 
 export type Fields = Record<string, unknown>
 
-/** Options of everything that can take long. */
+/** Options that every long-running call accepts. */
 export interface CallOptions {
   /** Reject with `timeout` after this many milliseconds. */
   readonly timeoutMs?: number
@@ -27,15 +27,15 @@ export interface Closable extends AsyncDisposable {
   close(): Promise<void>
 }
 
-/** Calls the listener at each event of that name. Returns a function that removes the listener. */
+/** Adds a listener for the named event. Returns a function that removes the listener. */
 export type On<Events> = <Name extends keyof Events>(event: Name, listener: Events[Name]) => () => void
 
 // ---- the client --------------------------------------------------------------------------------------------------
 
 export interface ConnectOptions extends CallOptions {
-  /** Peers of different networks never meet. The edge's setting NETWORKS must list any name but the default, 'default'. */
+  /** Peers in different networks never meet. Any name other than the default, 'default', must be listed in the edge's NETWORKS setting. */
   readonly network?: string
-  /** Keeps the same id across reloads, on this device and for all its tabs. Default: a new id each time. */
+  /** Names a persistent identity, which keeps its id across reloads and is shared by all tabs on this device. Default: a new id each time. */
   readonly identity?: string | { readonly name: string; readonly passphrase: string }
   /**
    * Returns a token from your server, for a closed edge. The client calls it for each new socket, and when a token has expired. `room` is
@@ -58,19 +58,40 @@ export interface ConnectOptions extends CallOptions {
 }
 
 export interface Waypost extends Closable {
-  /** Our own id. Others send to it. */
+  /** This client's id, which other peers use to address it. */
   readonly id: PeerId
-  /** Resolves when we are in the room and know who is there. Joining a room again gives the same room. */
+  /**
+   * Joins a room, creating it if necessary. Resolves once the list of peers is known. Joining the same room again returns the same object.
+   *
+   * The client rejoins by itself after a lost connection. Watch `room.state` to show that in your UI.
+   *
+   * @throws {WaypostError} `not-allowed` if the token does not cover this room, `wrong-password`, `room-full` or `edge-unreachable`.
+   * @example
+   * const room = await waypost.join('lobby', { presence: { name: 'Ada' } })
+   * room.on('join', (peer) => console.log(`${peer.presence.name} joined`))
+   */
   join<Presence extends object = Fields>(
     room: string,
     options?: JoinOptions<Presence>,
   ): Promise<Room<Presence>>
-  /** A channel to any peer by its id, also while the peer is away. The same name gives the same channel. */
+  /**
+   * Returns a channel for messages to any peer, addressed by id. With a persistent identity, messages also reach peers that are offline. The
+   * same name returns the same channel.
+   *
+   * @example
+   * await waypost.channel<string>('mail').send('See you tomorrow', { to: bobId })
+   */
   channel<Message = unknown, Reply = unknown>(
     name: string,
     options?: ChannelOptions<Message>,
   ): Channel<Message, Reply>
-  /** Hides a peer: it is in no room for us, and its messages are dropped. Kept with the identity. */
+  /**
+   * Blocks a peer: it disappears from all our rooms, and its messages are dropped. A persistent identity remembers its blocked peers.
+   *
+   * @example
+   * await waypost.block(peer.id)
+   * await waypost.block(peer.id, false) // Unblocks the peer.
+   */
   block(peer: PeerId, blocked?: boolean): Promise<void>
   status(): Status
   readonly on: On<ClientEvents>
@@ -85,17 +106,17 @@ export interface Status {
   readonly online: boolean
   /** Address of the edge in use. */
   readonly edge: string
-  /** `http` while the network blocks WebSockets. The client finds that out by itself. */
+  /** `http` while the network blocks WebSockets. The client detects that and switches by itself. */
   readonly transport: 'websocket' | 'http'
-  /** The NAT of this device. The first direct attempt measures it. */
+  /** The type of NAT that this device is behind. It is measured during the first attempt at a direct connection. */
   readonly nat: 'open' | 'cone' | 'symmetric' | 'udp-blocked' | 'unknown' | undefined
-  /** Number of your reliable messages that no peer and no mailbox has yet, including mail that waits in the outbox. */
+  /** Number of your reliable messages that have not reached a peer or a mailbox yet, including mail that is waiting in the outbox. */
   readonly unsent: number
   readonly links: readonly {
     readonly peer: PeerId
     readonly via?: Via
     readonly roundTripMs?: number
-    /** Why messages take the relay. */
+    /** The reason why messages to this peer go through the relay. */
     readonly notDirect?: string
   }[]
   /** Everything a bug report needs. Its fields may change. */
@@ -106,53 +127,76 @@ export interface PersistentIdentity {
   readonly name: string
   /** Undefined if the stored identity is damaged. */
   readonly id: PeerId | undefined
-  /** True if only a passphrase opens it. */
+  /** True if opening the identity requires a passphrase. */
   readonly locked: boolean
 }
 
-/** Identities that outlive a page. */
+/** Manages persistent identities, which outlive a page. */
 export interface Identities {
-  /** Those on this device. */
+  /** Lists the identities on this device. */
   list(): Promise<readonly PersistentIdentity[]>
-  /** Returns a text that brings the identity back, here or on another device. `unlock` is the passphrase of a locked identity. */
+  /**
+   * Returns an encrypted backup, as text, that restores the identity on this or another device. If the identity is locked, pass its
+   * passphrase as `unlock`.
+   *
+   * @example
+   * const backup = await identities.export('ada', 'correct horse battery staple')
+   * await identities.import('ada', backup, 'correct horse battery staple') // On another device
+   */
   export(name: string, passphrase: string, options?: { readonly unlock?: string }): Promise<string>
-  /** With `lock`, the identity opens only with that passphrase on this device. */
+  /** Restores an identity from a backup. If `lock` is set, opening the identity on this device requires that passphrase. */
   import(
     name: string,
     backup: string,
     passphrase: string,
     options?: { readonly lock?: string },
   ): Promise<PeerId>
-  /** Deletes the identity and all that is kept with it. Without a backup it is lost. */
+  /** Deletes the identity and all data stored with it. Without a backup, this cannot be undone. */
   forget(name: string): Promise<void>
 }
 
 // ---- rooms -------------------------------------------------------------------------------------------------------
 
 export interface JoinOptions<Presence> extends CallOptions {
-  /** Our presence from the start. */
+  /** Our initial presence. */
   readonly presence?: Partial<Presence>
-  /** The first peer in an empty room sets it. With another one, or none, `join` rejects with `wrong-password`. */
+  /**
+   * The first peer in an empty room sets the password. If a later peer has a different one, or none, `join` rejects with `wrong-password`.
+   */
   readonly password?: string | undefined
 }
 
 export interface Room<Presence extends object = Fields> extends Closable {
   readonly name: string
   readonly state: RoomState
-  /** Everyone else in the room. A new array after each change. */
+  /** Everyone else in the room. The array is replaced after each change. */
   readonly peers: readonly Peer<Presence>[]
   /** Our presence, which all others see. Each field is optional, because a peer may not have set it yet. */
   readonly presence: Partial<Presence>
-  /** Merges the changes into our presence. Call it as often as you like, for instance on every mouse move. */
+  /**
+   * Merges the changes into our presence. Updates are throttled, so you can call this as often as you like.
+   *
+   * @example
+   * onpointermove = ({ x, y }) => room.updatePresence({ cursor: { x, y } })
+   */
   updatePresence(changes: Partial<Presence>): void
-  /** A named channel between everyone in the room. The same name gives the same channel. */
+  /**
+   * Returns a named channel that everyone in the room shares. The same name returns the same channel.
+   *
+   * @example
+   * const chat = room.channel<string>('chat')
+   * chat.on('message', (text, { from }) => console.log(from.id, text))
+   */
   channel<Message = unknown, Reply = unknown>(
     name: string,
     options?: ChannelOptions<Message>,
   ): RoomChannel<Message, Reply, Peer<Presence>>
   /**
-   * Sends sound and pictures to one peer, or to everyone in the room, also to those who come later. Returns a function that ends it. The
-   * stream goes on for other uses.
+   * Shares a media stream with one peer or with the whole room, including peers who join later. Returns a function that stops sharing, which
+   * leaves the stream's tracks running.
+   *
+   * @example
+   * const stopSharing = room.addMedia(await navigator.mediaDevices.getUserMedia({ audio: true, video: true }))
    */
   addMedia(stream: MediaStream, options?: { readonly to?: To }): () => void
   readonly on: On<RoomEvents<Presence>>
@@ -162,7 +206,7 @@ export interface Room<Presence extends object = Fields> extends Closable {
 export type RoomState = 'joined' | 'reconnecting' | 'closed'
 
 export interface RoomEvents<Presence extends object> {
-  /** A peer came after us. A peer that only reconnects does not join again. */
+  /** A peer joined after us. This event does not fire again when a peer merely reconnects. */
   join(peer: Peer<Presence>): void
   /** A peer closed the room, lost its access, or did not come back within the grace period of 30 seconds. */
   leave(peer: Peer<Presence>): void
@@ -176,13 +220,13 @@ export interface RoomEvents<Presence extends object> {
    * room.on('missed', async (peer = room.peers[0]) => peer && showHistory(await history.request('all', { to: peer })))
    */
   missed(peer: Peer<Presence> | undefined): void
-  /** A peer sends sound or pictures. `ended` resolves when nothing more comes. */
+  /** A peer shares a media stream. `ended` resolves when the peer stops sharing it or leaves. */
   media(stream: MediaStream, info: { readonly from: Peer<Presence>; readonly ended: Promise<void> }): void
-  /** `error` says why a room closed that we did not leave. */
+  /** The room's state changed. If the room closed without our leaving it, `error` gives the reason. */
   state(state: RoomState, error?: WaypostError): void
 }
 
-/** Someone who can be written to. The id is proven by a key. */
+/** A peer that can receive messages. Its id is verified with its key. */
 export interface Contact {
   readonly id: PeerId
   /** Set by your server, in the peer's token or by `authorize`. The peer cannot choose it. Mail from a mailbox has no user. */
@@ -194,7 +238,7 @@ export interface Contact {
 /** `reconnecting`: neither the edge nor a direct link leads to the peer right now. Messages to it wait. */
 export type PeerState = 'connected' | 'reconnecting'
 
-/** One tab of a peer in a room, as it was when the object was made. */
+/** A snapshot of one peer in a room. A peer with several tabs in the room appears once for each tab. */
 export interface Peer<Presence extends object = Fields> extends Contact {
   /** Unique for each tab. Use it as the React key. */
   readonly connectionId: string
@@ -207,13 +251,13 @@ export interface Peer<Presence extends object = Fields> extends Contact {
 
 // ---- channels ----------------------------------------------------------------------------------------------------
 
-/** A `Peer` means that tab. An id means all tabs of the peer, or its mailbox. */
+/** A recipient. A `Peer` addresses that one tab, while an id addresses all of the peer's tabs, or its mailbox. */
 export type To = Contact | PeerId
 
 export interface SendOptions extends CallOptions {
-  /** Which of the waiting messages leaves first. Default: 'normal'. */
+  /** Decides which of the waiting messages is sent first. Default: 'normal'. */
   readonly priority?: Priority
-  /** False: the message may be lost, and never waits. For positions and other things that are soon out of date. */
+  /** If false, the message is never queued and may be lost. Use this for data that is soon out of date, such as positions. */
   readonly reliable?: boolean
 }
 
@@ -233,7 +277,10 @@ export interface Receipt {
   readonly via: Via
 }
 
-/** Zod, Valibot, ArkType and others have schemas of this kind. A message that does not match is rejected, and a send to us alone fails. */
+/**
+ * A Standard Schema, as made by Zod, Valibot, ArkType and others. A message that does not match is rejected, and if it was addressed to us
+ * alone, the sender's call fails.
+ */
 export interface Schema<T> {
   readonly '~standard': {
     validate(value: unknown): unknown
@@ -257,14 +304,14 @@ export interface FileFailure {
   readonly error: WaypostError
 }
 
-/** Bytes in both directions, as the platform's own streams. */
+/** A two-way byte stream, made of the platform's own `ReadableStream` and `WritableStream`. */
 export interface ByteStream {
   readonly readable: ReadableStream<Uint8Array<ArrayBuffer>>
-  /** Closing it resolves when the peer's client has all bytes, and keeps them for its application. */
+  /** Closing the writable resolves once the peer's client has received all bytes and holds them for its application. */
   readonly writable: WritableStream<Uint8Array>
   /** How long a write or close may wait without progress before the stream fails with `timeout`. An idle stream never times out. */
   timeoutMs: number
-  /** Ends both directions at once. The peer's fail with `reset`, and the code as `cause`. */
+  /** Aborts both directions at once. The peer's side fails with the error `reset`, whose `cause` is this code. */
   reset(code?: number): void
 }
 
@@ -274,7 +321,7 @@ export interface IncomingFile {
   readonly type: string
   readonly size: number
   accept(options?: Transfer): Promise<File>
-  /** For files that are larger than memory. */
+  /** Accepts the file as a stream. Use this for files that do not fit into memory. */
   stream(options?: Transfer): ByteStream['readable']
   decline(): void
 }
@@ -282,7 +329,13 @@ export interface IncomingFile {
 export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
   /** Resolves when the peer, or its mailbox, has the message. */
   send(message: Message, options: MailOptions & { readonly to: To }): Promise<Receipt>
-  /** Resolves with what a listener of the peer returns. */
+  /**
+   * Sends a message, and resolves with the value that the peer's listener returns.
+   *
+   * @example
+   * sum.on('message', ([a, b]) => a + b) // On the peer
+   * const three = await sum.request([1, 2], { to: peer })
+   */
   request(message: Message, options: SendOptions & { readonly to: To }): Promise<Reply>
   /**
    * Opens a stream in both directions. Resolves when the peer's client has accepted it.
@@ -321,13 +374,16 @@ export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
 
 export interface MessageInfo<From> {
   readonly from: From
-  /** No other message of this sender has it. */
+  /** Unique among all messages from this sender. */
   readonly id: string
   readonly via: Via
 }
 
 export interface ChannelEvents<Message, Reply, From> {
-  /** The result of the listener is the reply to a `request`. While a promise is open, the sender is slowed down. */
+  /**
+   * A message or request arrived. The listener's result is the reply to a request. While a returned promise is pending, backpressure slows
+   * the sender down.
+   */
   // biome-ignore lint/suspicious/noConfusingVoidType: a listener may return nothing
   message(message: Message, info: MessageInfo<From>): Reply | void | Promise<Reply | void>
   /** A peer opened a stream. */
@@ -339,7 +395,7 @@ export interface ChannelEvents<Message, Reply, From> {
 }
 
 export interface MailReceipt {
-  /** As in the `Receipt` of `send()`. */
+  /** The id from the `Receipt` that `send()` returned. */
   readonly id: string
   readonly to: PeerId
   /** `delivered`: the peer's device has it. `read`: a listener has handled it. */

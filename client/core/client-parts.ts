@@ -1,4 +1,4 @@
-// The parts that `connect()` opens before it can make a client: the cryptography, the identity, and the edges.
+// The parts that `connect()` opens before it can create a client: the cipher suite, the identity and the edges.
 
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
@@ -10,11 +10,11 @@ import { newIdentity, type OpenIdentity, openSuite } from './identity/identity.t
 
 export interface ClientOptions {
   readonly network: string
-  /** For rooms that are joined without a timeout of their own. */
+  /** The default timeout for joining a room. */
   readonly joinTimeoutMs: number | undefined
   /** Set if the platform or the application allows no direct connections. */
   notDirect: DeclineReason | undefined
-  /** The application's own. They replace those of the edge. */
+  /** The application's own ICE servers, which replace those of the edge. */
   readonly iceServers: readonly IceServer[] | undefined
   readonly traceparent: (() => string | undefined) | undefined
   readonly tokens?: Tokens | undefined
@@ -23,7 +23,7 @@ export interface ClientOptions {
 export interface ClientParts extends OpenIdentity, ClientOptions {
   readonly suite: Suite
   readonly edges: Edges
-  /** True if the identity is kept on this device. Others last as long as the client. */
+  /** True if the identity is stored on this device. An ephemeral identity lasts only as long as the client. */
   readonly isPersistent: boolean
 }
 

@@ -1,4 +1,7 @@
-// A client of one network: its rooms, its links to peers, and the messages on them. Applications see `api`.
+// The client behind the object that `connect()` returns. It owns the rooms, the links to peers and the channels outside rooms, and routes
+// everything that arrives on a link to one of them or to a feature.
+//
+// Applications see only `api`. Features reach the client through their host (host/feature-host.ts).
 
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -67,7 +70,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   readonly links: Links
   /** Rooms by name, also those that only features have joined. */
   readonly rooms = new Map<string, ActiveRoom>()
-  /** The sockets of all rooms. They hear when the network changes. */
+  /** The connections of all rooms, which must be told when the network changes. */
   readonly connections = new Set<RoomConnection>()
   readonly drops = new DropCounts()
   readonly streamHandlers = new Map<string, StreamHandler>()
@@ -139,7 +142,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   #loadFeaturesLater(): void {
     if (this.#loadTimer !== undefined || this.#isClosed) return
     this.#loadTimer = setTimeout(() => void this.loadFeatures(), LOAD_FEATURES_MS)
-    // A process in Node does not stay alive for this.
+    // This timer must not keep a Node process alive.
     ;(this.#loadTimer as { unref?: () => void }).unref?.()
   }
 
@@ -151,7 +154,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     if (typeof name !== 'string') throw new TypeError('join: the room must be a string')
     if (!isRoomName(name) || isReservedName(name))
       throw new RangeError(`join: invalid room name: ${JSON.stringify(name)}`)
-    mergePresence({}, presence) // Throws before we join.
+    mergePresence({}, presence) // Rejects an invalid presence before we join.
     if (this.#isClosed) throw new WaypostError('closed', 'this Waypost is closed')
     if (signal?.aborted)
       throw new WaypostError('aborted', `joining '${name}' was aborted`, { cause: signal.reason })
@@ -212,7 +215,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
       this.dropped('wrong-room')
       return handling.refuse('not-in-room')
     }
-    // Only features make links to tabs that the application has not met.
+    // A link that the application cannot see belongs to a feature, but its endpoint may be about to appear in one of our rooms.
     if (!from.isVisible)
       return this.features
         ? this.features.hold(from, bytes, via, handling)
@@ -320,7 +323,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     return this.#linkTo(to, 'request') ?? this.#unreachable(typeof to === 'string' ? to : to.id)
   }
 
-  /** Returns the link to that tab. If it is not connected, returns the link to another tab of the peer. */
+  /** Returns the link to that endpoint. If it is not connected, returns the link to another endpoint of the peer. */
   #linkTo(to: To, what: string): PeerLink | undefined {
     const { id, connectionId = '' } = (typeof to === 'string' ? { id: to } : to) as Partial<Endpoint> &
       Contact
@@ -366,7 +369,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     this.streams?.linkEnded(link)
   }
 
-  /** `moved`: the client uses another edge. Links keep what they have. */
+  /** After `moved`, rooms reconnect to another edge, but direct links are unaffected. */
   #networkChanged(kind: 'networkChanged' | 'moved'): void {
     for (const connection of this.connections) connection.dispatch({ kind })
     if (kind === 'networkChanged') this.links.networkChanged()
@@ -374,7 +377,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
 
   // ---- the end -------------------------------------------------------------------------------------------------------
 
-  /** Leaves all rooms when last messages have arrived, or after a second. */
+  /** Leaves all rooms once our last messages have arrived, or after a second. */
   async #close(): Promise<void> {
     if (this.#isClosed) return
     this.#isClosed = true

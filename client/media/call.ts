@@ -1,4 +1,4 @@
-// Audio and video between two tabs. They have a connection of their own, which the two negotiate by messages over their link. The link is
+// Audio and video between two endpoints. They have a connection of their own, which the two negotiate by messages over their link. The link is
 // encrypted, so no third party can join.
 //
 // Both sides may change their streams at any time. If two offers cross, the polite side gives up its own (W3C WebRTC, "perfect negotiation").
@@ -6,7 +6,7 @@
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { type Endpoint, type FeatureHost, type RoomAccess, withCurrentRole } from '../core/index.ts'
 
-/** For the pictures that all receivers of a stream get together. Most lines send twice as much. */
+/** The total video bitrate for all receivers of a stream. Most connections can upload twice as much. */
 const VIDEO_BITS_PER_SECOND = 3_000_000
 /** Video is unusable below this rate. */
 const VIDEO_BITS_MIN = 150_000
@@ -27,7 +27,7 @@ export interface CallStatus {
 interface Signal {
   readonly description?: RTCSessionDescriptionInit
   readonly candidate?: RTCIceCandidateInit
-  /** By the id of each stream, the room in which it is shared. */
+  /** Maps the id of each stream to the room in which it is shared. */
   readonly rooms?: Readonly<Record<string, string>>
 }
 
@@ -45,7 +45,7 @@ export class Call {
   readonly #remote = new Map<string, RemoteStream>()
   #rooms: Readonly<Record<string, string>> = {}
   #sentRooms: Readonly<Record<string, string>> = {}
-  /** Names of all rooms that were ever in these. */
+  /** The names of all rooms in which either side has ever shared a stream. */
   readonly #allRooms = new Set<string>()
   #pc: RTCPeerConnection | undefined
   #receivers = 1
@@ -84,7 +84,10 @@ export class Call {
     return pc
   }
 
-  /** After a rollback of its first offer, a connection of Chromium 156 sometimes stays `new` for ever (2026-12-25). So a fresh one answers. */
+  /**
+   * In Chromium 156, a connection sometimes stays `new` forever after its first offer was rolled back (2026-12-25). So we answer with a
+   * fresh connection.
+   */
   #replace(old: RTCPeerConnection): RTCPeerConnection {
     const pc = this.#create(old.getConfiguration())
     old.close()
@@ -116,7 +119,7 @@ export class Call {
     return this.#senders.size + this.#remote.size > 0
   }
 
-  /** True if the tab is in none of the rooms where we shared something with each other. */
+  /** True if the endpoint is in none of the rooms where we shared something with each other. */
   get hasLeft(): boolean {
     return (
       this.#allRooms.size > 0 &&
@@ -124,7 +127,10 @@ export class Call {
     )
   }
 
-  /** Sends these streams, each shared in the room of this name, and no others. `receivers` get them, this tab among them. */
+  /**
+   * Sets the streams to send, each with the name of the room in which it is shared. `receivers` is the total number of endpoints that we
+   * send to.
+   */
   send(streams: ReadonlyMap<MediaStream, string>, receivers: number): void {
     this.#sentRooms = Object.fromEntries([...streams].map(([{ id }, room]) => [id, room]))
     for (const room of streams.values()) this.#allRooms.add(room)
@@ -164,7 +170,7 @@ export class Call {
   receive(bytes: Uint8Array): void {
     this.#do(async (pc) => {
       const { description, candidate, rooms } = JSON.parse(new TextDecoder().decode(bytes)) as Signal
-      if (candidate !== undefined) return pc.addIceCandidate(candidate).catch(() => {}) // Of an offer that was ignored.
+      if (candidate !== undefined) return pc.addIceCandidate(candidate).catch(() => {}) // The candidate may belong to an offer that we ignored.
       if (description === undefined) return
       const isOffer = description.type === 'offer'
       const isCrossing = isOffer && (this.#isOffering || pc.signalingState !== 'stable')
@@ -193,7 +199,7 @@ export class Call {
     this.announce()
   }
 
-  /** Gives the application new streams, as soon as the room shows the tab. */
+  /** Emits the `media` event for new streams, as soon as their sender is a member of the room. */
   announce(): void {
     for (const remote of this.#remote.values()) {
       const room = this.#host.rooms.get(this.#rooms[remote.stream.id] ?? '')
@@ -213,14 +219,14 @@ export class Call {
   /** Looks for a new path, because the network changed or the path is lost. */
   reconnect(): void {
     this.#do(async (pc) => {
-      // A working path stays. After a restart of one, Firefox ESR 153 sometimes received nothing more from Chromium (2026-12-25).
+      // Leave a working path alone. After an ICE restart on one, Firefox ESR 153 sometimes received nothing more from Chromium (2026-12-25).
       if (pc.connectionState === 'connected') return
       pc.setConfiguration(await this.#host.links.rtcConfiguration())
       pc.restartIce()
     })
   }
 
-  /** The tab may have missed our last offer, or we its answer. */
+  /** Repeats a pending offer after the link has recovered, because the offer or its answer may have been lost. */
   linkReturned(): void {
     if (this.#pc?.signalingState === 'have-local-offer') this.#describe(this.#pc)
   }
@@ -241,13 +247,16 @@ export class Call {
   }
 }
 
-/** The more receivers, the smaller the picture: we send it to each of them. The browser adapts it further to each receiver's line. */
+/**
+ * Lowers the resolution and bitrate as the number of receivers grows, because we send a copy to each. The browser adapts them further to
+ * each connection.
+ */
 async function scaleVideo(sender: RTCRtpSender, receivers: number): Promise<void> {
   if (sender.track?.kind !== 'video') return
   const parameters = sender.getParameters()
   const [encoding] = parameters.encodings
-  if (encoding === undefined) return // Firefox has none before the first offer.
+  if (encoding === undefined) return // Firefox has no encodings before the first offer.
   encoding.maxBitrate = Math.max(VIDEO_BITS_MIN, VIDEO_BITS_PER_SECOND / receivers)
   encoding.scaleResolutionDownBy = Math.sqrt(Math.max(1, receivers))
-  await sender.setParameters(parameters).catch(() => {}) // Another offer is under way. The next change sets them.
+  await sender.setParameters(parameters).catch(() => {}) // This fails while an offer is under way. The next change sets the parameters again.
 }

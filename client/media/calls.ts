@@ -1,4 +1,4 @@
-// Decides which tab gets which stream. Each pair of tabs that share one has a call.
+// Decides which endpoint gets which stream. Each pair of endpoints that share one has a call.
 
 import { type Endpoint, type FeatureHost, type RoomAccess, type To, watchNetwork } from '../core/index.ts'
 import { Call } from './call.ts'
@@ -28,7 +28,7 @@ export class Calls {
     })
   }
 
-  /** Returns a function that ends it. */
+  /** Returns a function that stops sharing the stream. */
   share(room: RoomAccess, stream: MediaStream, to: To | undefined): () => void {
     const shared = { room, stream, to }
     this.#shared.add(shared)

@@ -11,7 +11,7 @@ declare module '../core/index.ts' {
   }
 }
 
-/** Does nothing where there is no WebRTC. The rest loads with the first stream, ours or a peer's. */
+/** Does nothing on platforms without WebRTC. The rest of the code loads with the first stream that we or a peer share. */
 export function openMedia(waypost: Waypost): void {
   if (typeof RTCPeerConnection !== 'function') return
   const host = hostOf(waypost, 'media')

@@ -34,7 +34,12 @@ export function useRoom<Presence extends object = Fields>(
 const presenceListeners = new WeakMap<object, Set<() => void>>()
 const NOTHING = {}
 
-/** Returns our presence, and a function that changes some of it. Changes made while joining are sent when the room is joined. */
+/**
+ * Returns our presence, and a function that merges changes into it. Changes made while joining are sent once the room is joined.
+ *
+ * @example
+ * const [presence, updatePresence] = usePresence(room)
+ */
 export function usePresence<Presence extends object>(
   room?: Room<Presence>,
 ): [Partial<Presence>, (changes: Partial<Presence>) => void] {
@@ -77,8 +82,11 @@ const NOBODY: never[] = []
 const EVENTS = ['join', 'leave', 'update', 'state'] as const
 
 /**
- * Returns everyone else in the room. With `select`, returns what it makes of each peer, and the component renders only when one of these
- * values changes.
+ * Returns everyone else in the room. With `select`, returns the selected value for each peer, and the component renders again only when one
+ * of these values changes.
+ *
+ * @example
+ * const names = usePeers(room, (peer) => peer.presence.name)
  */
 export function usePeers<Presence extends object, Selected = Peer<Presence>>(
   room?: Room<Presence>,
@@ -107,7 +115,12 @@ export function usePeers<Presence extends object, Selected = Peer<Presence>>(
 
 type AnyListener = (...args: never[]) => unknown
 
-/** Calls the listener for each event of a room, a channel or a client. It may be a new function in each render. */
+/**
+ * Listens to an event of a room, a channel or a client while the component is mounted. The listener may be a new function in each render.
+ *
+ * @example
+ * useListener(room?.channel<string>('chat'), 'message', (text) => setLines((lines) => [...lines, text]))
+ */
 export function useListener<Events, Name extends keyof Events>(
   source: { readonly on: On<Events> } | undefined,
   event: Name,

@@ -1,5 +1,5 @@
-// Shares a room or a document between the components that name it, and closes it after the last of them. While it
-// is wanted, temporary failures to open it are retried.
+// Shares a room or a document between the components that use it, and closes it when the last one unmounts. Temporary failures to open it
+// are retried for as long as a component needs it.
 
 import { useEffect, useRef, useState } from 'react'
 import { WaypostError } from '../../protocol/core/base/errors.ts'

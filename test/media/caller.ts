@@ -1,4 +1,4 @@
-// Drives caller-page.ts in any browser, and measures the sound and pictures that arrive there.
+// Drives caller-page.ts in any browser, and measures the audio and video that arrive there.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pageScript, type ScriptedPage } from '../support/page-script.ts'
@@ -25,7 +25,7 @@ export async function eventually(what: string, isTrue: () => Promise<boolean>): 
   }
 }
 
-/** Waits for ten more pictures and half a second of sound from each sender. Silence does not count. */
+/** Waits for ten more video frames and half a second of audio from each sender. Silence does not count. */
 export async function flowsTo(caller: Caller, senders = 1): Promise<void> {
   await eventually('the calls', async () => (await caller('received')).length === senders)
   const before = await caller('received')

@@ -1,4 +1,4 @@
-// Calls between pages in Chromium, with its fake camera and microphone. Sound and pictures are measured where they arrive.
+// Calls between pages in Chromium, with its fake camera and microphone. Audio and video are measured where they arrive.
 
 // @module-tag slow
 
@@ -68,7 +68,7 @@ async function join(name: string, room: string, relayOnly = false): Promise<Page
 const share = (page: Page, to?: string) =>
   page.evaluate(async (name) => {
     const { room } = globalThis.call
-    // Small pictures, because other tests share the cores.
+    // The resolution is low, because other tests share the CPU.
     const stream = await navigator.mediaDevices.getUserMedia({
       audio: true,
       video: { width: 160, height: 120 },
@@ -101,7 +101,7 @@ const sees = (page: Page, names: readonly string[]) =>
 const reportOf = (page: Page) => page.evaluate(() => globalThis.call.waypost.status().report)
 
 describe('a call', () => {
-  it('call: carries audio and video both ways, also after a network change, until it ends', async () => {
+  it('carries audio and video both ways, also after a network change, until it ends', async () => {
     const room = newRoom()
     const [ada, bob] = [await join('Ada', room), await join('Bob', room)]
     await Promise.all([share(ada), share(bob)])
@@ -115,7 +115,7 @@ describe('a call', () => {
     await flows(ada)
   })
 
-  it('call: reaches members that join later, and ends for the others when a member leaves', async () => {
+  it('reaches members that join later, and ends for the others when a member leaves', async () => {
     const room = newRoom()
     const ada = await join('Ada', room)
     await share(ada)
@@ -128,7 +128,7 @@ describe('a call', () => {
     for (const page of [bob, eve]) await sees(page, ['Ada ended'])
   })
 
-  it('call: media for one peer does not reach the others', async () => {
+  it('does not send media that is meant for one peer to the others', async () => {
     const room = newRoom()
     const [ada, bob, eve] = [await join('Ada', room), await join('Bob', room), await join('Eve', room)]
     await ada.waitForFunction(() => globalThis.call.room.peers.length === 2)
@@ -139,7 +139,7 @@ describe('a call', () => {
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [{ state: 'connected' }] })
   })
 
-  it('call: the status asks for a TURN server after ten seconds without a path', async () => {
+  it('asks for a TURN server in its status after ten seconds without a path', async () => {
     const room = newRoom()
     const [ada, bob] = [await join('Ada', room), await join('Bob', room, true)]
     await share(ada)

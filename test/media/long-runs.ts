@@ -11,7 +11,7 @@ import type { LongRun, LongRuns } from '../support/long-run.ts'
 import { asksForTurn, type Caller, callerIn, chatsBy, flowsTo, videoAt } from './caller.ts'
 import { callOnSlowLine, callWithoutTurn, callWithTurn } from './nat-calls.ts'
 
-/** Fewer pictures a second look jerky. The fake camera makes 20. */
+/** Video with a lower frame rate looks jerky. The fake camera produces 20 frames per second. */
 const FLUENT_PER_SECOND = 15
 
 /** The returned stack closes both. */
@@ -68,7 +68,7 @@ const firefox: LongRun = {
   },
 }
 
-/** Adds people until a picture is jerky. One machine does the work of all of them. */
+/** Adds participants until the video becomes jerky. One machine does the work of all of them. */
 const people: LongRun = {
   size: 6,
   async run(size, { print }) {

@@ -1,4 +1,4 @@
-// Calls between Chromiums behind emulated NATs: network changes, TURN, and a slow line.
+// Calls between Chromium instances behind emulated NATs, with network changes, TURN and a slow connection.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { edge, type Lab, natlab } from '../nat/lab.ts'
@@ -54,10 +54,10 @@ export async function callWithoutTurn(lab: Lab, print: Print): Promise<string[]>
 }
 
 const SLOW_KBITS = 150
-/** Time for the sender to estimate both lines. */
+/** Time for the sender to estimate the bandwidth to both receivers. */
 const ADAPT_MS = 20_000
 
-/** Ada sends to Bob and Eve. Only Eve's line is slow. */
+/** Ada sends to Bob and Eve. Only Eve's connection is slow. */
 export async function callOnSlowLine(lab: Lab, print: Print): Promise<string[]> {
   const [ada, bob, eve] = await Promise.all([enter(lab, 'ada'), enter(lab, 'bob'), enter(lab, 'eve')])
   await natlab('netem', 'eve', `rate=${SLOW_KBITS}`)

@@ -6,7 +6,7 @@ import { TestBrowser } from '../support/browser.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { pageScript } from '../support/page-script.ts'
 
-it('useDocument: components share a document, follow its status and name, and close it', {
+it('components share a document, follow its status and name, and close it', {
   tags: ['slow'],
 }, async () => {
   const [edge, browser, script] = await Promise.all([
@@ -33,7 +33,7 @@ it('useDocument: components share a document, follow its status and name, and cl
   await expect.poll(() => openSockets).toBe(0)
 })
 
-it('waypost/react: imports Yjs only in a file that loads later', async () => {
+it('waypost/react imports Yjs only in a file that loads on demand', async () => {
   const entries = { index: 'client/index.ts', react: 'client/react.ts' }
   const files = await bundleClient({ entries, chunkNames: '[name].js', use: 'package' })
   const loaded = new Set(['react.js'])

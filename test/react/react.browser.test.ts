@@ -40,7 +40,7 @@ const shows = (page: Page, id: string, text: string) =>
   expect.poll(() => page.locator(`#${id}`).textContent()).toBe(text)
 
 describe('components in a room', () => {
-  it('components: show their presence to each other, and leave when they are unmounted', {
+  it('show their presence to each other, and leave when they are unmounted', {
     tags: ['slow'],
   }, async () => {
     const name = newRoom()
@@ -55,7 +55,7 @@ describe('components in a room', () => {
     await shows(bob, 'peers', '')
   })
 
-  it('components: rejoin with a new password, and a wrong one reaches the error boundary', {
+  it('rejoin with a new password, and a wrong one reaches the error boundary', {
     tags: ['slow'],
   }, async () => {
     const room = newRoom()
@@ -71,7 +71,7 @@ describe('components in a room', () => {
     expect(await ada.locator('#error').textContent()).toBe('wrong-password')
   })
 
-  it('components: render only when what they select changes', { tags: ['slow'] }, async () => {
+  it('render only when what they select changes', { tags: ['slow'] }, async () => {
     const name = newRoom()
     const [ada, bob] = [await open('Ada', name), await open('Bob', name)]
     await shows(ada, 'names', 'Bob')
@@ -81,7 +81,7 @@ describe('components in a room', () => {
     expect(await ada.evaluate(() => app.renders.names)).toBe(before)
   })
 
-  it('components: answer a request with their latest listener', { tags: ['slow'] }, async () => {
+  it('answer a request with their latest listener', { tags: ['slow'] }, async () => {
     const name = newRoom()
     const [ada, bob] = [await open('Ada', name), await open('Bob', name)]
     await shows(ada, 'peers', 'Bob 0')
@@ -92,7 +92,7 @@ describe('components in a room', () => {
     await shows(bob, 'heard', 'Ada: hello,Ada: hello')
   })
 
-  it('components: keep trying while the edge is down, and join when it is back', {
+  it('keep trying while the edge is down, and join when it is back', {
     tags: ['slow'],
   }, async () => {
     const proxy = await FlakyProxy.before(edge.port)

@@ -13,10 +13,10 @@ export interface Alarm {
   cancel(): void
 }
 
-/** Simulations have their own. */
+/** A source of time. Simulations pass in a virtual one. */
 export interface Time {
   readonly nowMs: () => number
-  /** Calls `ring` once, at that time or soon after, and never before it has returned. */
+  /** Calls `ring` once, at that time or soon after, but never synchronously. */
   readonly setAlarm: (atMs: number, ring: () => void) => Alarm
 }
 
@@ -179,7 +179,7 @@ function checkClock(): void {
   checkedAtMs += elapsedMs
   checkedAtWallMs += wallElapsedMs
   if (elapsedMs < SUSPENDED_MS && Math.abs(wallElapsedMs - elapsedMs) < CLOCK_JUMP_MS) return
-  leaseClockMs() // It has to see each jump, or a later one could cancel it out.
+  leaseClockMs() // The lease clock must see each jump, or a later jump could cancel it out.
   for (const arm of leaseAlarms) arm()
   for (const jumped of [...clockWatchers]) if (clockWatchers.has(jumped)) jumped()
 }

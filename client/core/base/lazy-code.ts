@@ -2,8 +2,6 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 
-// The error for code that could not be loaded on demand.
-
 /** Use as `import(…).catch(loadFailed)`. The network may have dropped, so callers treat the failure as temporary and import again later. */
 export function loadFailed(cause: unknown): never {
   const hint = 'Check the network connection, or reload the page.'

@@ -1,4 +1,4 @@
-// Event listeners of the public API. A listener that throws harms no other, and not the client.
+// Event listeners for the public API. A listener that throws affects neither the other listeners nor the client.
 
 import { refuseUnknown } from './options.ts'
 
@@ -12,7 +12,7 @@ export class Listeners<Events extends object> {
   readonly #owner: string
   readonly #listeners: ReadonlyMap<keyof Events, Set<Listener>>
 
-  /** `owner` names the object in errors, as 'room'. */
+  /** `owner` is the object's name in error messages, such as 'room'. */
   constructor(owner: string, events: readonly (keyof Events & string)[]) {
     this.#owner = owner
     this.#listeners = new Map(events.map((event) => [event, new Set()]))
@@ -37,7 +37,7 @@ export class Listeners<Events extends object> {
     return this.#listeners.get(event)?.size !== 0
   }
 
-  /** Returns the results of the listeners. A promise among them never rejects. */
+  /** Calls the listeners and returns their results. Promises among the results never reject. */
   emit<Name extends keyof Events>(
     event: Name,
     ...args: Events[Name] extends (...args: infer Args) => unknown ? Args : never
@@ -53,12 +53,12 @@ export class Listeners<Events extends object> {
   }
 }
 
-/** Also true for the promises of libraries. */
+/** Also recognizes promises from third-party libraries. */
 export function isThenable(value: unknown): value is PromiseLike<unknown> {
   return typeof (value as { then?: unknown } | null | undefined)?.then === 'function'
 }
 
-/** Reports a failure of the application as the platform reports an uncaught error. */
+/** Reports an error from the application's code in the way that the platform reports uncaught errors. */
 export function report(error: unknown): typeof FAILED {
   if (typeof reportError === 'function') reportError(error)
   else

@@ -22,7 +22,10 @@ export class MachineRunner<Input, Effect> {
     this.#time = time
   }
 
-  /** Performs the effects before it returns. If an effect leads back here, the input is handled after that effect. */
+  /**
+   * Feeds an input to the machine and performs its effects synchronously. An input that an effect dispatches is queued and handled
+   * afterwards.
+   */
   dispatch(input: Input | { readonly kind: 'wake' }): void {
     if (this.#isStopped) return
     this.#inputs.push(input)
@@ -45,7 +48,7 @@ export class MachineRunner<Input, Effect> {
     this.#alarm = undefined
   }
 
-  /** Keeps an alarm that is too early. Otherwise each of a thousand frames would set another one. */
+  /** An alarm that is set too early is left alone, because otherwise every frame would cancel one timer and set another. */
   #setAlarm(): void {
     const atMs = this.#isStopped ? undefined : this.#machine.wakeAtMs
     if (this.#alarm !== undefined && atMs !== undefined && this.#alarm.atMs <= atMs) return
@@ -62,7 +65,7 @@ export class MachineRunner<Input, Effect> {
   }
 }
 
-/** Returns a function that calls `end` once after the present turn of the page, however often it is called in that turn. */
+/** Returns a function that schedules `end` in a microtask. Several calls before that microtask result in one call of `end`. */
 export function oncePerMicrotask(end: () => void): () => void {
   let isComing = false
   return () => {

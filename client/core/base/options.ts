@@ -1,5 +1,5 @@
-// Checks of what applications pass in. Misuse throws at once and names the argument. An unknown option is refused, because
-// ignoring a misspelt one would hide the mistake.
+// Validates the arguments of public calls. Misuse throws at once, with an error that names the argument. Unknown options are rejected,
+// because ignoring a misspelt one would hide the mistake.
 
 import type { CallOptions } from '../api.ts'
 
@@ -19,7 +19,7 @@ export function checkOptions(
   for (const name of Object.keys(options))
     if (!known.includes(name)) refuseUnknown(`${what}: unknown option`, name, known)
   const { timeoutMs, signal, to } = options as CallOptions & { readonly to?: unknown }
-  // An application that looks for a peer and finds none must not send to everyone.
+  // If an application looks up a peer and gets undefined, its message must not go to everyone instead.
   if ('to' in options && (to ?? undefined) === undefined)
     throw new TypeError(`${what}: \`to\` is ${to}; name a peer, or leave \`to\` out`)
   checkDuration(`${what}: timeoutMs`, timeoutMs, timeoutMaxMs)
@@ -27,7 +27,7 @@ export function checkOptions(
     throw new TypeError(`${what}: signal must be an AbortSignal`)
 }
 
-/** Throws a TypeError that names the known words, the one with the longest common beginning first. */
+/** Throws a TypeError that lists the known words, and suggests the one that shares the longest prefix with `word`. */
 export function refuseUnknown(problem: string, word: string, known: readonly string[]): never {
   const common = (other: string) => {
     let length = 0

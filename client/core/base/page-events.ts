@@ -1,4 +1,4 @@
-// Tells when the network of the device changed, or when it woke up. Then sockets may be dead.
+// Watches for events after which sockets may be dead: a change of network, the device waking up, or the page being closed.
 
 import { watchClock } from './clock.ts'
 

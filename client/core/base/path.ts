@@ -1,4 +1,4 @@
-// A path carries bytes to one tab of a peer: through a room, or directly. A link uses all its paths alike.
+// A path carries bytes to one endpoint of a peer: through a room, or directly. A link uses all its paths alike.
 
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
@@ -8,19 +8,22 @@ import type { Role } from '../../../protocol/core/session/handshake/session.ts'
 
 export interface Path {
   readonly via: PathName
-  /** Properties of the path that both ends see. They are hashed into the keys, so a path to another peer carries no messages. */
+  /**
+   * Returns the properties of the path that both ends can see. They are hashed into the keys, so a path that leads to the wrong peer cannot
+   * carry messages.
+   */
   binding(role: Role): Binding
-  /** The first message of a handshake, if the peer has it from our join. */
+  /** The first handshake message, if the peer already received it together with our join. */
   readonly sentHello?: Hello | undefined
-  /** Keeps the bytes, and may write over the `RECORD_FRONT_BYTES` before them in their buffer. */
+  /** Takes ownership of the bytes, and may overwrite the `RECORD_FRONT_BYTES` that precede them in their buffer. */
   send(channel: ChannelName, bytes: Uint8Array): void
   /** Announces a record that is being encrypted, so that the path can send it together with others. */
   expect?(record: Promise<unknown>): void
-  /** Called when the path does not lead to the peer, or has lost or reordered what it must keep in order. */
+  /** Called when the path turns out not to lead to the peer, or when an ordered channel has lost or reordered records. */
   giveUp(): void
 }
 
-/** Orders what this end and the other end see of a path. */
+/** Labels our end and the other end of a path as initiator and responder, so that both sides compute the same binding. */
 export function bothEnds<End>(role: Role, ours: End, theirs: End): { initiator: End; responder: End } {
   return role === 'initiator'
     ? { initiator: ours, responder: theirs }

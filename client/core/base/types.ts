@@ -10,12 +10,12 @@ import type { ByteStream, Contact, RoomState, Via } from '../api.ts'
 
 export type { DeclineReason, FailureReason, PeerId }
 
-/** One connected page or process of a peer. */
+/** One running client of a peer, such as a browser tab or a Node process. */
 export interface Endpoint {
   readonly id: PeerId
-  /** No other tab has it, of any peer. It stays the same over reconnects. */
+  /** Unique among the endpoints of all peers. It stays the same across reconnects. */
   readonly connectionId: string
-  /** Undefined on an open edge. */
+  /** The user and rights that a closed edge has stated for this endpoint. Undefined on an open edge. */
   readonly access?: MemberAccess | undefined
 }
 
@@ -26,7 +26,7 @@ export function contactOf({ id, access }: Endpoint): Contact {
 /** How messages travel on a link. Only mail uses a mailbox. */
 export type LinkVia = Exclude<Via, 'mailbox'>
 
-/** By name alone, or with what opens it. A `directory` is Node's only. */
+/** Selects a persistent identity by its name, optionally with its passphrase. Only Node supports `directory`. */
 export type IdentityChoice =
   | string
   | { readonly name: string; readonly passphrase?: string; readonly directory?: string }
@@ -35,7 +35,7 @@ export type IdentityChoice =
 export interface WaypostStream extends ByteStream {
   readonly peer: PeerId
   readonly label: string
-  /** The kind of traffic that this side writes. `bulk` unless it is changed. */
+  /** The class of traffic that this side writes. Default: `bulk`. */
   share: Share
 }
 
@@ -54,13 +54,13 @@ export interface LinkStatus {
   readonly via: LinkVia | undefined
   readonly direct: DirectStatus
   readonly roundTripMs: { readonly direct: number | undefined; readonly relay: number | undefined }
-  /** How much round trips on the direct path differ from each other. */
+  /** The variation of round-trip times on the direct path. */
   readonly jitterMs: number | undefined
   /** The share of recent pings on the direct path that were not answered in time. */
   readonly loss: number | undefined
   readonly waitingMessages: number
   readonly unacknowledgedBytes: number
-  /** Open streams, of either side. */
+  /** Number of open streams, whichever side opened them. */
   readonly streams: number
   /** True if only features use the link: the application shares no room with the peer. */
   readonly isOfFeature: boolean
@@ -69,18 +69,18 @@ export interface LinkStatus {
 export interface RoomStatus {
   readonly name: string
   readonly state: RoomState | 'joining'
-  /** Number of other tabs. */
+  /** Number of other endpoints. */
   readonly peers: number
-  /** Bytes that wait for the socket, because of the edge's limits or because it is away. */
+  /** Bytes that are waiting to be sent, because of the edge's rate limits or because the socket is reconnecting. */
   readonly waitingBytes: number
 }
 
-/** Credentials for TURN servers, which relay where NATs let nothing else through. */
+/** The state of our credentials for TURN servers, which relay traffic when NATs prevent a direct connection. */
 export interface TurnStatus {
-  /** `idle`: no connection has needed any yet, or since they expired. `failed`: the edge gave none, and is asked again. */
+  /** `idle`: no connection currently needs credentials. `failed`: the last request failed and will be retried. */
   readonly state: 'idle' | 'asking' | 'held' | 'failed'
   readonly expiresInMs: number | undefined
-  /** How often the edge gave some, and how often it did not. */
+  /** How many requests for credentials have succeeded, and how many have failed. */
   readonly given: number
   readonly failures: number
 }
@@ -88,8 +88,8 @@ export interface TurnStatus {
 export interface EdgeStatus {
   readonly url: string
   /**
-   * `untried`: not asked yet. `doubted`: something failed, and the edge is being asked. `failed`: given up, and asked from time to time.
-   * `recovering`: it answers again, and is not used yet.
+   * `untried`: not tested yet. `doubted`: something failed, and a test is under way. `failed`: abandoned, but tested from time to time.
+   * `recovering`: answering again, but not back in use yet.
    */
   readonly state: 'untried' | 'healthy' | 'doubted' | 'failed' | 'recovering'
   readonly inUse: boolean
@@ -106,17 +106,17 @@ export interface FeatureStatus {
 export interface ClientReport extends FeatureStatus {
   readonly version: string
   readonly id: PeerId
-  /** The one in use. */
+  /** The URL of the edge in use. */
   readonly edge: string
   /** Undefined while the client knows one edge only. */
   readonly edges: readonly EdgeStatus[] | undefined
   readonly network: string
-  /** Undefined if the edge has none to give, or if no direct connection was tried. */
+  /** Undefined if the edge offers no TURN servers, or if no direct connection has been tried. */
   readonly turn: TurnStatus | undefined
   readonly rooms: readonly RoomStatus[]
   readonly links: readonly LinkStatus[]
   /** The implementation of each algorithm: the platform's, JavaScript, or both together. */
   readonly crypto: Readonly<Record<Algorithm, Backend>>
-  /** Messages of others that were not used, by reason. */
+  /** How many incoming messages were dropped, by reason. */
   readonly drops: Readonly<Record<string, number>>
 }

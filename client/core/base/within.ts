@@ -1,4 +1,4 @@
-// Makes a call of a feature settle: at its timeout, when the caller aborts it, or when the feature closes.
+// Ensures that a feature's call always settles: at its timeout, when the caller aborts it, or when the feature closes.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'

@@ -33,10 +33,8 @@ import type { Handling } from '../link/peer-link.ts'
 import { type ChannelMessage, type ChannelOwner, type ReceivedMessage, reject } from './messages.ts'
 import type { IncomingStream } from './transfers.ts'
 
-// Requests of one room, or of the client: waits for replies, and sends those of our listeners.
-
 interface SentRequest {
-  /** Only this tab can answer. */
+  /** Only this endpoint can answer. */
   readonly endpoint: Endpoint
   readonly number: number
   readonly sending: Promise<unknown>
@@ -48,6 +46,7 @@ interface Waiting {
   readonly reject: (error: unknown) => void
 }
 
+/** Waits for the replies to our requests, and sends the replies of our listeners. */
 class Requests {
   readonly #owner: ChannelOwner
   readonly #waiting = new Map<number, Waiting>()
@@ -56,7 +55,7 @@ class Requests {
     this.#owner = owner
   }
 
-  /** Resolves to the reply. */
+  /** Waits for the reply to a request that has been sent. */
   async answer(
     { endpoint, number, sending }: SentRequest,
     { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
@@ -98,7 +97,7 @@ class Requests {
           'too-large',
           `the reply has ${bytes.length} bytes, which is more than a message can hold`,
         )
-      // If the caller is gone, its request has failed there.
+      // If the caller is gone, its request has already failed on its side.
       this.#owner.send(bytes, options).catch(() => this.#owner.dropped('no-such-member'))
     }
     try {
@@ -120,24 +119,27 @@ class Requests {
   }
 }
 
-/** Characters of a channel's name, which each message carries. Above this: RangeError. */
+/** Maximum length of a channel's name, which every message carries. */
 const NAME_LENGTH_MAX = 128
-/** Channels whose names begin so are the client's own. */
+/** Channels whose names have this prefix are reserved for the client itself. */
 const RESERVED = 'waypost/'
-/** Random, so that a sender's tabs need not agree. */
+/** Message ids are random, so that several endpoints of one sender need no coordination. */
 const MESSAGE_ID_BYTES = 16
 /**
- * Bytes that wait for a first listener, from one peer and from all. Above this, new messages are rejected. One peer's share is smaller, so
- * that it cannot use up the space of the others.
+ * Limits on the bytes that wait for a channel's first listener, from one peer and from all peers together. Further messages are rejected.
+ * The limit for one peer is smaller, so that it cannot use up the space of the others.
  */
 const WAITING_BYTES_OF_PEER_MAX = 20 * MIB
 const WAITING_BYTES_MAX = 64 * MIB
-/** Peers may write to any name. A channel that the application has not opened counts this much against the peer that named it. */
+/**
+ * Peers can send to any channel name. A channel that the application has not opened counts this many bytes against the peer that first used
+ * it.
+ */
 const CHANNEL_BYTES = 8_192
-/** Each waiting message counts this much more than its size, for the memory of its record. */
+/** Added to the size of each waiting message, to account for the memory of its bookkeeping. */
 const WAITING_OVERHEAD_BYTES = 512
 
-/** Streams and files of a channel that wait for its first listener. Above this, new ones are refused. */
+/** How many streams and files may wait for a channel's first listener. Further ones are refused. */
 const WAITING_STREAMS_MAX = 16
 /** The longest `ttlMs`. No mailbox keeps a message for more than 30 days. */
 const TTL_MAX_MS = 30 * DAY_MS
@@ -158,7 +160,7 @@ export class Channels<From extends Contact> {
   readonly #owner: ChannelOwner
   readonly #channels = new Map<string, NamedChannel<From>>()
   readonly #requests: Requests
-  /** Begins at random, so that a late reply to an earlier page answers nothing. */
+  /** Request numbers start at a random value, so that a late reply to an earlier page matches no request. */
   #lastRequest = Math.floor(Math.random() * 2 ** 32)
   #waitingBytes = 0
   /** The channels that the application has not opened, each with the peer that pays for it. */
@@ -226,7 +228,7 @@ export class Channels<From extends Contact> {
       if (channel === undefined || channel === name) listeners.emit('receipt', receipt)
   }
 
-  /** Rejects requests that the tab has not answered. */
+  /** Rejects requests that the endpoint has not answered. */
   endpointLeft(endpoint: Endpoint): void {
     this.#requests.endpointLeft(endpoint)
   }
@@ -266,7 +268,7 @@ export class Channels<From extends Contact> {
     return hasRoom
   }
 
-  /** Returns false if too much waits already. A negative number makes room. */
+  /** Reserves space for waiting messages, or releases it if `bytes` is negative. Returns false if there is not enough space. */
   #hold({ id }: From, bytes: number): boolean {
     const ofPeer = (this.#waitingBytesOf.get(id) ?? 0) + bytes
     if (ofPeer > WAITING_BYTES_OF_PEER_MAX || this.#waitingBytes + bytes > WAITING_BYTES_MAX) return false
@@ -328,11 +330,11 @@ interface ChannelPort<From> {
 
 interface WaitingMessage<From> {
   readonly message: ChannelMessage<From>
-  /** The schema that checks it, or has checked it. */
+  /** The schema that is validating the message, or has validated it. */
   schema?: Schema<unknown> | undefined
   /** Undefined while an asynchronous schema is working. */
   checked?: Validation | undefined
-  /** What it counts against the limits for waiting. Undefined until it waits for a listener. */
+  /** The bytes that the message counts against the waiting limits. Undefined until it has to wait for a listener. */
   cost?: number
 }
 
@@ -349,7 +351,7 @@ class NamedChannel<From> {
   readonly #streams: { readonly incoming: IncomingStream; readonly from: From }[] = []
   /** In order of arrival: messages that wait for a listener, for their schema, or for an earlier message. */
   readonly #waiting = new Set<WaitingMessage<From>>()
-  /** Those that have passed the schema, and still occupy the window of their link. */
+  /** Waiting messages that have passed validation and still occupy their link's flow control window. */
   readonly #inWindow = new Set<WaitingMessage<From>>()
   #isDelivering = false
 
@@ -362,7 +364,7 @@ class NamedChannel<From> {
       sendFile: port.sendFile,
       on: (event, listener) => {
         const remove = this.listeners.add(event, listener)
-        // In a microtask, because the caller of `on()` may not be ready before it returns.
+        // Deliver in a microtask, because the caller of `on()` may not be ready until the call has returned.
         queueMicrotask(() => this.#deliverWaiting())
         return remove
       },
@@ -499,7 +501,7 @@ function checkSize(what: string, { length }: Uint8Array, { reliable }: SendOptio
     throw new WaypostError('too-large', `${what}: the message has ${length} bytes; ${max} are allowed`)
 }
 
-/** The lowest bit of the first byte tells the receiving tab whether to pass the message on to its other tabs. */
+/** The lowest bit of the first byte tells the receiving endpoint whether to forward the message to the peer's other endpoints. */
 function newMessageId(isForAllEndpoints: boolean): Uint8Array {
   const id = crypto.getRandomValues(new Uint8Array(MESSAGE_ID_BYTES))
   id[0] = ((id[0] as number) << 1) | Number(isForAllEndpoints)

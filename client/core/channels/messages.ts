@@ -1,4 +1,4 @@
-// The parts of a room, or of the client, that channels use, and the messages that pass between them.
+// The interface between channels and their owner, which is a room or the client, and the messages that pass between the two.
 
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { unlessMalformed } from '../../../protocol/core/base/codec.ts'
@@ -17,15 +17,15 @@ export interface OwnerSendOptions extends SendOptions {
 }
 
 export interface ChannelOwner {
-  /** Each message begins with it: the room's name, or '' for the client. */
+  /** The first value of every message: the room's name, or '' for the client's own channels. */
   readonly room: string
-  /** Sends to one peer. Without `to`, sends to everyone in the room. Resolves with the way that the message took. */
+  /** Sends to one peer, or to everyone in the room if `to` is missing. Resolves with the route that the message took. */
   send(bytes: Uint8Array, options: OwnerSendOptions, id?: Uint8Array, channel?: string): Promise<Via>
-  /** Returns the tab that answers a request, or gets a stream. Throws if the peer has none. */
+  /** Returns the endpoint that answers a request, or gets a stream. Throws if the peer has none. */
   endpointOf(to: To): Endpoint
   /** Throws `not-allowed` if the user may not send on these channels. */
   checkRight(to: To | undefined): void
-  /** Returns the tabs that get a file for everyone. Throws if we cannot know who they are. */
+  /** Returns the endpoints that receive a file that is sent to everyone. Throws if they are not known right now. */
   audience(): readonly Endpoint[]
   /** The message was rejected, because too many already wait for a listener. */
   overflowed?(message: ReceivedMessage): void
@@ -33,7 +33,7 @@ export interface ChannelOwner {
   dropped(reason: DropReason): void
 }
 
-/** For private routes, which hold on to a message until the promise resolves, whatever the verdict is. */
+/** Resolves when the message has been handled or refused. This suits a transport that has no way to report the verdict. */
 export function whenHandled(receive: (handling: Handling) => void): Promise<void> {
   return new Promise((resolve) => receive({ accept() {}, refuse: () => resolve(), finish: () => resolve() }))
 }
@@ -54,7 +54,7 @@ export interface ChannelMessage<From> extends ReceivedMessage {
   readonly from: From
 }
 
-/** Returns undefined if the bytes are no message. */
+/** Returns undefined if the bytes are not a valid message. */
 export function decodeMessage(
   endpoint: Endpoint,
   bytes: Uint8Array,
@@ -82,7 +82,7 @@ const DROP_REASONS: Readonly<Record<Rejection, DropReason>> = {
   unwanted: 'stranger',
 }
 
-/** Counts the message as dropped, and makes its sender fail. */
+/** Counts the message as dropped, and makes the sender's call fail. */
 export function reject(
   owner: Pick<ChannelOwner, 'dropped'>,
   { handling }: Pick<ReceivedMessage, 'handling'>,

@@ -1,4 +1,4 @@
-// The streams of a client, by link. Loaded when the first one is opened, here or by a peer.
+// Keeps the streams of each link, and routes incoming ones to a channel or a feature. Loaded when either side opens the first stream.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -18,7 +18,7 @@ import { type IncomingStream, notConnectedError, receiveStream } from './transfe
 /** How long `close()` waits for peers to learn that streams have ended. */
 const FLUSH_TIMEOUT_MS = 1_000
 
-/** Streams of channels. Features have labels of their own. */
+/** The label of streams that belong to channels. Each feature has a label of its own. */
 const CHANNEL_STREAM = 'waypost/channel'
 
 export type StreamHandler = (stream: WaypostStream, from: Endpoint) => void
@@ -48,7 +48,7 @@ export class Streams {
     return this.open(CHANNEL_STREAM, link)
   }
 
-  /** The channel accepts the stream, unless something on the way there refuses it. */
+  /** Passes the stream to its channel, which accepts it, unless the sender is not entitled to open it. */
   async #receiveForChannel(stream: PeerStream, from: PeerLink): Promise<void> {
     const { views, links, channels, dropped } = this.#owner
     let incoming: IncomingStream
@@ -74,7 +74,7 @@ export class Streams {
   }
 
   receive(link: PeerLink, message: Uint8Array): void {
-    if (link.isClosed) return // It ended while this code was loading.
+    if (link.isClosed) return // The link ended while this module was loading.
     this.#owner.features?.extensions.streamShaper?.moved(link, false, message.length)
     this.#of(link).message(message)
   }
@@ -83,13 +83,13 @@ export class Streams {
     return this.#links.get(link)?.size ?? 0
   }
 
-  /** The link has given up. Its streams fail. */
+  /** Fails the streams of a link that has given up. */
   linkEnded(link: PeerLink): void {
     this.#links.get(link)?.abandoned()
     if (link.isClosed) this.#links.delete(link)
   }
 
-  /** Ends the streams of a room. Resolves when the peers that can be reached know it. */
+  /** Ends the streams of a room. Resolves when all reachable peers have been notified. */
   async closeRoom(room: string): Promise<void> {
     await Promise.all(
       [...this.#links].map(([link, streams]) => {

@@ -13,9 +13,9 @@ import type { Endpoint } from '../base/types.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ChannelOwner } from './messages.ts'
 
-/** A header has the names of a room, a channel and a file. Above this, the stream is refused. */
+/** A header holds the names of a room, a channel and a file. A stream with a longer header is refused. */
 const HEADER_BYTES_MAX = 4_096
-/** Some platforms read a file in one piece. Smaller parts show the progress. */
+/** Some platforms read a file in one piece, so we write it in smaller parts to be able to report progress. */
 const PART_BYTES = 64 * 1_024
 /** The code of a reset that declines a file. */
 const DECLINED = 1
@@ -57,7 +57,7 @@ export async function sendFile(
   if (!(file instanceof Blob)) throw new TypeError('sendFile: the file must be a File or a Blob')
   const { name = 'file', type, size } = file as File
   const endpoints = to === undefined ? owner.audience() : [endpointOf(owner, to)]
-  /** The progress of each tab that has accepted the file. */
+  /** The progress of each endpoint that has accepted the file. */
   const fractions = new Map<Endpoint, number>()
   const failures = new Map<Endpoint, WaypostError>()
   await Promise.all(
@@ -171,7 +171,7 @@ async function sendContents(
   onProgress(1)
 }
 
-/** Reads what a stream is for. Rejects with a WaypostError if the stream fails first, and with another error if its header is invalid. */
+/** Reads the header of a stream. Rejects with a WaypostError if the stream fails first, and with another error if the header is invalid. */
 export async function receiveStream(stream: PeerStream): Promise<IncomingStream> {
   const reader = stream.readable.getReader()
   let bytes = new Uint8Array()

@@ -1,4 +1,4 @@
-// Finds out why a socket failed: the address may be no edge, or the network may block WebSockets.
+// Finds out why a socket failed. The URL may not belong to a Waypost edge, or the network may block WebSockets.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Edge } from './edge.ts'
@@ -7,15 +7,18 @@ import { closeWebSocket, openWebSocket } from './web-socket.ts'
 /** A test socket must get its first message within this time. Enough for a slow mobile handshake. */
 const SOCKET_PROBE_MS = 3_000
 
-/** Notes a refusal of the edge, or sets its `tunnel`. `isSilent`: the edge did not say why the socket failed. */
+/**
+ * Records a permanent refusal on the edge, or switches its HTTP tunnel on or off. `isSilent` means that the edge gave no reason for the
+ * failure.
+ */
 export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boolean): Promise<void> {
   if (!wasAccepted && !edge.isKnown)
     await edge.fetchInfo().catch((problem: unknown) => noteRefusal(edge, problem))
-  // A lost tunnel may mean another network, in which WebSockets work.
+  // When a tunnel breaks, the device may have moved to a network in which WebSockets work.
   const isInDoubt = edge.tunnel === undefined ? isSilent && !wasAccepted : wasAccepted
   if (!isInDoubt || !(await answersHttp(edge))) return
   if (await answersWebSocket(edge)) edge.tunnel = undefined
-  // The edge is asked before and after the socket, so that a restart does not look like a proxy.
+  // HTTP is tested both before and after the WebSocket, so that a restarting edge is not mistaken for a blocking proxy.
   else if (edge.tunnel === undefined && (await answersHttp(edge))) {
     const { TunnelSocket } = await import('./tunnel-socket.ts')
     edge.tunnel = (url, subprotocols) => new TunnelSocket(edge, url, subprotocols)
@@ -34,7 +37,7 @@ function answersHttp(edge: Edge): Promise<boolean> {
   )
 }
 
-/** Opens a socket without a pass. The Worker refuses it with a message, and calls no object. */
+/** Opens a socket without a pass. The Worker refuses it with a message, without calling a Durable Object. */
 async function answersWebSocket(edge: Edge): Promise<boolean> {
   const url = edge.address('v1/rooms/probe')
   url.protocol = url.protocol.replace('http', 'ws')

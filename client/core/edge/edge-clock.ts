@@ -1,18 +1,23 @@
-// The date on which peers agree, whatever their devices say: that of the edge. Signed records carry it, and expire by it.
+// A clock that follows the edge's date, so that peers agree on the time even if their devices do not. Signed records are dated by this clock
+// and expire by it.
 //
-// The clock starts at the device's date and runs on monotonic time. The first feature that depends on it calls `ready`, which sets it by the
-// edge. It is set again whenever the device has slept or its date was changed. Until the edge has answered, the clock keeps running as it
-// did, so changing the device's date does not disturb it. If the edge does not answer, it follows the device, with the last known correction.
+// The clock starts at the device's date and runs on monotonic time. The first feature that depends on it calls `ready`, which synchronizes
+// it with the edge. It is synchronized again whenever the device has slept or its date was changed. Until the edge has answered, the clock
+// keeps running as before, so changing the device's date does not disturb it. If the edge does not answer, the clock follows the device,
+// with the last known correction.
 //
-// An edge that lies about the time could pass off expired records as valid. So only an edge that the application named is asked, and it is
-// believed only up to CORRECTION_MAX_MS.
+// An edge that lies about the time could pass off expired records as valid. So only edges that the application named are asked, and
+// corrections are limited to CORRECTION_MAX_MS.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
 import { nowMs, wallClockMs, watchClock } from '../base/clock.ts'
 import type { Edges } from './edges.ts'
 
-/** A device within this distance of the edge is right. The edge states its time in whole seconds, and its answer takes time to arrive. */
+/**
+ * Smaller differences from the edge are not corrected, because the edge states its time in whole seconds and its response takes time to
+ * arrive.
+ */
 const TOLERANCE_MS = 30_000
 /** Covers every wrong time zone, and a date that is off by one day. A larger error is not corrected, and errors then name the clock. */
 const CORRECTION_MAX_MS = 48 * HOUR_MS
@@ -36,7 +41,7 @@ export class EdgeClock {
     else closed.addEventListener('abort', stop)
   }
 
-  /** Returns the date in milliseconds since 1970: the present one, or that of a reading of monotonic time. */
+  /** Returns the current date in milliseconds since 1970, or converts a reading of monotonic time to a date. */
   readonly dateMs = (atMs = nowMs()): number => atMs + this.#offsetMs
 
   /** Describes the error of the device's clock if it is too large to be corrected. */

@@ -1,23 +1,37 @@
-// Asks an edge about itself with GET /v1/bootstrap: ICE servers, the client's region, and other edges.
+// What the client learns about edges: each edge's description of itself from GET /v1/bootstrap, and the further edges that edges and peers
+// name.
 
 import { readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { type AttemptInfo, type IceServer, type PathInfo, parseAttemptInfo, parseIceServers, parsePathInfo } from '../../../protocol/core/edge/bootstrap.ts'
+import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
+import {
+  type AttemptInfo,
+  type IceServer,
+  type PathInfo,
+  parseAttemptInfo,
+  parseIceServers,
+  parsePathInfo,
+} from '../../../protocol/core/edge/bootstrap.ts'
 import { quotaProblemOfResponse } from '../../../protocol/core/edge/budget/quota.ts'
+import type { ReferredEdge } from '../../../protocol/core/edge/referred-edge.ts'
 import { REGION_LENGTH_MAX } from '../../../protocol/core/edge/regions.ts'
-import { EDGE_URL_LENGTH_MAX, EDGES_LEARNT_MAX, EDGE_REFERRERS_MAX, REFERRED_EDGE_KEPT_MS, REFERRED_EDGES_KEPT_MAX } from '../../../protocol/core/failover/limits.ts'
+import {
+  EDGE_REFERRERS_MAX,
+  EDGE_URL_LENGTH_MAX,
+  EDGES_LEARNT_MAX,
+  REFERRED_EDGE_KEPT_MS,
+  REFERRED_EDGES_KEPT_MAX,
+} from '../../../protocol/core/failover/limits.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Storage } from '../identity/storage.ts'
-import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
-import type { ReferredEdge } from '../../../protocol/core/edge/referred-edge.ts'
 
 export interface EdgeAddress {
   readonly url: URL
   readonly network: string
   readonly client?: { readonly identity: { readonly connectionId: string }; readonly closed?: AbortSignal }
-  /** Returns the address of a path, with the network. */
+  /** Returns the URL of a path, with the network in its query. */
   address(path: string): URL
 }
 
@@ -29,9 +43,9 @@ export interface EdgeInfo {
   readonly turn: boolean
   readonly paths: PathInfo
   readonly attempts: AttemptInfo | undefined
-  /** How often the edge wants reports about links. 0: never. */
+  /** How often the edge wants reports about links, or 0 if it wants none. */
   readonly reportEveryMs: number
-  /** Where the edge sees this client. Empty if it does not say. */
+  /** The region in which the edge locates this client. Empty if unknown. */
   readonly region: string
   /** Addresses of other edges, the best first. */
   readonly others: readonly string[]
@@ -53,8 +67,8 @@ export function untilClosed(
 export const isTemporaryStatus = (status: number) => status >= 500 || status === 429 || status === 408
 
 /**
- * Rejects with `edge-unreachable` or `quota`, or with `not-allowed` or `version-mismatch` if a retry would not help. The names of other edges are stored, in
- * case this one fails.
+ * Requests the edge's description, and stores the other edges that it names in case this one fails. Rejects with `edge-unreachable` or `quota`, or with
+ * `not-allowed` or `version-mismatch` if a retry would not help.
  */
 export async function requestEdgeInfo(
   edge: EdgeAddress,
@@ -63,7 +77,7 @@ export async function requestEdgeInfo(
 ): Promise<EdgeInfo> {
   const { url, network } = edge
   const address = edge.address('v1/bootstrap')
-  // The ticket for reports of direct attempts is good for this tab only.
+  // The response includes a ticket for reporting direct connection attempts, which is valid only for this endpoint.
   if (edge.client) address.searchParams.set('tab', edge.client.identity.connectionId)
   let response: Response
   let text: string
@@ -95,14 +109,14 @@ export async function readOtherEdges(
   url: URL,
   { network, storage }: { readonly network: string; readonly storage: Storage },
 ): Promise<readonly string[]> {
-  // A cache that cannot be read is an empty one.
+  // An unreadable cache counts as empty.
   const bytes = await storage.get(othersKey(url, network)).catch(() => undefined)
   return othersIn(parseJson(new TextDecoder().decode(bytes)), url)
 }
 
 /**
- * Returns the origin of an edge, and a slash. Returns undefined if the text is no URL of an edge. A client that uses https learns of no
- * edge without it.
+ * Normalizes an edge's URL to its origin and a slash. Returns undefined if the text is not such a URL, or if it uses http although
+ * `isSecure` requires https.
  */
 export function edgeUrl(text: unknown, isSecure: boolean): string | undefined {
   if (typeof text !== 'string' || text.length > EDGE_URL_LENGTH_MAX || !URL.canParse(text)) return undefined
@@ -152,7 +166,7 @@ function isRegion(region: unknown): region is string {
   return typeof region === 'string' && region.length <= REGION_LENGTH_MAX && /^[A-Za-z]*$/.test(region)
 }
 
-/** Skips what is no address of another edge. */
+/** Skips entries that are not the URL of another edge. */
 function othersIn(list: unknown, own: URL): string[] {
   const urls = (Array.isArray(list) ? list : []).map((one: unknown) =>
     edgeUrl(
@@ -191,7 +205,7 @@ export async function readReferredEdges(
   isSecure: boolean,
   nowMs: number,
 ): Promise<readonly ReferredEdge[]> {
-  // A cache that cannot be read is an empty one.
+  // An unreadable cache counts as empty.
   const bytes = await store.get(storageKey(network)).catch(() => undefined)
   const stored = parseJson(new TextDecoder().decode(bytes))
   return (Array.isArray(stored) ? stored : []).slice(0, REFERRED_EDGES_KEPT_MAX).flatMap((one) => {
@@ -203,7 +217,7 @@ export async function readReferredEdges(
   })
 }
 
-/** Does nothing if the device cannot store them: they are a cache, and peers name them again. */
+/** Ignores a failure of the storage, because the list is only a cache and peers will send it again. */
 export async function storeReferredEdges(
   store: Pick<Storage, 'commit'>,
   network: string,
@@ -212,9 +226,7 @@ export async function storeReferredEdges(
   await store.commit(new Map([[storageKey(network), utf8(JSON.stringify(edges))]])).catch(() => {})
 }
 
-/**
- * Returns edges that several peers named before those that one peer named. Otherwise an attacker could invent an address that comes first.
- */
+/** Ranks edges that several peers named above those that only one peer named. Otherwise an attacker could invent a URL that sorts first. */
 export function rankReferredEdges(edges: readonly ReferredEdge[], network: string): readonly string[] {
   const ranked = (some: readonly ReferredEdge[]) =>
     rendezvousOrder(

@@ -1,5 +1,6 @@
-// Sockets to an edge, for a machine that keeps one open (protocol/core/reconnecting-socket/): gets the pass, opens the socket, and reports what
-// happens on it.
+// Performs the effects of a reconnecting socket (protocol/core/reconnecting-socket/): obtains a pass and a token, opens a WebSocket or an
+// HTTP tunnel, renews its lease, and reports its events back to the machine. It also remembers why the last attempt failed, for error
+// messages.
 
 import { nameOf } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -30,9 +31,9 @@ export type EdgeSocketEffect =
 
 export interface EdgeSocketOptions {
   readonly edges: Edges
-  /** The only edge to which sockets are opened. Without it: the edge in use. */
+  /** Pins the socket to this edge. By default, each attempt goes to the edge in use. */
   readonly edge?: Edge | undefined
-  /** Of the edge's address. */
+  /** Relative to the edge's URL. */
   readonly path: string
   /** Set for sockets that join this room. */
   readonly room?: string | undefined
@@ -44,7 +45,7 @@ const NORMAL = 1000
 const ABNORMAL = 1006
 
 export class EdgeSocket {
-  /** Where the newest socket is, or will be. */
+  /** The edge of the current attempt, or of the next one. */
   edge: Edge
   readonly #options: EdgeSocketOptions
   /** Why the last attempt got no pass or no token. */
@@ -110,7 +111,8 @@ export class EdgeSocket {
     try {
       this.#socket = this.edge.tunnel?.(url, offered) ?? openWebSocket(url, offered)
     } catch (cause) {
-      // The page's own rules forbid it, such as its content policy. The machine sees an edge that does not answer.
+      // The page forbids the socket, for example by its content security policy. To the machine, this looks like an edge that does not
+      // answer.
       this.#admissionError = new WaypostError('edge-unreachable', `no WebSocket opens: ${cause}`, { cause })
       queueMicrotask(() => closed({ code: ABNORMAL, reason: '' }))
       return
@@ -134,7 +136,7 @@ export class EdgeSocket {
     this.#renewing.abort()
     this.#renewing = new AbortController()
     const { signal } = this.#renewing
-    // We leave at once. The attempt to reconnect then reports the cause.
+    // If the renewal is refused, close the socket at once. The attempt to reconnect then reports the cause.
     const refused = () => {
       this.#close(NORMAL)
       closed({ code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
@@ -161,7 +163,7 @@ export class EdgeSocket {
     }
   }
 
-  /** The machine says that the edge accepted the socket, or that the socket is lost. */
+  /** Called when the edge has accepted the socket, and when the socket is lost. */
   changed(isAccepted: boolean): void {
     const lost = this.#isAccepted ? 'lost' : 'refused'
     this.#setAccepted(isAccepted)
@@ -173,7 +175,7 @@ export class EdgeSocket {
     this.#options.edges.socketEvent(this.edge, isAccepted ? 'accepted' : lost, this.#isSilent)
   }
 
-  /** Takes the next pass, which the edge gave on this socket. */
+  /** Stores a new pass that the edge sent on this socket. */
   renewed(pass: string): void {
     this.edge.renewed(pass)
     this.#options.dispatch({ kind: 'pass', pass, renewAtMs: this.edge.renewAtMs })
@@ -214,9 +216,9 @@ export class EdgeSocket {
     } catch (error) {
       if (signal.aborted) return
       this.#admissionError = error
-      // Failures of the network have the code `edge-unreachable`. Other exceptions, such as those of WebCrypto, would only repeat.
+      // Network failures have the code `edge-unreachable`. Other exceptions, such as those from WebCrypto, would only happen again.
       const isTemporary = error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)
-      // Another edge may do what this one refuses, but it cannot help if the application refuses the user.
+      // Another edge may admit a client that this one refuses, but failover cannot help if the application itself refuses the user.
       const isFinal =
         error === rejection ||
         (!isTemporary && (!edges.status || error === edge.client.tokens?.problem(room)))
@@ -228,7 +230,7 @@ export class EdgeSocket {
     if (this.#socket?.readyState === WebSocket.OPEN) this.#socket.send(message)
   }
 
-  /** Ignores all later events of the socket: the machine has given it up. */
+  /** Closes a socket that the machine has abandoned. The machine ignores its later events. */
   #close(code: number): void {
     if (this.#socket !== undefined) closeWebSocket(this.#socket, code)
     this.#socket = undefined

@@ -34,7 +34,7 @@ export interface EdgeClient {
   readonly passes?: PassStore | undefined
   /** Aborts when the client has closed. It ends all requests to edges. */
   readonly closed?: AbortSignal
-  /** True if the identity is kept on this device, and with it what the edge says of other edges. */
+  /** True for a persistent identity, which also stores the other edges that this edge names. */
   readonly isPersistent?: boolean
   /** Returns the `traceparent` of the application's own trace (W3C Trace Context). The edge continues it. */
   readonly traceparent?: (() => string | undefined) | undefined
@@ -46,10 +46,13 @@ export interface PassOptions {
   readonly room?: string | undefined
 }
 
-/** A pass is not used this long before it expires, so that it does not expire during a slow join. */
+/** We stop using a pass this long before it expires, so that it cannot expire during a slow join. */
 const MARGIN_MS = 300_000
 
-/** A refusal ends all sockets that reconnect within this time. After it, a new call of the application asks the edge again. */
+/**
+ * How long a permanent refusal is remembered. That is long enough to end every reconnecting socket. Afterwards, a new call asks the edge
+ * again.
+ */
 const REFUSAL_MS = 2 * RECONNECT_MAX_MS
 
 export class Edge {
@@ -59,7 +62,10 @@ export class Edge {
   info: EdgeInfo | undefined
   /** When to ask a room for the next pass, in monotonic time. The pass itself expires by the date, which also counts sleep. */
   renewAtMs = Number.POSITIVE_INFINITY
-  /** Why the last request for `info` failed, until the edge answers or accepts a socket. A failed WebSocket does not tell why. */
+  /**
+   * Why the last request for `info` failed. It explains failed WebSockets, which give no reason. Cleared when the edge answers or accepts a
+   * socket.
+   */
   problem: WaypostError | undefined
   /** Set while the network blocks WebSockets. Opens a socket over HTTP. */
   tunnel: ((url: URL, subprotocols: string[]) => TunnelSocket) | undefined
@@ -73,9 +79,9 @@ export class Edge {
   readonly client: EdgeClient
   #refusal: { readonly error: WaypostError; readonly untilMs: number } | undefined
   #held: HeldPass | undefined
-  /** Resolves when we have the pass that an earlier run of this identity left. */
+  /** Resolves when the pass that an earlier run of this identity stored has been loaded. */
   #restored: Promise<void> | undefined
-  /** Of the edge, as base64url. The next request for a pass must answer it. */
+  /** The edge's last challenge, as base64url. The next request for a pass must answer it. */
   #challenge = ''
 
   constructor(url: URL, client: EdgeClient) {
@@ -98,8 +104,8 @@ export class Edge {
   }
 
   /**
-   * Resolves to the pass for this edge. A first visitor has none. It gets a signed request for one if it opens a room, and else asks the
-   * edge over HTTP. Rejects with `aborted`, `edge-unreachable` or `not-allowed`.
+   * Resolves to a pass for this edge. A first-time visitor has none yet. For a room's socket it gets a signed pass request to use instead,
+   * and otherwise it requests a pass over HTTP. Rejects with `aborted`, `edge-unreachable` or `not-allowed`.
    */
   async pass({ room, signal }: PassOptions = {}): Promise<string> {
     this.#restored ??= this.client.passes?.get(this.#name).then((held) => held && this.#hold(held))
@@ -110,7 +116,7 @@ export class Edge {
     return (await import('./pass-request.ts').catch(loadFailed)).sharedPass(this, signal)
   }
 
-  /** Returns a request for a pass. It answers the challenge that the edge gave last, or one of its own. */
+  /** Returns a signed request for a pass. It answers the edge's last challenge, or one that the client generates itself. */
   async signRequest({ room, signal }: PassOptions): Promise<Uint8Array<ArrayBuffer>> {
     const { network, identity, suite } = this.client
     const challenge = this.#challenge
@@ -129,7 +135,7 @@ export class Edge {
     return encodePassRequest(answer.challenge, audience, answer.proofOfWork, identity.key, socket)
   }
 
-  /** Takes the next pass, which the edge gave. Only the edge can read it. */
+  /** Stores a new pass from the edge. The pass is opaque to the client. */
   renewed(pass: string): void {
     // The pass is new, so its lifetime begins now, whatever our clock says.
     this.#hold({ pass, untilMs: Date.now() + PASS_LIFETIME_MS - MARGIN_MS })
@@ -144,15 +150,15 @@ export class Edge {
     this.client.passes?.set(this.#name, undefined)
   }
 
-  /** Takes a challenge of the edge. The next request for a pass answers it. */
+  /** Stores a challenge from the edge, which the next request for a pass will answer. */
   answer(challenge: string): void {
     this.#challenge = challenge
   }
 
-  /** Asks the edge about itself, once. Direct connections and some features need it. The first message does not. */
+  /** Requests the edge's description once, and caches it. Direct connections and some features need it, but the first message does not. */
   readonly fetchInfo = lazy(() => this.refreshInfo())
 
-  /** True if what answers here was an edge of this client before. */
+  /** True if this URL has behaved like a Waypost edge before. */
   get isKnown(): boolean {
     return !!(this.info ?? this.#held)
   }
@@ -169,7 +175,7 @@ export class Edge {
     }
   }
 
-  /** What answers here is no edge for this client, so there is no use in opening sockets. */
+  /** Records that the server at this URL cannot serve this client, so that no further sockets are opened to it. */
   refuse(error: WaypostError): void {
     this.#refusal = { error, untilMs: nowMs() + REFUSAL_MS }
   }

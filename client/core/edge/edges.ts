@@ -1,5 +1,5 @@
-// The edges of one client, of which one is in use. Failover chooses it, and is loaded when an edge fails or when the application named
-// several. A client with one healthy edge has no code for others.
+// The edges of one client, of which one is in use. The code for failover loads only when an edge fails or when the application has named
+// several.
 
 import { EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
 import { Listeners } from '../base/listeners.ts'
@@ -18,14 +18,14 @@ export interface EdgeEvents {
 
 export class Edges {
   readonly client: EdgeClient
-  /** The edges that the application named. Others may leave mail for this client at each. */
+  /** The edges that the application named. The client can be reached at each of them. */
   readonly named: readonly Edge[]
-  /** In use: rooms are joined there. */
+  /** The edge in use, at which rooms are joined. */
   current: Edge
   /** Addresses that peers named, the best first. Used when no other edge answers. */
   referred: readonly string[] = []
   failover: Failover | undefined
-  /** Set if peers named other edges. */
+  /** What `status()` shows if peers have named other edges, but failover has not been loaded. */
   statusBeforeFailover: readonly EdgeStatus[] | undefined
   readonly events = new Listeners<EdgeEvents>('edges', ['moved', 'trouble', 'online'])
   /** True while no edge is known to work. */
@@ -53,7 +53,7 @@ export class Edges {
     return this.client.tokens?.problem() ?? this.current.problem
   }
 
-  /** Lets background work ask again. The user may have signed in since `token()` or an edge refused. */
+  /** Allows background work to try again, because the user may have signed in since `token()` or an edge refused it. */
   forgetRefusal(): void {
     this.client.tokens?.forgetRefusal()
     for (const edge of [this.current, ...this.named]) edge.rejections.clear()
@@ -79,7 +79,10 @@ export class Edges {
     this.events.emit('trouble')
   }
 
-  /** `isSilent`: the edge said nothing on the socket, or stopped answering pings. */
+  /**
+   * Records the outcome of a socket, and starts diagnosis and failover if it failed. `isSilent` means that the edge sent nothing, or stopped
+   * answering pings.
+   */
   socketEvent(edge: Edge, outcome: SocketOutcome, isSilent = false): void {
     if (outcome === 'accepted') this.isTroubled = false
     else

@@ -1,5 +1,5 @@
-// Does a proof of work without blocking the page: in a Web Worker, or in slices of a few milliseconds if there are no Workers (Node, a
-// strict content policy).
+// Computes a proof of work without blocking the page. It uses a Web Worker if it can, and otherwise works in slices of a few milliseconds,
+// as in Node or under a strict content security policy.
 
 import {
   type Challenge,
@@ -33,16 +33,16 @@ export interface ProofOfWorkOptions {
 const SLICE_MS = 8
 /** Up to this difficulty the work is done in slices. It takes 16,000 hashes, or about 10 ms. A Worker takes 30 ms to start. */
 const INLINE_BITS_MAX = 10
-/** Less than a millisecond of tries, so that a slice ends in time. */
+/** Attempts between two looks at the clock. They take less than a millisecond, so that a slice ends on time. */
 const SLICE_TRIES = 512
 
-/** A challenge with the work that it asks for, which may still be going on. */
+/** A challenge and its proof of work, which may still be being computed. */
 export interface ChallengeAnswer {
   readonly challenge: Challenge
   readonly proofOfWork: Uint8Array | Promise<Uint8Array>
 }
 
-/** Answers a challenge for a pass. Resolves to undefined if no edge makes such a challenge. */
+/** Answers a challenge for a pass. Resolves to undefined if the challenge is malformed. */
 export async function answerChallenge(
   hash: Hash,
   text: string,
@@ -76,15 +76,15 @@ export async function solve(task: ProofOfWorkTask, { signal }: ProofOfWorkOption
   return solved ?? solveInSlices(task, signal)
 }
 
-/** Resolves to undefined if no Worker can be had, or if it fails. Then the work can still be done here. */
+/** Resolves to undefined if no Worker is available or the Worker fails. The caller then does the work on this thread. */
 function solveInWorker(
   task: ProofOfWorkTask,
   signal: AbortSignal | undefined,
 ): Promise<Uint8Array | undefined> {
   if (typeof Worker !== 'function' || typeof URL.createObjectURL !== 'function')
     return Promise.resolve(undefined)
-  // As text, because a page may be bundled by any tool, and a text needs no file of its own. So the functions in it use nothing from
-  // outside themselves. If a bundler breaks that, the Worker fails.
+  // The Worker's program is built from source text, so that it needs no file of its own and works with any bundler. These functions must
+  // therefore not refer to anything outside themselves. If a bundler breaks that, the Worker fails and we fall back to slices.
   const program = `(${workerLoop})(${sha256Block},${nonceSearcher})`
   const url = URL.createObjectURL(new Blob([program], { type: 'text/javascript' }))
   let worker: Worker | undefined

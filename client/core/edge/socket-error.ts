@@ -1,4 +1,4 @@
-// The error that says why a room ended.
+// Turns the reason why the socket of a room or a feature ended into an error for the application.
 
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
@@ -13,7 +13,7 @@ export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edg
       cause,
       ...(cause instanceof Error && { hint: cause.message }),
     })
-  // The edge gives no pass, refuses this peer, or is no edge for this client. The cause says which.
+  // The edge issues no pass, refuses this peer, or is not a compatible edge. The cause says which.
   if (['no-pass', 'blacklisted', 'not-allowed'].includes(reason) && known && !isTemporary) return known
   if (reason === 'no-pass' && cause instanceof Error)
     return new WaypostError('unsupported', `could not prepare the connection: ${cause}`, {
@@ -27,7 +27,7 @@ export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edg
   return new WaypostError(code, `${message} (room '${room}')`, { cause })
 }
 
-/** All others are refusals of the edge, whose names say enough. */
+/** All other reasons are refusals by the edge, whose names are clear enough. */
 const ENDS: Partial<Record<EndReason, { readonly code: ErrorCode; readonly message: string }>> = {
   left: { code: 'closed', message: 'the room was left' },
   forbidden: { code: 'not-allowed', message: 'the edge does not serve this origin, country or network' },

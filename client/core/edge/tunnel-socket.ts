@@ -1,5 +1,5 @@
-// A socket over HTTP, for networks that block WebSockets. Events come down in one long answer, and go up
-// in requests. Only one request is under way at a time, so the order stays.
+// A socket over HTTP, for networks that block WebSockets. Incoming events arrive in one long streaming response, and outgoing events are
+// sent as POST requests. Only one request is in flight at a time, which keeps them in order.
 
 import {
   decodeEvent,
@@ -15,9 +15,9 @@ const TUNNEL_POST_PERIOD_MS = 50
 
 const BROKEN = { code: 1006, reason: '' }
 const EVENT_PREFIX = 'data: '
-/** A closed socket sends its last messages for this long. */
+/** How long a closing socket keeps trying to send its last messages. */
 const FLUSH_TIMEOUT_MS = 2_000
-/** The wait after a refused request, if the edge names none. */
+/** Delay after a rate-limited request, unless the edge asks for a shorter one. */
 const RETRY_MS = 1_000
 
 const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
@@ -83,7 +83,9 @@ export class TunnelSocket {
     }
   }
 
-  /** Sends all that waits. A request without an answer may have arrived, so it ends the socket instead of being repeated. */
+  /**
+   * Sends everything that is queued. A request that got no response may still have arrived, so it ends the socket instead of being repeated.
+   */
   async #post(): Promise<void> {
     if (this.#isPosting) return
     this.#isPosting = true
@@ -110,7 +112,7 @@ export class TunnelSocket {
     return fetch(this.#edge.address('v1/tunnels/events'), { method: 'POST', headers, body, ...init })
   }
 
-  /** A page that is being closed cannot wait for its turn, so its goodbye is a request of its own that outlives it. */
+  /** A closing page cannot wait for the request in flight, so it sends its close event in a separate request that outlives the page. */
   #sayGoodbye(): void {
     // If it fails, the room sees a lost connection and waits for the grace period.
     this.#request(encodeEvent({ code: 1000, reason: '' }), { keepalive: true }).catch(() => {})
@@ -126,6 +128,6 @@ export class TunnelSocket {
 }
 
 async function retryAfterMs(response: Response): Promise<number> {
-  const body = await response.json().catch(() => undefined) // Then the default applies.
+  const body = await response.json().catch(() => undefined) // Without a body, the default delay applies.
   return Math.min(Number(body?.error?.retryAfterMs) || RETRY_MS, RETRY_MS)
 }

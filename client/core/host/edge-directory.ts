@@ -1,4 +1,4 @@
-// The edges as features use them: requests and sockets to each, and which edges there are.
+// The client's edges as features see them: which edges there are, and how to send requests and open sockets to each.
 
 import type { ReferredEdge } from '../../../protocol/core/edge/bootstrap.ts'
 import { OWN_EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
@@ -6,20 +6,26 @@ import type { On } from '../api.ts'
 import { wallClockMs } from '../base/clock.ts'
 import type { Edge } from '../edge/edge.ts'
 import { type EdgeRequest, fetchFromEdge } from '../edge/edge-fetch.ts'
-import { edgeUrl, mayUseLearntEdges, rankReferredEdges, readReferredEdges, storeReferredEdges } from '../edge/edge-info.ts'
+import {
+  edgeUrl,
+  mayUseLearntEdges,
+  rankReferredEdges,
+  readReferredEdges,
+  storeReferredEdges,
+} from '../edge/edge-info.ts'
 import type { EdgeEvents, Edges } from '../edge/edges.ts'
 import { FeatureSocket, type FeatureSocketOptions } from '../edge/feature-socket.ts'
 
 export interface EdgeAccess {
   readonly url: URL
-  /** Requests a path of this edge, about this network. Rejects if the edge does not answer. */
+  /** Sends a request to a path of this edge, for this client's network. Rejects if the edge does not answer. */
   fetch(path: string, init?: EdgeRequest): Promise<Response>
   /** Like `host.createSocket`, but the socket stays with this edge when the client moves to another. */
   createSocket(options: FeatureSocketOptions): FeatureSocket
 }
 
 export interface EdgeDirectory {
-  /** Edges that the application named. Others may leave mail for this client at each. */
+  /** The edges that the application named. The client can be reached at each of them. */
   readonly named: readonly EdgeAccess[]
   /** Edges that work, the one in use first. */
   readonly working: readonly EdgeAccess[]
@@ -27,19 +33,19 @@ export interface EdgeDirectory {
   readonly problem: Error | undefined
   /** A new `trouble` listener is called at once if no edge is known to work. */
   readonly on: On<EdgeEvents>
-  /** Called when the application opens something anew: the user may have signed in since `token()` or an edge refused. */
+  /** Call this when the application opens something new, because the user may have signed in since `token()` or an edge refused it. */
   forgetRefusal(): void
   /** Addresses at which other peers can meet this client. */
   readonly own: readonly string[]
-  /** Resolves to where the edge sees this client. Empty if the edge does not say. */
+  /** Resolves to the region in which the edge locates this client. Empty if unknown. */
   region(): Promise<string>
-  /** Resolves to how often the edge wants reports. 0: never. */
+  /** Resolves to how often the edge wants reports, or to 0 if it wants none. */
   reportEveryMs(): Promise<number>
-  /** True if the client's own edges use https. Then edges without it must not be learnt. */
+  /** True if the edge in use has an https URL. In that case, edges on plain http must be ignored. */
   readonly isSecure: boolean
   /** Returns the edges that peers named, also in earlier runs of the client. */
   referred(): Promise<readonly ReferredEdge[]>
-  /** Replaces them. They are used when no other edge answers. */
+  /** Replaces the edges that peers have named. They are used when no other edge answers. */
   learn(edges: readonly ReferredEdge[]): void
 }
 
@@ -53,7 +59,7 @@ export function edgeDirectory(edges: Edges): EdgeDirectory {
     return access
   }
   const isSecure = () => edges.current.url.protocol === 'https:'
-  const info = () => edges.current.fetchInfo().catch(() => undefined) // Callers have defaults, and the next one asks again.
+  const info = () => edges.current.fetchInfo().catch(() => undefined) // Callers have defaults, and the next call tries again.
   return {
     get named() {
       return edges.named.map(accessTo)
@@ -79,7 +85,7 @@ export function edgeDirectory(edges: Edges): EdgeDirectory {
     },
     referred: () => readReferredEdges(storage, network, isSecure(), wallClockMs()),
     learn: (referred) => {
-      // The edge of a stranger would let in everyone whom a closed edge refuses.
+      // A stranger's edge would admit everyone whom a closed edge refuses.
       if (!mayUseLearntEdges(edges.client) || edges.named.some(({ info }) => info?.isClosed)) return
       storing = storing.then(() => storeReferredEdges(storage, network, referred))
       learnEdges(edges, rankReferredEdges(referred, network))
@@ -113,7 +119,9 @@ function edgeAccess(edge: Edge, edges: Edges): EdgeAccess {
   }
 }
 
-/** Returns the edges where this client is or may be. Others cannot use one below a path, because they know only its origin. */
+/**
+ * Returns the edges at which this client is or may be connected. An edge below a URL path is left out, because peers exchange only origins.
+ */
 export function ownEdges({ current, named }: Pick<Edges, 'current' | 'named'>): readonly string[] {
   return [...new Set([current, ...named].map(({ url }) => url.href))]
     .filter((url) => edgeUrl(url, false) === url)

@@ -1,4 +1,7 @@
-// The interface between the client and its features. A feature gets its host from `hostOf(waypost, 'name')` and needs no other object of the core.
+// The interface between the client and its features. A feature gets its host from `hostOf(waypost, 'name')`.
+//
+// Most features need only the members up to `showStatus`: their identity, messages to peers, storage and the edge. The last five members
+// give access to the client's inner workings, and each says which features it is meant for.
 
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -19,15 +22,15 @@ import type { EdgeDirectory } from './edge-directory.ts'
 import type { RoomAccess } from './room-access.ts'
 
 export interface FeatureHost {
-  /** This client, with the key that signs what the feature publishes. The key signs no passes and no handshakes. */
+  /** This client's identity, with a key for signing what the feature publishes. The key refuses to sign passes and handshakes. */
   readonly self: Omit<Identity, 'sessionSecret' | 'featureKey'>
   /** Resolves to 32 secret bytes for this identity, network, feature and label. A restored backup gives the same bytes. */
   secret(label: string): Promise<Uint8Array>
-  /** True if the identity is kept on this device. Others last as long as the client. */
+  /** True if the identity is stored on this device. An ephemeral identity lasts only as long as the client. */
   readonly isPersistent: boolean
   readonly network: string
   readonly suite: Suite
-  /** The date by which signed records are made and expire. It is corrected by the edge. */
+  /** The clock for dating signed records and checking their expiry. It is synchronized with the edge. */
   readonly clock: EdgeClock
   /** Aborted when the client closes. Its reason is the `closed` error that callers of the feature get. */
   readonly signal: AbortSignal
@@ -35,13 +38,13 @@ export interface FeatureHost {
   onClose(save: () => Promise<unknown>): void
 
   /**
-   * Calls the handler when a tab connects or disconnects, and at once for each tab that is connected already. A tab that shares no room
+   * Calls the handler when an endpoint connects or disconnects, and at once for each endpoint that is connected already. An endpoint that shares no room
    * with the application counts as connected while the link to it is direct.
    */
   onPeer(handler: (endpoint: Endpoint, isConnected: boolean) => void): void
   /**
-   * Sends bytes to the same feature of a connected peer: to one tab, or to the peer's latest tab.
-   * Resolves when the tab has them. Rejects with `queue-full` if too many messages wait for the peer.
+   * Sends bytes to the same feature of a connected peer: to one endpoint, or to the peer's latest endpoint.
+   * Resolves when the endpoint has them. Rejects with `queue-full` if too many messages wait for the peer.
    * Hidden and large rooms make no links by themselves. With `mayHandshake`, a link is made through the room first.
    */
   send(
@@ -49,7 +52,7 @@ export interface FeatureHost {
     bytes: Uint8Array,
     options?: Pick<SendOptions, 'reliable' | 'priority'> & { readonly mayHandshake?: boolean },
   ): Promise<void>
-  /** Calls the handler for each message from the same feature of a peer. The bytes are the handler's to keep. */
+  /** Calls the handler for each message from the same feature on a peer. The handler may keep the bytes. */
   onMessage(handler: (from: Endpoint, bytes: Uint8Array) => void): void
   /**
    * Ignores the messages and streams of peers that lack this right on a closed edge. A feature must call this if its links offer
@@ -64,10 +67,10 @@ export interface FeatureHost {
   /** Resolves when all features of the client are open. */
   readonly allOpen: Promise<unknown>
 
-  /** The feature's own, for this identity and network. All tabs of the identity share it. */
+  /** The feature's own storage for this identity and network. All endpoints of the identity share it. */
   readonly storage: Storage
 
-  /** Requests a path of the edge, about this network. Only writes carry the pass. Rejects if the edge does not answer. */
+  /** Sends a request to a path of the edge in use. By default, only writes carry the pass. Rejects if the edge does not answer. */
   fetch(path: string, init?: EdgeRequest): Promise<Response>
 
   /**
@@ -85,7 +88,7 @@ export interface FeatureHost {
    */
   createSocket(options: FeatureSocketOptions): FeatureSocket
 
-  /** Counts something that a peer sent and the feature did not use. */
+  /** Counts a message from a peer that the feature has discarded. */
   dropped(reason: string): void
   /**
    * Returns a handler for the errors of background work, which no caller waits for. They are counted in `status().report.failures`, with
@@ -114,7 +117,7 @@ export interface ChannelControl {
   deliver(from: PeerId, data: Uint8Array, via: Via, handling: Handling): void
   /** Emits a `receipt` event on the named channel, or on all channels if the name is not known. */
   emitReceipt(receipt: MailReceipt, channel?: string): void
-  /** Like `host.isBlocked`, but reads the storage, so it also knows the peers that other tabs of the identity have blocked. */
+  /** Like `host.isBlocked`, but reads the storage, so it also knows the peers that other endpoints of the identity have blocked. */
   isBlocked(peer: PeerId): Promise<boolean>
 }
 
@@ -134,27 +137,27 @@ export interface LinkControl {
   readonly canConnect: boolean
   /** False behind a NAT or a firewall that most peers cannot pass. */
   readonly isReachable: boolean
-  /** True if the edge checks access. Then a peer whose rights no room has stated has none. */
+  /** True if the edge checks access. In that case, a peer has no rights until a room has stated them. */
   readonly isEdgeClosed: boolean
   readonly all: readonly LinkView[]
-  /** Returns the link to a tab, or to the peer's latest tab. */
+  /** Returns the link to an endpoint, or to the peer's latest endpoint. */
   of(endpoint: Endpoint | PeerId): LinkView | undefined
   /** Calls the handler when a link has changed its path, or has ended. */
   onChange(handler: (endpoint: Endpoint) => void): void
-  /** Makes a direct connection to a tab that a room or a circuit reaches. */
+  /** Makes a direct connection to an endpoint that a room or a circuit reaches. */
   connect(endpoint: Endpoint): void
-  /** Lets the application exchange messages with the tab, as if they had met in a room. */
+  /** Lets the application exchange messages with the endpoint, as if they had met in a room. */
   reveal(endpoint: Endpoint): void
   /** Replaces the browser's WebRTC. Call it before the client has any link. */
   connectWith(connector: Connector): Promise<void>
-  /** Ends the link, unless the application has met the tab. */
+  /** Ends the link, unless the application can see the endpoint. */
   close(endpoint: Endpoint): void
-  /** Sets the number of direct connections above which those that only features want are declined. */
+  /** Sets the number of direct connections above which further ones that only features want are declined. */
   limit(connections: number): Promise<void>
-  /** Makes a link through another peer. Returns undefined if the tab is blocked, or has a path already. */
+  /** Makes a link through another peer. Returns undefined if the endpoint is blocked, or has a path already. */
   openCircuit(endpoint: Endpoint, forward: Forward): Pick<Circuit, 'receive' | 'close'> | undefined
   readonly activity: LinkActivity
-  /** Resolves to what an `RTCPeerConnection` needs, with credentials that are good now. */
+  /** Resolves to the configuration for an `RTCPeerConnection`, with current TURN credentials. */
   rtcConfiguration(): Promise<RTCConfiguration>
   /** Joins a hidden room in which the feature chooses the members to connect to. */
   joinRoom(options: SelectiveRoomOptions): SelectiveRoom
@@ -181,23 +184,23 @@ export interface LinkView {
   readonly isReachable: boolean
   /** True if a direct connection exists or is being made. */
   readonly isConnecting: boolean
-  /** When something last came on the direct connection. Undefined unless that is open. */
+  /** When something last arrived on the direct connection. Undefined unless that connection is open. */
   readonly heardAtMs: number | undefined
   readonly roundTripMs: number | undefined
-  /** True if the application has met the tab, a room links it to all members or keeps its links, or a stream is open. */
+  /** True if the link is needed: the application can see the endpoint, a room depends on the link, or a stream is open. */
   readonly isUsed: boolean
 }
 
 export interface RoomLinks {
   readonly name: string
   readonly links: readonly RoomLink[]
-  /** Sends bytes to the same feature of the room itself, together with what else is sent in this turn. */
+  /** Sends bytes to the same feature in the room's Durable Object, batched with the other frames of this turn. */
   sendToEdge(bytes: Uint8Array): void
 }
 
 export interface RoomLink {
   readonly peer: PeerId
-  /** Of the peer, in this room. */
+  /** The peer's address in this room. */
   readonly address: number
   /** Undefined while the link cannot carry messages. */
   readonly via: Via | undefined

@@ -26,15 +26,13 @@ import type { ChannelControl, FeatureHost, RoomControl } from './feature-host.ts
 import { linkControl } from './link-control.ts'
 import { accessOf } from './room-access.ts'
 
-// Holds messages of tabs that only features have met. A link can be faster than the edge, so the
-// sender may see us in a room before we see the sender.
-
 interface HeldMessages {
   readonly messages: [Uint8Array, Via, Handling][]
   readonly timer: ReturnType<typeof setTimeout>
   bytes: number
 }
 
+/** Holds messages from endpoints that the application cannot see yet. A sender may see us in a room before the edge has announced it to us. */
 class EarlyMessages {
   readonly #client: WaypostClient
   readonly #held = new Map<PeerLink, HeldMessages>()
@@ -55,7 +53,7 @@ class EarlyMessages {
     else held.messages.push([bytes.slice(), via, handling])
   }
 
-  /** Delivers the messages if the application has met the tab. Otherwise rejects them. */
+  /** Delivers the held messages if the endpoint has appeared in one of the application's rooms, and rejects them otherwise. */
   release(from: PeerLink): void {
     const held = this.#held.get(from)
     if (held === undefined) return
@@ -78,7 +76,13 @@ interface Feature {
   right?: 'mail' | 'dht'
 }
 
-/** Returns what the feature of this name may use of the client. Later calls return the same host. */
+/**
+ * Returns the host through which the named feature uses this client. Later calls return the same host.
+ *
+ * @example
+ * const host = hostOf(waypost, 'echo')
+ * host.onMessage((from, bytes) => void host.send(from, bytes).catch(host.reportFailure('echoing')))
+ */
 export function hostOf(waypost: object, feature: string): FeatureHost {
   const client = clientOf(waypost)
   const registry = client.features instanceof FeatureRegistry ? client.features : new FeatureRegistry(client)
@@ -86,7 +90,7 @@ export function hostOf(waypost: object, feature: string): FeatureHost {
   return registry.hostOf(feature)
 }
 
-/** For features that do not care which tab of a peer is connected. Calls the handler for the first tab and after the last. */
+/** Adapts a handler for `onPeer` so that it is called only when a peer's first endpoint connects, and when its last one disconnects. */
 export function perPeer(
   handler: (peer: PeerId, isConnected: boolean) => void,
 ): (endpoint: Endpoint, isConnected: boolean) => void {
@@ -121,7 +125,7 @@ class FeatureRegistry implements ClientFeatures {
     this.#clock = new EdgeClock(client.parts.edges, this.#closing.signal)
     this.#early = new EarlyMessages(client)
     for (const link of client.links.all.values()) if (isForFeatures(link)) this.#connected.add(link)
-    if (client.isClosed) this.abort() // The code of the features was still loading.
+    if (client.isClosed) this.abort() // The client closed while the features were still loading.
   }
 
   hostOf(name: string): FeatureHost {
@@ -198,7 +202,7 @@ class FeatureRegistry implements ClientFeatures {
     const { links } = this.#client
     const link = links.all.get(connectionId)
     const access = link?.featureAccess
-    // No room states the rights of a tab that only a circuit has reached, or that the application met with a key of its own.
+    // No room has stated the rights of an endpoint that was reached only through a circuit, or that was found with a key of the application.
     const isAllowed = access ? !lacks({ access }, DENIED[right]) : link?.isVisible || !links.hasSeenRights
     if (!isAllowed) this.#client.dropped('not-allowed')
     return isAllowed
@@ -225,7 +229,7 @@ class FeatureRegistry implements ClientFeatures {
     else this.#early.hold(from, bytes, via, handling)
   }
 
-  /** Tells all features if a tab connected or disconnected. */
+  /** Tells all features if an endpoint connected or disconnected. */
   linkChanged(link: PeerLink): void {
     if (link.isVisible) this.#early.release(link)
     for (const handler of this.#linkHandlers) handler(link)
@@ -289,7 +293,7 @@ function roomControl(client: WaypostClient, onMembersChange: RoomControl['onMemb
   }
 }
 
-/** Features use only direct paths to a tab that the application has not met, so that they cost the edge nothing. */
+/** Features use only direct paths to endpoints that the application cannot see, so that their traffic costs the edge nothing. */
 function isForFeatures({ isReachable, isVisible, via }: PeerLink): boolean {
   return isReachable && (isVisible || via === 'direct')
 }

@@ -1,4 +1,4 @@
-// Implements `LinkControl`: what features can see and do of a client's links.
+// Implements `LinkControl`, through which features inspect and manage a client's links.
 
 import { encodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
 import type { Endpoint } from '../base/types.ts'
@@ -50,7 +50,7 @@ export function linkControl(
       if (direct !== undefined) direct.featureLinksMax = connections
     },
     openCircuit: (endpoint, forward) => {
-      // A carrier can forge signals and drop records, so it must not get between peers that have a path.
+      // A relay peer can forge signals and drop records, so it must not get between peers that already have a path.
       const known = links.all.get(endpoint.connectionId)
       const isTaken = known !== undefined && (known.id !== endpoint.id || known.via !== undefined)
       if (isTaken || links.blocked.has(endpoint.id) || endpoint.connectionId === parts.identity.connectionId)

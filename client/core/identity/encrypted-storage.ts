@@ -1,4 +1,4 @@
-// The storage of a kept identity: entries are encrypted, then written to a database of the device.
+// The storage of a persistent identity. Entries are encrypted, and then written to a database on the device.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -12,7 +12,7 @@ import {
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Changes, Entry, EntryRange, LockOptions, Storage } from './storage.ts'
 
-/** An identity as a device keeps it. Without the key it does not open, and in a browser the key cannot be exported. */
+/** An identity as it is stored on a device. It cannot be opened without the key, which browsers do not let scripts export. */
 export interface StoredIdentity {
   /** The 32 bytes of the PeerId. */
   readonly id: Uint8Array
@@ -43,9 +43,9 @@ export interface Fence {
   readonly token: string
 }
 
-/** Where identities are kept: the IndexedDB of a browser, or a directory of Node. */
+/** Where identities are stored: in a browser's IndexedDB, or in a directory under Node. */
 export interface Device {
-  /** For messages: "in this browser", "in /a/directory". */
+  /** The location for error messages, such as "in this browser" or "in /a/directory". */
   readonly where: string
   /** True if keys must be written to a file. */
   readonly extractable: boolean

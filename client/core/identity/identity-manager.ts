@@ -1,4 +1,4 @@
-// Creates, opens, lists, exports, imports and forgets the identities that a device keeps.
+// Creates, opens, lists, exports, imports and deletes the persistent identities on a device.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -29,8 +29,6 @@ import { type OpenIdentity, openSuite, withSession } from './identity.ts'
 import { browserDevice } from './indexeddb.ts'
 import { PassStore } from './pass-store.ts'
 import { nodeDevice } from './sqlite.ts'
-
-// Checks of what applications pass in about identities: misuse throws, and names the argument.
 
 interface ChosenIdentity {
   readonly name: string
@@ -88,8 +86,6 @@ function takeOption<Name extends string>(
   if (passphrase !== undefined) checkPassphrase(`${what}: ${option}`, passphrase)
   return passphrase
 }
-
-// Failures of identities that a device keeps, and what to do about each.
 
 /** Opens an identity for connect(). Creates it if this name is new. */
 export async function openPersistentIdentity(
@@ -232,7 +228,7 @@ async function add(
 ): Promise<Uint8Array | undefined> {
   const { id } = await identityFromRoot(cryptography.suite, secrets.root)
   const algorithm = { name: 'AES-GCM', length: 256 }
-  // WebCrypto returns one key for a symmetric algorithm. The type knows only pairs.
+  // WebCrypto returns a single key for a symmetric algorithm, although its type declares only key pairs.
   const key: SubtleKey = await cryptography.subtle.generateKey(algorithm, device.extractable, [
     'encrypt',
     'decrypt',

@@ -11,8 +11,6 @@ import { memoryStorage } from './memory-storage.ts'
 import type { PassStore } from './pass-store.ts'
 import type { Storage } from './storage.ts'
 
-// Chooses the cryptography of this page or process, once for all of its clients.
-
 let chosen: Promise<Suite> | undefined
 
 /** Resolves to the best implementation of each algorithm. Algorithms that the platform lacks are loaded as JavaScript. */
@@ -30,13 +28,13 @@ export interface Identity {
   readonly id: PeerId
   readonly bytes: Uint8Array
   readonly key: SigningKey
-  /** Names this tab: the same over reconnects, another after a reload. */
+  /** Identifies this endpoint. It stays the same across reconnects, and changes with a reload. */
   readonly session: Uint8Array
   /** The session as text. */
   readonly connectionId: string
   /** Proves to the edge that the session is ours. */
   readonly sessionSecret: Uint8Array
-  /** Features derive their secrets from this key. Only a kept identity has one. */
+  /** Features derive their secrets from this key. Only a persistent identity has one. */
   readonly featureKey?: Uint8Array
 }
 
@@ -45,12 +43,12 @@ export interface OpenIdentity {
   readonly identity: Identity
   /** Lasts as long as the identity. */
   readonly storage: Storage
-  /** Undefined if the identity is not kept on this device. */
+  /** Undefined unless the identity is persistent. */
   readonly passes?: PassStore
   release(): Promise<void>
 }
 
-/** Returns an identity that lasts as long as the client. */
+/** Returns an ephemeral identity, which lasts as long as the client. */
 export async function newIdentity(suite: Suite): Promise<OpenIdentity> {
   const seed = suite.random(SIZES.signatureSeed)
   const peer = await identityFromSeed(suite, seed)

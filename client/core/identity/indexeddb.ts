@@ -110,7 +110,8 @@ class IndexedDb implements Database {
       try {
         const request = act(transaction.objectStore(STORE))
         transaction.oncomplete = () => resolve(request?.result as Result)
-        // Without this, a page that ends before it hears of each request would have written nothing, and one that freezes would block others.
+        // Commit explicitly. Otherwise a page that closes before all requests have completed would write nothing, and a frozen page would
+        // block other tabs.
         transaction.commit()
       } catch (problem) {
         reject(problem) // A value was too large, for example.

@@ -1,4 +1,4 @@
-// The storage of a client without a kept identity. It lasts as long as the client.
+// In-memory storage for a client with an ephemeral identity.
 
 import type { Storage } from './storage.ts'
 

@@ -1,4 +1,4 @@
-// Passes that an identity keeps on its device, so that its next page need not ask for one.
+// Stores the passes of a persistent identity, so that the next page does not have to request new ones.
 
 import { PASS_LIFETIME_MS } from '../../../protocol/core/admission/limits.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -6,7 +6,7 @@ import type { Storage } from './storage.ts'
 
 export interface HeldPass {
   readonly pass: string
-  /** By our clock. */
+  /** The expiry, by the device's date. */
   readonly untilMs: number
 }
 

@@ -1,7 +1,7 @@
-// Identities in Node: one SQLite database for each, which only the user may read. The key lies beside what it encrypts,
-// because Node has nowhere to hide it. A passphrase protects more.
+// Identities in Node: one SQLite database for each, which only the user may read. The key is stored next to the data that it encrypts,
+// because Node has nowhere to hide it. A passphrase gives real protection.
 //
-// Modules of Node come from `process`, so that bundlers of web pages have nothing to resolve.
+// Node's modules are taken from `process`, so that bundlers for web pages have nothing to resolve.
 
 import { Reader, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -44,7 +44,7 @@ const FENCE = '~fence '
 const BUSY_TIMEOUT_MS = 5_000
 /** How often a process asks again for a lock that another one has. */
 const LOCK_RETRY_MS = 100
-/** Of SQLite: the file is damaged, or no database. */
+/** SQLite's error codes for a corrupt file and for a file that is not a database. */
 const DAMAGED = [11, 26]
 const BUSY = 5
 
@@ -54,7 +54,7 @@ const SETUP = `
   PRAGMA synchronous = FULL;
   CREATE TABLE IF NOT EXISTS rows (place TEXT PRIMARY KEY, bytes BLOB NOT NULL);`
 
-/** Returns undefined where there is no Node. */
+/** Returns undefined outside Node. */
 export function nodeDevice(subtle: Subtle, directory?: string): Device | undefined {
   const { process } = globalThis as { process?: Process }
   if (process?.versions?.node === undefined) return undefined

@@ -1,5 +1,5 @@
-// The storage of an identity on its device. All its tabs and processes share it. A client without a kept identity has the
-// same in memory: see memory-storage.ts.
+// The storage of an identity on its device, which all of its tabs and processes share. memory-storage.ts implements the same interface for
+// ephemeral identities.
 
 export interface Storage {
   /** Resolves to undefined if there is no such entry, or if it was damaged. */
@@ -30,7 +30,7 @@ export interface LockOptions {
   readonly onLost?: () => void
 }
 
-/** The key is a path such as `outbox/carol/17`. On the disk, only numbers in it can be read. */
+/** The key is a path such as `outbox/carol/17`. On the disk, everything in it except numbers is encrypted. */
 export type Entry = readonly [key: string, value: Uint8Array]
 export type Changes = ReadonlyMap<string, Uint8Array | undefined>
 

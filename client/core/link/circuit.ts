@@ -1,4 +1,4 @@
-// A circuit joins two tabs through a third, without the edge. To the link it looks like a room of
+// A circuit joins two endpoints through a third, without the edge. To the link it looks like a room of
 // two: it relays encrypted records, and the signals for a direct connection.
 
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -11,7 +11,7 @@ import type { Links } from './links.ts'
 import type { PeerLink } from './peer-link.ts'
 import { type Relay, RelayPath } from './relay-path.ts'
 
-/** Brings bytes to the other end, which gives them to its circuit. It may lose them. */
+/** Forwards bytes to the circuit at the other end. Delivery is not guaranteed. */
 export type Forward = (as: 'relay' | 'signal', bytes: Uint8Array) => void
 
 export class Circuit implements Relay {
@@ -64,7 +64,7 @@ export class Circuit implements Relay {
     else this.#link.signalled(bytes)
   }
 
-  /** A direct connection stays open. */
+  /** Closes the circuit. A direct connection that was made through it stays open. */
   close(): void {
     if (!this.#link.isClosed) this.#links.departed(this, this.#link)
   }

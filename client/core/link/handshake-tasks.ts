@@ -1,5 +1,5 @@
-// Does the cryptography that the key exchange machine asks for, and keeps the sessions that come of it. The machine decides what
-// happens next.
+// Performs the asynchronous cryptography that the key exchange machine requests, and holds the resulting sessions. All decisions are the
+// machine's.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
@@ -20,7 +20,7 @@ import { RecordLayer } from '../../../protocol/core/session/records/record-layer
 import type { Path } from '../base/path.ts'
 import type { LaterKeys, Task } from './later-keys.ts'
 
-/** The keys that a handshake ended in. */
+/** The keys that a completed handshake produced. */
 export interface LiveSession {
   readonly id: number
   readonly role: Role
@@ -64,12 +64,12 @@ export class HandshakeTasks {
   }
 
   begin(effect: Begin, path: Path): void {
-    const task = this.#begin(effect, path).catch(() => undefined) // The machine hears of it below, and tries again later.
+    const task = this.#begin(effect, path).catch(() => undefined) // The failure is reported to the machine below, which tries again later.
     this.#tasks.set(effect.task, task)
     void task.then((begun) => begun ?? this.#report(effect.task, { kind: 'impossible' }))
   }
 
-  /** Messages are received one after the other. Two that come at once would both be answered. */
+  /** Feeds messages to a task one at a time. Otherwise two that arrive together would both be answered. */
   feed(id: number, bytes: Uint8Array): void {
     const begun = this.#tasks.get(id)
     if (begun === undefined) return
@@ -141,7 +141,7 @@ export class HandshakeTasks {
         if (answer.kind === 'drop') return answer
         if (answer.kind === 'answer') return { kind: 'send', bytes: answer.m2 }
         if (equalBytes(answer.session.peer, peer)) return this.#established(id, answer.session, undefined)
-        // A peer that proved who it is, but not the one that the room named.
+        // The peer proved its identity, but it is not the peer that the room named.
         eraseSession(answer.session)
         return { kind: 'drop', reason: 'wrong-peer' }
       },
@@ -173,10 +173,10 @@ export class HandshakeTasks {
 
 const TOTAL_RATE = { perSecond: HANDSHAKES_PER_SECOND, burst: HANDSHAKES_BURST }
 const PEER_RATE = { perSecond: HANDSHAKES_OF_PEER_PER_SECOND, burst: HANDSHAKES_OF_PEER_BURST }
-/** Peers whose handshakes are remembered: more than are answered in the time that a peer needs to save up its burst. */
+/** How many peers have their own token bucket. This exceeds the number of handshakes that can be answered while one bucket refills. */
 const PEERS_MAX = 256
 
-/** Limits how many handshakes are answered: of all peers, and of each. So one peer cannot use up the answers for the others. */
+/** Limits the rate at which handshakes are answered, both in total and for each peer, so that one peer cannot lock out the others. */
 export class HandshakeLimit {
   readonly #nowMs: () => number
   readonly #paidUntilMs = new BoundedMap<string, number>(PEERS_MAX)

@@ -1,4 +1,4 @@
-// Keys of a session that its first messages do not need: for further paths, and fresh ones for a link that lives long.
+// The parts of a session that its first messages do not need: keys for additional paths, and key updates for long-lived links.
 
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { PathJoiner } from '../../../protocol/core/session/handshake/path-joiner.ts'
@@ -8,9 +8,9 @@ import { KeyUpdater } from '../../../protocol/core/session/records/key-update.ts
 import type { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import type { Path } from '../base/path.ts'
 
-/** Answers the messages of a handshake, or of a session that gets another path. */
+/** Handles the messages of a handshake, or of adding a path to a session. */
 export interface Task {
-  /** Resolves whatever the bytes are. */
+  /** Also resolves if the bytes are invalid. */
   receive(bytes: Uint8Array): Promise<TaskResult>
   close?(): void
 }
@@ -20,14 +20,17 @@ export class LaterKeys {
   readonly #joins: PathJoiner
   readonly #role: Session['role']
 
-  /** Takes the session's secrets, except those of its records. */
+  /** Takes ownership of the session's secrets, except for the record keys. */
   constructor(suite: Suite, layer: RecordLayer, session: Session, sinceMs: number) {
     this.rekeying = new KeyUpdater(suite, layer, session, sinceMs)
     this.#joins = new PathJoiner(suite, session)
     this.#role = session.role
   }
 
-  /** Brings the session to another path. `send` sends the first message. Resolves to undefined if the session has had all its paths. */
+  /**
+   * Extends the session to another path, and sends the first message with `send`. Resolves to undefined if the session has used up its path
+   * numbers.
+   */
   async join(path: Path, send: (message: Uint8Array) => void): Promise<Task | undefined> {
     const join = await this.#joins.start(path.binding(this.#role))
     if (join === undefined) return undefined
@@ -40,7 +43,7 @@ export class LaterKeys {
     }
   }
 
-  /** The peer brings the session to another path. */
+  /** Answers the peer's request to extend the session to another path. */
   accept(path: Path): Task {
     return {
       receive: async (bytes) => {

@@ -1,5 +1,7 @@
-// The link to one tab of a peer: its messages, its encryption, and the paths that lead there. A link never changes its tab. A page that
-// is reloaded is another tab, and gets another link.
+// The link to one remote endpoint. It combines three parts: the link machine (reliable, ordered delivery over whichever path works), the
+// secure link (handshakes and encryption), and the negotiation of a direct connection, which loads on demand.
+//
+// A link never changes its endpoint. A reloaded page is a new endpoint, and gets a new link.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -25,8 +27,6 @@ import type { Negotiation } from '../webrtc/negotiation.ts'
 import type { Relay, RelayPath } from './relay-path.ts'
 import type { SecureLink, SecureLinkListener } from './secure-link.ts'
 
-// Messages that a link is delivering, each with the promise that its sender waits for.
-
 type DeliveryOutcome = { readonly via: LinkVia } | 'timeout' | 'abandoned' | Rejection
 
 interface Delivery {
@@ -40,6 +40,7 @@ export interface DeliveryCounts {
   failed: number
 }
 
+/** The messages that a link is delivering, each with the promise that its sender is waiting for. */
 class Deliveries {
   readonly #counts: DeliveryCounts
   readonly #open = new Map<number, Delivery>()
@@ -133,7 +134,7 @@ function rejectionError(cause: Rejection): WaypostError {
   }
 }
 
-/** Reports the fate of a received message to whatever brought it. Only the first verdict counts. */
+/** Reports what became of a received message to the transport that brought it. Only the first verdict counts. */
 export interface Handling {
   /** The application will get the message, so the sender may be told. */
   accept(): void
@@ -148,10 +149,10 @@ export const UNACKNOWLEDGED: Handling = { accept() {}, refuse() {}, finish() {} 
 
 export interface PeerLinkOptions {
   readonly endpoint: Endpoint
-  /** True on exactly one side. It decides whose handshake and whose offer goes on if both start at once. */
+  /** True on exactly one side. It decides whose handshake and whose offer wins if both sides start at once. */
   readonly isFirst: boolean
   readonly counts: DeliveryCounts
-  /** Where an earlier link to this tab stopped reading. */
+  /** Where an earlier link to this endpoint stopped reading. */
   readonly resumeAt: ReadPosition | undefined
   makeSecure(listener: SecureLinkListener): SecureLink
   /** Loads the code for direct connections. Resolves to undefined if that fails. */
@@ -180,17 +181,17 @@ export interface LinkSendOptions {
 export class PeerLink implements Endpoint, ConnectableLink {
   readonly id: PeerId
   readonly connectionId: string
-  /** True once the application is in a room with the tab. Otherwise only features use the link. */
+  /** True once the application is in a room with the endpoint. Otherwise only features use the link. */
   isVisible = false
-  /** Counts while the tab is in no room of the application. */
+  /** The rights that apply while the endpoint is in none of the application's rooms. */
   #accessOutside: Endpoint['access']
-  /** The rights with which the tab left its last room of any kind. */
+  /** The rights with which the endpoint left its last room of any kind. */
   #lastAccess: Endpoint['access']
   readonly #options: PeerLinkOptions
   readonly #listener: LinkListener
-  /** True while only circuits have named this tab. */
+  /** True while only circuits have named this endpoint. */
   isUnverified = false
-  /** The rooms that the tab is in, each with the path through it while there is one. */
+  /** The rooms that the endpoint is in, each with the path through it while there is one. */
   readonly #rooms = new Map<Relay, RelayPath | undefined>()
   readonly #link: LinkMachine
   readonly #runner: MachineRunner<LinkInput, LinkEffect>
@@ -223,7 +224,9 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return room ? room.machine.roster.access.get(this.connectionId) : this.#accessOutside
   }
 
-  /** Like `access`, but hidden rooms count too, and it outlasts the room, as the links of features do. */
+  /**
+   * Like `access`, but hidden rooms count too, and the rights remain after the endpoint has left, because the links of features do as well.
+   */
   get featureAccess(): Endpoint['access'] {
     const stated = [...this.#rooms.keys()].map(({ machine }) => machine.roster.access.get(this.connectionId))
     return stated.findLast(Boolean) ?? this.#lastAccess
@@ -241,12 +244,12 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return this.#link.readPosition
   }
 
-  /** True if a room shows the tab, though it may not be reachable this moment. */
+  /** True if the endpoint is a member of one of our rooms, even if it is unreachable at the moment. */
   get isKnown(): boolean {
     return this.#rooms.size > 0
   }
 
-  /** A room counts before there are keys: a message that is sent now will take it. */
+  /** A path through a room counts even before the handshake, because a message that is sent now will take it. */
   get via(): LinkVia | undefined {
     return this.#link.path === undefined ? this.#relay && 'relay' : viaOf(this.#link.path)
   }
@@ -275,7 +278,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     if (path !== undefined) this.secure.removePath(path)
     this.#lastAccess = access ?? this.#lastAccess
     if (access === undefined || isReservedName(room.name)) return
-    // The edge is closed, so the tab may have left because it lost its access.
+    // The edge is closed, so the endpoint may have left because it lost its access.
     this.#accessOutside = { denied: 255, user: '' }
     if (this.access === this.#accessOutside) this.closeDirect()
   }
@@ -299,7 +302,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   // ---- sending ------------------------------------------------------------------------------------------------------
 
-  /** Resolves when the tab has the message. Rejects with `queue-full` if too many messages wait. */
+  /** Resolves when the endpoint has the message. Rejects with `queue-full` if too many messages wait. */
   async send(lane: Lane, bytes: Uint8Array, options: LinkSendOptions = {}): Promise<LinkVia> {
     const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal } = options
     if (lane !== 'streams' && this.#link.waitingMessages >= LINK_QUEUE_MESSAGES_MAX)
@@ -334,7 +337,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.#runner.dispatch({ kind: 'wake' })
   }
 
-  /** Gives up all messages that the tab has not acknowledged. */
+  /** Gives up all messages that the endpoint has not acknowledged. */
   abandon(): void {
     this.#runner.dispatch({ kind: 'abandon' })
   }
@@ -396,7 +399,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       case 'unanswered':
         return this.secure.unanswered()
       case 'directSilent':
-        // If our network is gone, the sockets of rooms are dead too, and have not noticed.
+        // If our network is gone, the sockets of our rooms are dead too, but may not have noticed yet.
         for (const room of this.#rooms.keys()) room.dispatch({ kind: 'suspected' })
         return this.#negotiation?.dispatch({ kind: 'silent' })
       case 'directResponsive':
@@ -451,8 +454,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   // ---- the direct connection ----------------------------------------------------------------------------------------
 
   /**
-   * Makes a direct connection, unless one exists. The relay comes first, because making a connection keeps a page busy for ten
-   * milliseconds.
+   * Starts a direct connection, unless one exists. The first messages go through the relay before that, because creating a connection blocks
+   * the page for ten milliseconds.
    */
   connect(): void {
     if (!this.isReachable) this.secure.want()
@@ -484,7 +487,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.#negotiate((negotiation) => negotiation.signalled(payload))
   }
 
-  /** Loads the code for direct connections, if this is the first call. Calls stay in order. */
+  /** Runs `next` with the negotiation, loading its code first if necessary. Calls stay in order. */
   #negotiate(next: (negotiation: Negotiation) => void): void {
     if (this.#negotiation !== undefined) return next(this.#negotiation)
     this.#loading ??= this.#loadNegotiation()
@@ -509,7 +512,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
 let lastEpoch = 0
 
-/** A link that replaces a forgotten one to the same tab must have a greater number. A reloaded page is a new tab, so a counter is enough. */
+/** A link that replaces a forgotten one to the same endpoint must have a greater number. A reloaded page is a new endpoint, so a counter is enough. */
 function newEpoch(): number {
   return ++lastEpoch
 }

@@ -22,7 +22,7 @@ export interface Relay {
   expect?(record: Promise<unknown>): void
 }
 
-/** A path through a room, from this client's place in it to a member's. */
+/** A path through a room, from this client's address in the room to a member's. */
 export class RelayPath implements Path {
   readonly via = 'relay'
   readonly #room: Relay
@@ -37,7 +37,7 @@ export class RelayPath implements Path {
     this.#theirs = { address: member.address, session: member.session }
   }
 
-  /** True if both ends are where they were. If one has moved, another path is needed. */
+  /** True if neither end has changed its address in the room. Otherwise a new path is needed. */
   isSameAs(path: RelayPath | undefined): boolean {
     if (path === undefined) return false
     return path.#ours.address === this.#ours.address && path.#theirs.address === this.#theirs.address
@@ -60,6 +60,6 @@ export class RelayPath implements Path {
     this.#room.expect?.(record)
   }
 
-  /** A room may lose and repeat what it relays. The link sends it again. */
+  /** A room is allowed to lose and repeat frames, and the link retransmits them, so there is nothing to give up. */
   giveUp(): void {}
 }

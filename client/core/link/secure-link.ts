@@ -1,5 +1,5 @@
-// Encrypts the link to one tab of a peer. Runs the key exchange machine, encrypts what the link sends, and decrypts what comes on any
-// of the paths.
+// Encrypts the link to one remote endpoint. It runs the key exchange machine, encrypts the link's frames into records, and decrypts the
+// records that arrive on any path. One session serves all paths, and each path has its own keys.
 
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
@@ -32,9 +32,9 @@ import type { Path } from '../base/path.ts'
 import { type HandshakeOptions, HandshakeTasks, type LiveSession } from './handshake-tasks.ts'
 
 export interface SecureLinkOptions extends HandshakeOptions {
-  /** Of two handshakes that both sides start at once, ours goes on. True on exactly one side. */
+  /** True on exactly one side, whose handshake wins if both sides start one at the same time. */
   readonly wins: boolean
-  /** Simulations have their own. */
+  /** Simulations pass in a virtual clock. */
   readonly time?: Time
 }
 
@@ -46,17 +46,17 @@ export interface SecureLinkListener {
   dropped(reason: HandshakeDrop | RecordDrop | 'stale' | 'over-window'): void
 }
 
-/** Each channel has keys and record numbers of its own. A relay path has one channel without order, because rooms may drop frames. */
+/** Each channel has its own keys and record numbers. A relay path has a single unordered channel, because rooms may drop frames. */
 const LANES: Readonly<Record<ChannelName, Omit<RecordChannel, 'path'>>> = {
   control: { lane: 0, ordered: true },
   bulk: { lane: 1, ordered: true },
   gossip: { lane: 2, ordered: false },
 }
-/** A record of datagrams fits one packet. If two datagrams share a record, both are lost with it. */
+/** A record of datagrams must fit into one packet, because losing any of its packets would lose all of its datagrams. */
 const GOSSIP_BODY_BYTES_MAX = 1_100
 /** First byte of every handshake message ('W'), and of no record. */
 const HANDSHAKE_MARK = 0x57
-/** An offer of fresh secrets that got no answer is repeated after this time, when there is traffic. */
+/** An unanswered key update is offered again after this time, if there is traffic. */
 const REKEY_AGAIN_MS = 5_000
 
 interface PathState {
@@ -66,7 +66,7 @@ interface PathState {
   open: boolean
   /** Channels on which a record of the current session came. */
   readonly receivedOn: Set<ChannelName>
-  /** The path had another session before. Records of that one may still be in the buffer of a channel. */
+  /** True if the path had another session before, whose records may still be in a channel's buffer. */
   inherited: boolean
   readonly writers: Map<ChannelName, RecordWriter>
 }
@@ -87,7 +87,7 @@ export class SecureLink {
   /** Records that came before their keys. */
   #held: HeldRecord[] = []
   #heldBytes = 0
-  /** Of records that are being decrypted. */
+  /** Total size of the records that are being decrypted. */
   #openingBytes = 0
   #eraseAlarm: Alarm | undefined
   #lastPath = 0
@@ -124,7 +124,7 @@ export class SecureLink {
     this.#runner.dispatch({ kind: 'wanted' })
   }
 
-  /** The peer has acknowledged nothing for long. */
+  /** Called when the peer has acknowledged nothing for a long time. */
   unanswered(): void {
     this.#runner.dispatch({ kind: 'unanswered' })
   }
@@ -215,7 +215,7 @@ export class SecureLink {
     if (open && this.#openPath(path.via) === undefined) this.#listener.pathDown(path.via)
   }
 
-  /** The newest one. */
+  /** Returns the newest open path of this kind. */
   #openPath(via: PathName): PathState | undefined {
     let newest: PathState | undefined
     for (const state of this.#paths.values()) if (state.open && state.path.via === via) newest = state
@@ -250,7 +250,7 @@ export class SecureLink {
     this.#rekey(state, session, (rekeying) => rekeying.offerIfDue(nowMs))
   }
 
-  /** Sends a part of the exchange of fresh keys. If the session ended or the code did not load, the next traffic tries again. */
+  /** Sends the next message of a key update. If the session has ended or the code did not load, later traffic tries again. */
   #rekey(state: PathState, session: LiveSession, next: (rekeying: KeyUpdater) => Promise<RekeyAnswer>): void {
     const exchange = async () => {
       const answer = await next((await session.later()).rekeying)
@@ -260,7 +260,7 @@ export class SecureLink {
     exchange().catch(() => {})
   }
 
-  /** Sends a record that is not the link's, in order with those that are. */
+  /** Sends a control record, in order with the link's data records. */
   async #sendRecord(
     state: PathState,
     session: LiveSession,
@@ -305,7 +305,7 @@ export class SecureLink {
     })
   }
 
-  /** Erases old keys when their time is over, though no record comes any more. */
+  /** Erases old keys when they expire, even if no more records arrive. */
   #eraseOldKeys(layer: RecordLayer): void {
     const atMs = layer.closed ? undefined : layer.wakeAtMs
     if (atMs === undefined || this.#eraseAlarm !== undefined) return
@@ -332,7 +332,7 @@ export class SecureLink {
     }
   }
 
-  /** The end of a handshake and the first records come together. On a direct connection they come in order. */
+  /** Holds a record that the relay delivered before the handshake finished. A direct connection keeps the order, so it never needs this. */
   #hold(path: Path, channel: ChannelName, bytes: Uint8Array): void {
     const isFull =
       this.#held.length >= HELD_RECORDS_MAX || this.#heldBytes + bytes.length > HELD_RECORDS_BYTES_MAX

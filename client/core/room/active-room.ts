@@ -1,5 +1,5 @@
-// A room that this client is in: connects its members by links, and passes its events on to the application's view. The application
-// does not see rooms that only features have joined.
+// A room that this client is in. It creates a link to each member, and passes the room's events on to the application's view. A room that
+// only features have joined has no view, and is hidden from the application.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { BroadcastReport, EndReason } from '../../../protocol/core/room/client/machine.ts'
@@ -17,7 +17,7 @@ import { withDeadline } from '../../../protocol/core/base/promises.ts'
 
 export interface RoomOwner extends BroadcastOwner {
   readonly streams: { closeRoom(room: string): Promise<void> } | undefined
-  /** We are leaving. A client that joins a room of this name joins another one. `leaving` resolves when last messages have arrived. */
+  /** We have begun to leave, so a later join of this name creates a new room. `leaving` resolves when our last messages have arrived. */
   roomLeft(room: ActiveRoom, leaving: Promise<void>): void
   /** The socket is closed and does not open again. */
   roomEnded(room: ActiveRoom): void
@@ -31,7 +31,7 @@ export interface RoomObserver {
   reachChanged(member: KnownMember): void
   /** The member's entry in the roster changed. */
   described(member: KnownMember): void
-  /** `error` says why a room closed that we did not leave. */
+  /** If the room closed without our leaving it, `error` gives the reason. */
   stateChanged(state: RoomState, error?: WaypostError): void
   readonly delivery: {
     receiveFrame(member: string, payload: Uint8Array): void
@@ -40,7 +40,7 @@ export interface RoomObserver {
   }
 }
 
-/** How long last messages may take after we left: as long as a handshake over a slow relay. */
+/** How long we wait for our last messages when leaving. This allows for a handshake over a slow relay. */
 const FLUSH_TIMEOUT_MS = 1_000
 
 export class ActiveRoom {
@@ -57,7 +57,7 @@ export class ActiveRoom {
   #leaving: Promise<void> | undefined
   /** True if the client has joined a room of this name again while we were leaving. */
   #isReplaced = false
-  /** Calls of `join()` that wait for us to be in the room. */
+  /** Number of `join()` calls that are waiting for us to enter the room. */
   #waiting = 0
 
   constructor(name: string, timeoutMs: number, owner: RoomOwner, password?: string) {
@@ -104,7 +104,7 @@ export class ActiveRoom {
     return this.#view === undefined
   }
 
-  /** All other tabs in the room. */
+  /** All other endpoints in the room. */
   get members(): readonly KnownMember[] {
     return [...(this.connection.listener.proven ?? this.connection.machine.roster.members())]
   }
@@ -119,7 +119,7 @@ export class ActiveRoom {
     if (this.state === 'joined' || this.state === 'reconnecting') view.stateChanged(this.state)
   }
 
-  /** Resolves when we are in the room. Each caller has its own limits. If all callers have given up, we do not enter. */
+  /** Resolves when we are in the room. Each caller has its own timeout and signal, and if all callers give up, so does the join. */
   wait(signal?: AbortSignal, timeoutMs = this.#timeoutMs): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     const stop = () => {
@@ -162,7 +162,7 @@ export class ActiveRoom {
     return this.#leaving
   }
 
-  /** Stops reconnecting for the sake of last messages, because the edge would replace the socket of the later join with ours. */
+  /** Stops reconnecting just to deliver our last messages, because the edge would replace the socket of the later join with this one. */
   giveWay(): void {
     this.#isReplaced = true
     if (this.connection.machine.state !== 'joined') this.connection.dispatch({ kind: 'leave' })
@@ -184,7 +184,7 @@ export class ActiveRoom {
     const { links, dropped } = this.#owner
     return {
       entered: (again) => {
-        // One member with a password is not enough, or it could lock an open room.
+        // All members must have a password, because otherwise a single member could lock an open room.
         const isLocked =
           this.members.length > 0 && this.members.every(({ metadata }) => metadata[0] === PASSWORD_MARK)
         if (!again && this.password === undefined && isLocked) return this.fail(wrongPasswordError(this.name))

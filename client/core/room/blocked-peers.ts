@@ -1,4 +1,4 @@
-// Peers that the application blocked. An identity that is kept on this device remembers them.
+// Peers that the application has blocked. A persistent identity remembers them.
 
 import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Fields } from '../api.ts'
@@ -6,7 +6,7 @@ import type { ClientParts } from '../client-parts.ts'
 import type { Links } from '../link/links.ts'
 import type { RoomView } from './room-view.ts'
 
-/** Keys of the storage: this, and the id of a blocked peer. */
+/** Prefix of the storage keys, followed by the id of a blocked peer. */
 const BLOCKED = 'blocked/'
 
 interface BlockingClient {
@@ -16,7 +16,7 @@ interface BlockingClient {
 }
 
 export async function block(client: BlockingClient, peer: string, isBlocked: boolean): Promise<void> {
-  parsePeerId(peer) // Throws if it is no id.
+  parsePeerId(peer) // Throws if the id is malformed.
   setBlocked(client, peer, isBlocked)
   await client.parts.storage.commit(new Map([[BLOCKED + peer, isBlocked ? new Uint8Array() : undefined]]))
 }
@@ -26,7 +26,7 @@ export async function restoreBlocked(client: BlockingClient): Promise<void> {
     setBlocked(client, key.slice(BLOCKED.length), true)
 }
 
-/** Hides the tabs of a peer from all rooms, or shows them again. A blocked peer gets no direct connection. */
+/** Hides the endpoints of a peer from all rooms, or shows them again. A blocked peer gets no direct connection. */
 function setBlocked({ links, views }: BlockingClient, peer: string, isBlocked: boolean): void {
   if (links.blocked.has(peer) === isBlocked) return
   if (isBlocked) links.blocked.add(peer)
@@ -35,7 +35,7 @@ function setBlocked({ links, views }: BlockingClient, peer: string, isBlocked: b
   for (const view of views.values()) view.refilter()
 }
 
-/** Reads the storage, which all tabs share. Returns false if that fails. */
+/** Reads the storage, which all endpoints share. Returns false if that fails. */
 export async function isStoredAsBlocked(
   { parts }: Pick<BlockingClient, 'parts'>,
   peer: string,

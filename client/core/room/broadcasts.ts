@@ -47,7 +47,7 @@ export class Broadcasts {
     return broadcasts
   }
 
-  /** Names the room on messages between members. */
+  /** Identifies the room in key messages between members. */
   get tag(): string {
     return this.#session.tag
   }
@@ -126,5 +126,5 @@ export async function receiveKey(client: KeyReceiver, from: Endpoint, bytes: Uin
     if (broadcasts !== undefined && broadcasts.tag === tag)
       return broadcasts.receiveFromLink(from.connectionId, bytes)
   }
-  client.dropped('wrong-room') // We may have left it.
+  client.dropped('wrong-room') // We may have left that room.
 }

@@ -84,7 +84,7 @@ class PasswordFilter implements RoomListener {
   readonly #key: Uint8Array
   readonly #listener: RoomListener
   readonly #checks = new Map<KnownMember, PasswordCheck>()
-  /** `accepted`: the password is right, and proofs of more members are expected. */
+  /** `accepted` means that our password is right, but proofs from more members are still expected. */
   #state: 'connecting' | 'asking' | 'accepted' | 'inside' = 'connecting'
   #proofTimer: Timer | undefined
   #hasEntered = false
@@ -196,7 +196,7 @@ class PasswordFilter implements RoomListener {
     if (this.#state !== 'accepted' && this.#state !== 'inside') return
     void this.#answer(check)
     if (!isNew || check.state !== 'different') return
-    // The tab may have joined again with another password, before the edge saw it leave.
+    // The endpoint may have joined again with another password, before the edge saw it leave.
     check.state = 'asked'
     this.#challenge(check)
   }
@@ -266,7 +266,7 @@ class PasswordFilter implements RoomListener {
   }
 
   #show({ member, held }: PasswordCheck): void {
-    // Links are found by session. In another room, the edge may have given this one to its own peer.
+    // Links are looked up by connection id, and in another room a malicious edge may have assigned this id to a peer of its own.
     const link = this.#owner.links.all.get(member.connectionId)
     if (link !== undefined && link.id !== member.id) return this.dropped('wrong-peer')
     this.proven.add(member)

@@ -32,7 +32,7 @@ export interface RoomListener {
   broadcastReported?(report: BroadcastReport): void
   received(as: 'relay' | 'signal' | 'broadcast', from: KnownMember, payload: Uint8Array): void
   dropped(reason: DropReason): void
-  /** With what went wrong before it, if anything did. */
+  /** `cause` is the last failure before the end, if there was one. */
   ended(reason: EndReason, cause: unknown, edge: URL): void
 }
 
@@ -46,7 +46,7 @@ export interface RoomConnectionOptions {
   readonly dropsLostMembers?: boolean
 }
 
-/** Frames of the same turn share a message with these. */
+/** The frames of these inputs are batched into one WebSocket message for each turn. */
 const COLLECTED: ReadonlySet<RoomClientInput['kind']> = new Set(['relay', 'signal', 'broadcast', 'describe'])
 
 export class RoomConnection implements Relay {
@@ -54,13 +54,13 @@ export class RoomConnection implements Relay {
   readonly network: string
   readonly machine: RoomClientMachine
   readonly #options: RoomConnectionOptions
-  /** A password filter replaces it before the start. */
+  /** In a room with a password, the password filter wraps this listener before the connection starts. */
   listener: RoomListener
   readonly #runner: MachineRunner<RoomClientInput, RoomClientEffect>
   readonly #socket: EdgeSocket
   /** Undefined once the links have had the chance to use it. */
   #hello: Hello | undefined
-  /** The members have got the hello. */
+  /** True if the members have received the hello. */
   #isGreeted = false
   /** The records that links are encrypting for this room. */
   readonly #sealing = new Set<Promise<unknown>>()
@@ -96,7 +96,7 @@ export class RoomConnection implements Relay {
 
   /** Joins the room. Members of a small room get the hello with the join, and answer it at once. */
   async start(hello?: Promise<Hello>): Promise<void> {
-    this.#hello = await hello?.catch(() => undefined) // It only saves a round trip. Without it, each link makes its own.
+    this.#hello = await hello?.catch(() => undefined) // The hello only saves a round trip. Without it, each link makes its own.
     this.dispatch({ kind: 'start' })
   }
 
@@ -109,7 +109,7 @@ export class RoomConnection implements Relay {
     return this.#socket.edge.url
   }
 
-  /** The hello that all members have got. A link that starts a handshake while we enter waits for their answer to it. */
+  /** The hello that all members have received. A link that starts its handshake while we are entering waits for the answer to this hello. */
   get sentHello(): Hello | undefined {
     return this.#isGreeted ? this.#hello : undefined
   }
@@ -121,7 +121,7 @@ export class RoomConnection implements Relay {
     this.#forgetHello()
   }
 
-  /** Each link that uses the hello has a copy of its key. */
+  /** Erases the hello's secret. Each link that uses it has made its own copy. */
   #forgetHello(): void {
     this.#hello?.secret.seed.fill(0)
     this.#hello = undefined

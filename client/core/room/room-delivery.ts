@@ -21,7 +21,7 @@ import type { BroadcastOwner, Broadcasts } from './broadcasts.ts'
 import type { RoomConnection } from './room-connection.ts'
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 
-/** Rooms whose message numbers we remember after leaving them. */
+/** How many rooms have their message numbers remembered after we leave them. */
 const FORMER_ROOMS_MAX = 16
 
 export interface DeliveryClient extends BroadcastOwner {
@@ -31,7 +31,7 @@ export interface DeliveryClient extends BroadcastOwner {
 interface DeliveryListener {
   /** A frame was decrypted. */
   receive(message: ReceivedMessage): void
-  /** The message is the next of its sender. */
+  /** Receives a message when it is next in its sender's order. */
   deliver(message: ReceivedMessage): void
   /** `member` is undefined if we never saw the sender. */
   missed(member?: string): void
@@ -58,7 +58,7 @@ export class FormerRooms {
   readonly #rooms = new BoundedMap<string, RoomNumbers>(FORMER_ROOMS_MAX, ({ counts }) => {
     this.#floor = Math.max(this.#floor, ...counts)
   })
-  /** At least the highest number in any room that is forgotten. */
+  /** An upper bound for the message numbers of all forgotten rooms. */
   #floor = 0
 
   take(room: string): RoomNumbers {
@@ -113,7 +113,7 @@ export class RoomDelivery {
     if (endpoint.joinedWhileOffline) this.#inbox.dispatch({ kind: 'joinedWhileOffline', member })
   }
 
-  /** We send the member nothing more. */
+  /** Stops sending to the member. */
   removed(member: string, hasLeft: boolean): void {
     this.#members.delete(member)
     void this.#broadcasts?.then((broadcasts) => broadcasts?.departed(member))
@@ -122,7 +122,7 @@ export class RoomDelivery {
     this.#outbox.dispatch({ kind: 'removed', member, hasLeft })
   }
 
-  /** We expect nothing more from the member. */
+  /** Stops expecting messages from the member. */
   forget(member: string, isBlocked: boolean): void {
     this.#inbox.dispatch({ kind: 'removed', member, isBlocked })
   }
@@ -317,7 +317,7 @@ export class RoomDelivery {
     )
     const dispatch = () => this.#inbox.dispatch({ kind: 'status', member, status: [kind, alias, decoded] })
     if (kind === 'status' || this.#broadcasts === undefined) return dispatch()
-    // An answer declares lost whatever we lack, so it must not overtake frames that are still being decrypted.
+    // After an answer, all messages that we still lack count as lost. So the answer must not overtake frames that are still being decrypted.
     void this.#broadcasts.then((broadcasts) => broadcasts?.drain()).then(dispatch)
   }
 

@@ -1,7 +1,7 @@
-// The `Room` that applications get. It decides nothing about members by itself: it is a view of the membership machine
-// (protocol/core/room/membership/machine.ts), and leaves the order and repair of messages to ../room/room-delivery.ts.
+// The `Room` that applications get. It makes no decisions about members itself: it is a view of the membership machine
+// (protocol/core/room/membership/machine.ts), and leaves the ordering and repair of messages to room-delivery.ts.
 //
-// A received message passes three stations: `#admit` waits until its sender is a member, the inbox waits until it is the next in order, and
+// A received message passes three stages: `#admit` waits until its sender is a member, the inbox waits until it is next in order, and
 // `#deliver` hands it to its channel.
 
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -38,9 +38,10 @@ import type { ActiveRoom, RoomObserver } from './active-room.ts'
 import { type DeliveryClient, RoomDelivery } from './room-delivery.ts'
 import type { RosterPresence } from './roster-presence.ts'
 
-// A member of a room, as the application sees it.
-
-/** Made anew with each change, so that React sees the change. The way to the peer is always as of now. */
+/**
+ * A member as the application sees it. Each change creates a new object, so that React notices it. `via` and `roundTripMs` are always
+ * current.
+ */
 class RoomPeer<Presence extends object> implements Peer<Presence> {
   declare readonly id: string
   declare readonly userId?: Contact['userId']
@@ -60,7 +61,7 @@ class RoomPeer<Presence extends object> implements Peer<Presence> {
     this.#access = endpoint.access
   }
 
-  /** True if the tab's user or rights have changed since the peer was made. */
+  /** True if the endpoint's user or rights have changed since the peer was made. */
   isOutdated({ access }: Endpoint): boolean {
     return this.#access?.user !== access?.user || this.#access?.denied !== access?.denied
   }
@@ -76,12 +77,10 @@ class RoomPeer<Presence extends object> implements Peer<Presence> {
   }
 }
 
-// Checks and merges changes of our own presence.
-
-/** Bytes of a presence. It is sent whole with each change, and fits into the room's roster. Above this: `too-large`. */
+/** Maximum size of a presence. It is sent in full with each change, and must fit into the room's roster. */
 const PRESENCE_BYTES_MAX = 960
 
-/** Throws if the result is no presence, or too large. */
+/** Merges changes into our presence. Throws if they are not an object, or if the result is too large. */
 export function mergePresence<Presence extends object>(
   value: Partial<Presence>,
   changes: Partial<Presence>,
@@ -102,7 +101,7 @@ const PAGE_GONE_MS = 1_000
 
 export interface RoomClient extends DeliveryClient {
   readonly features: ClientFeatures | undefined
-  /** The last version that a presence of this client had. It also grows across joins, because members may remember an earlier one. */
+  /** The latest version number of this client's presence. It keeps growing across joins, because members may remember an earlier one. */
   presenceVersion: number
   loadFeatures(): Promise<ClientFeatures | undefined>
   openStream(endpoint: Endpoint): Promise<PeerStream>
@@ -137,7 +136,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     (effect) => this.#perform(effect),
   )
   readonly #endTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
-  /** Everyone whom the machine knows, in any state. */
+  /** All members that the machine knows, in any state. */
   readonly #members = new Map<string, Member<Presence>>()
   /** The members that the application has been told about. */
   readonly #listed = new Set<Member<Presence>>()
@@ -214,7 +213,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   arrived(endpoint: KnownMember): void {
     const { links } = this.#client
     const member = endpoint.connectionId
-    // A lying edge can give a tab the session of another peer's link.
+    // A malicious edge can give an endpoint the connection id of another peer's link.
     if (this.#state === 'closed' || this.#isHidden(endpoint) || links.all.get(member)?.id !== endpoint.id)
       return
     this.#members.set(member, {
@@ -331,7 +330,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       this.#listeners.emit('missed', member.peer)
   }
 
-  /** Hides the tabs that the application has blocked or a feature has excluded, and shows the others again. */
+  /** Hides the endpoints that the application has blocked or a feature has excluded, and shows the others again. */
   refilter(isExcluded = this.#isExcluded): void {
     this.#isExcluded = isExcluded
     for (const endpoint of this.#active.members) {
@@ -357,7 +356,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   #sendPresence({ connectionId: member }: Endpoint, as: 'datagram' | 'message' | 'question'): void {
     const bytes = encodeCbor([this.room, '', this.#version, this.#presence, as === 'question'], 'presence')
     if (as === 'datagram') return this.#sendDatagram(member, bytes)
-    // Ahead of all messages, so that peers know our name when our first message comes.
+    // Presence overtakes all other messages, so that peers know our name when our first message arrives.
     this.delivery
       .sendUnordered(member, bytes, { priority: 'critical', timeoutMs: DEFAULT_TIMEOUT_MS })
       .catch(({ cause }) =>
@@ -449,7 +448,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#admit({ from, bytes: 0, followsJoin: true, proceed, refuse })
   }
 
-  /** A link can be faster than the edge, which says who is in the room, so the machine holds what comes too early. */
+  /** A message can arrive over a link before the edge has announced its sender, so the machine holds such messages until then. */
   #admit(arrival: Arrival): void {
     const { id, connectionId: member } = arrival.from
     if (this.#state === 'closed') return arrival.refuse('not-in-room')
@@ -467,7 +466,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     const member = this.#members.get(message.endpoint.connectionId)
     if (member === undefined) return reject(this, message, 'not-in-room')
     if (this.#isHidden(member.endpoint)) return reject(this, message, 'unwanted')
-    // A member without the right may still answer requests, and ask for the key of presence.
+    // A member without the right to send may still answer requests, and ask for the presence key.
     const [channel] = message.values
     if (lacks(member.endpoint, DENIED.send) && typeof channel === 'string' && !isReservedChannel(channel))
       return reject(this, message, 'not-allowed')
@@ -476,7 +475,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   overflowed({ endpoint, position }: ReceivedMessage): void {
-    // The sender of a room-wide message does not learn about one member's rejection, so the member's application has to.
+    // The sender of a room-wide message is not told that one member rejected it, so we report the loss to our own application.
     if (position?.length === 3) this.#missed(endpoint.connectionId)
   }
 
@@ -502,7 +501,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
     if (to === undefined) return this.delivery.sendAll(bytes, limits)
     const method = options.isUnordered ? 'sendUnordered' : 'sendTo'
-    // A peer's id can name several tabs. All get the message, and the first to confirm it is enough.
+    // A peer's id can name several endpoints. All get the message, and the first to confirm it is enough.
     const sending = this.#endpointsOf(to).map(({ connectionId }) =>
       this.delivery[method](connectionId, bytes, limits),
     )
@@ -537,7 +536,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     )
   }
 
-  /** Of a peer's tabs, returns the reachable one that we heard from last. */
+  /** Of a peer's endpoints, returns the reachable one that we heard from last. */
   endpointOf(to: To): Endpoint {
     const rank = (endpoint: KnownMember) =>
       reachOf(endpoint) === 'none' ? -1 : (this.#members.get(endpoint.connectionId)?.heardAtMs ?? 0)
@@ -571,17 +570,19 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     await leaving
   }
 
-  /** The page is being closed, or put into the back/forward cache. If it ever runs again, a newer presence takes the goodbye back. */
+  /** The page is being closed, or put into the back/forward cache. If it ever runs again, a newer presence cancels the goodbye. */
   pageHidden(): void {
     this.#sayGoodbye()
     setTimeout(() => this.api.updatePresence({}), PAGE_GONE_MS)
   }
 
-  /** A direct link would keep us in the room for a member that the edge cannot tell about our leave. */
+  /**
+   * Tells directly linked members that we are leaving. Otherwise the link would keep us in the room for a member that the edge cannot reach.
+   */
   #sayGoodbye(): void {
     const goodbye = encodeCbor([this.room, '', ++this.#client.presenceVersion, null], 'presence')
     for (const { connectionId } of this.everyone.filter(({ isLinked }) => isLinked))
-      this.delivery.sendUnordered(connectionId, goodbye, {}).catch(() => {}) // It fails only if the link is gone, which tells them too.
+      this.delivery.sendUnordered(connectionId, goodbye, {}).catch(() => {}) // This fails only if the link is gone, which tells the member the same.
   }
 
   #stop(error: WaypostError): void {

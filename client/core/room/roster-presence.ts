@@ -1,5 +1,5 @@
-// Presence in large rooms. The edge keeps it in the roster, encrypted with a key that members give each other. So a newcomer needs
-// a link to one member, not to all, to see everyone. Loaded when a room becomes large.
+// Presence in large rooms. The edge stores it in the roster, encrypted with a key that the members pass to each other. A newcomer therefore
+// needs a link to only one member to see everyone's presence. Loaded when a room becomes large.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -13,7 +13,7 @@ import type { ClientParts } from '../client-parts.ts'
 import { UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { RoomConnection } from './room-connection.ts'
 
-/** The start of the key's hash, so a member cannot give a wrong key for an id. */
+/** A key's id is a prefix of its hash, so that a member cannot pass off a wrong key. */
 const KEY_ID_BYTES = 8
 const SEALED_AT = KEY_ID_BYTES + SIZES.nonce
 
@@ -25,7 +25,7 @@ const KEY_ANSWER_MS = 10_000
 const KEY_RETRY_MS = 5_000
 
 export interface RosterPresenceOwner {
-  /** True for one member of the room. */
+  /** True for exactly one member of the room. */
   readonly isFirst: boolean
   isMember(endpoint: Endpoint): boolean
   askForKey(endpoint: Endpoint, id: string): Promise<unknown>
@@ -69,12 +69,12 @@ export class RosterPresence {
     this.#owner = owner
   }
 
-  /** The answer to a member that asks. */
+  /** Returns the key that a member has asked for. */
   keyOf(id: unknown): Uint8Array | undefined {
     return this.#keys.get(String(id))?.bytes
   }
 
-  /** Waits for a key, unless we are the one who makes it. */
+  /** Publishes our presence as soon as there is a key. The first member creates the key itself. */
   async publish(presence: Uint8Array): Promise<void> {
     this.#presence = presence
     if (this.#own !== undefined) return this.#publish(this.#own)
@@ -125,14 +125,14 @@ export class RosterPresence {
       if (this.#owner.isMember(endpoint)) void this.receive(endpoint, sealed)
   }
 
-  /** The member did not answer. Others may have the same key. */
+  /** Asks another member that uses the same key, after the last one failed to answer. */
   async #askNext(id: string): Promise<void> {
     const next = [...this.#unread.values()].find(({ sealed }) => keyIdOf(sealed) === id)
     if (next !== undefined) await this.receive(next.endpoint, next.sealed)
     else if (this.#presence !== undefined) await this.publish(this.#presence)
   }
 
-  /** Returns the id of the key. If members made several keys, all go on with the one whose id is the least. */
+  /** Stores a key and returns its id. If members have created several keys, all of them converge on the one with the lowest id. */
   async #learn(bytes: Uint8Array): Promise<string> {
     const hash = await this.#suite.hash.sha256(bytes)
     const key = { id: hash.slice(0, KEY_ID_BYTES), bytes, aead: await this.#suite.aead.key(bytes) }
@@ -207,7 +207,7 @@ function keyIdOf(sealed: Uint8Array): string {
   return toBase64url(sealed.subarray(0, KEY_ID_BYTES))
 }
 
-/** Bound to the connection, so that the edge cannot show one member's presence as another's. */
+/** Binds a presence to its endpoint, so that the edge cannot show one member's presence as another's. */
 function addressOf({ id, connectionId }: Endpoint): Uint8Array {
   return utf8(`${id} ${connectionId}`)
 }

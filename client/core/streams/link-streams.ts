@@ -15,7 +15,7 @@ import { PeerStream, type StreamPort, TIMED_OUT } from './stream.ts'
 
 export interface LinkStreamsOptions {
   readonly peer: PeerId
-  /** Exactly one of two peers opens streams of even numbers. */
+  /** True for exactly one of the two peers, which uses the even stream numbers. */
   readonly even: boolean
 }
 

@@ -16,14 +16,13 @@ import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import { checkOptions } from '../base/options.ts'
 import type { WaypostStream } from '../base/types.ts'
 
-// Received bytes that were not read. Small pieces share an array, so that a stream of single bytes does not need thousands of them.
-
 const SMALL_BYTES = 1_024
 const SHARED_BYTES = 4_096
 
+/** Received bytes that have not been read. Small pieces share a buffer, so that a stream of single bytes does not allocate thousands. */
 class ByteQueue {
   readonly #pieces = new Queue<Uint8Array<ArrayBuffer>>()
-  /** The last piece while it can still grow: room for it, and how much of that is taken. */
+  /** The last piece, while more bytes can be appended to it: its buffer, and the used length. */
   #growing: { readonly room: Uint8Array<ArrayBuffer>; length: number } | undefined
 
   get empty(): boolean {
@@ -59,7 +58,7 @@ class ByteQueue {
   }
 }
 
-/** Written and not yet asked for: two messages, so that the next is there when one has left. */
+/** How many written bytes may be queued. That is two messages, so that the next one is ready when the previous one has been sent. */
 const WRITE_AHEAD_BYTES = 128 * 1024
 /** The code of a reset that tells the peer that we timed out. Applications use the codes below it. */
 export const TIMED_OUT = 2 ** 32 - 1
@@ -72,7 +71,7 @@ export interface StreamPort {
   isReachable(): boolean
   /** Resolves to the number of bytes that may be written now. Returns undefined if all may. */
   turn(share: Share, bytes: number): Promise<number> | undefined
-  /** Both halves are over. */
+  /** Called when both directions have ended. */
   over(stream: PeerStream): void
 }
 
@@ -122,7 +121,7 @@ export class PeerStream implements WaypostStream {
         pull: () => this.#pull(),
         cancel: (reason) => this.#cancel(codeOf(reason)),
       },
-      // Nothing ahead of the reader: what it took is what makes room for more, and the window is the buffer.
+      // Do not read ahead. The flow control window is the buffer, and only bytes that the application has taken make room for more.
       { highWaterMark: 0 },
     )
     this.writable = new WritableStream<Uint8Array>(
@@ -147,7 +146,7 @@ export class PeerStream implements WaypostStream {
     this.#timeoutMs = timeoutMs
   }
 
-  /** True if the peer's half broke off, so that there is nothing to read. */
+  /** True if the peer's direction has failed, so that there is nothing to read. */
   get hasFailed(): boolean {
     return this.#receiving === 'failed'
   }
@@ -232,7 +231,7 @@ export class PeerStream implements WaypostStream {
     else this.#received.push(bytes)
   }
 
-  /** The peer's half is complete; it closes when all of it is read. */
+  /** The peer has finished writing. The readable closes once everything has been read. */
   ended(): void {
     if (this.#receiving !== 'open') return
     this.#receiving = 'ended'
@@ -278,7 +277,7 @@ export class PeerStream implements WaypostStream {
 
   #hand(bytes: Uint8Array<ArrayBuffer>): void {
     this.#wanted = false
-    const { length } = bytes // Before it is the reader's, who may give its buffer away.
+    const { length } = bytes // Read the length first, because the reader may transfer the buffer.
     this.#reader.enqueue(bytes)
     this.#port.dispatch({ kind: 'read', stream: this.id, bytes: length })
   }
@@ -314,7 +313,7 @@ export class PeerStream implements WaypostStream {
   }
 
   #writeNow(bytes: Uint8Array): Promise<void> | undefined {
-    // The application may use its array again once this write resolved: by then all but the copied rest has left.
+    // The application may reuse its array once this write has resolved. By then, everything has been sent except the tail that we copy here.
     const cut = Math.max(0, bytes.length - STREAM_PENDING_BYTES_MAX)
     if (cut > 0) this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.subarray(0, cut) })
     this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.slice(cut) })

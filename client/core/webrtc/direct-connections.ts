@@ -36,7 +36,7 @@ export class DirectConnections {
     this.#network = new LocalNetwork(options.edges, this.#servers)
   }
 
-  /** `polite` is true on exactly one side. Of two offers that cross, the polite side gives up its own. */
+  /** `polite` is true on exactly one side, which withdraws its offer if both sides make one at the same time. */
   negotiate(link: ConnectableLink, polite: boolean): Negotiation {
     if (this.#options.notDirect === undefined) void this.#servers.requestEdgeInfo()
     const negotiation = new Negotiation(
@@ -50,12 +50,12 @@ export class DirectConnections {
     return negotiation
   }
 
-  /** Returns when something last came on the link's direct connection, or undefined unless that is open. */
+  /** Returns when something last arrived on the link's direct connection. Returns undefined unless that connection is open. */
   heardAtMs(link: ConnectableLink): number | undefined {
     return this.#negotiations.get(link)?.health.heardAtMs
   }
 
-  /** A client that connects to no peer directly still calls them, through a TURN server. */
+  /** A client that allows no direct connections can still make calls, but only through a TURN server. */
   async rtcConfiguration(): Promise<RTCConfiguration> {
     await this.#servers.ready()
     const iceServers = [...this.#servers.now] as RTCIceServer[]
@@ -71,8 +71,8 @@ export class DirectConnections {
   }
 
   /**
-   * Returns why the link gets no direct connection now, if that is so. The application's connections have a limit of their own, so that
-   * features take none away.
+   * Returns the reason why the link may not have a direct connection now, if there is one. The application's connections have a separate
+   * limit, so that features cannot use it up.
    */
   #declineReason({ id, isVisible }: ConnectableLink): DeclineReason | undefined {
     const { notDirect, links, blocked } = this.#options

@@ -1,4 +1,5 @@
-// The interface between the negotiation of a link and the connections that it makes. Browsers use WebRTC. A feature may bring others.
+// The interface between a link's negotiation and the connections that it creates. Browsers use WebRTC, and a feature can supply other
+// transports.
 
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/machine.ts'
@@ -6,7 +7,7 @@ import type { Path } from '../base/path.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { IceServers } from './ice-servers.ts'
 
-/** Made alike on both sides, so that no channel needs announcing. Numbers are part of the protocol. */
+/** Both sides create these channels with the same ids, so they need no announcement. The ids are part of the protocol. */
 export const DATA_CHANNELS = {
   control: { negotiated: true, id: 0, ordered: true },
   bulk: { negotiated: true, id: 1, ordered: true },
@@ -27,20 +28,20 @@ export interface DirectPath extends Path {
 
 export interface DirectPathListener {
   readonly endpoint: Endpoint
-  /** For the negotiation machine. */
+  /** Passes an input to the negotiation machine. */
   input(input: NegotiationInput): void
   received(path: DirectPath, channel: ChannelName, bytes: Uint8Array): void
   /** Returns the host of the only TURN server to use, if the peers have chosen one. */
   turnServer(): string | undefined
   /** The connection goes through a TURN server of either peer. */
   usesTurn(): void
-  /** Returns true if it has ended the attempt. */
+  /** Abandons the attempt if it cannot succeed, and returns true in that case. */
   skipIfHopeless(): boolean
 }
 
 /** Makes the direct paths of a client. */
 export interface Connector {
-  /** Direct connections to peers of the application. Above: further peers are reached by the relay. */
+  /** Maximum number of direct connections to the application's peers. Further peers are reached through the relay. */
   readonly connectionsMax: number
   /** Returns false if the offer names no transport that this client has. */
   accepts(offer: string): boolean

@@ -35,7 +35,7 @@ interface Held {
   readonly untilMs: number
 }
 
-/** Throws if the application's list is no list of ICE servers. */
+/** Throws if the application's value is not a list of ICE servers. */
 export function checkedIceServers(servers: unknown): readonly IceServer[] {
   const parsed = parseIceServers(servers)
   if (parsed === undefined)
@@ -47,14 +47,14 @@ export class IceServers {
   readonly #source: IceSource
   readonly #connections = new Set<() => void>()
   #held: Held | undefined
-  /** When to ask, or to ask again. */
+  /** When to request new credentials. */
   #askAtMs = 0
   #asking: Promise<void> | undefined
   #alarm: Alarm | undefined
   #stopWatching: (() => void) | undefined
   #given = 0
   #failures = 0
-  /** Since the last success. */
+  /** Number of failures since the last success. */
   #failedInARow = 0
 
   constructor(source: IceSource) {
@@ -67,7 +67,10 @@ export class IceServers {
     return custom ?? (this.#good ? this.#held?.servers : undefined) ?? edges.current.info?.iceServers ?? []
   }
 
-  /** Returns the servers for a link. Of the TURN servers it gets none if they cost too much, and only the chosen one if there is one. */
+  /**
+   * Returns the ICE servers for a link. TURN servers are left out if they cost too much. If the peers have chosen one, only that one is
+   * included.
+   */
   forLinks(turnHost?: string): readonly IceServer[] {
     const stun = this.#source.edges.current.info?.iceServers ?? []
     if (this.#wanted && !this.hasTurnForLinks) return stun
@@ -87,12 +90,12 @@ export class IceServers {
     return (this.isCustom ? undefined : this.#source.edges.current.info?.paths) ?? DEFAULT_PATH_INFO
   }
 
-  /** The servers that a pair can choose from. */
+  /** The TURN servers that two peers can choose from. */
   get turnServers(): readonly TurnServer[] {
     return (this.#good ? this.#held?.turnServers : undefined) ?? []
   }
 
-  /** Undefined where no credentials are ever asked for. */
+  /** Undefined if this client never requests credentials. */
   get status(): TurnStatus | undefined {
     if (!this.#wanted) return undefined
     const failed = this.#failedInARow > 0 ? 'failed' : 'idle'
@@ -104,7 +107,10 @@ export class IceServers {
     }
   }
 
-  /** When `now` is as good as it will be for the next connection; undefined: at once. Bounded: a connection without TURN may do. */
+  /**
+   * Resolves when the servers for the next connection are known, or returns undefined if they already are. The wait is limited, because a
+   * connection may succeed without TURN.
+   */
   ready(purpose: 'link' | 'call' = 'call'): Promise<void> | undefined {
     const { custom, edges } = this.#source
     if (custom !== undefined) return undefined
@@ -115,7 +121,7 @@ export class IceServers {
     return this.#good || this.#asking === undefined ? undefined : this.#awaited(this.#asking)
   }
 
-  /** Asks the edge which servers it has. Called when a link is made, so that they are known when its direct connection is. */
+  /** Asks the edge for its ICE servers. Called when a link is created, so that they are known by the time it connects directly. */
   async requestEdgeInfo(): Promise<void> {
     const { custom, edges } = this.#source
     if (custom === undefined) await edges.current.fetchInfo().catch(() => {}) // Joining a room reports an edge that is down.
@@ -188,7 +194,7 @@ export class IceServers {
       const { retryAfterMs: requestedMs } = (body?.error ?? {}) as { retryAfterMs?: unknown }
       if (typeof requestedMs === 'number') retryAfterMs = Math.min(requestedMs, TURN_FAILED_RETRY_MAX_MS)
     } catch {
-      // Offline, silent, refused a pass, or no edge at all: asked again as for any other failure.
+      // Whatever the cause was, the request is retried with backoff below.
     }
     this.#failures++
     const delayMs = backoffMs(

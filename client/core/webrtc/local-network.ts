@@ -1,5 +1,5 @@
-// Facts about the network of this client: the type of its NAT, its site and ticket from the edge, and the times of TURN servers.
-// All links of the client share it.
+// What we know about this client's network: the type of its NAT, the site and ticket that the edge assigned to it, and the latency of TURN
+// servers. All links of the client share this knowledge.
 
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import {
@@ -19,8 +19,6 @@ import { fetchFromEdge } from '../edge/edge-fetch.ts'
 import { type EdgeInfo, requestEdgeInfo } from '../edge/edge-info.ts'
 import type { Edges } from '../edge/edges.ts'
 import type { IceServers } from './ice-servers.ts'
-
-// Measures STUN and TURN servers. Each probe is a connection without a peer, which only gathers candidates.
 
 /** Returns the servers that answer STUN over UDP, including TURN servers. */
 export function stunUrls(servers: readonly IceServer[]): string[] {
@@ -59,7 +57,9 @@ function timeTurnServer(server: IceServer): Promise<number | undefined> {
   }).catch(() => undefined)
 }
 
-/** Resolves to the time until `watch` calls `done`, or to undefined after the timeout. */
+/**
+ * Gathers ICE candidates on a connection without a peer. Resolves to the time until `watch` calls `done`, or to undefined after the timeout.
+ */
 async function probe(
   configuration: RTCConfiguration,
   watch: (pc: RTCPeerConnection, done: () => void) => void,
@@ -104,12 +104,12 @@ export class LocalNetwork {
     this.#servers = servers
   }
 
-  /** Empty if this client skips no attempt. */
+  /** What we tell peers about our network. Empty if this client never skips an attempt. */
   get profile(): Profile {
     if (!this.#maySkip) return {}
     if (this.#known === undefined) return this.#hasMoved ? {} : { site: this.#edges.current.info?.paths.site }
     const { nat, info } = this.#known
-    // Without UDP, the candidates do not show our address. Then the peer must not learn our provider.
+    // Without UDP, our candidates do not reveal our address, so the ticket must not reveal our provider either.
     return { nat, site: info?.paths.site, ticket: nat === 'udp-blocked' ? undefined : info?.attempts?.ticket }
   }
 
@@ -129,7 +129,7 @@ export class LocalNetwork {
     return done
   }
 
-  /** The device may be in another network now. */
+  /** Discards all measurements, because the device may be in another network now. */
   forget(): void {
     this.#known = undefined
     this.#measurement = undefined
@@ -155,7 +155,7 @@ export class LocalNetwork {
       opened,
     })
     const request = { method: 'POST', headers: { 'Content-Type': 'application/json' }, body }
-    fetchFromEdge(this.#edges.current, 'v1/attempts', { ...request, isBackground: true }).catch(() => {}) // Only the edge's statistics miss it.
+    fetchFromEdge(this.#edges.current, 'v1/attempts', { ...request, isBackground: true }).catch(() => {}) // A lost report affects only the edge's statistics.
   }
 
   /** With TURN, no attempt is hopeless. The application's own servers may include one. */

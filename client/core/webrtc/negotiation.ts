@@ -1,6 +1,7 @@
-// Makes direct paths to one tab of a peer: runs the negotiation machine and the browser's connections.
+// Makes direct paths to one endpoint of a peer: runs the negotiation machine and the browser's connections.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'
 import {
   type NegotiationConfig,
@@ -14,7 +15,6 @@ import { encode, tryDecode } from '../../../protocol/core/wire/frames.ts'
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { DirectStatus, Endpoint } from '../base/types.ts'
-import type { SecureLink } from '../link/secure-link.ts'
 import type { Connector, DirectPath } from './direct-path.ts'
 import type { IceServers } from './ice-servers.ts'
 import type { LocalNetwork } from './local-network.ts'
@@ -23,15 +23,19 @@ import { ProfileExchange } from './profile-exchange.ts'
 export interface NegotiationLink extends Endpoint {
   /** False if only features use the link. */
   readonly isVisible: boolean
-  /** Takes the direct path while it is open, and what comes on it. */
-  readonly secure: Pick<SecureLink, 'addPath' | 'removePath' | 'receive'>
-  /** Sends a signal to the tab, through a room. */
+  /** The secure link, which gets the direct path while it is open, and everything that arrives on it. */
+  readonly secure: {
+    addPath(path: DirectPath): void
+    removePath(path: DirectPath): void
+    receive(path: DirectPath, channel: ChannelName, bytes: Uint8Array): void
+  }
+  /** Sends a signal to the endpoint, through a room. */
   signal(payload: Uint8Array): void
   dropped(reason: DropReason): void
 }
 
 export class Negotiation {
-  /** The link asks it whether the connection can be trusted with messages. */
+  /** Tells the link whether the direct connection is healthy enough to carry messages. */
   readonly health = new PathHealth(() => this.#prices())
   readonly #link: NegotiationLink
   readonly #config: NegotiationConfig
@@ -191,7 +195,7 @@ export class Negotiation {
         received: (path, channel, bytes) => this.#link.secure.receive(path, channel, bytes),
       })
     } catch {
-      // The browser refuses: too many connections in one page, or an ICE server that it does not like.
+      // The browser refused, because the page has too many connections or an ICE server is invalid.
       this.#runner.dispatch({ kind: 'broken', connection })
     }
   }

@@ -16,7 +16,7 @@ import type { LocalNetwork } from './local-network.ts'
 
 export interface ProfileListener {
   readonly connectionId: string
-  /** True on exactly one side. That side decides what only one may decide. */
+  /** True on exactly one side, which makes the decisions that must not be made twice. */
   readonly leads: boolean
   signal(payload: Uint8Array): void
   isAttempting(): boolean
@@ -26,7 +26,7 @@ export interface ProfileListener {
 }
 
 export class ProfileExchange {
-  /** The host that both peers measured best. Undefined: each uses its nearest servers. */
+  /** The TURN server that was fastest for both peers. If undefined, each peer uses its nearest servers. */
   turnServer: string | undefined
   readonly #network: LocalNetwork
   readonly #servers: IceServers

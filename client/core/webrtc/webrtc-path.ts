@@ -36,7 +36,7 @@ class WebRtcPath implements DirectPath {
   /** Records that wait for a channel's buffer to drain. The link's window limits them. */
   readonly #waiting: Record<ChannelName, Uint8Array[]> = { control: [], bulk: [], gossip: [] }
   #work: Promise<void> = Promise.resolve()
-  /** Ours and theirs. */
+  /** Our certificate's fingerprint, and the peer's. */
   #fingerprints: readonly [Uint8Array, Uint8Array] | undefined
   #over = false
 
@@ -60,7 +60,8 @@ class WebRtcPath implements DirectPath {
   }
 
   /**
-   * Reads which certificates the two descriptions name. Returns false unless each names exactly one. Otherwise the other end is unknown.
+   * Reads the certificate fingerprints from both session descriptions. Returns false unless each has exactly one, because otherwise the
+   * other end is ambiguous.
    */
   readFingerprints(): boolean {
     const { localDescription, remoteDescription } = this.#pc
@@ -91,7 +92,7 @@ class WebRtcPath implements DirectPath {
   acceptOffer(round: number, sdp: string): void {
     this.#do(async () => {
       await this.#prepare()
-      // The edge's answer may have come only now, and with it a reason to skip.
+      // The edge's description may have arrived only now, with a reason to skip this attempt.
       if (this.#over || this.#listener.skipIfHopeless()) return
       await this.#pc.setRemoteDescription({ type: 'offer', sdp: withCurrentRole(sdp, this.#pc) })
       await this.#pc.setLocalDescription(await this.#pc.createAnswer())
@@ -105,8 +106,7 @@ class WebRtcPath implements DirectPath {
 
   addCandidates(candidates: readonly string[]): void {
     for (const candidate of candidates) {
-      // A candidate the browser will not take (of a round that was rolled back, of a kind it does not know) is no
-      // failure of the connection: others may do.
+      // The browser may reject a candidate from a round that was rolled back, or of an unknown type. The other candidates may still work.
       this.#do(() => this.#pc.addIceCandidate({ candidate, sdpMLineIndex: 0 }).catch(() => {}))
     }
   }
@@ -142,11 +142,11 @@ class WebRtcPath implements DirectPath {
         iceServers: this.#servers.forLinks(this.#listener.turnServer()) as RTCIceServer[],
       })
     } catch {
-      // A browser that does not like them, or changes none, goes on with those it has.
+      // If the browser rejects the new servers, the connection keeps its current ones.
     }
   }
 
-  /** Only a path through our own TURN server ends with its credentials; any other need not know of new ones. */
+  /** Applies new credentials. Only a path through our own TURN server needs an ICE restart, because it ends when the old ones expire. */
   #renewed(): void {
     this.#do(async () => {
       this.#configure()
@@ -187,7 +187,7 @@ class WebRtcPath implements DirectPath {
     try {
       channel.send(frame as Uint8Array<ArrayBuffer>)
     } catch {
-      // The channel closed, or its buffer is full beyond what it said: the link sends again what was not acknowledged.
+      // The channel has closed, or its buffer is full. The link retransmits whatever is not acknowledged.
     }
   }
 
@@ -201,7 +201,7 @@ class WebRtcPath implements DirectPath {
     if (state === 'new' || state === 'connecting') return
     this.#input({ kind: 'iceState', connection: this.id, state })
     if (state !== 'connected') return
-    // ICE may find a better pair later. Not every browser says so.
+    // ICE may switch to a better candidate pair later, but not every browser has this event.
     const ice = this.#pc.sctp?.transport.iceTransport
     if (ice) ice.onselectedcandidatepairchange = () => void this.#checkTurn()
     void this.#checkTurn()

@@ -17,7 +17,7 @@ const setAnswer = (user: string, answer: unknown) =>
 const join = async (user: string, room: string) =>
   (await openClient(`${edge.url}/edge`, { token: () => user })).join(room)
 
-it('authorize: decides for each user and room', async () => {
+it('the authorize hook decides for each user and room', async () => {
   await setAnswer('ada@kitchen', {})
   expect(await codeOf(join('ada', 'kitchen'))).toBe('none')
   expect(await codeOf(join('ada', 'cellar'))).toBe('not-allowed')
@@ -25,19 +25,19 @@ it('authorize: decides for each user and room', async () => {
 })
 
 it.each([true, { room: ['kitchen'] }, { rooms: 'kitchen' }])(
-  'authorize: the invalid answer %j refuses the user',
+  'the authorize hook refuses the user if it gives the invalid answer %j',
   async (answer) => {
     await setAnswer('typo', answer)
     await expect(join('typo', 'kitchen')).rejects.toThrow('authorize(): ')
   },
 )
 
-it('authorize: a new answer changes the claims and rights of a member, and `false` removes it', {
+it('a new answer from the authorize hook changes a member’s claims and rights, and `false` removes the member', {
   tags: ['slow'],
 }, async () => {
   await Promise.all([setAnswer('anonymous', {}), setAnswer('bob', { claims: { role: 'editor' } })])
   const name = newRoom()
-  const watcher = await (await openClient(`${edge.url}/edge`)).join(name) // Has no token, as with cookies.
+  const watcher = await (await openClient(`${edge.url}/edge`)).join(name) // This client has no token, like an application that uses cookies.
   const bob = await join('bob', name)
   await expect.poll(() => watcher.peers[0]?.claims).toEqual({ role: 'editor' })
   await setAnswer('bob', { claims: { role: 'reader' }, rights: ['join'] })

@@ -46,7 +46,7 @@ it.each([
   ['HS256 from another library', signed('HS256', { exp })],
   ['ES256', signed('ES256', { exp, aud: 'waypost' })],
   ['EdDSA', signed('EdDSA', { exp, aud: ['other', 'waypost'] })],
-])('token with %s: opens the room', async (_, token) => {
+])('a token with %s opens the room', async (_, token) => {
   expect((await (await openClient(edge.url, { token })).join('team-7')).state).toBe('joined')
 })
 
@@ -65,7 +65,7 @@ it.each([
   ['another purpose', signed('HS256', { exp, aud: 'password-reset' }), '`aud`'],
   ['rooms that are no list', signed('HS256', { exp, rooms: null }), 'rooms must be'],
   ['a server that refuses', () => new Response('', { status: 403 }), 'status 403'],
-])('token with %s: join() rejects and says why', async (_, token, reason) => {
+])('join() rejects a token with %s, and says why', async (_, token, reason) => {
   const joining = (await openClient(edge.url, { token })).join('team-7')
   await expect(joining).rejects.toMatchObject({
     code: 'not-allowed',
@@ -74,7 +74,7 @@ it.each([
 })
 
 it.each([502, 'throws'] as const)(
-  'token endpoint that fails at first (%s): join() tries again',
+  'join() tries again if the token endpoint fails at first (%s)',
   async (status) => {
     const endpoint = new TokenEndpoint(status)
     const joining = (await openClient(edge.url, { token: endpoint.token })).join(newRoom())
@@ -99,7 +99,7 @@ it.each([
   },
 )
 
-it('token() that throws not-allowed: is called once, even if the client has several edges', async () => {
+it('a token() that throws not-allowed is called only once, even if the client has several edges', async () => {
   const refusal = new WaypostError('not-allowed', 'your trial has ended')
   const token = vi.fn(() => Promise.reject(refusal))
   const waypost = await openClient([edge.url, 'http://127.0.0.1:9'], { token })
@@ -108,26 +108,26 @@ it('token() that throws not-allowed: is called once, even if the client has seve
   expect(token.mock.calls).toEqual([['team-7']])
 })
 
-it('join: names a failure of the cryptography on this device instead of blaming the edge', async () => {
+it('join() reports a cryptographic failure on this device instead of blaming the edge', async () => {
   const waypost = await openClient(edge.url, withAccess({}))
   const failure = new DOMException('Non-empty context is not supported', 'NotSupportedError')
   vi.spyOn(clientOf(waypost).parts.identity.key, 'sign').mockRejectedValue(failure)
   await expect(waypost.join(newRoom())).rejects.toMatchObject({ code: 'unsupported', cause: failure })
 })
 
-it('createToken: refuses a short secret, a misspelt field and large claims', async () => {
+it('createToken rejects a short secret, a misspelt field and oversized claims', async () => {
   await expect(createToken('short', {})).rejects.toThrow('32 characters')
   await expect(createToken(TOKEN_SECRET, { room: ['a'] } as Access)).rejects.toThrow("unknown field 'room'")
   await expect(createToken(TOKEN_SECRET, { claims: { a: 'a'.repeat(600) } })).rejects.toThrow('512 bytes')
 })
 
-it('TURN credentials: need a token beside the pass', async () => {
+it('TURN credentials require a token in addition to the pass', async () => {
   const statusFor = async (options = {}) =>
     (await hostOf(await openClient(edge.url, options), 'test').fetch('v1/turn')).status
   expect([await statusFor(), await statusFor(withAccess({}))]).toEqual([403, 200])
 })
 
-it('unknown keys: cause at most one download in five seconds', async () => {
+it('tokens signed with unknown keys cause at most one key download every five seconds', async () => {
   const token = () =>
     new SignJWT({ exp }).setProtectedHeader({ alg: 'ES256', kid: 'unknown' }).sign(keys.ES256.privateKey)
   const host = hostOf(await openClient(edge.url, { token }), 'test')
@@ -139,7 +139,7 @@ it('unknown keys: cause at most one download in five seconds', async () => {
   expect(downloads - before).toBeLessThanOrEqual(1 + (Date.now() - startMs) / 5_000)
 })
 
-it('members: see the user and claims of each other', async () => {
+it('members see each other’s user and claims', async () => {
   const user = { userId: 'zoë', claims: { role: '✎' } }
   const [zoe, bob] = [
     await openClient(edge.url, withAccess(user)),
@@ -152,7 +152,7 @@ it('members: see the user and claims of each other', async () => {
   expect(await zoe.channel('who').request('', { to: bob.id })).toEqual({ id: zoe.id, ...user })
 })
 
-it('spectator: receives, but cannot send or show presence, even with a modified client', async () => {
+it('a spectator receives messages, but cannot send or show presence, even with a modified client', async () => {
   const [player, spectator] = [
     await openClient(edge.url, withAccess({})),
     await openClient(edge.url, withAccess({ rights: ['join'] })),
@@ -180,7 +180,7 @@ it('spectator: receives, but cannot send or show presence, even with a modified 
   expect(stage.peers.map(({ presence }) => presence)).toEqual([{}])
 })
 
-it('expired token: is replaced on the open socket, and a member without a new one is removed', {
+it('an expired token is replaced on the open socket, and a member that cannot get a new one is removed', {
   tags: ['slow'],
 }, async () => {
   let tokens = 0
@@ -198,7 +198,7 @@ it('expired token: is replaced on the open socket, and a member without a new on
   expect([states, renewing.peers]).toEqual([[], []])
 })
 
-it('removed member: cannot write to the application through a room of the DHT', async () => {
+it('a removed member cannot message the application through a DHT room', async () => {
   const [ada, eve] = [await openClient(edge.url, withAccess({})), await openClient(edge.url, withAccess({}))]
   for (const client of [ada, eve]) await hostOf(client, 'test').rooms.join('waypost/test').wait()
   const received: unknown[] = []
@@ -213,7 +213,7 @@ it('removed member: cannot write to the application through a room of the DHT', 
   expect(received).toEqual(['inside'])
 })
 
-it('room password: works beside tokens', async () => {
+it('room passwords work together with tokens', async () => {
   const name = newRoom()
   const join = async (userId: string, password: string) =>
     (await openClient(edge.url, withAccess({ userId }))).join(name, { password })
@@ -222,7 +222,7 @@ it('room password: works beside tokens', async () => {
   expect(await codeOf(join('eve', 'wrong'))).toBe('wrong-password')
 })
 
-it('lease: another peer cannot renew it', { tags: ['slow'] }, async () => {
+it('a peer cannot renew another peer’s lease', { tags: ['slow'] }, async () => {
   const friend = hostOf(await openClient(edge.url, withAccess({})), 'test')
   const waypost = await openClient(edge.url, withAccessFor(5_000))
   const room = await waypost.join('leased')
@@ -231,7 +231,7 @@ it('lease: another peer cannot renew it', { tags: ['slow'] }, async () => {
   await expect.poll(renew, { interval: 500 }).toEqual([204, 'closed'])
 })
 
-it('lease: a member whose token endpoint is down when it ends is reconnecting, and does not leave', {
+it('a member whose token endpoint is down when its lease ends shows as reconnecting, and does not leave', {
   tags: ['slow'],
 }, async () => {
   let isDown = false

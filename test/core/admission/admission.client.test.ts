@@ -29,7 +29,7 @@ describe('pass', () => {
   }, 90_000)
   afterAll(() => edge?.stop())
 
-  it('pass: arrives with the first join, without a request, and is valid for all rooms', async () => {
+  it('arrives with the first join, without a request, and is valid for all rooms', async () => {
     const before = await passesGiven(edge)
     const requests = vi.spyOn(globalThis, 'fetch')
     const waypost = await openClient(edge.url, { relayOnly: true })
@@ -39,7 +39,7 @@ describe('pass', () => {
     expect((await passesGiven(edge)) - before).toBe(1)
   })
 
-  it('pass: is renewed by the room before it expires', async () => {
+  it('is renewed by the room before it expires', async () => {
     const before = await passesGiven(edge)
     const renewed = Edge.prototype.renewed
     const passes: string[] = []
@@ -63,7 +63,7 @@ describe('proof of work for a pass', () => {
   }, 90_000)
   afterAll(() => edge?.stop())
 
-  it('join: rejects during the proof of work if it is aborted or times out, or if the client closes', async () => {
+  it('makes join() reject if it is aborted or times out during the work, or if the client closes', async () => {
     const waypost = await openClient(edge.url)
     const abort = new AbortController()
     const aborted = codeOf(waypost.join(newRoom(), { signal: abort.signal }))
@@ -76,7 +76,7 @@ describe('proof of work for a pass', () => {
     expect(await closed).toBe('closed')
   })
 
-  it('proof of work: stops when the client closes', async () => {
+  it('stops when the client closes', async () => {
     const workedMs = async (ms: number) => {
       const before = process.cpuUsage()
       await new Promise((resolve) => setTimeout(resolve, ms))
@@ -99,7 +99,7 @@ describe('rotation of PASS_SECRET', () => {
   }, 90_000)
   afterAll(() => edge?.stop())
 
-  it('secret rotation: clients rejoin, with at most one new pass per room if the previous secret is gone', async () => {
+  it('lets clients rejoin, with at most one new pass per room if the previous secret is gone', async () => {
     await edge.restart({ ...vars, PASS_SECRET: first })
     const [alice, bob] = [await openClient(edge.url), await openClient(edge.url)]
     const name = newRoom()
@@ -111,7 +111,7 @@ describe('rotation of PASS_SECRET', () => {
     expect(await passesGiven(edge)).toBe(2)
 
     await edge.restart({ ...vars, PASS_SECRET: second, PASS_SECRET_PREVIOUS: first })
-    await alice.join(newRoom()) // With its existing pass.
+    await alice.join(newRoom()) // The client still uses its existing pass.
     await areBack()
     expect(await passesGiven(edge)).toBe(0)
 

@@ -33,8 +33,8 @@ let script = ''
 let page: Page | undefined
 
 beforeAll(async () => {
-  // Minified, as it is published. The program of the Worker is the text of functions, and must
-  // survive that.
+  // The code is minified, as it is when published. The Worker's program is built from the source text of functions, which must survive
+  // minification.
   script = await pageScript(
     'proofs of work',
     `export { solveChallenge } from './client/core/edge/proof-of-work.ts'
@@ -108,7 +108,7 @@ const isGood = (made: Made, challenge: number[], bits: number) =>
 
 describe('proof of work of the default difficulty', () => {
   it.each(['allowed', 'forbidden', 'missing'] as const)(
-    'proof of work: the page keeps painting meanwhile (Workers %s)',
+    'lets the page keep painting (Workers %s)',
     async (workers) => {
       const challenge = challengeOf(PROOF_OF_WORK_BITS)
       const page = await open(workers)
@@ -126,7 +126,7 @@ describe('proof of work of the default difficulty', () => {
 })
 
 describe('aborted proof of work', () => {
-  it.each(['allowed', 'forbidden'] as const)('abort: ends the work at once, Workers %s', async (workers) => {
+  it.each(['allowed', 'forbidden'] as const)('stops at once (Workers %s)', async (workers) => {
     const page = await open(workers)
     let running = 0
     page.on('worker', (worker) => {
@@ -156,7 +156,7 @@ describe('aborted proof of work', () => {
     await expect.poll(() => running).toBe(0)
   })
 
-  it('proof of work: does not start if it was aborted before', async () => {
+  it('does not start if the signal was already aborted', async () => {
     const page = await open()
     const code = await page.evaluate(
       async ({ challenge, place }) => {

@@ -39,7 +39,7 @@ async function openPage(): Promise<Page> {
   return page
 }
 
-it('cursors: the other page sees the movement within 50 ms, and the last position', {
+it('the other page sees cursor movement within 50 ms, and always gets the last position', {
   tags: ['slow'],
 }, async () => {
   const [ada, bob] = [await openPage(), await openPage()]

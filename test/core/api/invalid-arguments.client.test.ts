@@ -64,7 +64,7 @@ describe('connect', () => {
       TypeError,
       /connect: identity: the directory/,
     ],
-  ])('connect: refuses %s', async (_, edge, options, kind, message) => {
+  ])('refuses %s', async (_, edge, options, kind, message) => {
     const failing = connect(loosely(edge), loosely(options))
     await expect(failing).rejects.toThrow(kind)
     await expect(failing).rejects.toThrow(message)
@@ -72,7 +72,7 @@ describe('connect', () => {
 })
 
 describe('identities', () => {
-  // This folder cannot be created. So the errors must come from the check of the arguments.
+  // This folder cannot be created, so any error that names an argument must come from validation.
   const kept = identitiesIn('/dev/null/nowhere')
 
   it.each<[string, () => Promise<unknown>, new () => Error, RegExp]>([
@@ -93,7 +93,7 @@ describe('identities', () => {
     ['an empty lock', () => kept.import('a', 'b', 'p', { lock: '' }), RangeError, /import: lock/],
     ['a directory that is no text', () => identitiesIn(loosely(7)).list(), TypeError, /the directory/],
     ['a directory of nothing', () => identitiesIn('').list(), RangeError, /the directory/],
-  ])('identities: refuse %s', async (_, call, kind, message) => {
+  ])('refuse %s', async (_, call, kind, message) => {
     const failing = call()
     await expect(failing).rejects.toThrow(kind)
     await expect(failing).rejects.toThrow(message)
@@ -106,7 +106,7 @@ describe('listener', () => {
   }
   const make = () => new Listeners<Events>('waypost', ['word'])
 
-  it('listener: must be a function, for an event that exists', () => {
+  it('must be a function, for an event that exists', () => {
     expect(() =>
       make().add(
         loosely('wrod'),
@@ -116,7 +116,7 @@ describe('listener', () => {
     expect(() => make().add('word', loosely('listener'))).toThrow(TypeError)
   })
 
-  it('listener: is called until it is removed', () => {
+  it('is called until it is removed', () => {
     const listeners = make()
     const heard: string[] = []
     const remove = listeners.add('word', (word) => heard.push(`1 ${word}`))
@@ -128,7 +128,7 @@ describe('listener', () => {
     expect(heard).toEqual(['1 a', '2 a', '2 b'])
   })
 
-  it('listener: is called from the next event on if another listener adds it', () => {
+  it('is called from the next event on if another listener adds it', () => {
     const listeners = make()
     const heard: string[] = []
     listeners.add('word', () => listeners.add('word', (word) => heard.push(word)))
@@ -136,7 +136,7 @@ describe('listener', () => {
     expect(heard).toEqual([])
   })
 
-  it('listener: can return any kind of promise', async () => {
+  it('can return any kind of promise', async () => {
     const listeners = make()
     expect(listeners.emit('word', 'nobody listens')).toEqual([])
     let done = 0

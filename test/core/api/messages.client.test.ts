@@ -30,7 +30,7 @@ async function pair() {
 }
 
 describe('message', () => {
-  it('message: carries its sender, its path and the id that its sender knows', async () => {
+  it('carries its sender, its route, and the id that send() returned', async () => {
     const { ada, bob, clients } = await pair()
     const heard: unknown[] = []
     bob.channel('chat').on('message', (message, { from, id, via }) => heard.push([message, from.id, id, via]))
@@ -39,7 +39,7 @@ describe('message', () => {
     expect(receipt.via).toBe('relay')
   })
 
-  it('messages: arrive once and in order on each channel', async () => {
+  it('arrives once and in order on each channel', async () => {
     const { ada, bob } = await pair()
     const heard: Record<string, unknown[]> = { chat: [], moves: [] }
     for (const name of ['chat', 'moves']) bob.channel(name).on('message', (i) => heard[name]?.push(i))
@@ -49,7 +49,7 @@ describe('message', () => {
     expect(heard).toEqual({ chat: numbers, moves: numbers })
   })
 
-  it('unreliable message: arrives if no packet is lost, and is refused if it is too large', async () => {
+  it('arrives unreliably if no packet is lost, and is refused if it is too large for that', async () => {
     const { ada, bob } = await pair()
     const heard: unknown[] = []
     bob.channel('moves').on('message', (move) => heard.push(move))
@@ -59,7 +59,7 @@ describe('message', () => {
     expect(await codeOf(large)).toBe('too-large')
   })
 
-  it('client channel: a request reaches the tab that `to` names', async () => {
+  it('reaches exactly the tab that `to` names when sent as a request on a client channel', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'waypost-tabs-'))
     const name = newRoom()
     const ada = await openClient(edge.url)
@@ -74,7 +74,7 @@ describe('message', () => {
     rmSync(directory, { recursive: true, force: true })
   })
 
-  it('message: throws if `to` is undefined, instead of going to all peers', async () => {
+  it('throws if `to` is undefined, instead of going to all peers', async () => {
     const { ada } = await pair()
     const to = ada.peers.find(({ presence }) => presence.name === 'Zoe')
     const chat = ada.channel('chat')
@@ -88,7 +88,7 @@ describe('message', () => {
     await expect(chat.open(undefined as never)).rejects.toThrow('`to` is missing')
   })
 
-  it('message: misuse throws an error that names the mistake', async () => {
+  it('throws an error that names the mistake when the API is misused', async () => {
     const { ada } = await pair()
     const chat = ada.channel('chat')
     await expect(chat.send({ onClick: () => 1 })).rejects.toThrow('message.onClick is a function')
@@ -105,7 +105,7 @@ describe('message', () => {
     expect(() => ada.channel('waypost/presence-key')).toThrow(/reserved/)
   })
 
-  it('message: rejects with the reason if it cannot be sent', async () => {
+  it('rejects with the reason if it cannot be sent', async () => {
     const { ada, bob, clients } = await pair()
     const chat = ada.channel('chat')
     expect(await codeOf(chat.send('x', { to: STRANGER }))).toBe('peer-unreachable')
@@ -117,7 +117,7 @@ describe('message', () => {
     expect(await codeOf(chat.send('to nobody'))).toBe('none')
   })
 
-  it('message: aborting one does not affect the next', async () => {
+  it('can be aborted without affecting the next one', async () => {
     const { ada } = await pair()
     const chat = ada.channel('chat')
     const abort = new AbortController()
@@ -127,7 +127,7 @@ describe('message', () => {
     expect([await large, await after]).toEqual(['aborted', 'none'])
   })
 
-  it('send queue: refuses messages when it is full, and the others settle when the client closes', {
+  it('is refused when the send queue is full, and the queued ones settle when the client closes', {
     tags: ['slow'],
     timeout: 30_000,
   }, async () => {
@@ -142,7 +142,7 @@ describe('message', () => {
     expect(new Set(await Promise.all(codes))).toContain('queue-full')
   })
 
-  it('message: waits in the sender’s queue while the listener is slow, then arrives', async () => {
+  it('waits in the sender’s queue while the listener is slow, then arrives', async () => {
     const { ada, bob, clients } = await pair()
     let finish = () => {}
     const gate = new Promise<void>((resolve) => {
@@ -163,7 +163,7 @@ describe('message', () => {
     expect(heard).toBe(60)
   }, 30_000)
 
-  it('message: is rejected if it does not match the schema of its channel', async () => {
+  it('is rejected if it does not match the schema of its channel', async () => {
     const { ada, bob, clients } = await pair()
     const schema = {
       '~standard': {
@@ -203,7 +203,7 @@ describe('messages that wait for a listener', () => {
     const sending = ['first', new Uint8Array(1e6), new Uint8Array(1e6)].map((value) =>
       ada.channel('once').send(value),
     )
-    await setTimeout(200) // So that the later ones usually pass the schema before the first.
+    await setTimeout(200) // This makes the later messages usually pass validation before the first.
     gate.resolve()
     await Promise.all([...sending, ada.channel('other').send(new Uint8Array(1e6))])
   })
@@ -222,14 +222,14 @@ describe('messages that wait for a listener', () => {
 })
 
 describe('request', () => {
-  it('request: is answered while the listener that made it fills the window of the link', async () => {
+  it('is answered while the listener that made it fills the window of the link', async () => {
     const { ada, bob } = await pair()
     ada.channel('question').on('message', () => 'answer')
     bob.channel('large').on('message', (_, { from }) => bob.channel('question').request('', { to: from }))
     expect(await ada.channel('large').request(new Uint8Array(3e6), { to: ada.peers[0]! })).toBe('answer')
   })
 
-  it('request: rejects as `declined` if the listener of the peer throws', async () => {
+  it('rejects as `declined` if the listener of the peer throws', async () => {
     const { ada, bob } = await pair()
     const errors: unknown[] = []
     const report = (error: Error) => errors.push(error.message)
@@ -247,7 +247,7 @@ describe('request', () => {
     }
   })
 
-  it('request: rejects if it times out, is aborted, or the peer leaves', async () => {
+  it('rejects if it times out, is aborted, or the peer leaves', async () => {
     const { ada, bob } = await pair()
     const sum = ada.channel('sum')
     const to = ada.peers[0]!
@@ -260,7 +260,7 @@ describe('request', () => {
 })
 
 describe('closing', () => {
-  it('room: close() waits for messages that are being sent', async () => {
+  it('a room waits for messages that are being sent', async () => {
     const { ada, bob } = await pair()
     const heard: unknown[] = []
     bob.channel('chat').on('message', (text) => heard.push(text))
@@ -270,7 +270,7 @@ describe('closing', () => {
     expect(heard).toEqual(['goodbye'])
   })
 
-  it('large room: close() waits for broadcasts that are being sent', async () => {
+  it('a large room waits for broadcasts that are being sent', async () => {
     const { rooms } = await openRoom(
       edge.url,
       Array.from({ length: 12 }, () => ({})),
@@ -288,7 +288,7 @@ describe('closing', () => {
     await expect.poll(() => heard).toEqual(others.map(() => ['hello', 'goodbye']))
   })
 
-  it('client: close() ends all its messages and rooms', async () => {
+  it('a client ends all its messages and rooms', async () => {
     const { ada, bob, clients } = await pair()
     const sending = codeOf(ada.channel('chat').send(new Uint8Array(15 * MIB)))
     await clients[0].close()
@@ -299,7 +299,7 @@ describe('closing', () => {
     expect(await codeOf(clients[0].join('x'))).toBe('closed')
   })
 
-  it('client and room: `await using` closes them at the end of the block', async () => {
+  it('happens at the end of the block for a client or room declared with `await using`', async () => {
     const { bob, name } = await pair()
     {
       await using guest = await openClient(edge.url)

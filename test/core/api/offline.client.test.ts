@@ -52,7 +52,7 @@ async function readMail(name: string, from: Waypost): Promise<unknown[]> {
 }
 
 describe('client that connects while no edge answers', () => {
-  it('offline client: is online while the edge answers', async () => {
+  it('is online only while the edge answers', async () => {
     await edge.kill()
     const alice = await openClient(edge.url)
     const said: boolean[] = []
@@ -66,7 +66,7 @@ describe('client that connects while no edge answers', () => {
     await expect.poll(() => said.at(-1)).toBe(false)
   })
 
-  it('offline client: sends its messages and joins its rooms when the edge answers', async () => {
+  it('sends its messages and joins its rooms once the edge answers', async () => {
     const bob = await createIdentity('bob')
     const alices = await createIdentity('alice')
     await edge.kill()
@@ -86,7 +86,7 @@ describe('client that connects while no edge answers', () => {
     expect(await readMail('bob', alice)).toEqual(['from the train', 'the last'])
   })
 
-  it('offline client: keeps its messages when it closes, and a later client sends them once and in order', {
+  it('stores its messages when it closes, and a later client sends them once and in order', {
     tags: ['slow'],
   }, async () => {
     const bob = await createIdentity('bob')
@@ -105,7 +105,7 @@ describe('client that connects while no edge answers', () => {
     expect(await readMail('bob', alice)).toEqual(['one', 'two', 'the last'])
   })
 
-  it('offline client: connect() rejects if its signal is aborted', async () => {
+  it('rejects connect() if its signal is aborted', async () => {
     expect(await codeOf(openClient(edge.url, { ...as('alice'), signal: AbortSignal.abort() }))).toBe(
       'aborted',
     )

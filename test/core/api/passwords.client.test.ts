@@ -1,4 +1,4 @@
-// Room passwords, and peers that the application never met, between Node clients and a real edge.
+// Tests room passwords, and peers that share no room with the application, with Node clients and a real edge.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { clientOf } from '../../../client/core/client.ts'
@@ -61,7 +61,7 @@ async function nextSignal(member: NodeMember, kind: keyof typeof PASSWORD_SIGNAL
 }
 
 describe('room passwords', { timeout: 90_000 }, () => {
-  it('password: a peer with another one or none is refused, and then enters with the right one', async () => {
+  it('refuse a peer with a wrong password or none, and then admit it with the right one', async () => {
     const name = newRoom()
     const ada = await enter(name, 'Ada')
     const inbox = inboxOf(ada.room)
@@ -79,7 +79,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     await expect(bob.join(newRoom(), { password: '' })).rejects.toThrow(TypeError)
   })
 
-  it('password: cannot lock an open room', async () => {
+  it('cannot lock an open room', async () => {
     const { name } = await openRoom(edge.url, [{}])
     const bob = await openClient(edge.url)
     expect(await codeOf(bob.join(name, { password }))).toBe('wrong-password')
@@ -87,7 +87,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     expect(await codeOf(bob.join(name))).toBe('none')
   })
 
-  it('password: only one wins when peers join at the same time', async () => {
+  it('settle on one password when peers join at the same time with different ones', async () => {
     const name = newRoom()
     const clients = await Promise.all([0, 1, 2, 3].map(() => openClient(edge.url)))
     const codes = await Promise.all(
@@ -98,7 +98,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
   })
 
   it.each(['reflected', 'copied'])(
-    'password: a %s proof gets no link, and keeps no newcomer out',
+    'give no link to a peer with a %s proof, which also cannot keep newcomers out',
     async (how) => {
       const name = newRoom()
       const members = [await enter(name, 'Ada'), await enter(name, 'Bob')]
@@ -130,7 +130,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     },
   )
 
-  it('password: a silent member makes join time out after timeoutMs', { tags: ['slow'] }, async () => {
+  it('make join() time out after timeoutMs if a member stays silent', { tags: ['slow'] }, async () => {
     const name = newRoom()
     await attack(name)
     const waypost = await openClient(edge.url)
@@ -138,7 +138,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     expect(await codeOf(waypost.join(name, { password, timeoutMs: 4_000 }))).toBe('timeout')
   })
 
-  it('password: a link through another room carries nothing of the protected room', {
+  it('keep a protected room’s messages off a link that goes through another room', {
     tags: ['slow'],
   }, async () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}])
@@ -159,7 +159,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     expect(evesRoom.peers.find(({ id }) => id === ada.id)?.presence).toEqual({})
   })
 
-  it('password: a peer that the edge gave the session of a member does not take its place', async () => {
+  it('do not let a peer take a member’s place after the edge gave it that member’s session', async () => {
     const { clients, name: lobby } = await openRoom(edge.url, [{}, {}])
     const ada = clients[0]!
     const name = newRoom()
@@ -171,7 +171,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     await drops(ada, 'wrong-peer').toBe(1)
   })
 
-  it('open room: hides a member whose session the edge gave to another peer', async () => {
+  it('are not needed to hide a member whose session the edge gave to another peer', async () => {
     const { clients, name: lobby } = await openRoom(edge.url, [{}, {}])
     const other = await openRoom(edge.url, [{}])
     const { session, connectionId } = clientOf(other.clients[0]!).parts.identity
@@ -180,7 +180,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     expect((await clients[0]!.join(other.name)).peers).toEqual([])
   })
 
-  it('password: a large room has presence and broadcasts, and refuses a peer without it', {
+  it('work in a large room with presence and broadcasts, and refuse a peer without the password', {
     tags: ['slow'],
   }, async () => {
     const name = newRoom()
@@ -194,7 +194,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     expect(await codeOf((await openClient(edge.url)).join(name))).toBe('wrong-password')
   })
 
-  it('password: members stay together over a restart of the edge', async () => {
+  it('keep members together across a restart of the edge', async () => {
     const name = newRoom()
     const [ada, bob] = [await enter(name, 'Ada'), await enter(name, 'Bob')]
     await sees(ada.room, ['Bob'])
@@ -206,7 +206,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
   })
 })
 
-it('a peer that only a feature met delivers no message, broadcast or stream to the application', {
+it('a peer that is linked only by a feature cannot deliver messages, broadcasts or streams to the application', {
   tags: ['slow'],
 }, async () => {
   const name = newRoom()
@@ -224,7 +224,7 @@ it('a peer that only a feature met delivers no message, broadcast or stream to t
   expect(inbox).toEqual([])
 })
 
-it('a message that arrives just before the application meets its sender is delivered, unless it is large', async () => {
+it('a message that arrives just before its sender appears in a room is delivered, unless it is large', async () => {
   const name = newRoom()
   const [ada, bob] = [await openClient(edge.url), await openClient(edge.url)]
   const inbox = inboxOf(ada)
@@ -240,7 +240,7 @@ it('a message that arrives just before the application meets its sender is deliv
   await expect.poll(() => inbox).toEqual(['early', 'later'])
 })
 
-it("circuit: a carrier that names a false owner of a session does not hide the room's member", async () => {
+it('a relay peer that lies about the owner of a session cannot hide a room’s member', async () => {
   const { clients, name } = await openRoom(edge.url, [{}])
   const bob = clients[0]!
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]

@@ -1,5 +1,4 @@
-// Programs that use the client, each in its own process. Also a room member that is another
-// program.
+// Runs programs that use the client, each in its own process, and tests a room member that does not use our client.
 
 import { spawn } from 'node:child_process'
 import WebSocketOfParty from 'partysocket/ws'
@@ -53,7 +52,7 @@ function program(source: string, url: string): Run {
 }
 
 describe('process', () => {
-  it('process: ends after it has closed its clients', async () => {
+  it('ends after it has closed its clients', async () => {
     const { lines, ended } = program(
       `const [alice, bob] = [await connect(url), await connect(url)]
       const [ours, theirs] = [await alice.join(room), await bob.join(room)]
@@ -67,7 +66,7 @@ describe('process', () => {
     expect([await ended, lines]).toEqual([0, ['hello', 'closed']])
   }, 20_000)
 
-  it('process: ends even if a message waits for a peer that left and a listener is busy', async () => {
+  it('ends even if a message waits for a peer that left and a listener is busy', async () => {
     const { lines, ended } = program(
       `const [alice, bob] = [await connect(url), await connect(url)]
       const [ours, theirs] = [await alice.join(room), await bob.join(room)]
@@ -84,7 +83,7 @@ describe('process', () => {
     expect(['peer-unreachable', 'closed']).toContain(lines[0])
   }, 20_000)
 
-  it('process: closes its client at once and ends, even if the edge does not answer', {
+  it('closes its client at once and exits, even if the edge does not answer', {
     tags: ['slow'],
   }, async () => {
     const proxy = await FlakyProxy.before(edge.port)
@@ -104,7 +103,7 @@ describe('process', () => {
     expect([await ended, lines]).toEqual([0, ['joined', 'closed at once']])
   })
 
-  it('process: gets errors of its listeners as uncaught exceptions, and can continue', async () => {
+  it('gets errors from its listeners as uncaught exceptions, and can continue', async () => {
     const { lines, ended } = program(
       `process.on('uncaughtException', (error) => say('uncaught ' + error.message))
       const [alice, bob] = [await connect(url), await connect(url)]
@@ -134,7 +133,7 @@ describe('process', () => {
 })
 
 describe('unmodified partysocket', () => {
-  it('partysocket: joins a room, stays alive, is seen by clients, and returns as the same member', {
+  it('joins a room, stays alive, is seen by clients, and returns as the same member', {
     tags: ['slow'],
     timeout: 20_000,
   }, async () => {

@@ -30,7 +30,7 @@ const pair = async () => {
 }
 
 describe('joining a room', () => {
-  it('join: carries the first handshake message, and repeats it if no member answers', async () => {
+  it('sends the first handshake message with the join, and repeats it if no member answers', async () => {
     const name = newRoom()
     const member = await NodeMember.join(edge.url, name)
     await member.next('roster')
@@ -42,7 +42,7 @@ describe('joining a room', () => {
 })
 
 describe('presence', () => {
-  it('presence: comes with the join, update and leave events', async () => {
+  it('comes with the join, update and leave events', async () => {
     const waypost = await openClient(edge.url)
     const room = await waypost.join<Person>('announced', { presence: { name: 'Ada' } })
     const events: string[] = []
@@ -59,7 +59,7 @@ describe('presence', () => {
     expect(room.peers).toEqual([])
   })
 
-  it('presence: changes are merged, and the last one arrives', async () => {
+  it('merges changes, and always delivers the last one', async () => {
     const { ada, bob } = await pair()
     const seen: Peer<Person>[] = []
     ada.on('update', (peer) => seen.push(peer))
@@ -76,7 +76,7 @@ describe('presence', () => {
     expect(xs).toEqual([...xs].sort((a, b) => a - b))
   })
 
-  it('peers: is a new array after each change, and the same array between changes', async () => {
+  it('replaces the `peers` array after each change, and only then', async () => {
     const { ada, bob } = await pair()
     const before = ada.peers
     expect(ada.peers).toBe(before)
@@ -88,7 +88,7 @@ describe('presence', () => {
 })
 
 describe('room', () => {
-  it('room: join() with the same name returns the same room', async () => {
+  it('is the same object when it is joined again by name', async () => {
     const waypost = await openClient(edge.url)
     const name = newRoom()
     const rooms = await Promise.all(Array.from({ length: 20 }, () => waypost.join(name)))
@@ -99,7 +99,7 @@ describe('room', () => {
     await expect.poll(() => other.peers[0]?.presence.name).toBe('Ada')
   })
 
-  it('room: can be joined again after it was left', async () => {
+  it('can be joined again after it was left', async () => {
     const { ada, clients, name } = await pair()
     const leaving = ada.close()
     const again = await clients[0]?.join(name)
@@ -109,7 +109,7 @@ describe('room', () => {
     expect([ada.state, again?.state]).toEqual(['closed', 'joined'])
   })
 
-  it('room: accepts any printable name up to the maximum length', async () => {
+  it('accepts any printable name up to the maximum length', async () => {
     const waypost = await openClient(edge.url)
     for (const name of ['a/b?c#d', 'ümläut 🎉', '%2e%2e', '...', ' '])
       expect((await waypost.join(name)).name).toBe(name)
@@ -121,7 +121,7 @@ describe('room', () => {
     expect(await codeOf(waypost.join('x', { presence }))).toBe('too-large')
   })
 
-  it('room: refuses a member above the limit of the edge', async () => {
+  it('refuses a member above the limit of the edge', async () => {
     const small = await LocalEdge.start({ vars: { ROOM_PEERS_MAX: 1 } })
     try {
       await (await openClient(small.url)).join('full')
@@ -131,7 +131,7 @@ describe('room', () => {
     }
   })
 
-  it('room: 16 peers that join at once see each other and receive all messages', {
+  it('16 peers that join at once see each other and receive all messages', {
     tags: ['slow'],
   }, async () => {
     const name = newRoom()
@@ -152,7 +152,7 @@ describe('room', () => {
 })
 
 describe('blocked peer', () => {
-  it('blocked peer: disappears from the room, and its messages are rejected until it is unblocked', async () => {
+  it('disappears from the room, and its messages are rejected until it is unblocked', async () => {
     const { ada, bob, clients } = await pair()
     const [waypost, other] = clients as [Waypost, Waypost]
     const heard: unknown[] = []
@@ -169,7 +169,7 @@ describe('blocked peer', () => {
     await expect(waypost.block('bob')).rejects.toThrow(RangeError)
   })
 
-  it('blocked peer: stays blocked when the identity is used again', async () => {
+  it('stays blocked when the identity is used again', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'waypost-blocked-'))
     const ada = { identity: 'ada', directory }
     const bob = await openClient(edge.url)
@@ -186,7 +186,7 @@ describe('blocked peer', () => {
 })
 
 describe('two tabs of one identity', () => {
-  it('tabs: two tabs of one identity are two peers, and each receives its own messages', async () => {
+  it('are two peers, each of which receives its own messages', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'waypost-tabs-'))
     const ada = { identity: 'ada', directory }
     const tabs = [await openClient(edge.url, ada), await openClient(edge.url, ada)]
@@ -217,7 +217,7 @@ describe('two tabs of one identity', () => {
 })
 
 describe('large room', () => {
-  it('large room: a new member sees everyone, with a link to only one member', async () => {
+  it('shows everyone to a new member that has a link to only one of them', async () => {
     const people = Array.from({ length: 14 }, (_, i) => ({ name: `Person ${i}` }))
     const { name, rooms, clients } = await openRoom<Person>(edge.url, people)
     // Slow members make several keys before they agree on one. A newcomer would need a link for each.
@@ -242,7 +242,7 @@ describe('large room', () => {
 })
 
 describe('channel', () => {
-  it('channel: delivers typed values to all peers or to one', async () => {
+  it('delivers typed values to all peers or to one', async () => {
     const { rooms } = await openRoom<Person>(edge.url, [{ name: 'Ada' }, { name: 'Bob' }, { name: 'Cleo' }])
     const heard = rooms.map((room) => {
       const messages: unknown[] = []
@@ -268,7 +268,7 @@ describe('channel', () => {
     expect(heard[1]).toEqual([['Ada', value]])
   })
 
-  it('channel: request() returns the result of the peer’s listener', async () => {
+  it('resolves request() with the result of the peer’s listener', async () => {
     const { ada, bob } = await pair()
     const sums = ada.channel<[number, number], number>('sum')
     bob.channel<[number, number], number>('sum').on('message', ([a, b]) => a + b)
@@ -280,7 +280,7 @@ describe('channel', () => {
     expect(await ada.channel('later').request('done', { to: ada.peers[0]!.id })).toBe('done!')
   })
 
-  it('channel: keeps messages for the first listener, in order', async () => {
+  it('keeps messages for the first listener, in order', async () => {
     const { ada, bob } = await pair()
     for (const text of ['one', 'two', 'three']) await ada.channel('chat').send(text)
     const heard: unknown[] = []

@@ -57,7 +57,7 @@ class Member {
 }
 
 describe('roster presence', () => {
-  it('roster presence: a new member reads it with one key, and the edge cannot read it', async () => {
+  it('can be read by a new member with one key, but not by the edge', async () => {
     const edge = new Edge()
     for (const name of ['ada', 'bob', 'cleo']) await edge.joins(name)
     await expect.poll(() => edge.roster.size).toBe(3)
@@ -69,7 +69,7 @@ describe('roster presence', () => {
     for (const sealed of edge.roster.values()) expect(text(sealed)).not.toContain('I am')
   })
 
-  it('roster presence: cannot be shown as that of another member', async () => {
+  it('cannot be shown as that of another member', async () => {
     const edge = new Edge()
     for (const name of ['ada', 'bob', 'cleo']) await edge.joins(name)
     await expect.poll(() => edge.roster.size).toBe(3)
@@ -79,7 +79,7 @@ describe('roster presence', () => {
     expect([...dan.seen.keys()].sort()).toEqual(['ada', 'cleo'])
   })
 
-  it('roster presence: a new member asks the next member if the first gives no valid key', async () => {
+  it('is read with the next member’s key if the first gives no valid one', async () => {
     for (const answer of [() => undefined, () => 'key', () => new Uint8Array(32)]) {
       const edge = new Edge()
       for (const name of ['ada', 'bob', 'cleo']) await edge.joins(name)
@@ -91,7 +91,7 @@ describe('roster presence', () => {
     }
   })
 
-  it('roster presence: members with different keys agree on one', async () => {
+  it('converges on one key when members have different ones', async () => {
     const [one, other] = [new Edge(), new Edge()]
     await one.joins('ada')
     await other.joins('bob')

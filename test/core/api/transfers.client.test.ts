@@ -20,7 +20,7 @@ const trio = async () => {
 const bytesOf = (length: number) => Uint8Array.from({ length }, (_, i) => i * 7)
 
 describe('file', () => {
-  it('file: reaches each peer that accepts it, with progress on both sides', async () => {
+  it('reaches each peer that accepts it, with progress on both sides', async () => {
     const [ada, bob, cleo] = await trio()
     const sent: number[] = []
     const received: number[] = []
@@ -48,14 +48,14 @@ describe('file', () => {
     }
   })
 
-  it('file: sendFile() rejects as `declined` if the peer declines', async () => {
+  it('makes sendFile() reject as `declined` if the peer declines it', async () => {
     const [ada, bob] = await trio()
     bob.channel('files').on('file', (file) => file.decline())
     const to = ada.peers.find(({ id }) => bob.peers.every((peer) => peer.id !== id)) ?? ''
     expect(await codeOf(ada.channel('files').sendFile(new Blob(['x']), { to }))).toBe('declined')
   })
 
-  it('file: waits for the first listener', async () => {
+  it('waits for the first listener', async () => {
     const [ada, bob, cleo] = await trio()
     const sending = ada.channel('files').sendFile(new Blob([]))
     await new Promise((resolve) => setTimeout(resolve, 300))
@@ -68,7 +68,7 @@ describe('file', () => {
 })
 
 describe('stream', () => {
-  it('stream: carries bytes in both directions', async () => {
+  it('carries bytes in both directions', async () => {
     const [ada, bob] = await trio()
     const echoing = new Promise<void>((resolve) => {
       bob.channel('echo').on('stream', ({ readable, writable }) => resolve(readable.pipeTo(writable)))

@@ -32,7 +32,7 @@ class Pair {
   readonly #owner = {
     room: 'room',
     audience: () => [BOB],
-    tabOf: () => BOB,
+    endpointOf: () => BOB,
     checkRight: () => {},
     openStream: async () => this.ada.open('channel'),
   }

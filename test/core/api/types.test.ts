@@ -59,6 +59,6 @@ async function useTypes(waypost: Waypost): Promise<void> {
   short.name.at(0)
 }
 
-it('API types: compile', () => {
+it('the API’s types accept correct use and reject mistakes', () => {
   expect(useTypes).toBeTypeOf('function')
 })

@@ -47,7 +47,7 @@ afterAll(async () => {
 })
 
 describe('cryptography in Chromium', () => {
-  it('cryptography: all implementations in Chromium give the same results', SLOW, async () => {
+  it('gives the same results with every implementation', SLOW, async () => {
     const report: Report = await page.evaluate(async () =>
       cryptography.differential(await cryptography.everySuite()),
     )
@@ -82,7 +82,7 @@ describe('cryptography in Chromium', () => {
     expect(found).toEqual({ wrong: [], checks: 14 })
   })
 
-  it('comparison: finds a wrong implementation in Chromium too', async () => {
+  it('has a comparison that detects a wrong implementation', async () => {
     const wrong = await page.evaluate(async () => {
       const { native } = await cryptography.everySuite()
       const aead = { key: (bytes: Uint8Array) => native.aead.key(bytes.toReversed()) }

@@ -93,7 +93,7 @@ describe('real edge', () => {
   }, 60_000)
   afterAll(() => real?.stop())
 
-  it('pass: simultaneous requests do one proof of work and get the same pass', async () => {
+  it('shares one proof of work and one pass between simultaneous requests', async () => {
     const edge = edgeAt(`${real.url}/`)
     const [one, two] = await Promise.all([edge.pass(), edge.pass()])
     expect(two).toBe(one)
@@ -103,7 +103,7 @@ describe('real edge', () => {
 })
 
 describe('pass of a first visitor', () => {
-  it('first pass request: is signed for the socket of a room, without an answer from the edge', async () => {
+  it('starts as a request that is signed for a room’s socket, without contacting the edge', async () => {
     const edge = edgeAt('http://127.0.0.1:9')
     vi.useFakeTimers({ toFake: ['Date'] })
     const request = await edge.pass({ room: 'lobby' })
@@ -112,7 +112,7 @@ describe('pass of a first visitor', () => {
     expect(await edge.pass({ room: 'lobby' })).not.toBe(request)
   })
 
-  it('first pass request: answers the challenge of a refusal, once', async () => {
+  it('answers the challenge from a refusal only once', async () => {
     const edge = edgeAt('http://127.0.0.1:9')
     const server = new FalseEdge()
     const challenge = await server.challenge()
@@ -121,7 +121,7 @@ describe('pass of a first visitor', () => {
     expect(challengeIn(await edge.pass({ room: 'lobby' }))?.scope).toBe(SCOPE.client)
   })
 
-  it('first pass request: is replaced by the pass that the room issues', async () => {
+  it('is replaced by the pass that the room issues', async () => {
     const edge = edgeAt('http://127.0.0.1:9')
     const pass = await passOf(identity.bytes)
     edge.renewed(pass)
@@ -130,7 +130,7 @@ describe('pass of a first visitor', () => {
 })
 
 describe('pass', () => {
-  it('pass: is used for 55 minutes of the client’s clock, even if the clock of the edge differs', async () => {
+  it('is used for 55 minutes of the client’s clock, even if the clock of the edge differs', async () => {
     const edge = edgeAt('http://127.0.0.1:9')
     vi.useFakeTimers({ toFake: ['Date', 'performance'] })
     const startMs = Date.now()
@@ -144,7 +144,7 @@ describe('pass', () => {
     expect(await edge.pass({ room: 'lobby' })).not.toBe(pass)
   })
 
-  it('pass: is stored for the next run of the identity, until the edge refuses it', async () => {
+  it('is stored for the next run of the identity, until the edge refuses it', async () => {
     const storage = memoryStorage()
     const pass = await passOf(identity.bytes)
     edgeAt('http://127.0.0.1:9', storage).renewed(pass)
@@ -159,7 +159,7 @@ describe('pass', () => {
 })
 
 describe('pass request over HTTP', () => {
-  it('pass request: takes one round trip, or three if the edge requires proof of work', async () => {
+  it('takes one round trip, or three if the edge requires proof of work', async () => {
     const server = await falseEdge()
     await edgeAt(server.url).pass()
     expect(server.asked).toEqual({ challenges: 0, passes: 1 })
@@ -168,7 +168,7 @@ describe('pass request over HTTP', () => {
     expect(server.asked).toEqual({ challenges: 1, passes: 3 })
   })
 
-  it('pass request: fails temporarily if the edge refuses all its own challenges', async () => {
+  it('fails temporarily if the edge refuses all its own challenges', async () => {
     const server = await falseEdge()
     server.refusals = ['expired', 'spent', 'forged'].map((code) => ({ status: 409, code }))
     await expect(edgeAt(server.url).pass()).rejects.toMatchObject({ code: 'edge-unreachable' })
@@ -180,7 +180,7 @@ describe('pass request over HTTP', () => {
     [403, 'blacklisted', 'not-allowed'],
     [429, 'rate-limited', 'edge-unreachable'],
     [500, 'misconfigured', 'edge-unreachable'],
-  ])('pass request: after %i %s rejects with %s, and can be repeated', async (status, code, told) => {
+  ])('after %i %s rejects with %s, and can be repeated', async (status, code, told) => {
     const server = await falseEdge()
     server.refusals = [{ status, code }]
     const edge = edgeAt(server.url)
@@ -188,14 +188,14 @@ describe('pass request over HTTP', () => {
     expect(await edge.pass()).toHaveLength(84)
   })
 
-  it('pass request: rejects if the edge demands more proof of work than allowed', async () => {
+  it('rejects if the edge demands more proof of work than allowed', async () => {
     const server = await falseEdge()
     server.bits = 23
     server.refusals = [{ status: 410, code: 'expired' }]
     await expect(edgeAt(server.url).pass()).rejects.toMatchObject({ code: 'not-allowed' })
   })
 
-  it('pass request: rejects if the edge does not answer, or if its signal fires', async () => {
+  it('rejects if the edge does not answer, or if its signal fires', async () => {
     const server = await falseEdge()
     server.stop()
     const edge = edgeAt(server.url)

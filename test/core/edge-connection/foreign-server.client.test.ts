@@ -1,5 +1,4 @@
-// Servers that are not an edge, or are a broken one. `join()` rejects in time, with an error that
-// explains the problem.
+// Servers that are not an edge, or are a broken edge. `join()` must reject in time, with an error that explains the problem.
 
 import { createHash } from 'node:crypto'
 import { createServer, type IncomingMessage, type RequestListener, type Server } from 'node:http'
@@ -84,7 +83,7 @@ describe('join', () => {
     ['null', 200, 'null'],
     ['not found', 404, '<html>'],
     ['forbidden', 403, '{"error":{"message":"no"}}'],
-  ])('join: rejects as not-allowed if the server answers with %s', async (_, status, body) => {
+  ])('rejects as not-allowed if the server answers with %s', async (_, status, body) => {
     const url = await answers(status, body)
     expect(await joinErrorAt(url)).toMatchObject({
       code: 'not-allowed',
@@ -94,7 +93,7 @@ describe('join', () => {
     })
   })
 
-  it('join: rejects as version-mismatch if the edge has another protocol version', async () => {
+  it('rejects as version-mismatch if the edge has another protocol version', async () => {
     const url = await answers(200, bootstrap(WIRE_VERSION + 1))
     expect(await joinErrorAt(url)).toMatchObject({ code: 'version-mismatch' })
   })
@@ -107,7 +106,7 @@ describe('join', () => {
       () => serves((_, response) => response.writeHead(200).write('{')),
       'could not connect to',
     ],
-  ])('join: rejects with edge-unreachable and names the cause when %s', async (_, start, cause) => {
+  ])('rejects with edge-unreachable and names the cause when %s', async (_, start, cause) => {
     const url = await start()
     expect(await joinErrorAt(url, { timeoutMs: 1_500 })).toMatchObject({
       code: 'edge-unreachable',
@@ -115,14 +114,14 @@ describe('join', () => {
     })
   })
 
-  it('join: rejects as aborted, with the reason of its signal', async () => {
+  it('rejects as aborted, with the reason of its signal', async () => {
     const abort = new AbortController()
     setImmediate(() => abort.abort(new Error('enough')))
     const error = await joinErrorAt('http://127.0.0.1:9', { signal: abort.signal })
     expect(error).toMatchObject({ code: 'aborted', cause: { message: 'enough' } })
   })
 
-  it('join: rejects as edge-unreachable after its timeout if the edge has no rooms', async () => {
+  it('rejects as edge-unreachable after its timeout if the edge has no rooms', async () => {
     const waypost = await openClient(await withoutRooms())
     const beganMs = performance.now()
     expect(await codeOf(waypost.join('lobby', { timeoutMs: 300 }))).toBe('edge-unreachable')
@@ -155,7 +154,7 @@ describe('join', () => {
     expect(passes.map((pass) => typeof pass)).toEqual(Array.from({ length: shown }, () => 'string'))
   })
 
-  it('join: aborting one call does not abort others for the same room', async () => {
+  it('can be aborted without aborting other calls for the same room', async () => {
     const waypost = await openClient(await withoutRooms())
     const abort = new AbortController()
     const aborted = codeOf(waypost.join('lobby', { timeoutMs: 1_000, signal: abort.signal }))
@@ -166,7 +165,7 @@ describe('join', () => {
     expect(await waiting).toBe('edge-unreachable')
   })
 
-  it('join: leaves the room when all its calls are aborted', async () => {
+  it('leaves the room when all its calls are aborted', async () => {
     const waypost = await openClient(await withoutRooms())
     const aborts = [new AbortController(), new AbortController()]
     const waiting = aborts.map(({ signal }) => codeOf(waypost.join('lobby', { signal })))
@@ -175,7 +174,7 @@ describe('join', () => {
     expect(reportOf(waypost).rooms).toEqual([])
   })
 
-  it('join: rejects as closed when the client closes', async () => {
+  it('rejects as closed when the client closes', async () => {
     const waypost = await openClient(await withoutRooms())
     const joining = codeOf(waypost.join('lobby'))
     await waypost.close()

@@ -113,7 +113,7 @@ const hearsNumber = (peer: PageClient, n: number) => peer.hears(`${SECRET} ${n}`
 const overheardBy = (mallory: Page): Promise<Overheard> => mallory.evaluate(() => overheard)
 
 describe('malicious edge', () => {
-  it('edge without an attack: two pages connect directly', async () => {
+  it('lets two pages connect directly when it does not attack', async () => {
     const room = newRoom()
     const mallory = await openAccomplice(browser, edge, room)
     const [alice, bob] = await pair(room)
@@ -122,7 +122,7 @@ describe('malicious edge', () => {
     expect(await overheardBy(mallory)).toEqual({ opened: {}, heard: [] })
   })
 
-  it('diverted WebRTC connections: clients do not use them, so the edge reads nothing', async () => {
+  it('cannot read anything by diverting WebRTC connections, because clients do not use them', async () => {
     const room = newRoom()
     const mallory = await openAccomplice(browser, edge, room)
     await order(edge, room, { do: 'divert' })
@@ -177,7 +177,7 @@ describe('malicious relay', () => {
     if (drop !== undefined) expect((await dropsOf(alice, bob))[drop]).toBeGreaterThan(10)
   })
 
-  it('malicious relay: misdelivers messages, but the wrong member cannot read them', async () => {
+  it('misdelivers messages, but the wrong member cannot read them', async () => {
     const room = newRoom()
     const [alice, bob] = await pair(room, relayOnly)
     const carol = await PageClient.open(browser)
@@ -195,7 +195,7 @@ describe('malicious relay', () => {
   })
 
   it.each(['alice', 'bob'] as const)(
-    'malicious relay: replaces the tab of a peer, as %s sees it, but loses no acknowledged message',
+    'replaces the tab of a peer, as %s sees it, but loses no acknowledged message',
     async (who) => {
       const room = newRoom()
       const [alice, bob] = await pair(room, relayOnly)
@@ -221,7 +221,7 @@ describe('malicious relay', () => {
     },
   )
 
-  it('malicious relay: gives a member the id of another, but no message reaches either of them', async () => {
+  it('gives a member the id of another, but no message reaches either of them', async () => {
     const room = newRoom()
     const [alice, bob, carol] = await Promise.all([1, 2, 3].map(() => PageClient.open(browser)))
     if (alice === undefined || bob === undefined || carol === undefined) throw new Error('three were opened')

@@ -33,7 +33,7 @@ async function openInsideAndOutside() {
   return { name, inside, outside, rooms }
 }
 
-it('tunnel: two pages behind the proxy chat, go direct, and notice a crashed page', {
+it('two pages behind a proxy chat through the tunnel, connect directly, and notice a crashed page', {
   tags: ['slow'],
 }, async () => {
   const [alice, bob] = await openPair(browser, proxy.url)
@@ -51,7 +51,9 @@ it('tunnel: two pages behind the proxy chat, go direct, and notice a crashed pag
   await browser.closePages()
 })
 
-it('tunnel: a page that navigates away leaves its room at once', { tags: ['slow'] }, async () => {
+it('a page that uses the tunnel leaves its room at once when it navigates away', {
+  tags: ['slow'],
+}, async () => {
   const [alice, bob] = await openPair(browser, proxy.url, { relayOnly: true })
   await bob.sends('hello', { to: alice })
   await bob.page.goto('about:blank')
@@ -59,7 +61,7 @@ it('tunnel: a page that navigates away leaves its room at once', { tags: ['slow'
   await browser.closePages()
 })
 
-it('tunnel: carries large messages both ways, and loses none if the proxy breaks it', {
+it('the tunnel carries large messages both ways, and loses none if the proxy breaks it', {
   tags: ['slow'],
 }, async () => {
   const { inside, outside, rooms } = await openInsideAndOutside()
@@ -78,12 +80,12 @@ it('tunnel: carries large messages both ways, and loses none if the proxy breaks
   }
 })
 
-it('tunnel: a refusal of the room reaches the application', async () => {
+it('a room’s refusal reaches the application through the tunnel', async () => {
   const { name } = await openInsideAndOutside()
   expect(await codeOf((await openClient(proxy.url)).join(name))).toBe('room-full')
 })
 
-it('tunnel: the client returns to WebSockets in a network that allows them', async () => {
+it('the client returns from the tunnel to WebSockets in a network that allows them', async () => {
   const { inside, rooms } = await openInsideAndOutside()
   proxy.upgrades = 'allows'
   proxy.cut()
@@ -91,7 +93,7 @@ it('tunnel: the client returns to WebSockets in a network that allows them', asy
   expect(inside.status()).toMatchObject({ online: true, transport: 'websocket' })
 })
 
-it('tunnel: is used if the proxy never answers upgrades, and the client stays at its first edge', {
+it('the client uses the tunnel if the proxy never answers upgrades, and stays with its first edge', {
   tags: ['slow'],
 }, async () => {
   proxy.upgrades = 'ignores'
@@ -100,7 +102,7 @@ it('tunnel: is used if the proxy never answers upgrades, and the client stays at
   expect(waypost.status()).toMatchObject({ edge: `${proxy.url}/`, transport: 'http' })
 })
 
-it('tunnel: is not used after a restart of the edge', async () => {
+it('a restart of the edge does not make the client switch to the tunnel', async () => {
   const waypost = await openClient(edge.url)
   const room = await waypost.join(newRoom())
   await edge.kill()

@@ -11,7 +11,7 @@ import { codeOf, newRoom, openClient } from '../../support/clients.ts'
 import { freePort, LocalEdge } from '../../support/local-edge.ts'
 import { reportOf } from '../../support/report.ts'
 
-/** Edges share no secret. */
+/** The two edges do not share a secret. */
 const OTHER_SECRET = { PASS_SECRET: toBase64url(crypto.getRandomValues(new Uint8Array(32))) }
 
 let first: LocalEdge
@@ -42,7 +42,7 @@ const uses = (waypost: Waypost, edge: LocalEdge, timeout = 20_000) =>
 const isOpen = (waypost: Waypost) =>
   expect.poll(() => reportOf(waypost).mail?.state, { timeout: 20_000 }).toBe('open')
 
-/** Returns a list that has each message of the channel when it arrives. */
+/** Returns an array that collects the channel's messages as they arrive. */
 function messagesOf({ channel }: Pick<Waypost, 'channel'>): unknown[] {
   const messages: unknown[] = []
   channel('chat').on('message', (message) => void messages.push(message))
@@ -50,7 +50,7 @@ function messagesOf({ channel }: Pick<Waypost, 'channel'>): unknown[] {
 }
 
 describe('two edges', () => {
-  it('edges: the first one in the list that answers is used', async () => {
+  it('are tried in order, and the first that answers is used', async () => {
     const here = await openClient(both())
     await expect.poll(() => edgesOf(here)).toEqual(['healthy, in use', 'healthy'])
     const gone = `http://127.0.0.1:${await freePort()}`
@@ -65,7 +65,7 @@ describe('two edges', () => {
     await expect.poll(() => one.peers[0]?.id).toBe(other.id)
   })
 
-  it('edges: join() rejects without a working edge, and connect() rejects an invalid list', async () => {
+  it('make join() reject if neither works, and connect() rejects an invalid list', async () => {
     const gone = async () => `http://127.0.0.1:${await freePort()}`
     const edges = [await gone(), await gone()]
     const lost = await openClient(edges)
@@ -75,7 +75,7 @@ describe('two edges', () => {
     await expect(openClient([first.url, 'ftp://other'])).rejects.toThrow(TypeError)
   })
 
-  it('edges: rooms and links continue at the second edge, and return to the first', {
+  it('let rooms and links fail over to the second, and return to the first', {
     tags: ['slow'],
     timeout: 150_000,
   }, async () => {
@@ -111,7 +111,7 @@ describe('two edges', () => {
     expect(reportOf(alice).drops['pass-foreign']).toBe(undefined)
   })
 
-  it('mail: arrives once, even if it was sent through different edges', {
+  it('deliver mail once, even if it was sent through both', {
     tags: ['slow'],
     timeout: 150_000,
   }, async () => {
@@ -144,7 +144,7 @@ describe('two edges', () => {
 })
 
 describe('learned edges', () => {
-  it('learned edge: is used by a stored identity if its own edges do not answer, but not with relayOnly', {
+  it('are used by a persistent identity when its own edges do not answer, but not with relayOnly', {
     tags: ['slow'],
   }, async () => {
     const relays = JSON.stringify([{ url: first.url }, { url: second.url }])
@@ -153,8 +153,8 @@ describe('learned edges', () => {
     const alice = await openClient(first.url, as('alice'))
     await isOpen(alice)
     expect(reportOf(alice).edges).toBe(undefined)
-    // After it connects, a client with a stored identity asks the edge for other edges.
-    // `refreshInfo` resolves after the answer is stored.
+    // After it connects, a client with a persistent identity asks the edge for other edges. `refreshInfo` resolves after the answer is
+    // stored.
     await vi.waitFor(() => expect(asked).toHaveResolved(), 20_000)
     asked.mockRestore()
     await alice.close()

@@ -1,9 +1,10 @@
-// A room of twelve sends broadcasts, which have no acknowledgement. A frozen edge swallows some, and members must ask for them.
+// A room of twelve sends broadcasts, which are not acknowledged individually. A frozen edge swallows some, and members must request them
+// again.
 
 import { expect, it } from 'vitest'
 import { Crowd } from './crowd.ts'
 
-it('edges: a room of twelve loses no broadcast when its edge freezes', { tags: ['slow'] }, async () => {
+it('a room of twelve loses no broadcast when its edge freezes', { tags: ['slow'] }, async () => {
   const crowd = await Crowd.start(16)
   crowd.talk()
   process.kill(crowd.first.pid, 'SIGSTOP')

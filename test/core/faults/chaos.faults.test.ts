@@ -65,14 +65,14 @@ async function talk(from: Client, to: Client, going: () => boolean): Promise<voi
     } catch (error) {
       if (!(error instanceof WaypostError)) throw error
       from.failures.push(error)
-      n-- // The message may have arrived. Then the number arrives twice.
+      n-- // The message may still have arrived, in which case the number arrives twice.
       await sleep(200)
     }
     await sleep(50)
   }
 }
 
-it('chaos: acknowledged messages arrive once and in order, and all clients see each other again', {
+it('despite random failures, acknowledged messages arrive once and in order, and all clients see each other again', {
   timeout: 300_000,
 }, async () => {
   let going = true

@@ -38,7 +38,7 @@ async function answerTo(protocols: readonly string[]): Promise<string> {
 }
 
 describe('WebSocket', () => {
-  it('WebSocket: accepted and refused sockets of a room are not compressed', async () => {
+  it('is not compressed, whether the room accepts or refuses it', async () => {
     const join = {
       kind: 'join',
       version: WIRE_VERSION,

@@ -6,7 +6,7 @@ import { expect, it } from 'vitest'
 import { MIB } from '../../../protocol/core/base/units.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'
 
-it('flaky proxy: a connection that breaks delivers the beginning of the stream, without a gap', async () => {
+it('a connection that the proxy breaks delivers a prefix of the stream, without a gap', async () => {
   const accepted = Promise.withResolvers<Socket>()
   const server = createServer({ pauseOnConnect: true }, accepted.resolve)
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))

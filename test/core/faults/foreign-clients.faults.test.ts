@@ -1,5 +1,5 @@
-// Clients of other makers, over a real socket. The wire protocol is documented, so any WebSocket
-// client can be a member. Here: Node’s own, and an unmodified partysocket.
+// Third-party clients, over a real socket. The wire protocol is documented, so any WebSocket client can be a member. This file tests Node’s
+// own client and an unmodified partysocket.
 
 import { WebSocket as PartyWebSocket } from 'partysocket'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -35,7 +35,7 @@ describe('unmodified partysocket', () => {
       }) as unknown as SocketLike,
     )
 
-  it('partysocket: joins a room, exchanges messages, and leaves', async () => {
+  it('joins a room, exchanges messages, and leaves', async () => {
     const alice = await party('party')
     await alice.next('welcome')
     const bob = member(new WebSocket(roomUrl(edge.url, 'party'), await offerOf(newJoin())))
@@ -52,7 +52,7 @@ describe('unmodified partysocket', () => {
     expect(await bob.next('left')).toEqual({ kind: 'left', address: heard.address, reason: 'closed' })
   })
 
-  it('partysocket: rejoins by itself after the edge was killed and restarted', async () => {
+  it('rejoins by itself after the edge was killed and restarted', async () => {
     const alice = await party('killed')
     await alice.next('welcome')
     await edge.kill()

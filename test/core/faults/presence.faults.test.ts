@@ -53,7 +53,7 @@ describe('peer whose network goes silent', () => {
     return tookMs
   }
 
-  it('silent peer: is noticed within 45 s, or sooner with a lower PRESENCE_TIMEOUT_MS, and then leaves', {
+  it('is noticed within 45 s, or sooner with a lower PRESENCE_TIMEOUT_MS, and then leaves', {
     tags: ['slow'],
   }, async () => {
     const [byDefault, configured] = await Promise.all([measure(edges[0]), measure(edges[1])])
@@ -66,7 +66,7 @@ describe('peer whose network goes silent', () => {
 })
 
 describe('client whose network fails', () => {
-  it('failed network: the client returns as the same peer after a lost connection, and after a silence', {
+  it('returns as the same peer after a lost connection, and after a silent period', {
     tags: ['slow'],
   }, async () => {
     const proxy = await FlakyProxy.before(edges[0].port)
@@ -91,7 +91,7 @@ describe('client whose network fails', () => {
     await proxy.close()
   })
 
-  it('failed network: the client has its presence again when it returns to a room that it left', {
+  it('has its presence again when it returns to a room that had dropped it', {
     tags: ['slow'],
   }, async () => {
     const proxy = await FlakyProxy.before(edges[1].port)

@@ -1,6 +1,5 @@
-// A member that does not read, over a real socket to a real edge. It receives data only up to the
-// limit, and senders above it get an error. The other members do not wait. When it reads again, it
-// has missed only the refused messages.
+// A member that stops reading from its socket to a real edge. The edge queues data for it only up to a limit, and then gives senders an
+// error. The other members are not delayed. When the member reads again, it has missed only the refused messages.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -34,7 +33,7 @@ async function join(room: string): Promise<{ member: NodeMember; address: number
   return { member, address: (await member.next('welcome')).address }
 }
 
-it('slow member: delays no other member, and receives data only up to the limit', async () => {
+it('a slow member delays no other member, and receives data only up to the limit', async () => {
   const slow = await RawSocket.open(roomUrl(edge.url, 'slow'), await offerOf(newJoin()))
   sockets.push(slow)
   const relayed = () => slow.messages.flatMap((message) => framesOf(message).map(decode))

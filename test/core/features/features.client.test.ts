@@ -1,4 +1,4 @@
-// A feature connects to a client by its name only. The core has no list of features.
+// A feature attaches to a client by its name alone, because the core has no list of features.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { hostOf } from '../../../client/core/host/feature-registry.ts'
@@ -16,7 +16,7 @@ beforeAll(async () => {
 afterAll(() => edge.stop())
 
 describe('feature', () => {
-  it('feature: receives only messages with its name', async () => {
+  it('receives only messages with its name', async () => {
     const [alice, bob] = (await openRoom(edge.url, [{}, {}])).clients as [Waypost, Waypost]
     openEcho(bob)
     const [echo, other] = [hostOf(alice, 'echo'), hostOf(alice, 'other')]
@@ -31,13 +31,13 @@ describe('feature', () => {
     await expect.poll(() => received).toEqual(['echo true 2,3'])
   })
 
-  it('feature: cannot sign a request for a pass', async () => {
+  it('cannot sign a request for a pass', async () => {
     const { self } = hostOf(await openClient(edge.url), 'echo')
     await expect(self.key.sign(CONTEXTS.pass, Uint8Array.of(1))).rejects.toThrow(RangeError)
     expect(self).not.toHaveProperty('sessionSecret')
   })
 
-  it('feature: has one host for each client, which ends when the client closes', async () => {
+  it('has one host for each client, which ends when the client closes', async () => {
     const waypost = await openClient(edge.url)
     const { signal } = hostOf(waypost, 'echo')
     expect(hostOf(waypost, 'echo').signal).toBe(signal)

@@ -10,7 +10,7 @@ it('a flooded edge serves honest clients, and refuses the flood', { tags: ['slow
   const { before, during, after, hostile } = await flood(terms)
   for (const { asked, answeredShare, closed } of [before, during, after]) {
     expect(asked).toBeGreaterThan(0)
-    // The share answered within five seconds, on any machine.
+    // The fraction of requests that must be answered within five seconds, even on a slow machine.
     expect(answeredShare).toBeGreaterThan(0.9)
     expect(closed).toBe(0)
   }

@@ -105,7 +105,7 @@ function everythingKept(page: Page): Promise<string[]> {
 const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex')
 
 describe('identity', () => {
-  it('identity: is the same after a reload, also for other peers', async () => {
+  it('is the same after a reload, also for other peers', async () => {
     const [alice, bob] = await Promise.all([browser.page(), browser.page()])
     const id = await connects(alice, 'alice')
     expect(id).toMatch(/^b[a-z2-7]{55}$/)
@@ -123,7 +123,7 @@ describe('identity', () => {
     expect(await identitiesOf(alice, 'list')).toEqual([{ name: 'alice', id, locked: false }])
   })
 
-  it('identity: opens after each of several reloads, though the page never closes it', async () => {
+  it('opens after each of several reloads, though the page never closes it', async () => {
     const page = await browser.page()
     const id = await connects(page, 'alice')
     for (let i = 0; i < 4; i++) {
@@ -132,7 +132,7 @@ describe('identity', () => {
     }
   })
 
-  it('identity: is new for each tab that does not name one', async () => {
+  it('is new for each tab that does not name one', async () => {
     const one = await browser.page()
     const two = await browser.tabBeside(one)
     const idOf = (page: Page) => page.evaluate(async (url) => (await sdk.connect(url)).id, edge.url)
@@ -142,7 +142,7 @@ describe('identity', () => {
 })
 
 describe('two tabs', () => {
-  it('identity: two tabs share it, even if both create it at once', async () => {
+  it('share an identity, even if both create it at once', async () => {
     const one = await browser.page()
     const two = await browser.tabBeside(one)
     const [id, other] = await Promise.all([connects(one, 'alice'), connects(two, 'alice')])
@@ -150,7 +150,7 @@ describe('two tabs', () => {
     expect(other).toBe(id)
   })
 
-  it('identity: is deleted for both tabs when one of them forgets it', async () => {
+  it('both lose an identity when one of them forgets it', async () => {
     const one = await browser.page()
     const two = await browser.tabBeside(one)
     const id = await connects(one, 'alice')
@@ -162,7 +162,7 @@ describe('two tabs', () => {
 })
 
 describe('backup', () => {
-  it('backup: brings an identity to another browser', async () => {
+  it('brings an identity to another browser', async () => {
     const [here, there] = await Promise.all([browser.page(), browser.page()])
     const id = await connects(here, 'alice')
     const backup = await identitiesOf(here, 'export', 'alice', 'correct horse')
@@ -178,7 +178,7 @@ describe('IndexedDB', () => {
   const ROOT = Uint8Array.from({ length: 32 }, (_, i) => i * 7 + 1)
 
   it.each([undefined, 'correct horse'])(
-    'IndexedDB: has a key that cannot be exported, and no seed (lock: %s)',
+    'has a key that cannot be exported, and no seed (lock: %s)',
     async (lock) => {
       const subtle = crypto.subtle as unknown as Subtle
       const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
@@ -204,7 +204,7 @@ describe('IndexedDB', () => {
     },
   )
 
-  it('locked identity: opens only with its passphrase', async () => {
+  it('opens a locked identity only with its passphrase', async () => {
     const page = await browser.page()
     const id = await connects(page, { name: 'alice', passphrase: 'correct horse' })
     await reloads(page)
@@ -213,7 +213,7 @@ describe('IndexedDB', () => {
     expect(await connects(page, { name: 'alice', passphrase: 'correct horse' })).toBe(id)
   })
 
-  it('identity: is reported as damaged if its record was changed', async () => {
+  it('reports an identity as damaged if its record was changed', async () => {
     const page = await browser.page()
     await connects(page, 'alice')
     await reloads(page)

@@ -13,7 +13,7 @@ import { as, create, directory, here, kill, program, url } from './identity-dire
 const SLOWLY = { timeout: 120_000 }
 
 describe('identity', () => {
-  it('identity: is created at first use, and stays the same', async () => {
+  it('is created at first use, and stays the same', async () => {
     const first = await openClient(url, as('alice'))
     const { id } = first
     await first.close()
@@ -23,7 +23,7 @@ describe('identity', () => {
     expect(isPeerId(id)).toBe(true)
   })
 
-  it('identities: are separate for each name, and unnamed clients have ids of their own', async () => {
+  it('is separate for each name, and clients without a name have ids of their own', async () => {
     const names = ['alice', 'Alice', 'al.ice', 'al:ice~@', 'alice-2', 'alice-2-3']
     const made: PersistentIdentity[] = []
     for (const name of names) made.push(await create(name))
@@ -35,7 +35,7 @@ describe('identity', () => {
     expect((await openClient(url, as('alice-2'))).id).toBe(made[4]?.id)
   })
 
-  it('identity: only this user can read its folder and files', async () => {
+  it('has a folder and files that only this user can read', async () => {
     const home = join(directory, 'made', 'here')
     chmodSync(directory, 0o755)
     const { storage, release } = await openPersistentIdentity({ name: 'alice', directory: home })
@@ -46,13 +46,13 @@ describe('identity', () => {
     expect(readdirSync(home)).toEqual(['alice.sqlite'])
   })
 
-  it('identity: cannot be exported or forgotten before it exists', async () => {
+  it('cannot be exported or forgotten before it exists', async () => {
     expect(await codeOf(here().forget('bob'))).toBe('identity-unknown')
     expect(await codeOf(here().export('bob', 'p'))).toBe('identity-unknown')
     expect(await identitiesIn(join(directory, 'nowhere')).list()).toEqual([])
   })
 
-  it('identity: forget() deletes it with all its stored data', async () => {
+  it('is deleted with all its stored data by forget()', async () => {
     const { id } = await create('alice')
     const opened = await openPersistentIdentity({ name: 'alice', directory })
     await opened.storage.commit(new Map([['ticket', Uint8Array.of(1)]]))
@@ -66,12 +66,12 @@ describe('identity', () => {
     await next.release()
   })
 
-  it('identity: is created once, even if two clients request it at the same time', async () => {
+  it('is created once, even if two clients request it at the same time', async () => {
     const [bob, again] = await Promise.all([openClient(url, as('bob')), openClient(url, as('bob'))])
     expect(bob.id).toBe(again.id)
   })
 
-  it('identity: fails with the cause if its folder cannot be written', async () => {
+  it('fails with the cause if its folder cannot be written', async () => {
     writeFileSync(join(directory, 'a-file'), '')
     const inFile = { name: 'alice', directory: join(directory, 'a-file', 'under') }
     const error = await openPersistentIdentity(inFile).catch((problem: unknown) => problem)
@@ -80,7 +80,7 @@ describe('identity', () => {
     expect(await codeOf(openClient(url, as('bob')))).toBe('storage-failed')
   })
 
-  it('identity: does not open under another name', async () => {
+  it('does not open under another name', async () => {
     await create('alice')
     copyFileSync(join(directory, 'alice.sqlite'), join(directory, 'bob.sqlite'))
     expect(await codeOf(openClient(url, as('bob')))).toBe('identity-damaged')
@@ -88,7 +88,7 @@ describe('identity', () => {
 })
 
 describe('several processes', () => {
-  it('identity: several processes can use it', { tags: ['slow'] }, async () => {
+  it('can use the same identity', { tags: ['slow'] }, async () => {
     const source = `const { id } = await connect(url, { identity: 'alice', directory })
       say(id)
       setInterval(() => {}, 1_000)`
@@ -98,7 +98,7 @@ describe('several processes', () => {
     expect(all.map(({ says }) => says()[0])).toEqual([id, id, id])
   })
 
-  it('process: releases its locks when it is killed', async () => {
+  it('release their locks when they are killed', async () => {
     const { child, says } =
       program(`const { openPersistentIdentity } = await import('./client/core/identity/identity-manager.ts')
       const { storage } = await openPersistentIdentity({ name: 'alice', directory })
@@ -120,7 +120,7 @@ describe('several processes', () => {
 })
 
 describe('passphrase', () => {
-  it('passphrase: locks and opens an identity', { tags: ['slow'] }, async () => {
+  it('locks and opens an identity', { tags: ['slow'] }, async () => {
     const { id } = await create('alice', 'correct horse')
     expect(await here().list()).toEqual([{ name: 'alice', id, locked: true }])
     expect(await codeOf(openClient(url, as('alice')))).toBe('identity-locked')
@@ -128,7 +128,7 @@ describe('passphrase', () => {
     expect((await openClient(url, as('alice', 'correct horse'))).id).toBe(id)
   })
 
-  it('passphrase: locks a new identity, and is refused for an identity without a lock', async () => {
+  it('locks a new identity, and is refused for an identity without a lock', async () => {
     const waypost = await openClient(url, as('alice', 'correct horse'))
     await waypost.close()
     expect(await codeOf(openClient(url, as('alice')))).toBe('identity-locked')
@@ -138,7 +138,7 @@ describe('passphrase', () => {
 })
 
 describe('backup', () => {
-  it('backup: brings an identity to another folder, with another name and lock', {
+  it('brings an identity to another folder, with another name and lock', {
     tags: ['slow'],
   }, async () => {
     const there = identitiesIn(join(directory, 'elsewhere'))
@@ -151,7 +151,7 @@ describe('backup', () => {
     expect((await openClient(url, bob)).id).toBe(id)
   })
 
-  it('backup: needs the passphrase of a locked identity', { tags: ['slow'] }, async () => {
+  it('needs the passphrase of a locked identity', { tags: ['slow'] }, async () => {
     const { id } = await create('alice', 'of alice')
     expect(await codeOf(here().export('alice', 'of the backup'))).toBe('identity-locked')
     expect(await codeOf(here().export('alice', 'p', { unlock: 'of the backup' }))).toBe('wrong-passphrase')
@@ -159,12 +159,12 @@ describe('backup', () => {
     expect(await here().import('bob', backup, 'of the backup')).toBe(id)
   })
 
-  it('backup: can be exported while the identity is in use', async () => {
+  it('can be exported while the identity is in use', async () => {
     const { id } = await openClient(url, as('alice'))
     expect(await here().import('copy', await here().export('alice', 'p'), 'p')).toBe(id)
   })
 
-  it('backup: a failed import gives the reason and changes nothing', async () => {
+  it('gives the reason and changes nothing if the import fails', async () => {
     const { id } = await create('alice')
     const backup = await here().export('alice', 'p')
     expect(await codeOf(here().import('alice', backup, 'p'))).toBe('identity-taken')
@@ -174,7 +174,7 @@ describe('backup', () => {
     expect(await here().list()).toEqual([{ name: 'alice', id, locked: false }])
   })
 
-  it('backup: restores an identity, without the data that its device stored', async () => {
+  it('restores an identity, without the data that its device stored', async () => {
     const opened = await openPersistentIdentity({ name: 'alice', directory })
     await opened.storage.commit(new Map([['ticket', Uint8Array.of(1)]]))
     await opened.release()

@@ -1,5 +1,5 @@
-// Checks each storage of an identity. The same checks run with memory, SQLite and, in a page of a
-// real browser, IndexedDB. So they do not use a test runner. A failed check throws.
+// Checks for every implementation of an identity's storage. The same checks run against memory, SQLite and, in a real browser, IndexedDB, so
+// they cannot use a test runner. A failed check throws.
 
 import type { Entry, Storage } from '../../../client/core/identity/storage.ts'
 

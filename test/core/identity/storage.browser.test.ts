@@ -80,7 +80,7 @@ describe('storage in IndexedDB', () => {
     }, name)
   })
 
-  it('storage in IndexedDB: outlives a reload, and hides keys and values', async () => {
+  it('outlives a reload, and hides keys and values', async () => {
     const tab = await page()
     await opens(tab)
     expect(await commits(tab, { 'outbox/carol': 1, 'inbox/7': 2 })).toBe('done')
@@ -105,11 +105,11 @@ describe('storage in IndexedDB', () => {
     for (const word of ['carol', 'outbox', 'inbox', value]) expect(stored).not.toContain(word)
   })
 
-  it('full disk: a failed commit changes nothing, and commits work again when there is space', async () => {
+  it('changes nothing if a commit fails on a full disk, and works again when there is space', async () => {
     const tab = await page()
     const session = await tab.context().newCDPSession(tab)
     const origin = new URL(browser.url).origin
-    // Chromium caches the free space for a while. So this comes before the first write.
+    // Chromium caches the free space for a while, so the quota must be set before the first write.
     await session.send('Storage.overrideQuotaForOrigin', { origin, quotaSize: 500_000 })
     await opens(tab)
     expect(await commits(tab, { a: 1, b: 2 })).toBe('done')
@@ -122,7 +122,7 @@ describe('storage in IndexedDB', () => {
     expect(await lists(tab)).toEqual([...Object.keys(many), 'a', 'b'].sort())
   })
 
-  it('cleared site data: the storage does not prevent it, and then fails until it is opened again', async () => {
+  it('does not prevent clearing the site’s data, and then fails until it is opened again', async () => {
     const tab = await page()
     await opens(tab)
     await commits(tab, { a: 1 })
@@ -140,7 +140,7 @@ describe('storage in IndexedDB', () => {
     expect(await commits(tab, { b: 1 })).toBe('done')
   })
 
-  it('killed tab: each acknowledged commit is kept, and the next one completely or not at all', async () => {
+  it('keeps each acknowledged commit when its tab is killed, and the next one completely or not at all', async () => {
     let beside = await page()
     let said = 0
     for (let round = 0; round < 4; round++) {

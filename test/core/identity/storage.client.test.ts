@@ -32,7 +32,7 @@ describe('storage in SQLite', () => {
 
   it.each(Object.entries({ ...STORAGE_CHECKS, ...KEPT_CHECKS }))('%s', (_, check) => check(host))
 
-  it('storage in SQLite: hides keys and values in its files', async () => {
+  it('hides keys and values in its files', async () => {
     const { storage, release } = await open()
     await storage.commit(new Map([['outbox/carol', new TextEncoder().encode('a message to carol')]]))
     const files = readdirSync(directory).map((file) => readFileSync(`${directory}/${file}`, 'latin1'))
@@ -41,7 +41,7 @@ describe('storage in SQLite', () => {
     await release()
   })
 
-  it('storage in SQLite: ignores entries that were changed or moved, and accepts new values for them', async () => {
+  it('ignores entries that were changed or moved, and accepts new values for them', async () => {
     const first = await open()
     await first.storage.commit(
       changesOf({ a: bytesOf(1, 9), b: bytesOf(2, 9), c: bytesOf(3, 9), d: bytesOf(4, 9) }),
@@ -62,7 +62,7 @@ describe('storage in SQLite', () => {
     await release()
   })
 
-  it('storage in SQLite: a failed commit changes nothing, and the next one works', async () => {
+  it('changes nothing if a commit fails, and the next commit works', async () => {
     const { storage, release } = await open()
     await storage.commit(changesOf({ a: bytesOf(1, 9) }))
     changeFile(
@@ -76,7 +76,7 @@ describe('storage in SQLite', () => {
     await release()
   })
 
-  it('storage in SQLite: reports a damaged identity if the file is not a database', async () => {
+  it('reports a damaged identity if the file is not a database', async () => {
     await create('alice')
     writeFileSync(path(), 'something else '.repeat(1_000))
     expect(await codeOf(open())).toBe('identity-damaged')
@@ -86,7 +86,7 @@ describe('storage in SQLite', () => {
   })
 })
 
-it('storage below a folder: shows only its own keys, without the folder', async () => {
+it('a storage below a folder shows only its own keys, without the folder', async () => {
   const { storage } = await newIdentity(await openSuite())
   const part = storageBelow(storage, 'dht/default/')
   await part.commit(changesOf({ 'log/1': bytesOf(1, 1), 'log/2': bytesOf(2, 1), 'log/3': bytesOf(3, 1) }))

@@ -24,7 +24,7 @@ describe('process that is killed while it commits', () => {
       say(number)
     }`
 
-  /** Checks that all entries are of one commit, and returns its number. */
+  /** Checks that all entries come from the same commit, and returns its number. */
   async function check(): Promise<number> {
     const { storage, release } = await openPersistentIdentity({ name: 'alice', directory })
     const found = new Map(await storage.list(''))
@@ -42,7 +42,7 @@ describe('process that is killed while it commits', () => {
     return number
   }
 
-  it('killed process: each acknowledged commit is kept, and the next one completely or not at all', {
+  it('keeps each acknowledged commit, and the next one completely or not at all', {
     tags: ['slow'],
     timeout: 600_000,
   }, async () => {

@@ -25,7 +25,7 @@ afterAll(async () => {
 })
 
 describe('page', () => {
-  it('sleeping laptop: is shown as reconnecting, and gets its messages when it wakes', {
+  it('shows as reconnecting while its laptop sleeps, and gets its messages when it wakes', {
     tags: ['slow'],
   }, async () => {
     const laptop = await TestBrowser.launch({ webrtcBlocked: true, ownProcess: true })
@@ -51,13 +51,13 @@ describe('page', () => {
   it.each([
     ['is closed', ({ page }: PageClient) => page.close()],
     ['navigates away', ({ page }: PageClient) => page.goto('about:blank')],
-  ])('page: leaves its room at once when it %s', async (_, end) => {
+  ])('leaves its room at once when it %s', async (_, end) => {
     const [alice, bob] = await openPair(browser, edge.url)
     await end(bob)
     await expect.poll(() => alice.events()).toEqual([`join ${bob.id}`, `leave ${bob.id}`])
   })
 
-  it('hidden page: stays in its room, though its timers do not run', { tags: ['slow'] }, async () => {
+  it('stays in its room while it is hidden, although its timers do not run', { tags: ['slow'] }, async () => {
     const [alice, bob] = await openPair(browser, edge.url)
     await bob.page.evaluate(() => {
       // The strictest limits that a browser puts on a tab that stays hidden.
@@ -75,7 +75,7 @@ describe('page', () => {
     expect(await bob.sends('still here', { to: alice })).toBe('relay')
   })
 
-  it('page: gets a clean close at once for a socket that it closes', async () => {
+  it('gets a clean close at once for a socket that it closes', async () => {
     const page = await browser.page()
     const join = {
       kind: 'join',

@@ -26,14 +26,14 @@ afterAll(async () => {
   await Promise.all([browser?.close(), edge?.stop(), chat?.close()])
 })
 
-it('page: loads at most 53 kB in 4 files until its first message arrives', async () => {
+it('a page loads at most 53 kB in 4 files before its first message arrives', async () => {
   for (const { files, gzippedBytes } of await chat.firstMessage(browser, edge.url)) {
     expect(files).toBeLessThanOrEqual(FILES_MAX)
     expect(gzippedBytes).toBeLessThanOrEqual(GZIPPED_BYTES_MAX)
   }
 })
 
-it('page: loads cryptography in JavaScript only on demand', async () => {
+it('a page loads the JavaScript implementation of cryptography only on demand', async () => {
   const files = await bundlePageClient()
   const early = files.filter(({ name }) => ['waypost', 'later', 'identity-manager', 'mail'].includes(name))
   expect(early).toHaveLength(4)

@@ -17,7 +17,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-it('reloaded page: has the same id and pass, and reaches its peers again', { tags: ['slow'] }, async () => {
+it('a reloaded page has the same id and pass, and reaches its peers again', { tags: ['slow'] }, async () => {
   const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
   await alice.joins(edge.url, 'return', { identity: 'alice' })
   await bob.joins(edge.url, 'return')
@@ -42,7 +42,7 @@ it('reloaded page: has the same id and pass, and reaches its peers again', { tag
   await areLinked(alice, bob, 'direct')
 })
 
-it('report: names the implementation of each algorithm', async () => {
+it('the status report names the implementation of each algorithm', async () => {
   const alice = await PageClient.open(browser)
   await alice.joins(edge.url, 'report')
   const { crypto } = await alice.report()

@@ -26,10 +26,10 @@ function answersOf(notDirect: 'relay-only' | undefined): unknown[] {
   return answers
 }
 
-it('profile: a client refuses a hopeless offer without making a connection', () => {
+it('a client refuses a hopeless offer without creating a connection', () => {
   expect(answersOf(undefined)).toEqual([{ site: 'ours', skip: 'udp-blocked' }])
 })
 
-it('profile: a client with relayOnly declines the offer, and says nothing about its network', () => {
+it('a client with relayOnly declines the offer, and reveals nothing about its network', () => {
   expect(answersOf('relay-only')).toEqual([{ kind: 'decline', connection: 1, reason: 'relay-only' }])
 })

@@ -39,7 +39,7 @@ function hosted(afterMs: number) {
 }
 
 describe('machine runner', () => {
-  it('machine runner: sets no new timer for each input that delays the wake, and still wakes in time', () => {
+  it('does not set a new timer for each input that postpones the wake-up, and still wakes on time', () => {
     const { clock, machine, host, passes } = hosted(500)
     for (let i = 0; i < 1_000; i++) {
       host.dispatch({ kind: 'heard' })
@@ -54,7 +54,7 @@ describe('machine runner', () => {
     expect(clock.alarms.size).toBe(0)
   })
 
-  it('machine runner: has no timer after stop(), or if its machine is idle', () => {
+  it('has no timer after stop(), or if its machine is idle', () => {
     const { clock, machine, host } = hosted(500)
     host.dispatch({ kind: 'heard' })
     expect(clock.alarms.size).toBe(1)

@@ -8,14 +8,14 @@ import {
 } from '../../../protocol/core/session/key-exchange/limits.ts'
 
 describe('handshake limit', () => {
-  it('handshake limit: one peer cannot use up the answers for others', () => {
+  it('does not let one peer use up the answers for others', () => {
     const limit = new HandshakeLimit(() => 1_000)
     const answered = Array.from({ length: 1_000 }, () => limit.admits('mallory')).filter(Boolean)
     expect(answered.length).toBe(HANDSHAKES_OF_PEER_BURST)
     expect(limit.admits('alice')).toBe(true)
   })
 
-  it('handshake limit: also applies to all peers together', () => {
+  it('also applies to all peers together', () => {
     let nowMs = 1_000
     const limit = new HandshakeLimit(() => nowMs)
     const peers = Array.from({ length: 2_000 }, (_, i) => `peer ${i}`)

@@ -1,5 +1,5 @@
-// Two links with real cryptography, and a carrier between them that the test controls. The carrier
-// sees each message and decides what arrives instead. Time moves only when the test moves it.
+// Two links with real cryptography, and a relay between them that the test controls. The relay sees each message and decides what arrives
+// instead. Time moves only when the test moves it.
 
 import { expect } from 'vitest'
 // Imported before a test stops the clock.
@@ -233,7 +233,7 @@ export class Two {
     this.clock.ms = untilMs
   }
 
-  /** Completes a handshake in an honest room. a dials. */
+  /** Completes a handshake in an honest room, with party `a` as the initiator. */
   async meet(): Promise<void> {
     this.room()
     this.a.link.want()

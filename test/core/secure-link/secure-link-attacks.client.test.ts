@@ -1,6 +1,5 @@
-// Attacks on a link by the room or by others on its path, with real cryptography. Rooms lie, and
-// repeat, reorder or reflect messages. Attackers sit in a direct connection, or use a false
-// identity.
+// Attacks on a link by the room or by others on its path, with real cryptography. Rooms lie, and repeat, reorder or reflect messages.
+// Attackers intercept a direct connection, or use a false identity.
 
 import { afterEach, describe, expect, it } from 'vitest'
 import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
@@ -46,7 +45,7 @@ describe('room that lies', () => {
     ["to one about the other's address", HONEST, { ...HONEST, addresses: [12, 22] as const }],
     ['to one about a life', HONEST, { ...HONEST, lives: [9, 2] as const }],
     ['to both about lives', { ...HONEST, lives: [1, 9] as const }, { ...HONEST, lives: [9, 2] as const }],
-  ])('lie %s: prevents the handshake until the room is honest', async (_, toA, toB) => {
+  ])('prevents the handshake with a lie %s, until it becomes honest', async (_, toA, toB) => {
     two = await Two.of(suite)
     two.room(toA, toB)
     two.a.link.want()
@@ -61,7 +60,7 @@ describe('room that lies', () => {
 })
 
 describe('attacker in a direct connection', () => {
-  it('attacker in between: is detected, its connection is given up, and the relay continues', async () => {
+  it('is detected, so the connection is closed and the relay takes over', async () => {
     await met()
     two.connects(true)
     await two.after(10_000)
@@ -75,7 +74,7 @@ describe('attacker in a direct connection', () => {
     expect(await two.talk('webrtc')).toBe(true)
   })
 
-  it('attacker in between: swapping two ordered records ends only that connection', async () => {
+  it('ends only that connection by swapping two ordered records', async () => {
     await connected()
     const kept: Carried[] = []
     two.carrier = (carried) => {
@@ -94,7 +93,7 @@ describe('attacker in a direct connection', () => {
     expect(await two.talk()).toBe(true)
   })
 
-  it('new session: late records of the old session do not end the connection', async () => {
+  it('cannot end the connection with late records from the previous session', async () => {
     await connected()
     const kept: Carried[] = []
     two.carrier = (carried) => {
@@ -120,7 +119,7 @@ describe('attacker in a direct connection', () => {
     expect(two.b.givenUp).toBe(1)
   })
 
-  it('unordered records: can be lost, swapped and repeated without harm', async () => {
+  it('does no harm by dropping, swapping and repeating unordered records', async () => {
     await connected()
     two.carrier = (carried) => (carried.path === 'webrtc' ? [] : [carried])
     for (const text of ['~1', '~2', '~3', '~4']) {
@@ -139,7 +138,7 @@ describe('room that repeats', () => {
   it.each([
     ['a handshake', met],
     ['a second handshake', reloaded],
-  ])('repeating %s and its records: delivers nothing twice, and the link stays up', async (_, begin) => {
+  ])('causes no duplicate and no outage by repeating %s and its records', async (_, begin) => {
     await begin()
     const { length } = two.carried
     const heard = two.b.heard.length + two.a.heard.length
@@ -159,7 +158,7 @@ describe('room that repeats', () => {
     expect(two.of('m3').length).toBeLessThanOrEqual(1 + 12)
   })
 
-  it('room that sends each message twice: the link still opens', async () => {
+  it('does not keep the link from opening by sending each message twice', async () => {
     two = await Two.of(suite)
     two.carrier = (carried) => [carried, carried]
     await two.meet()
@@ -177,7 +176,7 @@ describe('room that repeats', () => {
     expect(two.of('m1').length).toBe(2)
   })
 
-  it('room that reflects each message: the link still opens', async () => {
+  it('does not keep the link from opening by reflecting each message', async () => {
     two = await Two.of(suite)
     two.carrier = (carried) => [{ ...carried, to: carried.from }, carried, { ...carried, to: carried.from }]
     await two.meet()
@@ -186,7 +185,7 @@ describe('room that repeats', () => {
     expectUndisturbed(two.a, two.b)
   })
 
-  it('room that reorders messages: each arrives once', async () => {
+  it('causes no loss and no duplicate by reordering messages', async () => {
     await met()
     const kept: Carried[] = []
     two.carrier = (carried) => {
@@ -223,7 +222,7 @@ function changedAt(at: number): Uint8Array {
 }
 
 describe('hello in the join', () => {
-  it('hello: is answered at once, and no other first message is sent', async () => {
+  it('is answered at once, and no other first message is sent', async () => {
     two = await Two.of(suite)
     await greeted()
     expect(two.carried.slice(0, 3).map(({ kind }) => kind)).toEqual(['m2', 'm3', 'record'])
@@ -240,7 +239,7 @@ describe('hello in the join', () => {
     ['is an older one', [old.m1]],
     ['is cut', [hello.m1.subarray(1)]],
     ['comes with another', [hello.m1, old.m1]],
-  ])('hello in the join: only delays the handshake by a second if it %s', async (_, heard) => {
+  ])('only delays the handshake by a second if it %s', async (_, heard) => {
     two = await Two.of(suite)
     await greeted(heard)
     expect([two.a.up.size, two.b.up.size]).toEqual([0, 0])
@@ -249,7 +248,7 @@ describe('hello in the join', () => {
     expect(await two.talk()).toBe(true)
   })
 
-  it('hello: has no effect when the room repeats it later', async () => {
+  it('has no effect when the room repeats it later', async () => {
     two = await Two.of(suite)
     await greeted()
     for (const pauseMs of [0, 5_000, 60_000]) {
@@ -261,7 +260,7 @@ describe('hello in the join', () => {
     expectUndisturbed(two.a, two.b)
   })
 
-  it('hello: does not reveal our identity to another peer', async () => {
+  it('does not reveal our identity to another peer', async () => {
     two = await Two.of(suite)
     two.reloads(two.b, await identityOf(suite, 3))
     await greeted()
@@ -271,7 +270,7 @@ describe('hello in the join', () => {
 })
 
 describe('impostor', () => {
-  it('impostor: cannot answer in place of a peer, or keep that peer from answering', async () => {
+  it('cannot answer in place of a peer, or keep that peer from answering', async () => {
     two = await Two.of(suite)
     const thief = { id: two.b.identity.id, key: (await identityOf(suite, 3)).key }
     two.reloads(two.b, thief)
@@ -285,7 +284,7 @@ describe('impostor', () => {
     expect(await two.talk()).toBe(true)
   })
 
-  it('impostor: cannot dial in place of a peer', async () => {
+  it('cannot dial in place of a peer', async () => {
     two = await Two.of(suite)
     two.reloads(two.a, await identityOf(suite, 3))
     await two.meet()

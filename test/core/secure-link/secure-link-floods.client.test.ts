@@ -1,4 +1,4 @@
-// Floods of a link by its carrier, and messages with one flipped bit, with real cryptography.
+// Floods of a link by its relay, and messages with one flipped bit, with real cryptography.
 
 import { afterEach, describe, expect, it } from 'vitest'
 import { Initiator } from '../../../protocol/core/session/handshake/initiator.ts'
@@ -29,7 +29,7 @@ async function met(): Promise<Two> {
 }
 
 describe('flood', () => {
-  it('flood of first messages: gets only the admitted number of answers, and the link stays up', async () => {
+  it('of first messages gets only the allowed number of answers, and the link stays up', async () => {
     await met()
     let left = 5
     two.b.admits = () => left-- > 0
@@ -57,7 +57,7 @@ describe('flood', () => {
   it.each([
     ['many', 10, HELD_RECORDS_MAX],
     ['large', 60_000, Math.floor(HELD_RECORDS_BYTES_MAX / 60_000)],
-  ])('link: buffers a limited number of %s records before it has keys', async (_, bytes, most) => {
+  ])('of %s records is buffered only up to a limit before the link has keys', async (_, bytes, most) => {
     two = await Two.of(suite)
     const junk = new Uint8Array(bytes)
     two.carrier = (carried) =>
@@ -71,7 +71,7 @@ describe('flood', () => {
     expect(await two.talk()).toBe(true)
   })
 
-  it('flood of records: is dropped if no handshake is running', async () => {
+  it('of records is dropped if no handshake is running', async () => {
     two = await Two.of(suite)
     two.room()
     const like = { from: two.a, to: two.b, path: 'relay', channel: 'control', kind: 'record' } as const
@@ -116,13 +116,13 @@ describe('flipped bit', () => {
     expect(drops).toBeGreaterThan(20)
     two.arrives(right)
     await two.settles()
-    // The copies do not make the real message a repetition. A copy that looked like a record waited
-    // for keys, and may be dropped now.
+    // The damaged copies must not make the real message look like a duplicate. A copy that looked like a record was waiting for keys, and
+    // may be dropped now.
     expect(two.a.drops.length + two.b.drops.length - drops).toBeLessThanOrEqual(1)
   }
 
   it.each(['m1', 'm2', 'm3', 'record'] as const)(
-    'flipped bit in %s: only the real one is accepted',
+    'in %s is rejected, and the real message is accepted',
     async (kind) => {
       two = await Two.of(suite)
       two.room()
@@ -137,7 +137,7 @@ describe('flipped bit', () => {
     },
   )
 
-  it.each(['join', 'accept'] as const)('flipped bit in %s: only the real one is accepted', async (kind) => {
+  it.each(['join', 'accept'] as const)('in %s is rejected, and the real record is accepted', async (kind) => {
     await met()
     two.connects()
     await spoils(kind)

@@ -30,14 +30,14 @@ async function connected(): Promise<{ alice: End; bob: End }> {
 }
 
 describe('encryption of a link', () => {
-  it('secure link: delivers messages in both directions', async () => {
+  it('delivers messages in both directions', async () => {
     const { alice, bob } = await connected()
     alice.link.transmit('relay', 'control', [frame('hello')])
     bob.link.transmit('relay', 'control', [frame('yes')])
     await expect.poll(() => [alice.frames, bob.frames]).toEqual([['yes'], ['hello']])
   })
 
-  it('secure link: limits the records that wait for decryption, and continues after a flood', async () => {
+  it('limits the records that wait for decryption, and continues after a flood', async () => {
     const { alice, bob } = await connected()
     const rubbish = new Uint8Array(24)
     const fit = Math.floor(OPENING_BYTES_MAX / (rubbish.length + OPENING_OVERHEAD_BYTES))
@@ -50,7 +50,7 @@ describe('encryption of a link', () => {
     await expect.poll(() => bob.frames).toEqual(['after all'])
   })
 
-  it('old keys: are erased in time, even if no more records arrive', async () => {
+  it('erases old keys on time, even if no more records arrive', async () => {
     vi.useFakeTimers({ toFake: ['performance', 'setTimeout', 'clearTimeout'], shouldAdvanceTime: true })
     const { alice, bob } = await connected()
     alice.link.transmit('relay', 'control', [frame('one')])
@@ -66,7 +66,7 @@ describe('encryption of a link', () => {
     await expect.poll(() => erased.mock.calls.length).toBe(1)
   })
 
-  it('secure link: does not open if the room names another peer', async () => {
+  it('does not open if the room names the wrong peer', async () => {
     const [alice] = await securePair()
     const [, stranger] = await securePair()
     open.push(alice, stranger)

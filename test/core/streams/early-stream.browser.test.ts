@@ -21,7 +21,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-it('early stream: arrives completely', async () => {
+it('a stream that opens while the receiver is still loading the code for streams arrives completely', async () => {
   const [receiver, sender] = await Promise.all([browser.page(), browser.page()])
   const where = [edge.url, newRoom()] as const
   await receiver.evaluate(async ([url, name]) => {

@@ -91,7 +91,7 @@ function cut(peer: PageClient, isCut: boolean): Promise<void> {
   }, isCut)
 }
 
-it('long stream: 21 MB arrive intact while the direct path breaks five times and the edge restarts', async () => {
+it('a stream of 21 MB arrives intact while the direct path breaks five times and the edge restarts', async () => {
   const [alice, bob] = await openPair(browser, edge.url)
   await areLinked(alice, bob, 'direct')
   await listen(bob)

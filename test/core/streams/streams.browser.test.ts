@@ -81,7 +81,7 @@ describe.each(WAYS)('stream over the $via path', ({ via }) => {
       [bob.id, texts] as const,
     )
 
-  it('stream: is as slow as its reader, and delays no other stream', async () => {
+  it('is as slow as its reader, and delays no other stream', async () => {
     await openStream(alice, bob)
     const writing = alice.page.evaluate(async () => {
       globalThis.written = 0
@@ -103,7 +103,7 @@ describe.each(WAYS)('stream over the $via path', ({ via }) => {
     await writing
   })
 
-  it('stream: can be reset from both sides', async () => {
+  it('can be reset from both sides', async () => {
     for (const [first, second] of [
       [alice, bob],
       [bob, alice],
@@ -127,7 +127,7 @@ describe.each(WAYS)('stream over the $via path', ({ via }) => {
     }
   })
 
-  it('stream: can be closed in one direction, from both sides', async () => {
+  it('can be closed in one direction, from both sides', async () => {
     for (const [first, second] of [
       [alice, bob],
       [bob, alice],
@@ -144,7 +144,7 @@ describe.each(WAYS)('stream over the $via path', ({ via }) => {
     }
   })
 
-  it('streams: a thousand work at once', { tags: ['slow'] }, async () => {
+  it('works alongside a thousand others', { tags: ['slow'] }, async () => {
     const before = (await alice.report()).links[0]?.streams // Earlier tests left some open in one direction.
     const texts = Array.from({ length: 1_000 }, (_, i) => `hello ${i}`)
     expect(await echoes(texts)).toEqual(texts)
@@ -155,7 +155,7 @@ describe.each(WAYS)('stream over the $via path', ({ via }) => {
   })
 })
 
-it('direct stream: ends with an error as soon as the peer closes', async () => {
+it('ends with an error as soon as a directly connected peer closes', async () => {
   const [alice, bob] = await openPair(browser, edge.url)
   await areLinked(alice, bob, 'direct')
   await openStream(alice, bob)
@@ -166,7 +166,7 @@ it('direct stream: ends with an error as soon as the peer closes', async () => {
   expect(performance.now() - beganAtMs).toBeLessThan(DEPARTED_GRACE_MS / 2)
 })
 
-it('stream: ends with an error when the page of the peer crashes', { tags: ['slow'] }, async () => {
+it('stream ends with an error when the page of the peer crashes', { tags: ['slow'] }, async () => {
   // Tests both paths at once, because the client waits some time for a lost peer to return.
   const ends = await Promise.all(
     WAYS.map(async ({ via }) => {

@@ -60,7 +60,7 @@ async function failureOf(failing: Promise<unknown>): Promise<{ code: unknown; ca
 }
 
 describe('stream', () => {
-  it('stream: a Buffer can be used again after its write has resolved', async () => {
+  it('lets the writer reuse a Buffer after its write has resolved', async () => {
     const { alice, bob } = await pair()
     const [ours, theirs] = await opened(alice, bob)
     const writer = ours.writable.getWriter()
@@ -71,7 +71,7 @@ describe('stream', () => {
     expect(Buffer.compare(received, Buffer.alloc(20_000, 1))).toBe(0)
   })
 
-  it('stream: carries bytes in both directions', async () => {
+  it('carries bytes in both directions', async () => {
     const { alice, bob } = await pair()
     bob.room.channel('test').on('stream', async ({ readable, writable }, { from }) => {
       expect(from.id).toBe(alice.waypost.id)
@@ -89,7 +89,7 @@ describe('stream', () => {
     expect([alice, bob].map(({ waypost }) => reportOf(waypost).drops)).toEqual([{}, {}])
   })
 
-  it('stream: the writer can reuse an array after the write has resolved', async () => {
+  it('lets the writer reuse an array after its write has resolved', async () => {
     const { alice, bob } = await pair()
     const [mine, theirs] = await opened(alice, bob)
     const received = allOf(theirs.readable)
@@ -107,7 +107,7 @@ describe('stream', () => {
     }
   })
 
-  it('stream: each direction ends separately', async () => {
+  it('ends each direction separately', async () => {
     const { alice, bob } = await pair()
     const [mine, theirs] = await opened(alice, bob)
     await mine.writable.close()
@@ -120,7 +120,7 @@ describe('stream', () => {
     await expect.poll(() => openStreams(alice)).toBe(0)
   })
 
-  it('stream: is as slow as its reader, and delays no other stream', async () => {
+  it('is as slow as its reader, and delays no other stream', async () => {
     const { alice, bob } = await pair()
     const [slow, unread] = await opened(alice, bob)
     const writer = slow.writable.getWriter()
@@ -141,7 +141,7 @@ describe('stream', () => {
     await writing
   })
 
-  it('aborted stream: fails at the reader, and the other direction continues', async () => {
+  it('fails at the reader when it is aborted, while the other direction continues', async () => {
     const { alice, bob } = await pair()
     const [mine, theirs] = await opened(alice, bob)
     await mine.writable.abort(42)
@@ -152,7 +152,7 @@ describe('stream', () => {
     expect(await allOf(mine.readable)).toEqual(numbered(9))
   })
 
-  it('cancelled stream: fails at the writer, with the code of the reader', async () => {
+  it('fails at the writer with the reader’s code when it is cancelled', async () => {
     const { alice, bob } = await pair()
     const [mine, theirs] = await opened(alice, bob)
     const writer = mine.writable.getWriter()
@@ -162,7 +162,7 @@ describe('stream', () => {
     expect((await failureOf(writer.write(numbered(1)))).code).toBe('reset')
   })
 
-  it('reset stream: both directions fail at both ends', async () => {
+  it('fails in both directions at both ends when it is reset', async () => {
     const { alice, bob } = await pair()
     const [mine, theirs] = await opened(alice, bob)
     const ends = [mine, theirs].map(({ readable, writable }) =>
@@ -178,7 +178,7 @@ describe('stream', () => {
     await expect.poll(() => openStreams(bob)).toBe(0)
   })
 
-  it('stream: waits for the first listener of its channel', async () => {
+  it('waits for the first listener of its channel', async () => {
     const { alice, bob } = await pair()
     const stream = await open(alice, bob)
     await new Blob(['early']).stream().pipeTo(stream.writable)
@@ -186,7 +186,7 @@ describe('stream', () => {
     expect(await new Response((await received).readable).text()).toBe('early')
   })
 
-  it('stream: ends when its signal is aborted', async () => {
+  it('ends when its signal is aborted', async () => {
     const { alice, bob } = await pair()
     const controller = new AbortController()
     const stream = await open(alice, bob, { signal: controller.signal })
@@ -195,12 +195,12 @@ describe('stream', () => {
     expect(await read).toEqual({ code: 'aborted', cause: 'enough' })
   })
 
-  it('stream: does not open with an aborted signal', async () => {
+  it('does not open with an aborted signal', async () => {
     const { alice, bob } = await pair()
     expect(await codeOf(open(alice, bob, { signal: AbortSignal.abort() }))).toBe('aborted')
   })
 
-  it('stream: fails at once when the peer closes, unless all its bytes have arrived', async () => {
+  it('fails at once when the peer closes, unless all its bytes have arrived', async () => {
     const { alice, bob } = await pair()
     const [mine, theirs] = await opened(alice, bob)
     const writer = theirs.writable.getWriter()
@@ -212,7 +212,7 @@ describe('stream', () => {
     const failing = failureOf(allOf(unfinished.readable))
     await bob.waypost.close()
     expect(await failing).toMatchObject({ code: 'peer-unreachable' })
-    // A peer that disappears may return, so then it takes longer.
+    // A peer that merely disappears may return, so in that case the failure takes longer.
     expect(performance.now() - beganMs).toBeLessThan(DEPARTED_GRACE_MS / 2)
     expect(await failureOf(mine.writable.getWriter().write(numbered(3)))).toMatchObject({
       code: 'peer-unreachable',
@@ -221,7 +221,7 @@ describe('stream', () => {
     expect(reportOf(alice.waypost).links.every(({ streams }) => streams === 0)).toBe(true)
   })
 
-  it('stream: fails with `closed` at the side that closes', async () => {
+  it('fails with `closed` at the side that closes', async () => {
     const { alice, bob } = await pair()
     const [mine] = await opened(alice, bob)
     const read = failureOf(mine.readable.getReader().read())
@@ -231,7 +231,7 @@ describe('stream', () => {
 })
 
 describe('many streams', () => {
-  it('streams: a thousand work at once, each with its own echo', async () => {
+  it('work at once, a thousand of them, each with its own echo', async () => {
     const { alice, bob } = await pair()
     bob.room.channel('test').on('stream', ({ readable, writable }) => void readable.pipeTo(writable))
     const echoes = await Promise.all(
@@ -249,12 +249,12 @@ describe('many streams', () => {
 })
 
 describe('misuse', () => {
-  it('open: without a peer throws an error that names `to`', async () => {
+  it('of open() without a peer throws an error that names `to`', async () => {
     const { alice } = await pair()
     await expect(alice.room.channel('test').open({} as never)).rejects.toThrow('`to`')
   })
 
-  it('stream: misuse throws an error that explains the problem', async () => {
+  it('of a stream throws an error that explains the problem', async () => {
     const { alice, bob } = await pair()
     const channel = alice.room.channel('test')
     await expect(open(alice, bob, { prioritty: 1 })).rejects.toThrow("unknown option 'prioritty'")

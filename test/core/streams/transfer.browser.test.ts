@@ -41,7 +41,7 @@ async function memoryOf(page: Page): Promise<() => Promise<number>> {
 }
 
 describe('two pages', () => {
-  it('transfer: 50 MB arrive intact over a data channel, with limited memory', async () => {
+  it('transfer 50 MB intact over a data channel, with limited memory', async () => {
     const memories = await Promise.all([memoryOf(alice.page), memoryOf(bob.page)])
     const before = await Promise.all(memories.map((memory) => memory()))
     let most = 0
@@ -93,7 +93,7 @@ describe('two pages', () => {
     expect(most).toBeLessThan(32 * MIB)
   })
 
-  it('transfer: is only as fast as the listener', async () => {
+  it('transfer only as fast as the listener works', async () => {
     const page = bob.page
     await page.evaluate(() => {
       const slow = { reading: 0, release: () => {} }

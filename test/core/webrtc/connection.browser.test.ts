@@ -19,7 +19,7 @@ afterAll(async () => {
 })
 
 describe('two pages', () => {
-  it('presence: each page sees the presence of the other, and sees it leave', async () => {
+  it('see each other’s presence, and see each other leave', async () => {
     const [alice, bob] = await openPair(browser, edge.url)
     const isNamed = (name: string) =>
       bob.page.waitForFunction((name) => tab.room.peers[0]?.presence.name === name, name)
@@ -31,7 +31,7 @@ describe('two pages', () => {
     expect((await bob.events()).at(-1)).toBe(`leave ${alice.id}`)
   })
 
-  it('message: goes by relay at once, and directly as soon as possible', async () => {
+  it('send through the relay at once, and directly as soon as possible', async () => {
     const [alice, bob] = await openPair(browser, edge.url)
     expect(['relay', 'direct']).toContain(await alice.sends('at once', { to: bob }))
     expect((await bob.hears('at once')).from).toBe(alice.id)
@@ -47,7 +47,7 @@ describe('two pages', () => {
     expect(link?.roundTripMs.direct).toBeGreaterThan(0)
   })
 
-  it('relayOnly: if one page sets it, both use the relay and report why', async () => {
+  it('both use the relay and report why if one of them sets relayOnly', async () => {
     const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
     const room = newRoom()
     await alice.joins(edge.url, room, { relayOnly: true })
@@ -60,7 +60,7 @@ describe('two pages', () => {
     expect(await bob.sends('private too', { to: alice })).toBe('relay')
   })
 
-  it('direct connection: two simultaneous offers open only one', async () => {
+  it('open only one direct connection when both make an offer at once', async () => {
     const [alice, bob] = await openPair(browser, edge.url)
     await Promise.all([alice.sends('glare', { to: bob }), bob.sends('glare', { to: alice })])
     await areLinked(alice, bob, 'direct')

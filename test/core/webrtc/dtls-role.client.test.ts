@@ -11,7 +11,7 @@ it.each([
   ['actpass', 'passive', 'passive'],
   ['active', 'actpass', 'passive'],
   ['passive', 'actpass', 'active'],
-])('DTLS role: after our %s and their %s, their offer says %s', (ours, theirs, expected) => {
+])('after our DTLS role %s and their role %s, their next offer says %s', (ours, theirs, expected) => {
   const connection = {
     currentLocalDescription: ours === null ? null : { sdp: sdp(ours) },
     currentRemoteDescription: theirs === null ? null : { sdp: sdp(theirs) },

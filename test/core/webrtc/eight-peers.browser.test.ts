@@ -27,7 +27,7 @@ afterAll(async () => {
 })
 
 describe('eight pages', () => {
-  it('eight pages: connect directly, and receive each other’s messages', async () => {
+  it('connect directly, and receive each other’s messages', async () => {
     await each((peer) => Promise.all(others(peer).map((other) => peer.reaches(other, 'direct', 90_000))))
     await each((peer, i) => Promise.all(others(peer).map((other) => peer.sends(`from ${i}`, { to: other }))))
     await each((peer, i) => peer.sends(`to all from ${i}`))
@@ -40,7 +40,7 @@ describe('eight pages', () => {
     }
   })
 
-  it('eight pages: rejoin after a restart of the edge, and receive each message once', async () => {
+  it('rejoin after a restart of the edge, and receive each message once', async () => {
     const before = await each(async (peer) => (await peer.heard()).length)
     let sending = true
     // Meanwhile each page sends to its neighbour.
@@ -69,7 +69,7 @@ describe('eight pages', () => {
     for (const peer of others(peers[0] as PageClient)) await peer.hears('after the restart')
   })
 
-  it('eight pages: see only the crashed page leave, within 45 seconds', async () => {
+  it('see only the crashed page leave, within 45 seconds', async () => {
     const crashed = peers.pop() as PageClient
     const beganAtMs = performance.now()
     await crashed.dies()

@@ -96,7 +96,7 @@ function connection(of: IceServers): { renewals: number } {
 }
 
 describe('TURN credentials', () => {
-  it('TURN credentials: are requested once, by the first connection, and shared with the others', async () => {
+  it('are requested once, by the first connection, and shared with the others', async () => {
     const ice = servers()
     expect([ice.now, ice.status?.state, asked.length]).toEqual([STUN, 'idle', 0])
     connection(ice)
@@ -109,14 +109,14 @@ describe('TURN credentials', () => {
     expect(ice.status?.expiresInMs).toBeGreaterThan(3_590_000)
   })
 
-  it('TURN credentials: above PATH_CENTS_MAX, calls get them and links do not', async () => {
+  it('are used for calls but not for links if they cost more than PATH_CENTS_MAX', async () => {
     const ice = servers({ paths: { centsMax: 1, turnCents: 5 } })
     expect([ice.ready('link'), asked.length]).toEqual([undefined, 0])
     await ice.ready('call')
     expect([ice.forLinks(), ice.now]).toEqual([STUN, turnServers(1)])
   })
 
-  it('TURN credentials: are requested after the edge announced that it has TURN', async () => {
+  it('are requested after the edge announced that it has TURN', async () => {
     const turn = answer
     answer = (response, n) =>
       n > 1
@@ -132,13 +132,13 @@ describe('TURN credentials', () => {
     ])
   })
 
-  it('ICE servers: a connection asks an edge that fails only once', async () => {
+  it('cause only one request for each connection to an edge that fails', async () => {
     answer = refuses(503, {})
     await servers({ isKnown: false }).ready()
     expect(asked).toHaveLength(1)
   })
 
-  it('TURN credentials: are not requested if the edge has no TURN or the application has its own servers', () => {
+  it('are not requested if the edge has no TURN or the application has its own servers', () => {
     const own = [{ urls: 'stun:own.example' }]
     for (const ice of [servers({ turn: false }), servers({ own })]) {
       connection(ice)
@@ -148,7 +148,7 @@ describe('TURN credentials', () => {
     expect(asked).toEqual([])
   })
 
-  it('TURN credentials: are renewed before they expire, while there are connections', async () => {
+  it('are renewed before they expire, while there are connections', async () => {
     const lifetimeMs = 2_000
     answer = gives(lifetimeMs)
     const ice = servers()
@@ -172,7 +172,7 @@ describe('TURN credentials', () => {
     expect(ice.now).toEqual(turnServers(4))
   })
 
-  it('TURN credentials: are not renewed if they never expire', async () => {
+  it('are not renewed if they never expire', async () => {
     answer = gives(null)
     const ice = servers()
     connection(ice)
@@ -190,7 +190,7 @@ describe('TURN credentials', () => {
     ['no list', refuses(200, { iceServers: {}, lifetimeMs: 1_000 })],
     ['no life', refuses(200, { iceServers: turnServers(1), lifetimeMs: 0 })],
     ['a broken connection', (response) => response.socket?.destroy()],
-  ])('TURN credentials: after %s, the client counts the failure and retries', async (_, fails) => {
+  ])('are requested again after %s, and the failure is counted', async (_, fails) => {
     answer = fails
     const ice = servers()
     const told = connection(ice)
@@ -206,7 +206,7 @@ describe('TURN credentials', () => {
     expect(second - first).toBeGreaterThanOrEqual(950)
   })
 
-  it('TURN credentials: delay a connection by at most TURN_AWAITED_MS, and reach it later', async () => {
+  it('delay a connection by at most TURN_AWAITED_MS, and reach it later', async () => {
     let give = () => {}
     answer = (response, n) => {
       give = () => gives(3_600_000)(response, n)

@@ -68,7 +68,7 @@ async function expectCounted(bob: PageClient, count: number): Promise<void> {
 }
 
 describe('direct path', () => {
-  it('silent direct path: is replaced by the relay, and used again when it works', {
+  it('is replaced by the relay while it is silent, and used again when it works', {
     tags: ['slow'],
   }, async () => {
     const [alice, bob] = await openDirectPair()
@@ -83,7 +83,7 @@ describe('direct path', () => {
     await expectCounted(bob, await stop())
   })
 
-  it('slow direct path: is left for the faster relay, and used again when it is fast', {
+  it('is left for the faster relay while it is slow, and used again when it is fast', {
     tags: ['slow'],
   }, async () => {
     const [alice, bob] = await openDirectPair()
@@ -106,7 +106,7 @@ describe('direct path', () => {
     await expectCounted(bob, await stop())
   })
 
-  it('closed direct path: is opened again', { tags: ['slow'] }, async () => {
+  it('is opened again after it has closed', { tags: ['slow'] }, async () => {
     const [alice, bob] = await openDirectPair()
     const stop = await startCounting(alice, bob)
     await bob.hears(10)
@@ -126,7 +126,7 @@ describe('direct path', () => {
     await expectCounted(bob, await stop())
   })
 
-  it('direct path: works while the edge is unreachable, and the room is joined again later', {
+  it('works while the edge is unreachable, and the room is joined again later', {
     tags: ['slow'],
   }, async () => {
     const [alice, bob] = await openDirectPair()

@@ -17,14 +17,13 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-it('pages without WebRTC: send everything by relay, and report why', async () => {
+it('pages without WebRTC send everything through the relay, and report why', async () => {
   const [alice, bob] = await openPair(browser, edge.url)
   expect(await alice.sends('to one', { to: bob })).toBe('relay')
   expect(await alice.sends('unreliable', { to: bob, reliable: false })).toBe('relay')
   expect(await alice.sends('to all')).toBe('relay')
   for (const message of ['to one', 'unreliable', 'to all']) await bob.hears(message)
-  // A megabyte takes many relayed frames. The sender keeps the limits of the edge, so no frame is
-  // refused.
+  // A megabyte takes many relayed frames. The sender stays within the edge's limits, so no frame is refused.
   const areIntact = bob.page.evaluate(
     () =>
       new Promise((resolve) => {

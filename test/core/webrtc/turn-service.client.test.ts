@@ -88,7 +88,7 @@ async function ask() {
 }
 
 describe('credentials of Cloudflare’s TURN service', () => {
-  it('TURN credentials: are requested with the key and lifetime, and returned without URLs that browsers block', async () => {
+  it('are requested with the key and lifetime, and returned without URLs that browsers block', async () => {
     const beforeMs = Date.now()
     const { status, headers, body } = await ask()
     expect([status, headers.get('cache-control')]).toEqual([200, 'no-store'])
@@ -136,13 +136,13 @@ describe('credentials of Cloudflare’s TURN service', () => {
     ['gives what browsers block alone', 201, { iceServers: [{ ...server, urls: ['turn:t:53'] }] }],
     ['gives URLs of another kind', 201, { iceServers: [{ ...server, urls: ['https://t'] }] }],
     ['goes on without end', 201, ' '.repeat(TURN_UPSTREAM_BYTES_MAX + 1)],
-  ])('TURN credentials: the edge answers 502 if the service %s', async (_, status, body) => {
+  ])('fail with 502 if the service %s', async (_, status, body) => {
     answer = answers(status, body)
     const { status: got, body: said } = await ask()
     expect([got, said.error.code]).toEqual([502, 'turn-refused'])
   })
 
-  it('TURN credentials: the edge does not follow a redirect of the service', async () => {
+  it('are not fetched from a redirect of the service', async () => {
     answer = (response) => {
       response.writeHead(307, { Location: '/elsewhere' })
       response.end()
@@ -151,14 +151,14 @@ describe('credentials of Cloudflare’s TURN service', () => {
     expect(asked.map(({ url }) => url)).not.toContain('/elsewhere')
   })
 
-  it.each([429, 500, 503])('TURN credentials: fail as 503 if the service answers %i', async (status) => {
+  it.each([429, 500, 503])('fail with 503 if the service answers %i', async (status) => {
     answer = answers(status, 'too busy')
     const { status: got, headers, body } = await ask()
     expect([got, body.error.code, body.error.retryAfterMs]).toEqual([503, 'turn-unavailable', TURN_RETRY_MS])
     expect(Number(headers.get('retry-after'))).toBe(TURN_RETRY_MS / 1_000)
   })
 
-  it('TURN credentials: fail as 503 if the service is silent or unreachable', async () => {
+  it('fail with 503 if the service is silent or unreachable', async () => {
     answer = () => {}
     const beforeMs = Date.now()
     const silent = await ask()

@@ -133,7 +133,7 @@ describe.skipIf(lacking !== '')(`real TURN server${lacking}`, () => {
     if (context.task.result?.state === 'fail') process.stderr.write(turn.log.slice(-4_000))
   })
 
-  it('stream: loses nothing while the credentials expire and are renewed', async () => {
+  it('a stream loses nothing while the credentials expire and are renewed', async () => {
     const { alice, bob } = await meet(vars())
     await areLinked(alice, bob, 'direct')
     await countOnStream(alice, bob)
@@ -162,7 +162,7 @@ describe.skipIf(lacking !== '')(`real TURN server${lacking}`, () => {
     expect(held?.expiresInMs).toBeGreaterThan(0)
   })
 
-  it('client: requests credentials once, and not at all if the application has its own servers', async () => {
+  it('a client requests credentials once, and not at all if the application has its own servers', async () => {
     const first = await meet({ ...vars(), TURN_LIFETIME_MS: 600_000 })
     await areLinked(first.alice, first.bob, 'direct')
     expect(first.asked()).toBe(2)
@@ -174,14 +174,16 @@ describe.skipIf(lacking !== '')(`real TURN server${lacking}`, () => {
     expect((await alice.report()).turn).toBeUndefined()
   })
 
-  it('client: gets a TURN server of ICE_SERVERS with its pass, and connects through it', async () => {
+  it('a client gets a TURN server from ICE_SERVERS with its pass, and connects through it', async () => {
     const server = await coturnServer([turn.url], TURN_SECRET, new Uint8Array(32), Date.now() + 600_000)
     const { alice, bob, asked } = await meet({ ICE_SERVERS: JSON.stringify([server]) })
     await areLinked(alice, bob, 'direct')
     expect(asked()).toBe(2)
   })
 
-  it('several servers: the peers move to the one that they measure fastest', { tags: ['slow'] }, async () => {
+  it('with several servers, the peers move to the one that they measure as fastest', {
+    tags: ['slow'],
+  }, async () => {
     // The fast server has the lowest score, so the first connection uses a slow one.
     using one = await slowUdp('127.0.0.2', turn.port, 100)
     using other = await slowUdp('127.0.0.3', turn.port, 100)
@@ -201,7 +203,7 @@ describe.skipIf(lacking !== '')(`real TURN server${lacking}`, () => {
       .toBeLessThan(200)
   })
 
-  it('refused credentials: the peers use the relay', async () => {
+  it('the peers use the relay if the server refuses their credentials', async () => {
     const before = turn.log.length
     const { alice, bob, asked } = await meet({ ...vars(), TURN_SECRET: 'not-the-one-of-the-server' })
     await expect
@@ -215,7 +217,7 @@ describe.skipIf(lacking !== '')(`real TURN server${lacking}`, () => {
 })
 
 describe('without TURN', () => {
-  it('client: does not request credentials if the edge has no TURN', async () => {
+  it('a client does not request credentials', async () => {
     const { alice, bob, asked } = await meet({})
     await alice.reaches(bob, 'relay')
     // The client is opening a connection. If it needed credentials, it would have requested them.
@@ -227,7 +229,7 @@ describe('without TURN', () => {
     expect((await alice.report()).turn).toBeUndefined()
   })
 
-  it('blocked UDP: peers at two addresses give up the direct attempt, and peers at one address go on', {
+  it('if UDP is blocked, peers at different addresses give up the direct attempt, and peers at the same address continue', {
     tags: ['slow'],
   }, async () => {
     const stun = await StunServer.start('silent')
@@ -249,7 +251,7 @@ describe('without TURN', () => {
     expect((await bob.report()).links[0]?.direct.state).toBe('attempting')
   })
 
-  it('unreachable TURN service: the client asks again, and uses the relay meanwhile', async () => {
+  it('if the TURN service is unreachable, the client asks again and uses the relay meanwhile', async () => {
     const TURN_API_BASE = `http://127.0.0.1:${await freePort()}/v1`
     const { alice, bob } = await meet({ TURN_KEY_ID: 'key', TURN_KEY_API_TOKEN: 'token', TURN_API_BASE })
     expect(await alice.sends('meanwhile', { to: bob })).toBe('relay')

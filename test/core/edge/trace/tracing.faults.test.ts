@@ -1,5 +1,5 @@
-// The traces and the log of an edge, with real workerd and real HTTP. The test receives the traces
-// as their collector. They contain no pass, no token and no peer id.
+// The traces and the log of an edge, with real workerd and real HTTP. The test acts as the trace collector, and checks that neither contains
+// a pass, a token or a peer id.
 
 import { once } from 'node:events'
 import { createServer, type IncomingHttpHeaders, type Server } from 'node:http'
@@ -110,7 +110,7 @@ const newTrace = () => crypto.randomUUID().replaceAll('-', '')
 const PARENT = '00f067aa0ba902b7'
 
 describe('traced request', () => {
-  it('traced request: is exported in the trace of the client, with spans for all calls and objects', async () => {
+  it('is exported in the trace of the client, with spans for all calls and objects', async () => {
     const traceId = newTrace()
     const headers = { traceparent: `00-${traceId}-${PARENT}-01`, Authorization: `Bearer ${TOKEN}` }
     const { objects } = (await (await fetch(`${edge.url}/health`, { headers })).json()) as { objects: object }
@@ -146,9 +146,9 @@ describe('traced request', () => {
     expect(exports.filter(({ text }) => text.includes(traceId))).toHaveLength(1)
   })
 
-  it('traced request: continues in the object that accepts a socket', async () => {
+  it('continues in the object that accepts a socket', async () => {
     const [join, traceId] = [newJoin(), newTrace()]
-    // The WebSocket of Node accepts headers. That of browsers does not.
+    // Node's WebSocket accepts headers, unlike a browser's.
     const options = { protocols: await offerOf(join), headers: { traceparent: `00-${traceId}-${PARENT}-01` } }
     const socket = new WebSocket(roomUrl(edge.url, 'traced'), options as never)
     await new NodeMember(socket).next('welcome')
@@ -168,7 +168,7 @@ describe('traced request', () => {
     ])
   })
 
-  it('client: sends the trace of the application in requests and sockets, while the application sets one', async () => {
+  it('carries the application’s trace in requests and sockets, for as long as the application sets one', async () => {
     const traceId = newTrace()
     let traceparent: string | undefined = `00-${traceId}-${PARENT}-01`
     const waypost = await connect(edge.url, {
@@ -184,7 +184,7 @@ describe('traced request', () => {
       expect(spans.map(({ name }) => name)).toContain('SignalingRoom takes a socket')
       traceparent = undefined
       await waypost.join('annex')
-      // The collector gets spans in order. So after this one, those of the second room would be there.
+      // The collector gets spans in order, so once this one has arrived, any spans of the second room would have arrived too.
       const last = newTrace()
       await fetch(`${edge.url}/health`, { headers: { traceparent: `00-${last}-${PARENT}-01` } })
       await spansOfTrace(last, 1)
@@ -195,10 +195,10 @@ describe('traced request', () => {
     }
   })
 
-  it('trace export: is limited, and a collector that refuses it does not slow down the edge', async () => {
+  it('is exported at a limited rate, and a collector that refuses it does not slow down the edge', async () => {
     /**
-     * Returns the number of exports that the collector refused, also together with those dropped
-     * because too many were in progress.
+     * Returns the number of exports that the collector refused, both alone and added to those that were dropped because too many were in
+     * progress.
      */
     const countExports = async () => {
       const metrics = await fetch(`${edge.url}/metrics`, { headers: { Authorization: `Bearer ${TOKEN}` } })
@@ -223,7 +223,7 @@ describe('traced request', () => {
 })
 
 describe('sampling', () => {
-  it('sampling: a share of 0 traces nothing, not even requests of traced clients', async () => {
+  it('traces nothing at a rate of 0, not even requests from traced clients', async () => {
     await edge.restart(vars(0))
     const [before, traceId] = [exports.length, newTrace()]
     await fetch(`${edge.url}/health`, { headers: { traceparent: `00-${traceId}-${PARENT}-01` } })
@@ -244,7 +244,7 @@ describe('sampling', () => {
 })
 
 describe('client that disconnects before the response', () => {
-  it('disconnected client: its request is still counted, and no longer in progress', {
+  it('still has its request counted, and no longer shown as in progress', {
     tags: ['slow'],
   }, async () => {
     // A service that accepts requests and never answers.
@@ -283,8 +283,8 @@ describe('client that disconnects before the response', () => {
 })
 
 describe('secrets', () => {
-  it('secrets: appear in no trace and no log line, wherever a request contained them', async () => {
-    // No service listens at this port. So a request fails, and the edge logs it.
+  it('appear in no trace and no log line, wherever a request contained them', async () => {
+    // Nothing listens on this port, so the request fails and the edge logs it.
     const service = {
       TURN_KEY_ID: 'key',
       TURN_KEY_API_TOKEN: SERVICE_KEY,
