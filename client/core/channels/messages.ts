@@ -1,7 +1,7 @@
 // The interface between channels and their owner, which is a room or the client, and the messages that pass between the two.
 
+import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
-import { unlessMalformed } from '../../../protocol/core/base/codec.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { isPosition, type Position } from '../../../protocol/core/room/delivery/messages.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
@@ -71,7 +71,12 @@ export function decodeMessage(
 
 /** Returns no values if the bytes are malformed. */
 export function tryDecodeCbor(bytes: Uint8Array): readonly unknown[] {
-  return unlessMalformed(() => decodeCbor(bytes)) ?? []
+  try {
+    return decodeCbor(bytes)
+  } catch (error) {
+    if (error instanceof WireError) return []
+    throw error
+  }
 }
 
 const DROP_REASONS: Readonly<Record<Rejection, DropReason>> = {
