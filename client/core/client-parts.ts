@@ -34,9 +34,11 @@ export async function openParts(
 ): Promise<ClientParts> {
   const isPersistent = choice !== undefined
   const suite = await openSuite()
+  const isNode = (globalThis as { process?: { getBuiltinModule?: unknown } }).process?.getBuiltinModule
+  const nodeSockets = isNode ? await import('./edge/node-web-socket.ts') : undefined
   const opened = isPersistent
     ? await (await import('./identity/identity-manager.ts')).openPersistentIdentity(choice)
     : await newIdentity(suite)
   const client = { ...options, ...opened, suite, isPersistent }
-  return { ...client, edges: new Edges(urls, client) }
+  return { ...client, edges: new Edges(urls, { ...client, nodeSockets }) }
 }

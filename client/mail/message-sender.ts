@@ -313,7 +313,8 @@ export class MessageSender {
     if (this.#flows.get(flow.key) !== flow) return
     const [next] = flow.waiting.values()
     // If the peer has reloaded or crashed, its new link would overtake whatever is stuck on the old one.
-    if (next !== undefined && flow.onLink.size > 0 && next.endpoint() !== flow.tab) return this.peerLeft(flow.to)
+    if (next !== undefined && flow.onLink.size > 0 && next.endpoint() !== flow.tab)
+      return this.peerLeft(flow.to)
     if (next !== undefined && this.#needsMail(flow)) return this.#release(flow)
     if (next !== undefined && flow.state === 'ready' && [...flow.unread].every((id) => flow.onLink.has(id)))
       for (const [id, link] of flow.waiting) void this.#sendByLink(flow, id, link)

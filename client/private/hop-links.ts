@@ -50,7 +50,7 @@ export class HopLinks {
   /** A frame that cannot be sent immediately is dropped, because it would miss its tick anyway. */
   send(to: PeerId, frame: RouteFrame): void {
     if (this.#closed.aborted) return
-    const endpoint = this.#rooms.get(to)?.endpoint ?? this.#rooms.get(this.#host.self.id)?.room.tabOf(to)
+    const endpoint = this.#rooms.get(to)?.endpoint ?? this.#rooms.get(this.#host.self.id)?.room.endpointOf(to)
     this.#host.send(endpoint ?? to, encodeRouteFrame(frame), { priority: 'high' }).catch(() => {})
   }
 

@@ -2,7 +2,6 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Edge } from './edge.ts'
-import { closeWebSocket, openWebSocket } from './web-socket.ts'
 
 /** A test socket must get its first message within this time. Enough for a slow mobile handshake. */
 const SOCKET_PROBE_MS = 3_000
@@ -46,10 +45,10 @@ async function answersWebSocket(edge: Edge): Promise<boolean> {
   const stop = () => resolve(false)
   edge.client.closed?.addEventListener('abort', stop)
   try {
-    const socket = openWebSocket(url)
+    const socket = edge.openWebSocket(url)
     socket.onmessage = () => resolve(true)
     socket.onclose = stop
-    return await promise.finally(() => closeWebSocket(socket))
+    return await promise.finally(() => edge.closeSocket(socket))
   } catch {
     return false // The page's content policy forbids WebSockets.
   } finally {

@@ -13,9 +13,9 @@ import {
   parseAttemptInfo,
   parseIceServers,
   parsePathInfo,
+  type ReferredEdge,
 } from '../../../protocol/core/edge/bootstrap.ts'
 import { quotaProblemOfResponse } from '../../../protocol/core/edge/budget/quota.ts'
-import type { ReferredEdge } from '../../../protocol/core/edge/referred-edge.ts'
 import { REGION_LENGTH_MAX } from '../../../protocol/core/edge/regions.ts'
 import {
   EDGE_REFERRERS_MAX,

@@ -19,7 +19,6 @@ import { loadPersistently } from '../base/lazy-code.ts'
 import type { Edge } from './edge.ts'
 import type { Edges } from './edges.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
-import { closeWebSocket, openWebSocket } from './web-socket.ts'
 
 export type EdgeSocketInput =
   | SocketInput
@@ -109,7 +108,7 @@ export class EdgeSocket {
     }
     this.#isSilent = true
     try {
-      this.#socket = this.edge.tunnel?.(url, offered) ?? openWebSocket(url, offered)
+      this.#socket = this.edge.tunnel?.(url, offered) ?? this.edge.openWebSocket(url, offered)
     } catch (cause) {
       // The page forbids the socket, for example by its content security policy. To the machine, this looks like an edge that does not
       // answer.
@@ -232,7 +231,7 @@ export class EdgeSocket {
 
   /** Closes a socket that the machine has abandoned. The machine ignores its later events. */
   #close(code: number): void {
-    if (this.#socket !== undefined) closeWebSocket(this.#socket, code)
+    if (this.#socket !== undefined) this.edge.closeSocket(this.#socket, code)
     this.#socket = undefined
     this.#isSilent = true
   }

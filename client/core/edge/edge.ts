@@ -31,6 +31,8 @@ export interface EdgeClient {
   readonly suite: Suite
   readonly storage: Storage
   readonly tokens?: Tokens | undefined
+  /** Set in Node, whose WebSockets need help to close. */
+  readonly nodeSockets?: typeof import('./node-web-socket.ts') | undefined
   readonly passes?: PassStore | undefined
   /** Aborts when the client has closed. It ends all requests to edges. */
   readonly closed?: AbortSignal
@@ -97,6 +99,16 @@ export class Edge {
     const trace = traceparent?.()
     if (trace !== undefined) address.searchParams.set('traceparent', trace)
     return address
+  }
+
+  openWebSocket(url: URL, subprotocols?: string[]): WebSocket {
+    return this.client.nodeSockets?.openWebSocket(url, subprotocols) ?? new WebSocket(url, subprotocols)
+  }
+
+  closeSocket(socket: WebSocket | TunnelSocket, code?: number): void {
+    const { nodeSockets } = this.client
+    if (nodeSockets === undefined) socket.close(code)
+    else nodeSockets.closeWebSocket(socket, code)
   }
 
   get network(): string {

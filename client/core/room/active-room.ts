@@ -2,6 +2,7 @@
 // only features have joined has no view, and is hidden from the application.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { BroadcastReport, EndReason } from '../../../protocol/core/room/client/machine.ts'
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
@@ -13,7 +14,6 @@ import type { RoomStatus } from '../base/types.ts'
 import { roomErrorOf } from '../edge/socket-error.ts'
 import type { BroadcastOwner } from './broadcasts.ts'
 import { RoomConnection, type RoomListener, wrongPasswordError } from './room-connection.ts'
-import { withDeadline } from '../../../protocol/core/base/promises.ts'
 
 export interface RoomOwner extends BroadcastOwner {
   readonly streams: { closeRoom(room: string): Promise<void> } | undefined

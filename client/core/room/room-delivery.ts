@@ -1,13 +1,30 @@
 // Runs the outbox and the inbox of one room (protocol/core/room/delivery/README.md), and connects them to the links, to broadcast
 // encryption and to the promises that senders wait for.
 
+import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import type { BroadcastReport } from '../../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { type InboxEffect, type InboxInput, RoomInbox } from '../../../protocol/core/room/delivery/inbox.ts'
-import { encodeRepair, isRepairRequest, isStatus, type RepairRequest, type Status, type StreamStatus } from '../../../protocol/core/room/delivery/messages.ts'
-import { type FirstNumbers, type LinkMessage, type LinkOutcome, type OutboxEffect, type OutboxInput, RoomOutbox, type SendOutcome, UNCONFIRMED_MAX } from '../../../protocol/core/room/delivery/outbox.ts'
+import {
+  encodeRepair,
+  isRepairRequest,
+  isStatus,
+  type RepairRequest,
+  type Status,
+  type StreamStatus,
+} from '../../../protocol/core/room/delivery/messages.ts'
+import {
+  type FirstNumbers,
+  type LinkMessage,
+  type LinkOutcome,
+  type OutboxEffect,
+  type OutboxInput,
+  RoomOutbox,
+  type SendOutcome,
+  UNCONFIRMED_MAX,
+} from '../../../protocol/core/room/delivery/outbox.ts'
 import type { Reach } from '../../../protocol/core/room/membership/machine.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import type { Via } from '../api.ts'
@@ -19,7 +36,6 @@ import { decodeMessage, type ReceivedMessage } from '../channels/messages.ts'
 import { type LinkSendOptions, UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { BroadcastOwner, Broadcasts } from './broadcasts.ts'
 import type { RoomConnection } from './room-connection.ts'
-import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 
 /** How many rooms have their message numbers remembered after we leave them. */
 const FORMER_ROOMS_MAX = 16

@@ -5,7 +5,7 @@ import { createServer, type IncomingMessage, type RequestListener, type Server }
 import type { Duplex } from 'node:stream'
 import { afterEach, describe, expect, it } from 'vitest'
 import type { JoinOptions } from '../../../client/index.ts'
-import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES, SCOPE } from '../../../protocol/core/admission/layout.ts'
+import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES, SCOPE } from '../../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
@@ -13,7 +13,12 @@ import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { peerIdOf } from '../../../protocol/core/identity/keys.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
-import { CLOSE_CODE_BASE, REFUSAL, SUBPROTOCOL, WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_CODE_BASE,
+  REFUSAL,
+  SUBPROTOCOL,
+  WIRE_VERSION,
+} from '../../../protocol/core/wire/frame-registry.ts'
 import { codeOf, openClient } from '../../support/clients.ts'
 import { passFor } from '../../support/passes.ts'
 import { reportOf } from '../../support/report.ts'

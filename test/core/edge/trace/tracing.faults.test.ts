@@ -5,12 +5,12 @@ import { once } from 'node:events'
 import { createServer, type IncomingHttpHeaders, type Server } from 'node:http'
 import { type AddressInfo, connect as connectTo } from 'node:net'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { connect } from '../../../client/index.ts'
-import { TRACE_SPANS_MAX, TRACED_PER_SECOND } from '../../../protocol/core/edge/trace/limits.ts'
-import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { LocalEdge } from '../../support/local-edge.ts'
-import { NodeMember, newJoin, roomUrl } from '../../support/node-member.ts'
-import { offerOf, passFor } from '../../support/passes.ts'
+import { connect } from '../../../../client/node/index.ts'
+import { TRACE_SPANS_MAX, TRACED_PER_SECOND } from '../../../../protocol/core/edge/trace/limits.ts'
+import { peerIdText } from '../../../../protocol/core/identity/peer-id.ts'
+import { LocalEdge } from '../../../support/local-edge.ts'
+import { NodeMember, newJoin, roomUrl } from '../../../support/node-member.ts'
+import { offerOf, passFor } from '../../../support/passes.ts'
 
 interface Span {
   readonly traceId: string

@@ -1,4 +1,4 @@
-// Opens WebSockets that can be closed on a dead connection.
+// Opens WebSockets that Node can close on a dead connection. Browsers never load this file.
 //
 // After `close()`, Node's WebSocket waits for the other side's close frame without a limit, and its TCP socket keeps the process alive
 // (Node 24, 2026). It has no `terminate()`. But undici publishes each request and its socket on diagnostics channels, and it creates the
