@@ -1,8 +1,8 @@
-// The types and helpers of benchmarks. Under full load, the two servers are measured in turns (ours, bare, bare,
-// ours, …). At low load, they are measured at the same time, so that other programs on the machine affect both. Each
-// figure is the median of its rounds.
+// Shared types and helpers for the benchmarks, which compare our server with a minimal ("bare") baseline. Under full load, the two are
+// measured alternately (ours, bare, bare, ours, …). At low load, they are measured simultaneously, so that other programs on the machine
+// affect both equally. Each result is the median of its rounds.
 
-/** One line of the result. `ratio` is ours divided by bare. `goal` is the highest ratio allowed. Null: no goal. */
+/** One row of the results. `ratio` is ours divided by bare, and `goal` is the highest acceptable ratio, or null if there is no goal. */
 export interface Row {
   readonly name: string
   readonly unit: string
@@ -18,7 +18,7 @@ export interface Effort {
   readonly roundMs: number
 }
 
-/** `FULL` gives figures to publish. `QUICK` only shows that a benchmark runs. */
+/** `FULL` produces results for publication. `QUICK` only checks that a benchmark runs. */
 export const FULL: Effort = { rounds: 5, roundMs: 3_000 }
 export const QUICK: Effort = { rounds: 1, roundMs: 1_000 }
 
@@ -60,11 +60,11 @@ export async function together<Result>(
 export function row(
   name: string,
   unit: string,
-  figures: Readonly<Record<Side, readonly number[]>>,
+  samples: Readonly<Record<Side, readonly number[]>>,
   goal: number | null = null,
 ): Row {
-  const ours = median(figures.ours)
-  const bare = median(figures.bare)
+  const ours = median(samples.ours)
+  const bare = median(samples.bare)
   const ratio = ours / bare
   return { name, unit, ours, bare, ratio, goal, met: goal === null ? null : ratio <= goal }
 }
@@ -73,7 +73,7 @@ export function median(values: readonly number[]): number {
   return quantile(values, 0.5)
 }
 
-/** Returns a quantile. Between two values, it interpolates. */
+/** Returns a quantile, interpolating between neighbouring values. */
 export function quantile(values: readonly number[], share: number): number {
   if (values.length === 0) return Number.NaN
   const sorted = values.toSorted((a, b) => a - b)
@@ -86,7 +86,7 @@ export function quantile(values: readonly number[], share: number): number {
 export const sleep = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms))
 
 /** Calls `work` for each item, with at most `most` calls at a time. The results are in no particular order. */
-export async function abreast<Item, Result>(
+export async function mapConcurrently<Item, Result>(
   items: readonly Item[],
   most: number,
   work: (item: Item) => Promise<Result>,

@@ -19,8 +19,8 @@ import { type Server, withServers } from './server.ts'
 const ROOM_SIZE = 100
 const FRAME_BYTES = 200
 const IDLE_RATE_PER_SECOND = 50
-/** Members that send under load. Each sends again as soon as all others have received its last message. */
-const SPEAKERS = 25
+/** Number of members that send under load. Each sends again as soon as all others have received its last message. */
+const SENDERS = 25
 const WARM_UP_MS = 500
 const SETTLE_MS = 300
 
@@ -42,7 +42,7 @@ class Audience {
     return this.#measured(async () => {
       const pauseMs = 1_000 / IDLE_RATE_PER_SECOND
       for (const end = performance.now() + roundMs; performance.now() < end; ) {
-        this.#speak(Math.floor(Math.random() * ROOM_SIZE))
+        this.#broadcast(Math.floor(Math.random() * ROOM_SIZE))
         await sleep(pauseMs)
       }
     })
@@ -50,7 +50,7 @@ class Audience {
 
   async load({ roundMs }: Effort): Promise<number> {
     this.#again = true
-    for (let speaker = 0; speaker < SPEAKERS; speaker++) this.#speak(speaker)
+    for (let sender = 0; sender < SENDERS; sender++) this.#broadcast(sender)
     await sleep(WARM_UP_MS)
     const cost = await this.#measured(() => sleep(roundMs))
     this.#again = false
@@ -66,17 +66,17 @@ class Audience {
     return ((cpuSeconds(this.#server.pid) - before) / this.#heard) * 1e6
   }
 
-  #speak(speaker: number): void {
+  #broadcast(sender: number): void {
     const payload = new Uint8Array(FRAME_BYTES - 5)
-    new DataView(payload.buffer).setUint32(0, speaker)
-    this.#missing[speaker] = ROOM_SIZE - 1
-    this.#members[speaker]!.send(encode({ kind: 'broadcast', address: 0, payload }))
+    new DataView(payload.buffer).setUint32(0, sender)
+    this.#missing[sender] = ROOM_SIZE - 1
+    this.#members[sender]!.send(encode({ kind: 'broadcast', address: 0, payload }))
   }
 
   #hear(frame: Uint8Array): void {
     this.#heard++
-    const speaker = new DataView(frame.buffer, frame.byteOffset).getUint32(5)
-    if (--this.#missing[speaker]! === 0 && this.#again) this.#speak(speaker)
+    const sender = new DataView(frame.buffer, frame.byteOffset).getUint32(5)
+    if (--this.#missing[sender]! === 0 && this.#again) this.#broadcast(sender)
   }
 }
 
@@ -89,8 +89,8 @@ function broadcast(name: string, goal: number, order: typeof inTurns, round: 'id
           new Audience(servers[side], (await crowd(servers[side], 1, ROOM_SIZE))[0]!)
         const audiences = { ours: await gather('ours'), bare: await gather('bare') }
         for (const side of SIDES) await audiences[side].load(QUICK)
-        const figures = await order(effort.rounds, (side) => audiences[side][round](effort))
-        return [row(name, 'CPU-s/1M deliveries', figures, goal)]
+        const samples = await order(effort.rounds, (side) => audiences[side][round](effort))
+        return [row(name, 'CPU-s/1M deliveries', samples, goal)]
       }),
   }
 }

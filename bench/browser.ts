@@ -95,7 +95,7 @@ export const browserTimes: Benchmark = {
           await Promise.all([host.context().close(), guest.context().close()])
           return times
         })
-        const figures = (pick: (times: Times) => number): Record<Side, number[]> => ({
+        const samples = (pick: (times: Times) => number): Record<Side, number[]> => ({
           ours: results.ours.map(pick),
           bare: results.bare.map(pick),
         })
@@ -103,12 +103,12 @@ export const browserTimes: Benchmark = {
           row(
             'browser/first-byte',
             'ms',
-            figures((times) => times.firstByteMs),
+            samples((times) => times.firstByteMs),
           ),
           row(
             'browser/open-channel',
             'ms',
-            figures((times) => times.openChannelMs),
+            samples((times) => times.openChannelMs),
           ),
         ]
       } finally {

@@ -21,7 +21,7 @@ const WARM_UP_ROUNDS = 4
 interface Server {
   readonly port: number
   readonly pid: number
-  /** The part of our paths that this server does not have. */
+  /** The prefix to remove from our paths for this server. */
   readonly without?: string
   stop(): unknown
 }
@@ -83,7 +83,7 @@ async function round(all: readonly Pairs[], ms: number): Promise<readonly number
   return all.map(({ server }, at) => ((cpuMilliseconds(server.pid) - before[at]!) * 1_000) / messages)
 }
 
-/** `others`: the servers to compare with, by the ending of their row. The empty ending has the goal. */
+/** `others` holds the servers to compare with, keyed by the suffix of their row's name. The goal applies to the empty suffix. */
 function compat(wire: CompatWire, others: Readonly<Record<string, () => Promise<Server>>>): Benchmark {
   const name = `compat/${wire.name}`
   return {
@@ -94,10 +94,10 @@ function compat(wire: CompatWire, others: Readonly<Record<string, () => Promise<
         for (const start of [edge(wire.edge), ...Object.values(others)]) all.push(new Pairs(await start()))
         await Promise.all(all.map((pairs) => pairs.connect(wire)))
         await sleep(300)
-        const figures: (readonly number[])[] = []
+        const samples: (readonly number[])[] = []
         for (let at = -Math.min(WARM_UP_ROUNDS, rounds); at < rounds; at++)
-          figures.push(await round(all, roundMs))
-        const of = (server: number) => figures.slice(-rounds).map((each) => each[server]!)
+          samples.push(await round(all, roundMs))
+        const of = (server: number) => samples.slice(-rounds).map((each) => each[server]!)
         return Object.keys(others).map((ending, at) =>
           row(name + ending, 'CPU-s/1M', { ours: of(0), bare: of(at + 1) }, ending === '' ? GOAL : null),
         )

@@ -109,22 +109,22 @@ async function average(pages: readonly Page[], compress: 'bare' | 'int8' | 'top'
 async function averages(pages: readonly Page[], rounds: number): Promise<Row[]> {
   const ways = ['bare', ...GOALS.map(({ compress }) => compress)] as const
   const results = new Map(ways.map((way) => [way, [] as Awaited<ReturnType<typeof average>>[]]))
-  // The first round opens the streams, and gives `top` its base.
+  // The first round opens the streams, and establishes the baseline that `top` needs.
   for (let round = 0; round <= rounds; round++)
     for (const way of ways) results.get(way)!.push(await average(pages, way))
-  const figures = (way: (typeof ways)[number], figure: 'ms' | 'megabytes') => ({
+  const samples = (way: (typeof ways)[number], metric: 'ms' | 'megabytes') => ({
     ours: results
       .get(way)!
       .slice(1)
-      .map((result) => result[figure]),
+      .map((result) => result[metric]),
     bare: results
       .get('bare')!
       .slice(1)
-      .map((result) => result[figure]),
+      .map((result) => result[metric]),
   })
   return GOALS.flatMap(({ compress, time, bytes }) => [
-    row(`compute/average/${compress || 'exact'}`, 'ms', figures(compress, 'ms'), time),
-    row(`compute/average/${compress || 'exact'}/bytes`, 'MB a peer', figures(compress, 'megabytes'), bytes),
+    row(`compute/average/${compress || 'exact'}`, 'ms', samples(compress, 'ms'), time),
+    row(`compute/average/${compress || 'exact'}/bytes`, 'MB a peer', samples(compress, 'megabytes'), bytes),
   ])
 }
 
@@ -165,7 +165,7 @@ const simulated: Benchmark = {
     return (['int8', false] as const).flatMap((compress) => {
       const name = `compute/simulated/${compress || 'exact'}`
       const bare = seeds.map((seed) => roundMs(8, compress, LENGTH / 4, seed))
-      // The peer dies at another moment of the round for each seed.
+      // Each seed kills the peer at a different point in the round.
       const lost = seeds.map((seed) =>
         roundMs(8, compress, LENGTH / 4, seed, (bare[seed]! * (seed + 0.5)) / rounds),
       )

@@ -1,4 +1,4 @@
-// A TCP proxy on this machine that makes a server as slow to reach as one that is far away. One machine hides round trips.
+// A local TCP proxy that adds latency, to reveal the round trips that are invisible when everything runs on one machine.
 
 import { connect, createServer, type Socket } from 'node:net'
 
@@ -19,7 +19,7 @@ export async function delayProxy(port: number, roundTripMs: number): Promise<Del
     ] as const) {
       sockets.add(from)
       from.setNoDelay(true)
-      // Timers of different lengths can ring out of order, so each takes the oldest act.
+      // Timers with different delays can fire out of order, so each one runs the oldest pending action.
       const acts: (() => void)[] = []
       const later = (act: () => void) => {
         acts.push(act)

@@ -25,14 +25,14 @@ export interface Entry {
   readonly value: Uint8Array
 }
 
-/** Sends a request, and resolves when the answer is right. */
+/** Sends a request, and resolves once the response has been verified. */
 export type Act = () => Promise<unknown>
 
 export interface Table {
   gets(entries: readonly Entry[]): Act[]
   puts(entries: readonly Entry[]): Act[]
   fill(entries: readonly Entry[]): Act[]
-  /** Announces by one request that a peer provides these keys. */
+  /** Announces in a single request that a peer provides these keys. */
   provides(keys: readonly Uint8Array[]): Promise<Act>
   /** Returns how many requests have reached the objects with the data. */
   reached(): Promise<number>

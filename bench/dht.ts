@@ -2,9 +2,9 @@
 // It is compared with a bare object, which needs one request and one row of SQLite for each.
 
 import {
-  abreast,
   type Benchmark,
   inTurns,
+  mapConcurrently,
   median,
   type Row,
   row,
@@ -22,10 +22,10 @@ const IN_FLIGHT = 64
 const FILLING = 4
 const ENTRIES = 16
 const PROVIDED_KEYS = 1_024
-/** With these rates the benchmark takes six minutes, and measures half a second of CPU to 2 %. */
+/** At these rates the benchmark takes six minutes, and measures half a second of CPU time to within 2%. */
 const OPERATIONS_PER_SECOND_OF_ROUND = 1_000
 const HOT_READS_PER_SECOND_OF_ROUND = 6_667
-/** The platform still works after the last answer. That is part of the cost. */
+/** The runtime keeps working after the last response, and that work is part of the cost. */
 const SETTLE_MS = 200
 
 /** `hot` reads one key again and again. */
@@ -44,14 +44,14 @@ async function perMillion(
   most: number,
 ): Promise<number> {
   const before = cpuSeconds(server.pid)
-  await abreast(acts, most, (act) => act())
+  await mapConcurrently(acts, most, (act) => act())
   await sleep(SETTLE_MS)
   return ((cpuSeconds(server.pid) - before) / operations) * 1e6
 }
 
 async function filled(servers: Readonly<Record<Side, Server>>, entries: readonly Entry[]) {
   const tables: Tables = { ours: await openTable(servers.ours), bare: await openTable(servers.bare) }
-  await Promise.all(SIDES.map((side) => abreast(tables[side].fill(entries), FILLING, (act) => act())))
+  await Promise.all(SIDES.map((side) => mapConcurrently(tables[side].fill(entries), FILLING, (act) => act())))
   return tables
 }
 
@@ -77,7 +77,7 @@ function loaded(work: Work): Benchmark {
           reached[side].push((await tables[side].reached()) - before)
           return cost
         }
-        // The first run compiles the code, and does not count.
+        // The first run warms up the JIT compiler, and is not counted.
         for (const side of SIDES) await measure(side)
         const rows = [row(`dht/${work}`, 'CPU-s/1M', await inTurns(rounds, measure), null)]
         // The bare side gets fewer reads, so its count is scaled up.

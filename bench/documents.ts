@@ -1,5 +1,5 @@
-// Shared documents beside y-websocket's own server, Hocuspocus and a bare Durable Object. Each has a
-// writer and a reader in one Chromium.
+// Compares shared documents with y-websocket's own server, Hocuspocus and a bare Durable Object. Each has a writer and a reader in the same
+// Chromium.
 
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -24,16 +24,16 @@ const ALL = [...SYNCING, 'bare'] as const
 type Library = (typeof ALL)[number]
 
 const TEXT_LENGTH = 10_000
-/** Of a round: five seconds of typing, which is one log entry. */
+/** Keystrokes per round: five seconds of typing, which produces one log entry. */
 const KEYSTROKES = 25
 const KEYSTROKE_PAUSE_MS = 200
 /** Waypost's first background sync is over after this time. */
 const SETTLE_MS = 4_000
 const FAR_ROUND_TRIP_MS = 40
-/** Long enough to hide the time for computing. */
+/** A round trip long enough to make computation time negligible. */
 const COUNTED_ROUND_TRIP_MS = 1_000
 
-/** The page gets Waypost as an application does, and as it gets the other libraries: from the npm package. */
+/** The page imports Waypost from the npm package, as an application would and as it does for the other libraries. */
 const asPublished: Plugin = {
   name: 'as-published',
   async setup(build) {
@@ -67,7 +67,7 @@ class Tab {
 
 interface Stage {
   readonly pids: Record<Library, number>
-  /** Opens a writer, and a reader that has its text. Only the reader's line has the delay. */
+  /** Opens a writer, and a reader that has synced its text. Only the reader's connection is delayed. */
   pair(library: Library, length: number, roundTripMs?: number): Promise<{ writer: Tab; reader: Tab }>
 }
 
@@ -126,7 +126,7 @@ async function byLibrary<Name extends Library, Result>(
   return Object.fromEntries(results)
 }
 
-/** Returns a row for each library that has a goal. Null: compared without a goal. */
+/** Returns a row for each library in the goals. A null goal means that the library is only compared. */
 function rowsOf<Other extends Library>(
   name: string,
   unit: string,
@@ -158,7 +158,7 @@ const typing = benchmark('documents/typing', async ({ pair, pids }, rounds) => {
     for (const [length, atMs] of typed) result.delay.push((await reader.call('shownAt', length)) - atMs)
     return result
   })
-  const of = (figure: 'cpu' | 'bytes' | 'delay') => (library: Library) => results[library][figure]
+  const of = (metric: 'cpu' | 'bytes' | 'delay') => (library: Library) => results[library][metric]
   return [
     ...rowsOf('typing/delay', 'ms', of('delay'), { 'y-websocket': 1.2, hocuspocus: 1, bare: null }),
     ...rowsOf('typing/cpu', 'CPU ms', of('cpu'), { 'y-websocket': null, hocuspocus: null, bare: 1.2 }),
@@ -201,7 +201,7 @@ const catchUp = benchmark('documents/catch-up', async ({ pair }) => {
       bytes: [reader.receivedBytes - bytes],
     }
   })
-  const of = (figure: 'trips' | 'bytes') => (library: (typeof SYNCING)[number]) => results[library][figure]
+  const of = (metric: 'trips' | 'bytes') => (library: (typeof SYNCING)[number]) => results[library][metric]
   const noGoals = { 'y-websocket': null, hocuspocus: null }
   return [
     ...rowsOf('catch-up', 'round trips', of('trips'), noGoals),

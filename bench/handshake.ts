@@ -7,7 +7,9 @@ import { type Cost, chromium, type Host, node } from './handshake/hosts.ts'
 import { isOfRecords, OPERATIONS, type Operation, STAGE_NAMES, STAGES } from './handshake/operations.ts'
 import { SUITES, type SuiteName, type Timed } from './handshake/stage.ts'
 
-/** The share of a round's time for one batch of handshakes. Native has the largest, because all other figures are compared with it. */
+/**
+ * The fraction of a round spent on one batch of handshakes. The native suite gets the most, because all other results are compared with it.
+ */
 const BATCH_SHARE: Readonly<Record<SuiteName, number>> = { native: 0.2, mixed: 0.08, pure: 0.08 }
 const MEETINGS_MIN = 4
 const MEETINGS_MAX = 150
@@ -54,11 +56,11 @@ class Rounds {
   rows(): Row[] {
     const rows = OPERATIONS.flatMap((operation) => SUITES.flatMap((suite) => this.#rowsOf(suite, operation)))
     const both = (column: Column) => {
-      const [ours, theirs] = [this.#figures(column, 'initiator'), this.#figures(column, 'responder')]
+      const [ours, theirs] = [this.#samples(column, 'initiator'), this.#samples(column, 'responder')]
       return ours.map(({ cpuMs }, round) => cpuMs + theirs[round]!.cpuMs)
     }
-    const figures = { ours: both('native'), bare: both('bare') }
-    return [row(`handshake/${this.#host.name}/both-sides/native`, 'CPU-ms', figures, GOAL), ...rows]
+    const samples = { ours: both('native'), bare: both('bare') }
+    return [row(`handshake/${this.#host.name}/both-sides/native`, 'CPU-ms', samples, GOAL), ...rows]
   }
 
   /** Returns the cost of one operation. */
@@ -68,7 +70,7 @@ class Rounds {
     return { cpuMs: cpuMs / times, wallMs: wallMs / times }
   }
 
-  #figures(column: Column, operation: Operation): readonly Cost[] {
+  #samples(column: Column, operation: Operation): readonly Cost[] {
     return this.#costs.get(keyOf(column, operation))!
   }
 
@@ -79,20 +81,20 @@ class Rounds {
 
   #rowsOf(suite: SuiteName, operation: Operation): Row[] {
     const name = `handshake/${this.#host.name}/${operation}/${suite}`
-    const figures = (pick: (cost: Cost) => number) => ({
-      ours: this.#figures(suite, operation).map(pick),
-      bare: this.#figures(suite === 'native' ? 'bare' : 'native', operation).map(pick),
+    const samples = (pick: (cost: Cost) => number) => ({
+      ours: this.#samples(suite, operation).map(pick),
+      bare: this.#samples(suite === 'native' ? 'bare' : 'native', operation).map(pick),
     })
     return [
       row(
         name,
         'CPU-ms',
-        figures(({ cpuMs }) => cpuMs),
+        samples(({ cpuMs }) => cpuMs),
       ),
       row(
         `${name}/wall`,
         'ms',
-        figures(({ wallMs }) => wallMs),
+        samples(({ wallMs }) => wallMs),
       ),
     ]
   }

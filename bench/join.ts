@@ -2,7 +2,7 @@
 // open socket. The first join of a new room creates the object. A join to a live room is announced to all members,
 // which is part of its cost.
 
-import { abreast, type Benchmark, inTurns, row, sleep } from './benchmark.ts'
+import { type Benchmark, inTurns, mapConcurrently, row, sleep } from './benchmark.ts'
 import { cpuSeconds } from './process-cost.ts'
 import { enter, type Member } from './room-members.ts'
 import { type Server, withServers } from './server.ts'
@@ -15,11 +15,11 @@ const SETTLE_MS = 300
 let made = 0
 
 async function open(server: Server, rooms: readonly string[]): Promise<Member[]> {
-  return abreast(rooms, ABREAST, (room) => enter(server, room, 0))
+  return mapConcurrently(rooms, ABREAST, (room) => enter(server, room, 0))
 }
 
 async function fill(server: Server, rooms: readonly string[]): Promise<Member[]> {
-  const joined = await abreast(rooms, ABREAST, async (room) => {
+  const joined = await mapConcurrently(rooms, ABREAST, async (room) => {
     const members: Member[] = []
     for (let slot = 1; slot < ROOM_SIZE; slot++) members.push(await enter(server, room, slot))
     return members
@@ -64,12 +64,12 @@ function join(
     run: ({ rounds, roundMs }) =>
       withServers(async (servers) => {
         const count = Math.ceil((ROOMS_PER_SECOND_OF_ROUND * roundMs) / 1_000)
-        // The first run compiles the code, and does not count.
+        // The first run warms up the JIT compiler, and is not counted.
         for (const server of [servers.ours, servers.bare]) await intoLive(server, count)
-        const figures = await inTurns(rounds, (side) =>
+        const samples = await inTurns(rounds, (side) =>
           side === 'ours' ? ours(servers.ours, count) : intoNew(servers.bare, count),
         )
-        return [row(name, 'CPU-s/1M joins', figures, goal)]
+        return [row(name, 'CPU-s/1M joins', samples, goal)]
       }),
   }
 }

@@ -31,13 +31,13 @@ async function costs({ rounds, roundMs }: Effort): Promise<Row[]> {
       bare: () => ids[Math.floor(Math.random() * size)],
     }
     const withinMs = roundMs / (SIZES.length * 2)
-    const figures = await inTurns(rounds, async (side) => costOf(sides[side], withinMs))
-    rows.push(row(`balance/choice/${size}`, 'ns', figures))
+    const samples = await inTurns(rounds, async (side) => costOf(sides[side], withinMs))
+    rows.push(row(`balance/choice/${size}`, 'ns', samples))
   }
   return rows
 }
 
-/** The same clients each time, so the figures are the same on any machine. */
+/** The clients are the same on every run, so the results do not depend on the machine. */
 function spread(effort: Effort): Row[] {
   const clients = effort === QUICK ? 3_000 : 30_000
   const crowd = new Crowd({ clients, relays: RELAYS, seed: 1, stale: Math.floor(clients / 600) })

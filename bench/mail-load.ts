@@ -109,7 +109,7 @@ class OurMailbox implements LoadedMailbox {
             if (++read < count && ids.length < BATCH) continue
             socket.send(encodeMail({ kind: 'ack', ids }))
             ids = []
-            // The mailbox answers this frame after it has deleted the last batch, if only with a refusal.
+            // The mailbox answers this frame only after deleting the last batch, so even a refusal confirms the deletion.
             if (read === count) socket.send(Uint8Array.of(MAIL_FRAME.ready))
           } else if (frame[0] !== MAIL_FRAME.ready) resolve()
         }

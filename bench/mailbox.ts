@@ -1,7 +1,16 @@
 // Measures the cost of storing a message in a mailbox, and of fetching and acknowledging it. The baseline is
 // a bare Durable Object that handles one request and one insert per message of the same size.
 
-import { abreast, type Benchmark, inTurns, type Row, row, SIDES, type Side, sleep } from './benchmark.ts'
+import {
+  type Benchmark,
+  inTurns,
+  mapConcurrently,
+  type Row,
+  row,
+  SIDES,
+  type Side,
+  sleep,
+} from './benchmark.ts'
 import { envelope, type LoadedMailbox, openMailbox, type Put } from './mail-load.ts'
 import { cpuSeconds } from './process-cost.ts'
 import { hasRedis, Redis } from './redis.ts'
@@ -49,7 +58,7 @@ async function round(server: Server, mailboxes: readonly LoadedMailbox[], messag
   const each = Math.ceil(messages / mailboxes.length)
   const all = each * mailboxes.length
   const puts = interleaved(mailboxes.map((mailbox) => mailbox.puts(each)))
-  const put = await perMillion(server, all, () => abreast(puts, IN_FLIGHT, (each) => each()))
+  const put = await perMillion(server, all, () => mapConcurrently(puts, IN_FLIGHT, (each) => each()))
   const take = await perMillion(server, all, async () => {
     for (const mailbox of mailboxes) await mailbox.drain(each)
   })
@@ -109,7 +118,7 @@ const besideRedis: Benchmark = {
       const measure = async (side: Side): Promise<number> => {
         if (side === 'ours') return (await round(server, ours, messages)).put
         const puts = redis.puts(Array.from({ length: messages }, envelope))
-        const cost = await perMillion(redis, messages, () => abreast(puts, IN_FLIGHT, (put) => put()))
+        const cost = await perMillion(redis, messages, () => mapConcurrently(puts, IN_FLIGHT, (put) => put()))
         await redis.empty()
         return cost
       }

@@ -1,5 +1,5 @@
-// The memory of an idle socket. Members join rooms and send nothing, and the objects hibernate. The growth of the
-// server's memory is divided by the number of sockets. A server grows only once, so each round starts new ones.
+// Measures the memory used by an idle socket. Members join rooms and stay silent until the objects hibernate, and the server's memory
+// growth is divided by the number of sockets. A server's memory grows only once, so each round starts fresh servers.
 
 import { type Benchmark, row, SIDES, type Side, sleep } from './benchmark.ts'
 import { residentKilobytes } from './process-cost.ts'
@@ -23,14 +23,14 @@ async function grow(server: Server): Promise<() => number> {
 export const idleMemory: Benchmark = {
   name: 'idle/memory',
   run: async ({ rounds }) => {
-    const figures: Record<Side, number[]> = { ours: [], bare: [] }
+    const samples: Record<Side, number[]> = { ours: [], bare: [] }
     for (let round = 0; round < Math.min(rounds, ROUNDS_MAX); round++) {
       await withServers(async (servers) => {
         const grown = { ours: await grow(servers.ours), bare: await grow(servers.bare) }
         await sleep(ASLEEP_MS)
-        for (const side of SIDES) figures[side].push(grown[side]())
+        for (const side of SIDES) samples[side].push(grown[side]())
       })
     }
-    return [row('idle/memory', 'KB a socket', figures, 1.2)]
+    return [row('idle/memory', 'KB a socket', samples, 1.2)]
   },
 }

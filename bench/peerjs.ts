@@ -14,7 +14,7 @@ import { serve } from './server.ts'
 declare global {
   var Peer: typeof import('peerjs').Peer
   /** In the host's page: when each message arrived, by the clock that both pages share. */
-  var heardAtMs: Promise<readonly number[]>
+  var receivedAtMs: Promise<readonly number[]>
 }
 
 /** Durations from the newcomer's first call, which is `connect()` for ours and `new Peer()` for PeerJS. */
@@ -22,9 +22,9 @@ interface Times {
   /** From `join()` of a connected client until its first message arrives. PeerJS has no such step. */
   readonly joinedMs: number
   /** Until the newcomer's first message arrives. */
-  readonly heardMs: number
-  /** The same for a returning visitor with a stored identity. */
-  readonly keptMs: number
+  readonly receivedMs: number
+  /** Time until the first message arrives, for a returning visitor with a persistent identity. */
+  readonly returningMs: number
   /** Until messages can take a direct path. */
   readonly openMs: number
 }
@@ -38,9 +38,10 @@ async function ours(host: Page, guest: Page, port: number, room: string): Promis
   const where = [`http://127.0.0.1:${port}`, room] as const
   await host.evaluate(async ([url, name]) => {
     const waypost = await sdk.connect(url)
-    // A message in each room: from a client that has just connected, from one that connected earlier, and from one with a kept identity.
+    // Sends a message in each room: from a client that has just connected, from one that connected earlier, and from one with a persistent
+    // identity.
     const rooms = await Promise.all([name, `${name} later`, `${name} kept`].map((each) => waypost.join(each)))
-    globalThis.heardAtMs = new Promise((resolve) => {
+    globalThis.receivedAtMs = new Promise((resolve) => {
       const times: number[] = []
       for (const room of rooms)
         room.channel('chat').on('message', () => {
@@ -77,11 +78,11 @@ async function ours(host: Page, guest: Page, port: number, room: string): Promis
     await say(await sdk.connect(url, { identity: 'guest' }), `${name} kept`)
     return { beganAtMs, joinAtMs, keptAtMs, openMs }
   }, where)
-  const [first = 0, second = 0, third = 0] = await host.evaluate(() => heardAtMs)
+  const [first = 0, second = 0, third = 0] = await host.evaluate(() => receivedAtMs)
   return {
-    heardMs: first - times.beganAtMs,
+    receivedMs: first - times.beganAtMs,
     joinedMs: second - times.joinAtMs,
-    keptMs: third - times.keptAtMs,
+    returningMs: third - times.keptAtMs,
     openMs: times.openMs,
   }
 }
@@ -92,7 +93,7 @@ async function theirs(host: Page, guest: Page, port: number, name: string): Prom
   await host.evaluate(async ([port, name]) => {
     const options = { host: '127.0.0.1', port, path: '/', secure: false, config: { iceServers: [] } }
     const peer = new Peer(name, options)
-    globalThis.heardAtMs = new Promise((resolve) => {
+    globalThis.receivedAtMs = new Promise((resolve) => {
       peer.on('connection', (connection) => {
         connection.on('data', () => resolve([performance.timeOrigin + performance.now()]))
       })
@@ -110,8 +111,8 @@ async function theirs(host: Page, guest: Page, port: number, name: string): Prom
     connection.send('hello')
     return { beganAtMs: performance.timeOrigin + beganMs, openMs }
   }, where)
-  const [first = 0] = await host.evaluate(() => heardAtMs)
-  return { joinedMs: 0, keptMs: 0, openMs, heardMs: first - beganAtMs }
+  const [first = 0] = await host.evaluate(() => receivedAtMs)
+  return { joinedMs: 0, returningMs: 0, openMs, receivedMs: first - beganAtMs }
 }
 
 async function withPeerServer<Result>(work: (port: number) => Promise<Result>): Promise<Result> {
@@ -146,7 +147,7 @@ async function measure(port: number, peerPort: number, newcomers: number): Promi
   }
 }
 
-/** The same, with servers that are far away. */
+/** Repeats the measurement with added latency to the servers. */
 async function measureFar(port: number, peerPort: number, newcomers: number): Promise<Record<Side, Times[]>> {
   const proxies = await Promise.all([port, peerPort].map((each) => delayProxy(each, FAR_ROUND_TRIP_MS)))
   try {
@@ -172,9 +173,9 @@ export const besidePeerjs: Benchmark = {
         bare: bare.map(theirs),
       })
       const open: Pick = ({ openMs }) => openMs
-      const heard: Pick = ({ heardMs }) => heardMs
+      const heard: Pick = ({ receivedMs }) => receivedMs
       const joined: Pick = ({ joinedMs }) => joinedMs
-      const kept: Pick = ({ keptMs }) => keptMs
+      const kept: Pick = ({ returningMs }) => returningMs
       return [
         row('peerjs/first-byte', 'ms', beside(near, heard, open), 1),
         row('peerjs/first-byte-from-join', 'ms', beside(near, joined, open), 0.5),

@@ -4,7 +4,7 @@
 import { execFileSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 
-// The unit of /proc's times: 100 a second on every Linux that Node runs on (USER_HZ is part of its interface).
+// The unit of the times in /proc. USER_HZ is part of the kernel's ABI, and is 100 on every Linux that Node supports.
 const TICKS_PER_SECOND = 100
 
 export function cpuSeconds(pid: number): number {
@@ -21,9 +21,9 @@ export function cpuSeconds(pid: number): number {
 }
 
 /**
- * Returns the CPU time, to the microsecond where Linux provides it. This is for work that is too short for ticks, in
- * a process whose threads stay. Another process must be idle when this is called, because Linux counts the time of a
- * thread when it stops running.
+ * Returns the CPU time, with microsecond precision where Linux provides it. Use this for work that is too short to measure in ticks, in a
+ * process whose threads do not exit. When measuring another process, wait until it is idle, because Linux updates a thread's time only when
+ * it stops running.
  */
 export function cpuMilliseconds(pid: number): number {
   if (pid === process.pid) {

@@ -28,16 +28,16 @@ const FRAME_BYTES = 1_200
 /** The position of the sender's number in the payload, after the time of sending. */
 const SENDER_AT = 8
 const LOW_RATE_PER_SECOND = 2_000
-/** Frames that each member has on their way: as many as the window of a link, or a burst of ICE candidates. */
+/** Frames that each member keeps in flight, comparable to a link's window or a burst of ICE candidates. */
 const IN_FLIGHT = 16
 const BATCH_FRAMES = 16
-/** Frames on their way from a member that batches: four messages of 16. */
+/** Frames in flight for a member that batches: four messages of 16 frames each. */
 const BATCHED_IN_FLIGHT = 64
 const WARM_UP_MS = 500
-/** After a round, all frames that are still on their way arrive within this time. */
+/** Time allowed after a round for the frames in flight to arrive. */
 const SETTLE_MS = 300
 
-interface Figures {
+interface Measurement {
   readonly cpuPerMillion: number
   readonly p50Ms: number
   readonly p99Ms: number
@@ -46,7 +46,10 @@ interface Figures {
 const clock = new Float64Array(1)
 const clockBytes = new Uint8Array(clock.buffer)
 
-/** A message from one member to another. It is encoded once, because encoding costs more than sending. Only its time changes. */
+/**
+ * A message from one member to another. It is encoded only once, because encoding costs more than sending, and only its timestamp is
+ * updated.
+ */
 class RelayMessage {
   readonly #from: Member
   readonly #wire: Prepared
@@ -120,7 +123,7 @@ class Traffic {
     this.#arrived = () => {}
   }
 
-  async measured(work: () => Promise<void>): Promise<Figures> {
+  async measured(work: () => Promise<void>): Promise<Measurement> {
     this.heard = 0
     this.latenciesMs = []
     const before = cpuSeconds(this.server.pid)
@@ -154,22 +157,22 @@ class Traffic {
   }
 }
 
-type Round = (traffic: Traffic, effort: Effort) => Promise<Figures>
+type Round = (traffic: Traffic, effort: Effort) => Promise<Measurement>
 
-async function lowLoad(traffic: Traffic, { roundMs }: Effort): Promise<Figures> {
+async function lowLoad(traffic: Traffic, { roundMs }: Effort): Promise<Measurement> {
   await traffic.open(LOW_RATE_PER_SECOND, WARM_UP_MS)
-  const figures = await traffic.measured(() => traffic.open(LOW_RATE_PER_SECOND, roundMs))
+  const measurement = await traffic.measured(() => traffic.open(LOW_RATE_PER_SECOND, roundMs))
   await sleep(SETTLE_MS)
-  return figures
+  return measurement
 }
 
 function closedLoop(framesInMessage: number, inFlight: number): Round {
   return async (traffic, { roundMs }) => {
     traffic.begin(framesInMessage, inFlight)
     await sleep(WARM_UP_MS)
-    const figures = await traffic.measured(() => sleep(roundMs))
+    const measurement = await traffic.measured(() => sleep(roundMs))
     await traffic.end()
-    return figures
+    return measurement
   }
 }
 
@@ -187,18 +190,18 @@ function relay(
           ours: new Traffic(servers.ours, await crowd(servers.ours, ROOMS, ROOM_SIZE)),
           bare: new Traffic(servers.bare, await crowd(servers.bare, ROOMS, ROOM_SIZE)),
         }
-        // The first run compiles the code, and does not count.
+        // The first run warms up the JIT compiler, and is not counted.
         for (const side of SIDES) await unbatched(traffic[side], QUICK)
-        const figures = await order(effort.rounds, (side) => rounds[side](traffic[side], effort))
-        return rowsOf(name, goal, figures)
+        const samples = await order(effort.rounds, (side) => rounds[side](traffic[side], effort))
+        return rowsOf(name, goal, samples)
       }),
   }
 }
 
-function rowsOf(name: string, goal: number, figures: Readonly<Record<Side, Figures[]>>): Row[] {
-  const of = (pick: (figures: Figures) => number) => ({
-    ours: figures.ours.map(pick),
-    bare: figures.bare.map(pick),
+function rowsOf(name: string, goal: number, samples: Readonly<Record<Side, Measurement[]>>): Row[] {
+  const of = (pick: (measurement: Measurement) => number) => ({
+    ours: samples.ours.map(pick),
+    bare: samples.bare.map(pick),
   })
   return [
     row(

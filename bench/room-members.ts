@@ -86,7 +86,7 @@ export class Member {
   }
 }
 
-/** `greeted`: the bare room, too, sends all members as many bytes at a join as ours does. */
+/** With `greeted`, the bare room sends its members as many bytes on a join as our room does. */
 export function enter(server: Server, room: string, slot: number, greeted = false): Promise<Member> {
   return server.side === 'ours' ? Member.join(server, room) : Member.joinBare(server, room, slot, greeted)
 }

@@ -1,5 +1,5 @@
-// Starts the servers under test: the Worker as it is deployed, and the bare one, each in its own workerd. There is no
-// development proxy before them, because it would cost three times as much as they do.
+// Starts the servers under test, each in its own workerd: the Worker as it is deployed, and the bare baseline. They run without wrangler's
+// development proxy, which would use three times as much CPU as they do.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -35,8 +35,8 @@ const KINDS: Readonly<Record<Side, Kind>> = {
     classes: Object.fromEntries(
       [...toml.matchAll(/name = "(\w+)", class_name = "(\w+)"/g)].map((match) => match.slice(1)),
     ),
-    // All load comes from one process, and is far above the limits of one member. So the limits are too high to be
-    // reached, but they are still computed.
+    // All load comes from one process and far exceeds a real member's limits. The limits are therefore raised out of reach, but the checks
+    // still run.
     settings: {
       FEATURES: '*',
       NETWORKS: '*',

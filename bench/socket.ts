@@ -39,7 +39,7 @@ export class Prepared {
 export class Socket {
   /** Set it when the socket is open. The bytes are a view of the received data, and valid only until the handler returns. */
   onMessage: (message: Uint8Array) => void = () => {}
-  /** The same for text messages. */
+  /** Like `onMessage`, but for text messages. */
   onText: (message: Uint8Array) => void = () => {}
   onClose: () => void = () => {}
   /** The reason in the server's close frame. Empty before that frame. */
@@ -73,7 +73,7 @@ export class Socket {
     return new Prepared(BINARY, message, this.#mask)
   }
 
-  /** All messages of one turn of the event loop are sent in one write, as the kernel of a client does under load. */
+  /** Combines all messages from one turn of the event loop into a single write, as a client's kernel does under load. */
   sendPrepared({ bytes }: Prepared): void {
     if (this.#outgoing.length === 0) {
       if (Socket.#unwritten.length === 0) setImmediate(Socket.#writeAll)

@@ -119,7 +119,7 @@ async function bare(from: Page, to: Page, { port }: Server, way: Way, room: stri
   return to.evaluate(() => arrived)
 }
 
-/** Runs in both pages. Bare sockets, and one call of our cipher for each message: the least that an encrypted relay costs. */
+/** Runs in both pages. Uses bare sockets with one call to our cipher per message, which is the minimum cost of an encrypted relay. */
 async function encryptedInPage([url, sends, bytes]: readonly [string, boolean, number]): Promise<void> {
   const BROADCAST = 0x21
   const HIGH_BYTES = 1_048_576
@@ -192,7 +192,7 @@ function stream(name: string, way: Way, flow: typeof ours, host: Side, goal: num
 }
 
 export const streams: readonly Benchmark[] = [
-  // The goal is nine tenths of the bare throughput, which is ten ninths of its time.
+  // The goal is 90% of the bare throughput, which means at most 10/9 of its time.
   stream('stream/direct', 'direct', ours, 'ours', 1.11),
   stream('stream/relay', 'relay', ours, 'ours', 1.2),
   stream('stream/cipher-only', 'relay', encrypted, 'bare', null),

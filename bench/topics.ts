@@ -1,4 +1,4 @@
-// One relay object of a topic with 5,000 sockets, beside a bare object that writes the same bytes to as many.
+// Compares one topic relay object that has 5,000 sockets with a bare object that writes the same bytes to the same number of sockets.
 
 import { randomBytes } from 'node:crypto'
 import type { Subtle } from '../protocol/core/crypto/subtle-crypto.ts'
@@ -10,14 +10,14 @@ import { encodeFrames, type TopicFrame } from '../protocol/topics/frames.ts'
 import { PUBLISHER_KEY_LIFETIME_MS, TOPIC_PING_MS } from '../protocol/topics/limits.ts'
 import { messageHeader } from '../protocol/topics/message.ts'
 import { hash, offerOf } from '../test/support/passes.ts'
-import { abreast, type Benchmark, inTurns, median, QUICK, row, sleep } from './benchmark.ts'
+import { type Benchmark, inTurns, mapConcurrently, median, QUICK, row, sleep } from './benchmark.ts'
 import { cpuMilliseconds } from './process-cost.ts'
 import { type Server, withServers } from './server.ts'
 import { openSocket, type Socket } from './socket.ts'
 
 const SOCKETS = { full: 5_000, quick: 500 }
 const MESSAGES_PER_ROUND = 10
-/** Linux counts the time of a thread when it stops running. */
+/** Wait before measuring, because Linux updates a thread's CPU time only when it stops running. */
 const SETTLE_MS = 200
 const BODY_BYTES = 100
 /** With its header and signature. Other frames are smaller. */
@@ -47,7 +47,7 @@ async function makePublisherKey(): Promise<SigningSession> {
   const suite = { hash, signatures: nativeSignatures(subtle) }
   const { id: bytes, key } = await identityFromSeed(suite, randomBytes(32))
   const signatures = new TopicSignatures(subtle, suite, { network: 'default', name: 'news', tag: '' })
-  // An older key, so that the relay does not send it to all.
+  // Use an older key, so that the relay does not broadcast it.
   return signatures.makePublisherKey(
     { bytes, key },
     randomBytes(32),
@@ -57,7 +57,7 @@ async function makePublisherKey(): Promise<SigningSession> {
 
 /** Returns a function that sends one message after another, and resolves to the server's CPU µs for a delivery. */
 async function audience(server: Server, size: number): Promise<() => Promise<number>> {
-  const sockets = await abreast([...Array(size).keys()], 20, (slot) => subscribe(server, slot))
+  const sockets = await mapConcurrently([...Array(size).keys()], 20, (slot) => subscribe(server, slot))
   const [publisher, ...others] = sockets as [Socket, ...Socket[]]
   const { publisherKey, sign } = await makePublisherKey()
   let missing = 0
@@ -98,7 +98,7 @@ export const topicFanOut: Benchmark = {
     withServers(async (servers) => {
       const size = effort === QUICK ? SOCKETS.quick : SOCKETS.full
       const rounds = { bare: await audience(servers.bare, size), ours: await audience(servers.ours, size) }
-      const figures = await inTurns(effort.rounds, (side) => rounds[side]())
-      return [row(`topic/fan-out to ${size}`, 'CPU-s/1M deliveries', figures, 1.05)]
+      const samples = await inTurns(effort.rounds, (side) => rounds[side]())
+      return [row(`topic/fan-out to ${size}`, 'CPU-s/1M deliveries', samples, 1.05)]
     }),
 }

@@ -28,7 +28,7 @@ const client: Plugin = {
     onResolve({ filter: /\/client\/index\.ts$/ }, () => ({ path: './waypost.js', external: true })),
 }
 
-/** Returns the files by their names. The plugins are for the client. */
+/** Returns the dashboard's files by name. The plugins apply to the client bundle. */
 export async function dashboardFiles(
   plugins?: readonly ClientPlugin[],
 ): Promise<ReadonlyMap<string, Uint8Array>> {
@@ -70,7 +70,7 @@ export async function buildDashboard(): Promise<void> {
   replaceFolder(join(dist, 'dashboard'), files.set('_headers', Buffer.from(`/*\n${headers.join('')}`)))
 }
 
-/** Writes only files that changed, and each at once, because an edge may be serving the folder. */
+/** Writes only the changed files, each atomically, because an edge may be serving the folder. */
 export function replaceFolder(folder: string, files: ReadonlyMap<string, Uint8Array>): void {
   mkdirSync(folder, { recursive: true })
   for (const [name, contents] of files) {

@@ -75,7 +75,7 @@ const options = {
   conditions: ['workerd', 'worker', 'browser'],
   external: ['cloudflare:*', 'node:*', 'workerd:*'],
   loader: { '.sql': 'text' },
-  // If Yjs finds `process`, it looks at the terminal, and workerd loads its part of Node at each cold start.
+  // If Yjs sees `process`, it inspects the terminal, which makes workerd load its Node compatibility layer on every cold start.
   define: { 'process.env.NODE_ENV': '"production"', process: 'undefined' },
   logLevel: 'warning',
   chunkNames: 'chunk-[hash]',
@@ -130,7 +130,7 @@ async function dashboardSources(): Promise<readonly string[]> {
   return Object.keys(metafile.inputs)
 }
 
-/** The built files contain other packages, whose licenses ask for their text. */
+/** The built files include third-party packages whose licenses require their text to be distributed. */
 function licensesOf(sources: readonly string[]): string {
   const folders = sources.flatMap((path) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(path)?.[0] ?? [])
   return [...new Set(folders)]
@@ -160,7 +160,7 @@ const entries: Plugin = {
   },
 }
 
-/** The built dashboard as a module, so that it needs no assets of the application's. */
+/** Embeds the built dashboard as a module, so that it does not depend on the application's static assets. */
 const dashboardFiles: Plugin = {
   name: 'dashboard',
   setup({ onResolve, onLoad }) {
@@ -174,7 +174,7 @@ export const headers = ${JSON.stringify(headers)}`
   },
 }
 
-/** The declarations name no type of Cloudflare, so that they also compile with the types of a page. */
+/** These declarations avoid Cloudflare's types, so that they also compile in projects that use the DOM types. */
 const objectDeclarations = (
   classes: readonly string[],
 ) => `// The Durable Object classes of an edge. Your Worker exports them all.

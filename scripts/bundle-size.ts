@@ -1,4 +1,4 @@
-// `npm run size`: prints the size of the client for pages: its first file, and those that load later.
+// `npm run size` prints the client's download size: the initial script, and the chunks that load later.
 
 import { gzipSync } from 'node:zlib'
 import { bundlePageClient } from './client-bundle.ts'

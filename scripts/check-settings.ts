@@ -1,7 +1,7 @@
-// Checks the settings in wrangler.toml before a deploy, and names each invalid one. It cannot read secrets. If a secret is invalid, the
-// edge answers all requests with this error.
+// Checks the settings in wrangler.toml before a deploy, and lists the invalid ones. Secrets cannot be read from here; if one is invalid,
+// the edge reports that in response to every request.
 //
-//   node scripts/check-settings.ts [wrangler.toml]
+// node scripts/check-settings.ts [wrangler.toml]
 
 import { join } from 'node:path'
 import { unstable_readConfig } from 'wrangler'

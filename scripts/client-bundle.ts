@@ -60,7 +60,7 @@ export async function bundleClient({
     platform: 'browser',
     external: isPage ? /^node:/ : /^[\w@]/,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
-    // Else the first file would export each limit that only later ones need.
+    // Without this, the initial script would have to export every constant that only later chunks need.
     optimization: { inlineConst: { mode: 'all', pass: 2 } },
     plugins: [
       ...plugins,

@@ -1,5 +1,5 @@
-// Where a Chromium for the browser tests is, and how to get one. Plain JavaScript: the setup script uses it on the
-// host's Node, the tests on ours. Nothing here is downloaded unless `installBrowser` is called.
+// Finds or installs a Chromium for the browser tests. This is plain JavaScript, because the setup script runs it on whichever Node version
+// the host has. Only `installBrowser` downloads anything.
 
 import { spawnSync } from 'node:child_process'
 import { accessSync, constants, existsSync } from 'node:fs'
@@ -8,12 +8,12 @@ import { fileURLToPath } from 'node:url'
 
 const root = join(dirname(fileURLToPath(import.meta.url)), '..')
 
-// A download that has not finished by then is taken for one that never will (a proxy that swallows it).
+// A download that takes longer than this is assumed to be stuck, for example behind a proxy.
 const DOWNLOAD_MS_MAX = 300_000
 
 const CANDIDATES = {
   linux: [
-    // The same engine without windows. Tests need a third less CPU time with it.
+    // The headless shell is the same engine without a UI, and saves tests a third of their CPU time.
     '/usr/bin/chromium-headless-shell',
     '/usr/bin/chromium',
     '/usr/bin/google-chrome',

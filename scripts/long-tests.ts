@@ -1,5 +1,5 @@
-// `npm run test:long -- FEATURE [--RUN [SIZE]]… [--seed N]`: long random runs of one feature, each of which `npm test` does in small.
-// Without a run it does all of the feature's. They stand in `long-runs.ts` of the feature's tests. The same seed repeats a run.
+// `npm run test:long -- FEATURE [--RUN [SIZE]]… [--seed N]` runs the long versions of a feature's randomized tests, which are listed in the
+// `long-runs.ts` of its test folder. If no run is named, all of them run. Passing the same seed reproduces a run.
 
 import { globSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
@@ -23,7 +23,7 @@ if (!files.has(feature)) {
   process.exit(feature === '' ? 0 : 1)
 }
 
-/** The runs that the command line names, each with the number after it. */
+/** The runs named on the command line, each with its optional size. */
 const chosen = new Map<string, number | undefined>()
 for (const [at, word] of words.entries()) {
   const number = words[at + 1]

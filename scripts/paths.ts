@@ -1,4 +1,4 @@
-// Where things are, for the scripts and the tests of the project itself: nothing depends on the current directory.
+// Absolute paths for scripts and project tests, so that none of them depends on the working directory.
 
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'

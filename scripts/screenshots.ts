@@ -1,4 +1,4 @@
-// `npm run screenshots`: takes the README's pictures of the dashboard, into docs/images or the folder that is named.
+// `npm run screenshots` saves the README's dashboard screenshots to docs/images, or to the folder given as an argument.
 
 import { join, resolve } from 'node:path'
 import { takePictures } from '../test/dashboard/screenshots.ts'

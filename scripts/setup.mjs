@@ -1,6 +1,6 @@
-// Makes a fresh clone runnable: installs what the lockfile names, sees to it that Node 24 is there, and with --browser
-// finds or installs a Chromium. Plain JavaScript without dependencies, because it runs on the Node of the host (20 or
-// newer) before anything is installed. When there is nothing to do it says nothing and takes a few milliseconds.
+// Makes a fresh clone runnable: installs the dependencies in the lockfile, makes sure that Node 24 is available and, with --browser, finds
+// or installs Chromium. This is plain JavaScript without dependencies, because it runs on the host's Node (20 or newer) before anything is
+// installed. If there is nothing to do, it exits silently within a few milliseconds.
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, readFileSync, rmSync } from 'node:fs'
@@ -26,8 +26,8 @@ const fail = (problem) => {
   process.exit(1)
 }
 
-// The `node` that `npm run` puts first in PATH lives in node_modules, which an installation replaces: npm has to run on
-// the host's own.
+// `npm run` puts the `node` from node_modules first in PATH. An installation replaces that binary, so npm must run on the host's Node
+// instead.
 const hostPath = (process.env.PATH ?? '')
   .split(delimiter)
   .filter((entry) => !entry.endsWith(join('node_modules', '.bin')))
@@ -118,7 +118,7 @@ function ensureNode() {
     if (existsSync(ours)) rmSync(ours, { force: true })
     return
   }
-  // npm leaves the binary out when install scripts are switched off: the package fetches it in one.
+  // The `node` package downloads its binary in an install script, so the binary is missing if install scripts are disabled.
   say('fetching Node 24, which the tools need (its install script was skipped)')
   npm(['rebuild', 'node', '--ignore-scripts=false', '--no-audit', '--no-fund'])
   if (works()) return

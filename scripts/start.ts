@@ -1,5 +1,5 @@
-// `npm start`: the whole edge on this machine, in one command. It runs wrangler's local mode with its state kept on disk
-// between runs, says where it is once /health answers, and takes everything down with it when it stops.
+// `npm start` runs the whole edge locally. It starts wrangler's local mode with state that persists between runs, prints the address once
+// /health responds, and stops all child processes when it exits.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createServer } from 'node:net'
@@ -14,7 +14,7 @@ const PORTS_TRIED_MAX = 20
 // A cold start with the dashboard built takes about 5 s on two busy cores.
 const START_MS_MAX = 90_000
 
-// workerd closes its sockets and databases in well under a second; what is left after this is stuck.
+// workerd closes its sockets and databases in well under a second, so any process still running after this time is stuck.
 const STOP_MS_MAX = 5_000
 
 const PARENT_CHECK_MS = 250
@@ -26,7 +26,7 @@ function fail(problem: string): never {
   process.exit(1)
 }
 
-/** What follows `npm start`. npm keeps `--port` for itself unless a `--` stands before it, and leaves us the number. */
+/** Reads the port argument. Without a preceding `--`, npm consumes the `--port` flag itself and passes on only the number. */
 function portArgument(): string | undefined {
   try {
     const { values, positionals } = parseArgs({
@@ -39,7 +39,7 @@ function portArgument(): string | undefined {
   }
 }
 
-/** Returns the port of the command line or the environment. Then no other port is tried. */
+/** Returns the port given on the command line or in the environment. If one is given, no other port is tried. */
 function requestedPort(): number | undefined {
   const text = portArgument() ?? process.env.PORT
   if (text === undefined || text === '') return undefined
@@ -52,14 +52,14 @@ function isFreeOn(port: number, host: string): Promise<boolean> {
   return new Promise((resolve) => {
     const probe = createServer()
     probe.once('error', (error: NodeJS.ErrnoException) => {
-      // A machine without IPv6 has no ::1 to be taken.
+      // On a machine without IPv6, nothing can be listening on ::1.
       resolve(error.code === 'EADDRNOTAVAIL' || error.code === 'EAFNOSUPPORT')
     })
     probe.listen({ port, host, exclusive: true }, () => probe.close(() => resolve(true)))
   })
 }
 
-// Both loopback addresses: a browser may try either for "localhost" and must not meet another program there.
+// Check both loopback addresses, because a browser may resolve "localhost" to either and must not reach another program.
 const isFree = async (port: number) => (await isFreeOn(port, '127.0.0.1')) && (await isFreeOn(port, '::1'))
 
 async function choosePort(): Promise<number> {
@@ -74,7 +74,7 @@ async function choosePort(): Promise<number> {
   return fail(`no free port from ${PORT_DEFAULT} to ${PORT_DEFAULT + PORTS_TRIED_MAX - 1}`)
 }
 
-// Nothing leaves the machine: no usage figures, no update banner, no look-up of where this computer is.
+// Disable everything that would contact the Internet: telemetry, update checks and the geolocation lookup.
 const QUIET = {
   WRANGLER_SEND_METRICS: 'false',
   WRANGLER_HIDE_BANNER: 'true',
@@ -86,14 +86,14 @@ const QUIET = {
 function startWrangler(port: number): ChildProcess {
   const wrangler = join(root, 'node_modules', 'wrangler', 'bin', 'wrangler.js')
   const flags = ['--local', '--ip', 'localhost', '--port', String(port), '--inspector-port', '0']
-  // wrangler.toml has the safe values, because it can also be deployed.
+  // wrangler.toml holds the safe production defaults, so the more permissive local values are set here.
   flags.push('--var', 'FEATURES:*', '--var', 'NETWORKS:*')
   return spawn(
     process.execPath,
     [wrangler, 'dev', ...flags, '--persist-to', STATE_FOLDER, '--show-interactive-dev-session=false'],
     {
       cwd: root,
-      // No stdin, so that nothing can ask a question; its own process group, so that nothing survives us.
+      // Close stdin so that wrangler cannot prompt, and start a new process group so that we can stop all of its children.
       stdio: ['ignore', 'pipe', 'pipe'],
       detached: process.platform !== 'win32',
       env: { ...process.env, ...QUIET },
@@ -101,7 +101,7 @@ function startWrangler(port: number): ChildProcess {
   )
 }
 
-/** Shows the Worker's own output once it runs; before that keeps it, as the reason should the start fail. */
+/** Buffers the Worker's output during startup, to explain a failed start, and prints it directly afterwards. */
 class Output {
   #kept = ''
   #live = false
@@ -121,7 +121,7 @@ class Output {
   }
 }
 
-/** How the edge is: healthy, not yet, or set so that it never will be, with the sentence that says what is wrong. */
+/** Returns whether the edge is healthy, still starting, or misconfigured. In the last case, the result includes the edge's explanation. */
 async function stateOf(
   address: string,
 ): Promise<'healthy' | 'starting' | { readonly misconfigured: string }> {
@@ -135,14 +135,14 @@ async function stateOf(
   }
 }
 
-/** Signals the process group, which holds wrangler, esbuild and workerd. Absent members are no error. */
+/** Signals the process group of wrangler, esbuild and workerd. It is not an error if they have already exited. */
 function signalGroup(child: ChildProcess, signal: NodeJS.Signals): void {
   if (child.pid === undefined) return
   try {
     if (process.platform === 'win32') child.kill(signal)
     else process.kill(-child.pid, signal)
   } catch {
-    // The group has already gone.
+    // The process group has already exited.
   }
 }
 
@@ -171,7 +171,8 @@ function stop(): void {
 }
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, stop)
 
-// npm hands a SIGTERM to the shell it runs us in, and the shell dies without passing it on: being orphaned is a signal too.
+// npm sends SIGTERM to the shell that runs us, and the shell exits without forwarding it. So we also stop when our parent process
+// disappears.
 const parent = process.ppid
 setInterval(() => {
   if (process.ppid !== parent) stop()

@@ -1,7 +1,8 @@
-// `npm test`: the checks of the repository, the cheapest first. It stops at the first that fails. `npm test -- --all` adds the tests
-// with the tag `slow`, as CI does. `npm run check` does less: lint, types, the tests of machines, and the edge and client tests of
-// the features that changed since the branch left main.
-// The last line is always `N passed, N failed`, because CI reads it. A failed step that is no test counts as one failure.
+// `npm test` runs the repository's checks, cheapest first, and stops at the first failure. `npm test -- --all` adds the tests tagged
+// `slow`, as CI does. `npm run check` is the quick version: lint, types, the machine tests, and the edge and client tests of the features
+// that changed since the branch left main.
+//
+// The last line of output is always `N passed, N failed`, because CI parses it. A failed step other than a test counts as one failure.
 
 import { spawnSync } from 'node:child_process'
 import { globSync, mkdirSync, readFileSync, rmSync } from 'node:fs'
@@ -30,7 +31,7 @@ function run(command: string, args: readonly string[]): boolean {
   return spawnSync(command, args, { cwd: root, stdio: 'inherit', env, shell }).status === 0
 }
 
-/** Names of files, from git. None if this is no repository, or has no branch main. */
+/** Returns the file names that a git command prints, or an empty list if there is no repository or no main branch. */
 function git(...args: string[]): readonly string[] {
   return spawnSync('git', args, { cwd: root, encoding: 'utf8' }).stdout.split('\n').filter(Boolean)
 }
@@ -85,7 +86,7 @@ let results: Report = { numPassedTests: 0, numFailedTests: 0, testResults: [] }
 try {
   results = JSON.parse(readFileSync(report, 'utf8'))
 } catch {
-  // The tests did not begin.
+  // Vitest failed before running any test.
 }
 for (const { fullName, status, failureMessages } of results.testResults.flatMap(
   (file) => file.assertionResults,

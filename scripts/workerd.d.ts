@@ -1,4 +1,5 @@
-// What workerd has and Node has not. Scripts and tests in Node read the routes and settings of the Worker, so they load its code.
+// Declares the globals that exist in workerd but not in Node. Scripts and tests need them because they import the Worker's code to read its
+// routes and settings.
 
 declare const WebSocketPair: new () => {
   readonly 0: WebSocket

@@ -19,12 +19,12 @@ export function problemsInVars(vars: Readonly<Record<string, unknown>>): readonl
       (name) => `${name} is a secret and must be in no file: \`npx wrangler secret put ${name}\` sets it`,
     ),
     ...problemsIn(Object.fromEntries(others), vars),
-    // Secrets cannot be seen from here. The edge says what is missing of them.
+    // Secrets are not visible from here. The edge itself reports any that are missing.
     ...(vars.TURN_KEY_ID && vars.TURN_URLS ? [TWO_TURN_SERVICES] : []),
   ]
 }
 
-/** The same for an application, whose functions may have vars of their own. */
+/** Checks an application's settings. Unknown names are allowed, because its functions may have their own vars. */
 export function invalidSettings(vars: Readonly<Record<string, unknown>>): readonly string[] {
   return problemsInVars(Object.fromEntries(Object.entries(vars).filter(([name]) => name in SETTINGS)))
 }

@@ -1,12 +1,12 @@
-// The bare counterparts of the routes for other libraries. Each does what an honest client's message needs, with no checks or limits.
-// They keep their state in memory, so a timer keeps them from hibernating.
+// Baseline versions of the compatibility servers. Each does only what is needed to deliver an honest client's message, with no checks or
+// limits. Their state is in memory, so a timer stops them from hibernating.
 
 import { DurableObject } from 'cloudflare:workers'
 
 type Objects = Readonly<Record<string, DurableObjectNamespace<BareSockets>>>
 
 const shardOf = (id: string) =>
-  `${[...id].reduce((sum, letter) => (sum * 131 + letter.charCodeAt(0)) % 65_521, 0) % 16}`
+  `${[...id].reduce((sum, character) => (sum * 131 + character.charCodeAt(0)) % 65_521, 0) % 16}`
 
 class BareSockets extends DurableObject<Objects> {
   readonly sockets = new Map<string, WebSocket>()
@@ -35,7 +35,7 @@ class BareSockets extends DurableObject<Objects> {
   }
 }
 
-/** Sixteen objects like ours, or one for all ids. */
+/** Runs either as sixteen objects, like our server, or as a single object for all ids. */
 export class BarePeerjs extends BareSockets {
   readonly stubs = new Map<string, DurableObjectStub<BareSockets>>()
 

@@ -1,5 +1,5 @@
-// Lets benchmarks inspect and fill the objects of a server, on a port of its own. So the Worker under test needs no
-// route for it. GET returns the `probe()` of an object. POST writes unverified values to a shard of the DHT.
+// Lets benchmarks inspect and fill a server's objects through a separate port, so that the Worker under test needs no extra route. GET
+// returns an object's `probe()`, and POST writes unverified values to a DHT shard.
 
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import type { ShardAnswer, ShardRequest, StoredRecord, Verified } from '../../protocol/dht/types.ts'

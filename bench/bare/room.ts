@@ -28,7 +28,7 @@ export class BareRoom extends DurableObject {
     return new Response(null, { status: 101, webSocket: client })
   }
 
-  /** Sends as many bytes as our room does at a join. A socket that was once written to takes more memory than a new one. */
+  /** Sends as many bytes as our room does on a join, because a socket that has been written to uses more memory than a fresh one. */
   greet(joining: WebSocket): void {
     joining.send(new Uint8Array(WELCOME_BYTES + this.sockets.length * MEMBER_BYTES))
     for (const socket of this.sockets) socket?.send(new Uint8Array(1 + MEMBER_BYTES))

@@ -43,7 +43,7 @@ export async function chromium(): Promise<Host> {
   const browser = await TestBrowser.launch()
   const page = await browser.page()
   await page.evaluate(script)
-  // A page's native primitives run in its renderer process. There is at most one other renderer, which is idle and kept for the next page.
+  // A page's native primitives run in its renderer process. The only other renderer is an idle spare for the next page.
   const renderers = await browser.renderers()
   return {
     name: 'chromium',

@@ -9,7 +9,7 @@ import type { Session } from '../../protocol/core/session/handshake/session.ts'
 import { RecordLayer } from '../../protocol/core/session/records/record-layer.ts'
 import { dial, identityNo, listen, NOW } from '../../test/core/session/handshake/peer-pair.ts'
 
-/** Each operation is a row of the result: the work of one side from beginning to end. */
+/** Each operation is one side's complete work, and becomes one row of the results. */
 export const OPERATIONS = ['initiator', 'responder', 'seal-1k', 'open-1k', 'seal-32k', 'open-32k'] as const
 export type Operation = (typeof OPERATIONS)[number]
 

@@ -8,7 +8,7 @@ import { type Call, Recorder } from './recorder.ts'
 export const SUITES = BACKENDS
 export type SuiteName = (typeof SUITES)[number]
 
-/** `bare …`: only the primitives that an operation calls. The native suite alone has these. */
+/** A `bare …` stage times only the primitives that an operation calls. Only the native suite has these stages. */
 export type Timed = Stage | `bare ${Operation}`
 
 const works = new Map<SuiteName, Work>()

@@ -13,7 +13,7 @@ let edge: LocalEdge
 let browser: TestBrowser
 
 beforeAll(async () => {
-  ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch({ cheapPlaces: true })])
+  ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch({ cheapNodeIds: true })])
 })
 afterAll(async () => {
   await browser?.close()

@@ -12,7 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { BrowserContext, Page } from 'playwright-core'
 import { openDocument } from '../../client/documents/index.ts'
 import { TestBrowser } from '../support/browser.ts'
-import { cheapPlacesBundled } from '../support/cheap-node-ids.ts'
+import { cheapNodeIdsBundled } from '../support/cheap-node-ids.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import type { LongRun } from '../support/long-run.ts'
@@ -135,7 +135,7 @@ export const kills: LongRun = {
     await using stack = new AsyncDisposableStack()
     const browser = stack.adopt(await TestBrowser.launch({ webrtcBlocked: true }), (each) => each.close())
     const { url: pageUrl } = stack.use(
-      await servePage('test/documents/kills-worker.ts', [cheapPlacesBundled]),
+      await servePage('test/documents/kills-worker.ts', [cheapNodeIdsBundled]),
     )
     const faults: string[] = []
     const counts = {

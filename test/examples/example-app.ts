@@ -1,5 +1,5 @@
-// An example as an application in a folder of its own. It uses the built package and the tools of
-// this repository, so nothing is installed.
+// Sets up an example as a standalone application in its own folder. It uses the built package and this repository's tools, so nothing needs
+// to be installed.
 
 import { execFile, spawn } from 'node:child_process'
 import {
@@ -48,7 +48,7 @@ export class ExampleApp {
     return (await promisify(execFile)(process.execPath, [script, ...args], { cwd: this.folder, env })).stdout
   }
 
-  /** Runs a command of `waypost` with only these environment variables. Resolves to all its output, also if it fails. */
+  /** Runs a `waypost` command with only these environment variables. Resolves to its complete output, even if it fails. */
   runWith(variables: object, ...args: string[]): Promise<{ readonly ok: boolean; readonly output: string }> {
     const options = { cwd: this.folder, env: { PATH: process.env.PATH, HOME: this.folder, ...variables } }
     return new Promise((resolve) =>

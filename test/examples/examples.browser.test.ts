@@ -67,7 +67,7 @@ it.each(['chat', 'chat-react'])('%s: a message reaches the other tab', async (ex
   await shows(other, 'li', /^Guest \d+: hello$/)
 })
 
-it('compute: another tab computes tiles of our picture', async () => {
+it('the compute example lets another tab render tiles of our picture', async () => {
   const [other, page] = [await open('compute/'), await open('compute/')]
   for (const each of [other, page]) each.setDefaultTimeout(90_000)
   for (const each of [other, page]) await shows(each, 'li', /tiles$/)
@@ -75,14 +75,16 @@ it('compute: another tab computes tiles of our picture', async () => {
   await shows(page, 'li', /^Page \S+: \d+ tiles$/)
 })
 
-it('cursors: the other tab sees where we point', async () => {
+it('the cursors example shows our pointer in the other tab', async () => {
   const [one, other] = [await open('cursors/'), await open('cursors/')]
   await shows(one, 'p', '1 others are here')
   await one.mouse.move(200, 150)
   await expect.poll(() => other.locator('.cursor').getAttribute('style')).toContain('left: 200px; top: 150px')
 })
 
-it('editor: the link shows the text and the cursor on another device', { tags: ['slow'] }, async () => {
+it('the editor example shows the text and the cursor on another device that opens the invite URL', {
+  tags: ['slow'],
+}, async () => {
   const one = await open('editor/')
   await one.getByRole('textbox').fill('Hello')
   const other = await open(`editor/${new URL(one.url()).hash}`)
@@ -94,7 +96,7 @@ it('editor: the link shows the text and the cursor on another device', { tags: [
   await shows(one, 'output', /^Saved$/)
 })
 
-it('chat-history: a latecomer reads the last 1,000 messages', { tags: ['slow'] }, async () => {
+it('the chat-history example shows a latecomer the last 1,000 messages', { tags: ['slow'] }, async () => {
   const chat = await openDocument(await openClient(edge.url), 'chat', { password: '#secret' })
   const earlier = Array.from({ length: 1_000 }, (_, id) => ({ id, from: 'Ada', text: `number ${id}` }))
   chat.doc.getArray('messages').push(earlier)
@@ -110,7 +112,7 @@ it('chat-history: a latecomer reads the last 1,000 messages', { tags: ['slow'] }
   expect(await later.locator('li').first().textContent()).toBe('Ada number 1')
 })
 
-it('video-call: the other tab shows our camera', async () => {
+it('the video-call example shows our camera in the other tab', async () => {
   const [one, other] = [await open('video-call/'), await open('video-call/')]
   await one.click('#call')
   await shows(one, '#call', 'Leave the call')
@@ -119,7 +121,7 @@ it('video-call: the other tab shows our camera', async () => {
   await expect.poll(() => other.locator('video').count()).toBe(0)
 })
 
-it('file-drop: a file reaches the other tab', async () => {
+it('the file-drop example delivers a file to the other tab', async () => {
   const [one, other] = [await open('file-drop/'), await open('file-drop/')]
   await shows(other, '#state', 'Everybody')
   const file = { name: 'notes.txt', mimeType: 'text/plain', buffer: Buffer.from('hello') }
@@ -133,7 +135,7 @@ it('file-drop: a file reaches the other tab', async () => {
   expect(text).toBe('hello')
 })
 
-it('offline-messages: a message waits for a friend who is offline', async () => {
+it('the offline-messages example holds a message for a friend who is offline', async () => {
   const ada = await open('offline-messages/')
   await shows(ada, '#me', '#')
   const link = (await ada.locator('#me').textContent()) ?? ''
@@ -147,7 +149,7 @@ it('offline-messages: a message waits for a friend who is offline', async () => 
   await shows(bob, 'li', /See you tomorrow \((waits|has)/)
 })
 
-it('game: each tab moves the other player', async () => {
+it("the game example shows each player's moves in the other tab", async () => {
   const [one, other] = [await open('game/'), await open('game/')]
   const field = await one.locator('canvas').boundingBox()
   await one.mouse.move((field?.x ?? 0) + 20, (field?.y ?? 0) + 20)
@@ -161,7 +163,9 @@ it('game: each tab moves the other player', async () => {
   await expect.poll(isThere).toBe(true)
 })
 
-it('vote: two tabs elect an owner, and a reload keeps the result', { timeout: 120_000 }, async () => {
+it('the vote example lets two tabs elect an owner, and keeps the result after a reload', {
+  timeout: 120_000,
+}, async () => {
   const one = await open('vote/')
   await shows(one, '#owner', 'No owner yet')
   const other = await open(`vote/${new URL(one.url()).hash}`)

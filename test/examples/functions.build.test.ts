@@ -36,7 +36,7 @@ afterAll(async () => {
 const ask = (path: string, init?: RequestInit) => fetch(server.url + path, init)
 const shows = (page: Page, text: string) => page.getByText(text).waitFor()
 
-/** Development and a deployment must route alike. */
+/** The development server and a deployment must route requests in the same way. */
 async function expectRoutes(): Promise<void> {
   expect(await (await ask('/hello/Ada', PAGE_LOAD)).text()).toContain('<h1>Hello, Ada</h1>')
   expect(await (await ask('/rooms/7', PAGE_LOAD)).text()).toContain('<h1>Functions</h1>')
@@ -48,12 +48,12 @@ async function expectRoutes(): Promise<void> {
 describe('waypost dev', () => {
   afterAll(() => server?.stop())
 
-  it('waypost dev: serves the sources, the functions and the edge at one address', async () => {
+  it('serves the sources, the functions and the edge at one address', async () => {
     server = await app.dev()
     await expectRoutes()
   })
 
-  it('waypost dev: serves no file with secrets', async () => {
+  it('does not serve files that contain secrets', async () => {
     for (const path of [
       '/.dev.vars',
       '/.dev.vars?raw',
@@ -70,9 +70,9 @@ describe('waypost dev dist', () => {
     server = await app.dev('dist')
   })
 
-  it('site: a path goes to its file, then to the functions, then to the page', expectRoutes)
+  it('routes a path to a matching file first, then to the functions, and then to the page', expectRoutes)
 
-  it('site: Chromium gets Brotli, early hints, and the cache rule of each kind of answer', async () => {
+  it('gives Chromium Brotli, early hints and the right cache rule for each kind of response', async () => {
     const page = await browser.emptyPage()
     // The local runtime takes the first encoding that the browser names. Cloudflare takes the best.
     await page.setExtraHTTPHeaders({ 'Accept-Encoding': 'br' })
@@ -104,14 +104,14 @@ describe('waypost dev dist', () => {
     await page.close()
   })
 
-  it('functions: filter requests, check tokens, and limit logins', async () => {
+  it('runs functions that filter requests, check tokens and rate-limit logins', async () => {
     expect((await ask('/hello/Eve', { headers: { 'CF-Connecting-IP': '203.0.113.9' } })).status).toBe(403)
     expect((await ask('/api/me', { headers: { Authorization: 'Bearer a.b.c' } })).status).toBe(401)
     const login = async () => (await ask('/auth/login', { method: 'POST' })).status
     await expect.poll(login, { interval: 1 }).toBe(429)
   })
 
-  it('functions: resize images, and change the pages of an origin', async () => {
+  it("runs functions that resize images and rewrite an origin's pages", async () => {
     const body = readFileSync(join(root, 'docs/images/history.png'))
     const thumbnail = await ask('/api/thumbnail', { method: 'POST', body })
     expect(thumbnail.headers.get('Content-Type')).toBe('image/webp')
@@ -123,7 +123,7 @@ describe('waypost dev dist', () => {
     )
   })
 
-  it('site: any path starts after the server has stopped', async () => {
+  it('loads the app at any path after the server has stopped', async () => {
     const page = await browser.emptyPage()
     await page.goto(server.url)
     await page.evaluate(() => navigator.serviceWorker.ready.then(() => {}))
@@ -134,7 +134,7 @@ describe('waypost dev dist', () => {
     await expect(page.goto(`${server.url}/api/me`)).rejects.toThrow('ERR_CONNECTION_REFUSED')
   })
 
-  it('site: a page load gets 404.html if the site has one', async () => {
+  it('serves 404.html for an unknown page if the site has one', async () => {
     app.write('dist/404.html', '<h1>No such page</h1>')
     server = await app.dev('dist')
     const answer = await ask('/rooms/7', PAGE_LOAD)
@@ -142,14 +142,14 @@ describe('waypost dev dist', () => {
     await server.stop()
   })
 
-  it('waypost deploy dist --dry-run: has the bindings of the edge and of the functions, and leaves dist as it is', async () => {
+  it('a dry-run deploy includes the bindings of the edge and the functions, and leaves dist unchanged', async () => {
     const output = await app.run('waypost', 'deploy', 'dist', '--dry-run')
     for (const binding of ['ROOMS', 'ASSETS', 'IMAGES', 'LOGINS']) expect(output).toContain(`env.${binding}`)
     expect(output).toContain('the Worker "functions"')
     expect(readdirSync(join(app.folder, 'dist'))).toEqual(['404.html', 'assets', 'index.html'])
   })
 
-  it('waypost deploy: refuses a missing folder, the whole project, and an invalid setting', async () => {
+  it("a deploy refuses a missing folder, the project's root folder, and an invalid setting", async () => {
     await expect(app.run('waypost', 'deploy', 'build')).rejects.toThrow(
       '"build" is not a folder, or is empty',
     )

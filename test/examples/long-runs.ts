@@ -1,4 +1,4 @@
-// Deploys of the examples, as far as they go without an account. Run `npm run build` first.
+// Tests deploying the examples, as far as that is possible without a Cloudflare account. Run `npm run build` first.
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,4 +1,4 @@
-// An actor is what a fault happens to: a process or a browser, with its clients and its own connection to each edge.
+// An actor is the target of a fault: a process or a browser, with its clients and its own connection to each edge.
 
 import { join } from 'node:path'
 import type { FlakyProxy } from '../support/flaky-proxy.ts'
@@ -12,9 +12,9 @@ export interface ActorOptions {
   readonly name: string
   readonly transport: Transport
   readonly activities: readonly Activity[]
-  /** For each client. Default: 3. */
+  /** Call rate of each client. Default: 3. */
   readonly callsPerSecond?: number
-  /** The number of clients. With a persistent identity they are its tabs. Default: 1. */
+  /** The number of clients, which act as tabs of one peer if the identity is persistent. Default: 1. */
   readonly clients?: number
   /** The name of the persistent identity, or false for a new id per client. Default: the actor's name. */
   readonly identity?: string | false
@@ -108,7 +108,7 @@ export class Actor {
     await this.command(client, 'close')
   }
 
-  /** Call it after closing all clients. Resolves when the process has exited by itself. */
+  /** Resolves when the process has exited by itself. Close all clients first. */
   async release(): Promise<void> {
     await this.#runtime?.release()
   }

@@ -1,4 +1,4 @@
-// Tests the checker itself with hand-written histories, because a rule that never fires is worse than none.
+// Tests the checker itself with hand-written histories, to prove that each rule can detect a violation.
 
 import { expect, it } from 'vitest'
 import { undelivered, violations } from './check.ts'

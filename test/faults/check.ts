@@ -9,7 +9,7 @@ import { type Call, Timeline } from './timeline.ts'
 
 type Rule = (timeline: Timeline) => Iterable<string>
 
-/** How late a timer, or the step from an acknowledgement to the listener, may be on a busy machine. */
+/** Tolerance, on a busy machine, for late timers and for the delay between an acknowledgement and the listener call. */
 const SLACK_MS = 5_000
 /** How long clients may need after a fault to notice dead sockets, wait out their backoff and reconnect. */
 const RECOVERY_MS = 45_000
@@ -59,7 +59,7 @@ function* corruptMessage(timeline: Timeline) {
       yield `${timeline.describe(call)} got the reply to ${call.outcome.reply}`
 }
 
-/** Mail comes again only if its device's client ended before it could store that the listener had returned. */
+/** Mail may be redelivered only if the client ended before it could record that the listener had returned. */
 function* duplicateMessage(timeline: Timeline) {
   const deviceOf = ({ client }: Recorded<'received'>) => timeline.clients.get(client)?.device
   for (const call of timeline.calls.values())
@@ -120,7 +120,7 @@ function* lostBroadcast(timeline: Timeline) {
         ({ event, atMs }) =>
           (event === 'missed' || event === 'leave') && atMs >= call.atMs && atMs <= untilMs,
       )
-      // `missed` without a peer stands only for a sender that the member did not know at the time.
+      // A `missed` event without a peer covers only senders that the member did not know at the time.
       const wasToldOfVisitor =
         before === undefined &&
         timeline
@@ -190,7 +190,7 @@ function* peerEventOrder(timeline: Timeline) {
   }
 }
 
-/** A peer that has not closed may leave only after a fault, and a whole grace period after it last sent something that arrived. */
+/** A peer that has not closed may be removed only after a fault, and only a full grace period after its last delivered message. */
 function* earlyLeave(timeline: Timeline) {
   for (const leave of timeline.all('peer')) {
     const peer = timeline.nameOf(leave.connectionId)
@@ -214,7 +214,7 @@ function* earlyLeave(timeline: Timeline) {
   }
 }
 
-/** Between two healthy clients, `close()` is an immediate leave. A crash is one after the grace period. */
+/** Between two healthy clients, `close()` must cause a leave event immediately, and a crash must cause one after the grace period. */
 function* lateLeave(timeline: Timeline) {
   for (const leave of timeline.all('peer')) {
     const end = timeline.endOf(timeline.nameOf(leave.connectionId) ?? '')
@@ -272,7 +272,9 @@ function* lostTopicMessage(timeline: Timeline) {
 
 // ---- Documents, agreements and the DHT
 
-/** An edit that was `saved` survives: on its device after a crash, at the edge without any member, and in the end for everyone. */
+/**
+ * An edit that was `saved` must survive: on its device after a crash, at the edge when no member is online, and eventually for everyone.
+ */
 function* lostEdit(timeline: Timeline) {
   const deviceOf = (client: ClientName) => timeline.clients.get(client)?.device
   for (const content of timeline.all('content')) {
@@ -316,7 +318,7 @@ function* nameWentBack(timeline: Timeline) {
   }
 }
 
-/** Time can still satisfy these rules, so a run waits for them before it ends. */
+/** These rules may still be satisfied later, so a run waits for them before it ends. */
 const DELIVERY_RULES = {
   'lost-message': lostMessage,
   'lost-mail': lostMail,

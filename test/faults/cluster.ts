@@ -21,7 +21,7 @@ export interface ClusterOptions {
   readonly evictionsPerSecond?: number
 }
 
-/** All clients have the same address, and so share its quotas. Documents get many checkpoints. */
+/** All clients come from the same address, so they share its quotas. Documents are checkpointed often. */
 const VARS: EdgeVars = {
   ICE_SERVERS: '[]',
   FREE_PASSES_PER_HOUR: 1_000_000,
@@ -29,7 +29,9 @@ const VARS: EdgeVars = {
   DOCUMENT_CHECKPOINT_ENTRIES: 20,
 }
 
-/** A client that does not answer for this long is stuck in a loop. It is generous, because the machine may be busy. */
+/**
+ * A client that does not respond for this long is assumed to be stuck in a loop. The limit is generous, because the machine may be busy.
+ */
 const ANSWER_MS = 20_000
 
 /** Resolves like the promise, or to `late` after this time. */
@@ -105,7 +107,7 @@ export class Cluster implements AsyncDisposable {
     return actor
   }
 
-  /** Lets clients open their rooms, topics and documents. */
+  /** Makes the clients open their rooms, topics and documents. */
   async open(actor: Actor, clients = actor.clients): Promise<void> {
     const voting = this.actors.filter(({ options }) => options.activities.includes('vote'))
     const roster = { ids: this.#ids, voters: voting.map(({ identity }) => this.#ids[identity!]!) }
@@ -136,7 +138,7 @@ export class Cluster implements AsyncDisposable {
     ])
   }
 
-  /** Brings an identity to its second device, as a user would: by export and import. */
+  /** Copies an identity to a second device by exporting and importing it, as a user would. */
   async #copyIdentity({ identity, device, directory }: Actor): Promise<void> {
     const owners = this.actors.filter((other) => other.identity === identity && other.clients.length > 0)
     if (identity === undefined || owners.length === 0 || owners.some((other) => other.device === device))

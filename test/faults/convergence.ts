@@ -1,4 +1,4 @@
-// Judges the state of all clients at one moment. After the last fault, the run waits until this finds nothing.
+// Checks whether all clients agree at one moment. After the last fault, the run waits until this check reports no problems.
 
 import type { Violation } from './events.ts'
 import type { Snapshot } from './workload.ts'

@@ -3,7 +3,7 @@
 /** One client from its start to its end: `ada.2` is the client that replaced `ada.1` after a crash. */
 export type ClientName = string
 
-/** Names a call, and the message that it sends: `ada.2:17` is the 17th call of `ada.2`. */
+/** Identifies a call and the message that it sends. For example, `ada.2:17` is the 17th call of `ada.2`. */
 export type Key = `${ClientName}:${number}`
 
 export const senderOf = (key: Key): ClientName => key.slice(0, key.indexOf(':'))
@@ -35,13 +35,13 @@ export interface CallDetails {
 export interface CallResult {
   readonly via?: string
   readonly reply?: unknown
-  /** Of a name in the DHT. A string, because JSON has no bigint. */
+  /** The sequence number of a DHT name, as a string because JSON has no bigint. */
   readonly sequence?: string
   /** The number of the decision that a vote led to. */
   readonly decision?: number
 }
 
-/** `connectionId` is the peer's. Its `name` and `version` come from its presence, which may be late. */
+/** `connectionId` identifies the peer. `name` and `version` come from its presence, which may lag behind. */
 export interface PeerSighting {
   readonly connectionId: string
   readonly name: ClientName | undefined
@@ -51,7 +51,7 @@ export interface PeerSighting {
 export type ClientEvent =
   | ({ readonly type: 'call'; readonly key: Key; readonly kind: CallKind } & CallDetails)
   | ({ readonly type: 'resolved'; readonly key: Key } & CallResult)
-  /** `code` is undefined if the error is no WaypostError. */
+  /** `code` is undefined if the error is not a WaypostError. */
   | {
       readonly type: 'rejected'
       readonly key: Key

@@ -5,7 +5,7 @@
 import { appendFileSync, readFileSync } from 'node:fs'
 import type { Event, Recorded } from './events.ts'
 
-/** Monotonic, the same in all processes of the machine, and unaffected by the wrong clocks that scenarios give to clients. */
+/** A monotonic clock that all processes on the machine share. The clock errors that scenarios inject do not affect it. */
 export const machineMs = () => Number(process.hrtime.bigint() / 1_000_000n)
 
 export function record(path: string, event: Event, atMs = machineMs()): void {

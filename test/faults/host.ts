@@ -1,4 +1,4 @@
-// What a process and a page have in common: they hold clients, and obey the commands of the cluster.
+// The code shared by client processes and pages. Both hold clients and execute the cluster's commands.
 
 import type { Waypost } from '../../client/index.ts'
 import { createToken } from '../../client/token.ts'

@@ -7,7 +7,10 @@ import { REPRODUCTION_NAMES, reproduce } from './reproductions.ts'
 import { runScenario, summarize } from './run-scenario.ts'
 import { SCENARIOS, SHORT_SCENARIO } from './scenarios.ts'
 
-/** A job mostly waits, and needs about a fifth of a core. Half of the machine stays free, because late timers look like faults. */
+/**
+ * A job spends most of its time waiting, and needs about a fifth of a core. Leave half of the machine idle, because late timers look like
+ * faults.
+ */
 const JOBS_AT_ONCE = Number(process.env.FAULT_JOBS ?? Math.ceil(2.5 * availableParallelism()))
 
 const EVICTIONS_PER_SECOND = 5
@@ -27,7 +30,7 @@ interface Job {
 }
 
 async function runJobs(jobs: readonly Job[], print: LongRunOptions['print']): Promise<LongRunResult> {
-  // Each edge and each client process has a listener that ends it when we exit.
+  // Each edge and client process adds an exit listener to this process.
   setMaxListeners(20 * JOBS_AT_ONCE, process)
   process.once('SIGINT', () => process.exit(130)).once('SIGTERM', () => process.exit(143))
   const waiting = [...jobs]

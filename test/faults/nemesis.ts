@@ -11,9 +11,9 @@ import { Random } from './payloads.ts'
 const NETWORK_FAULTS = {
   /** Connections are reset, and so are new ones. */
   refuse: (proxy: FlakyProxy) => proxy.refuse(),
-  /** Nothing passes. The data arrives afterwards. */
+  /** All data is held back, and delivered when the fault ends. */
   stall: (proxy: FlakyProxy) => proxy.goSilent(),
-  /** Nothing passes, and the connections of that time never work again. Neither end is told. */
+  /** All data is lost, and the affected connections never recover. Neither end is notified. */
   blackhole: (proxy: FlakyProxy) => proxy.goSilent(),
   delay: (proxy: FlakyProxy) => proxy.slowDown({ delayMs: 300 }),
   throttle: (proxy: FlakyProxy) => proxy.slowDown({ bytesPerSecond: 32_000 }),
@@ -75,7 +75,7 @@ export class Nemesis {
     })
   }
 
-  /** Takes away both the edge and the direct links. */
+  /** Cuts the actor off from both the edge and its direct links. */
   async isolate(actor: Actor, seconds: number): Promise<void> {
     await Promise.all([
       this.network(actor, this.random.pick(OUTAGES), seconds),

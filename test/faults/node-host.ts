@@ -1,5 +1,5 @@
-// The program of a client process. Its arguments are the path of the history and the ports of its proxies. It reports uncaught errors
-// and warnings as violations, because a library must cause neither.
+// Entry point of a client process. Its arguments are the path of the history file and the ports of its proxies. Uncaught errors and
+// warnings are reported as violations, because a library must never cause them.
 
 import { syncBuiltinESMExports } from 'node:module'
 import net from 'node:net'

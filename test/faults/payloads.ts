@@ -10,7 +10,7 @@ export class Random {
   constructor(seed: string) {
     // FNV-1a
     const hash = [...seed].reduce(
-      (hash, letter) => Math.imul(hash ^ letter.charCodeAt(0), 16_777_619),
+      (hash, character) => Math.imul(hash ^ character.charCodeAt(0), 16_777_619),
       0x811c9dc5,
     )
     this.next = seeded(hash)

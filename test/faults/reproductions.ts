@@ -59,7 +59,7 @@ async function cutFor(ms: number, ...clients: readonly Client[]): Promise<void> 
   for (const { proxy } of clients) proxy.recover()
 }
 
-/** An edge of its own for one reproduction, and the clients on it. */
+/** A separate edge for one reproduction, together with its clients. */
 class Stage {
   readonly cluster: Cluster
   readonly #clients: Client[] = []
@@ -272,7 +272,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     await until('both messages arrive', () => bob.received.length === 2, 5_000)
   },
 
-  /** Eve accepts a file and goes offline at its first bytes. That Bob got it does not make the call a success. */
+  /** Eve accepts a file and goes offline after the first bytes. The call must fail even though Bob received the file. */
   async 'file-to-all'(stage) {
     const [ada, bob, eve] = await stage.members(3)
     bob.chat.on('file', (file) => outcomeOf(file.accept()))
@@ -281,7 +281,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     await assert.rejects(within(3 * DEFAULT_TIMEOUT_MS, sending), WaypostError)
   },
 
-  /** Bob listens late. Each of Ada's messages waits for him, or its send fails. */
+  /** Bob adds his listener late. Each of Ada's messages must either wait for him or fail to send. */
   async 'first-listener'(stage) {
     const [ada, bob] = await stage.members(2)
     const send = (number: number) =>
@@ -322,7 +322,10 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     )
   },
 
-  /** Without the relay, a send reaches only one of three subscribers. It fails, or the other two get it or are told later. */
+  /**
+   * Without the relay, a message reaches only one of three subscribers. Either the send must fail, or the other two must later get the
+   * message or a `missed` event.
+   */
   async 'topic-confirmations'(stage) {
     const all: Subscriber[] = []
     for (const isDirect of [true, true, false, false]) all.push(await stage.subscriber({ isDirect }))

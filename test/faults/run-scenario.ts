@@ -25,12 +25,15 @@ export interface Scenario extends ClusterOptions {
 
 export interface ScenarioResult {
   readonly violations: readonly Violation[]
-  /** What happened, so that a run in which nothing happened does not pass for a success. */
+  /** Counts of what happened, so that a run in which nothing happened cannot pass. */
   readonly counts: Readonly<Record<string, number>>
   readonly history: string
 }
 
-/** What is still wrong this long after the last fault counts as wrong for ever. The slowest recovery is the return to an edge that failed repeatedly. */
+/**
+ * A problem that remains this long after the last fault is considered permanent. The slowest recovery is returning to an edge that has
+ * failed repeatedly.
+ */
 const CONVERGENCE_MS = 150_000
 const EXIT_MS = 20_000
 
@@ -68,7 +71,7 @@ async function play(cluster: Cluster, scenario: Scenario, nemesis: Nemesis): Pro
   await closeAll(cluster)
 }
 
-/** Resolves to true when nothing is wrong any more. At the deadline it records what is still wrong, and resolves to false. */
+/** Resolves to true once no problems remain. At the deadline, it records the remaining problems and resolves to false. */
 async function converge(
   cluster: Cluster,
   more: (snapshots: Snapshot[]) => Violation[] = () => [],

@@ -8,7 +8,7 @@ import type { Page } from 'playwright-core'
 import { dist, root } from '../../scripts/paths.ts'
 import type { TestBrowser } from '../support/browser.ts'
 import { bundled } from '../support/bundles.ts'
-import { cheapPlacesBundled } from '../support/cheap-node-ids.ts'
+import { cheapNodeIdsBundled } from '../support/cheap-node-ids.ts'
 import { pageScript } from '../support/page-script.ts'
 import type { ClientName, Event } from './events.ts'
 import { machineMs, record } from './history.ts'
@@ -19,9 +19,9 @@ export interface Runtime {
   call(client: ClientName, method: keyof Host, ...args: unknown[]): Promise<unknown>
   /** Stops all code, like a laptop with a closed lid. Resolves to a function that continues it. */
   freeze(): Promise<() => void>
-  /** Ends all clients at once. They run no code any more. */
+  /** Kills all clients immediately, without letting them run any cleanup code. */
   kill(): Promise<void>
-  /** Call it after closing all clients. Resolves when the runtime has ended by itself. */
+  /** Resolves when the runtime has exited by itself. Close all clients first. */
   release(): Promise<void>
   dispose(): Promise<void>
 }
@@ -38,7 +38,7 @@ async function buildProgram(): Promise<string> {
     target: 'node24',
     external: ['multicast-dns', '@silentbot1/nat-api'],
     alias: { 'node-datachannel': join(root, 'test/faults/gated-datachannel.ts') },
-    plugins: [cheapPlacesBundled],
+    plugins: [cheapNodeIdsBundled],
   })
   const code = [...files.values()].join('')
   const path = join(

@@ -14,7 +14,7 @@ const EVERYTHING: readonly Activity[] = [...MESSAGING, 'edit', 'dht', 'vote']
 
 const CLOCK_OFFSETS_MS = [10, -10, 24 * 60, -24 * 60, 0].map((minutes) => minutes * 60_000)
 
-/** Two clients with only the relay, two with a direct link, and one that is in no room and so gets all its mail by mailbox. */
+/** Two relay-only clients, two with a direct link, and one that joins no room and therefore gets all its mail through its mailbox. */
 function mixed(activities = EVERYTHING, direct: 'tcp' | 'webrtc' = 'tcp'): ActorOptions[] {
   return [
     { name: 'ada', transport: 'relay', activities },
@@ -38,7 +38,10 @@ function briefFault(nemesis: Nemesis, actor: Actor, secondsMax = 10): Promise<vo
   )
 }
 
-/** Direct links stall and break: while the edge works, while they are all that a peer has, and together with the edge. */
+/**
+ * Stalls and breaks direct links in three situations: while the edge works, while they are a peer's only connection, and together with the
+ * edge.
+ */
 function directLinkFaults(transport: 'tcp' | 'webrtc'): Scenario {
   return {
     actors: ['ada', 'bob', 'cyd', 'dan'].map((name) => ({
@@ -61,7 +64,7 @@ function directLinkFaults(transport: 'tcp' | 'webrtc'): Scenario {
   }
 }
 
-/** The short form, for CI: one outage beyond the grace period, and meanwhile a little of everything else. */
+/** The short version for CI: one outage longer than the grace period, overlapping with a few faults of every other kind. */
 export const SHORT_SCENARIO: Scenario = {
   actors: mixed([...MESSAGING, 'edit']).map((actor) => ({ callsPerSecond: 2, ...actor })),
   async inject(nemesis) {
@@ -266,7 +269,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
       ])
       const disturbLaptop = async () => {
         for (const inject of onLaptop) await inject().then(() => nemesis.wait(nemesis.random.between(3, 9)))
-        // After a reload the script leads the device's mail, and a Node process keeps that role until it ends. So it crashes last.
+        // After a reload, the Node process becomes the leader for the device's mail and keeps that role until it exits, so crash it last.
         await nemesis.crash(script, 1)
       }
       await Promise.all([

@@ -54,7 +54,7 @@ export const ROOM_ACTIVITIES: readonly Activity[] = [
 const TRANSFER_BYTES_MAX = 400_000
 /** A stream begins with its key and its size, padded to this length. */
 const STREAM_HEADER_BYTES = 32
-/** An application would stop sending at some point, too. */
+/** Limits pending calls, since a real application would also stop sending at some point. */
 const PENDING_CALLS_MAX = 200
 const OPEN_ATTEMPTS_MAX = 20
 
@@ -367,7 +367,7 @@ export class Workload {
       size: Number(size),
       bytes: all.subarray(STREAM_HEADER_BYTES),
     })
-    // Closing a writable that has failed gives a TypeError. A pipe gives the reason.
+    // Closing a failed writable throws a generic TypeError, whereas a pipe rejects with the real reason.
     await new Blob([]).stream().pipeTo(stream.writable)
   }
 

@@ -1,11 +1,11 @@
-// The doctor's page behind every kind of NAT: does it name what is there? Prints a table; fails where it says otherwise.
+// Opens the doctor's page behind each type of NAT, and prints a table of the results. Fails if the page reports the wrong type.
 
 import { edge, type Lab } from './lab.ts'
 import { TYPES } from './pairs.ts'
 
 type Type = (typeof TYPES)[number]
 
-/** A page cannot tell a cone from no NAT at all, nor one cone from another. */
+/** A page cannot distinguish a cone NAT from no NAT, or one type of cone NAT from another. */
 const EXPECTED: Readonly<Record<Type, readonly [udp: string, nat: RegExp]>> = {
   public: ['ok', /same port for all|None/],
   'full-cone': ['ok', /same port for all/],

@@ -1,5 +1,5 @@
-// Paths that break under traffic: for how long does the other side hear nothing, and does everything arrive, once and in
-// order? Prints a table; fails when a silence is longer than promised, or a message is missing, doubled or out of place.
+// Breaks paths while messages are flowing, and prints how long delivery was interrupted. Fails if an interruption is longer than promised,
+// or if a message is lost, duplicated or reordered.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
@@ -8,9 +8,9 @@ import { enter } from './pairs.ts'
 
 interface Scenario {
   readonly event: string
-  /** Commands of the lab, and numbers of seconds to wait. */
+  /** Each step is a command for the lab, or a number of seconds to wait. */
   readonly steps: readonly (string | number)[]
-  /** The longest silence that is allowed, beside the time the line was dead. */
+  /** The longest allowed interruption, in addition to the time for which the network was down. */
   readonly silenceMs: number
 }
 
@@ -25,7 +25,7 @@ const SCENARIOS: readonly Scenario[] = [
 ]
 const BEAT_MS = 50
 
-/** Alice speaks all the time; gives when bob heard what, and the way he then is reached. */
+/** Makes Alice send continuously. Returns when Bob received each message, and the path that reaches him at the end. */
 async function speak(alice: Page, bob: Page, to: string, during: () => Promise<void>) {
   await alice.evaluate(
     ([to, beatMs]) => {

@@ -1,5 +1,5 @@
-// Real browsers behind emulated NATs, and our edge in the middle of them. The environment variable NAT_LAB names the folder of the
-// emulator. It needs root and a kernel with network namespaces.
+// Runs real browsers behind emulated NATs, with an edge that they can all reach. The environment variable NAT_LAB points to the emulator's
+// folder. The emulator needs root and a kernel with network namespaces.
 
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -40,7 +40,7 @@ createServer((request, response) => {
 
 export const edge = EDGE
 
-/** Undefined: everything is here. Else what is missing, in words. */
+/** Describes the missing prerequisite, or returns undefined if the lab can run. */
 export function missing(): string | undefined {
   if (!existsSync(join(LAB, 'natlab'))) return 'NAT_LAB does not name the folder of a NAT emulator'
   if (!existsSync(join(LAB, 'node_modules'))) return 'the NAT emulator is not installed; see its README'
@@ -48,7 +48,7 @@ export function missing(): string | undefined {
   return undefined
 }
 
-/** Returns the words that run a command in a client, a NAT (`NAME-gw`) or `srv`. */
+/** Returns the command prefix for running a program inside a client, a NAT (`NAME-gw`) or `srv`. */
 export const within = (name: string) => ['ip', 'netns', 'exec', `${NAME}-${name}`]
 
 export async function natlab(...args: string[]): Promise<string> {
@@ -62,7 +62,7 @@ export class Lab {
   readonly #children: ChildProcess[] = []
   readonly #contexts = new Set<BrowserContext>()
 
-  /** `nats`: name=type, a NAT and a client behind it. `vars`: settings of the edge beside the usual ones. */
+  /** Each entry of `nats` has the form name=type, and creates a NAT with a client behind it. `vars` are additional edge settings. */
   static async up(nats: readonly string[], vars: Readonly<Record<string, string>>): Promise<Lab> {
     const lab = new Lab()
     await natlab('up', ...nats)
@@ -82,13 +82,13 @@ export class Lab {
     rmSync(this.#folder, { recursive: true, force: true })
   }
 
-  /** Kills the edge with SIGKILL, so it closes no connection properly. */
+  /** Kills the edge with SIGKILL, so that no connection is closed cleanly. */
   killEdge(): void {
     const pid = this.#children.at(-1)?.pid
     if (pid !== undefined) end(pid)
   }
 
-  /** A browser of its own, in the client's network, with the SDK in `sdk`. */
+  /** Opens a page in a separate browser inside the client's network, with the SDK in the global `sdk`. */
   async page(client: string): Promise<Page> {
     const profile = mkdtempSync(join(this.#folder, 'profile-'))
     const context = await chromium.launchPersistentContext(profile, {

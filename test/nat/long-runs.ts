@@ -9,7 +9,7 @@ import { LAB_TURN, throughTurn, UNREACHABLE } from './turn.ts'
 
 type Work = (lab: Lab, print: (line: string) => void) => Promise<string[]>
 
-/** `nats`: clients and the kind of NAT each of them is behind. */
+/** `nats` lists the clients and the type of NAT that each is behind. */
 export const behind = (
   nats: readonly string[],
   work: Work,

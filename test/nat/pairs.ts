@@ -1,6 +1,6 @@
-// Every pair of NAT types: do they talk, how soon, and directly where ICE can make it so? Without TURN: our relay carries what
-// ICE cannot. Prints a table; fails when a pair does not talk, is not direct where it should be, or goes on with a
-// hopeless attempt.
+// Connects every pair of NAT types, and prints how quickly they exchange messages and over which path. There is no TURN server, so our
+// relay carries whatever ICE cannot. Fails if a pair cannot communicate, is relayed although ICE could connect it, or persists with a
+// hopeless direct attempt.
 
 import type { Page } from 'playwright-core'
 import type { Room, Waypost } from '../../client/index.ts'
@@ -56,13 +56,13 @@ export async function enter(page: Page, room: string, relayOnly = false): Promis
   )
 }
 
-/** Returns the reason for which the pair must skip its attempt, if it must. */
+/** Returns the reason why this pair must skip its direct attempt, or undefined if it should try. */
 function hopelessBecause(a: Type, b: Type): string | undefined {
   if (a === 'udp-blocked' || b === 'udp-blocked') return 'udp-blocked'
   return a === 'symmetric' && b === 'symmetric' ? 'symmetric-nats' : undefined
 }
 
-/** Resolves to `direct`, or to the reason for the relay. Undefined: the attempt goes on. */
+/** Resolves to `direct`, to the reason for using the relay, or to undefined if the attempt is still in progress. */
 function verdictOf(page: Page, timeout: number): Promise<string | undefined> {
   const verdict = () => {
     const [link] = here.waypost.status().links
@@ -85,7 +85,10 @@ async function meet(a: Page, b: Page, room: string, waitMs = VERDICT_WITHIN_MS):
   return { talksAfterMs, verdict, verdictAfterMs: Date.now() - startedAtMs }
 }
 
-/** A new client of the second page joins. Resolves to how many offers and answers the pages accepted, so began ICE checks for. */
+/**
+ * Joins a new client from the second page. Resolves to the number of offers and answers that the pages accepted, each of which starts ICE
+ * checks.
+ */
 async function checksWithNewcomer(a: Page, b: Page, room: string): Promise<number> {
   await b.evaluate(() => here.waypost.close())
   await a.waitForFunction(() => here.room.peers.length === 0)
@@ -104,7 +107,7 @@ function countAcceptedDescriptions(): void {
   }
 }
 
-/** Returns the cell of the table, and what is wrong. */
+/** Returns this pair's table cell and any failures. */
 async function checkPair(a: Page, b: Page, typeA: Type, typeB: Type): Promise<[string, problem?: string]> {
   const room = `${typeA}-${typeB}`
   const expected = canBeDirect(typeA, typeB) ? 'direct' : hopelessBecause(typeA, typeB)
@@ -149,7 +152,7 @@ export async function pairs(lab: Lab, print: (line: string) => void): Promise<st
   return problems
 }
 
-/** Two clients on one LAN connect directly, also when one of them knows that its NAT is hopeless for others. */
+/** Two clients on the same LAN must connect directly, even if one of them knows that its NAT blocks connections from outside. */
 export async function neighbours(lab: Lab, print: (line: string) => void): Promise<string[]> {
   const problems: string[] = []
   for (const type of ['symmetric', 'udp-blocked'] as const) {

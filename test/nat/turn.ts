@@ -1,5 +1,5 @@
-// Pairs that no NAT lets through to each other, with the emulator's TURN server: connected by it, and still so after the
-// credentials of their first minute are over. Prints a table; fails when a pair is not, or a message is missing.
+// Checks that pairs whose NATs prevent a direct connection can connect through the emulator's TURN server, and stay connected after their
+// first credentials expire. Prints a table, and fails if a pair disconnects or loses a message.
 
 import type { Page } from 'playwright-core'
 import type { Report } from '../support/report.ts'
@@ -9,7 +9,7 @@ import { enter } from './pairs.ts'
 const LIFETIME_MS = 10_000
 const SERVER = '198.51.100.20'
 
-/** Settings of the edge: the secret is the emulator's own. Over UDP and, for who has none, over TCP. */
+/** Edge settings with the emulator's TURN secret. TURN is offered over UDP, and over TCP for clients whose UDP is blocked. */
 export const LAB_TURN = {
   TURN_URLS: `turn:${SERVER}:3478?transport=udp,turn:${SERVER}:443?transport=tcp`,
   TURN_SECRET: 'natlab',
@@ -24,7 +24,7 @@ const PAIRS = [
 
 export const UNREACHABLE = PAIRS.flatMap(([a, b], at) => [`a${at}=${a}`, `b${at}=${b}`])
 
-/** From one to the other all the time, for longer than two lives of the credentials. */
+/** Sends messages continuously from one page to the other, for more than twice the lifetime of the credentials. */
 async function talk(a: Page, b: Page, room: string) {
   const idA = await enter(a, room)
   const startedAtMs = Date.now()

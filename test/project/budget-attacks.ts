@@ -58,7 +58,7 @@ const providers =
     return isStored(`${url}/v1/dht/providers`, peer, 'POST', list)
   }
 
-/** Each envelope expires before the last, so each sets the alarm. */
+/** Each envelope expires earlier than the previous one, which forces the mailbox to reset its alarm. */
 const envelopes =
   (bytes: number): Attack =>
   async (url) => {
@@ -153,7 +153,7 @@ const visit = (kind: 'rooms' | 'topics', act?: (socket: WebSocket) => void) => a
   await once(socket, 'close')
 }
 
-/** What an address can go on doing when its budget is used up. The edge refuses none of it with `quota`. */
+/** Actions that an address can still perform after its budget is exhausted. None of them is refused with `quota`. */
 export const NUISANCES = {
   'joining rooms': visit('rooms'),
   'subscribing to topics': visit('topics'),

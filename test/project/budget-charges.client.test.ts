@@ -1,4 +1,4 @@
-// What the budgets charge must match what is stored, in both directions. Each test repeats an attack of the security review.
+// Checks that budgets charge neither more nor less than what is actually stored. Each test repeats an attack from the security review.
 
 import { CID } from 'multiformats/cid'
 import { sha256 } from 'multiformats/hashes/sha2'
@@ -59,7 +59,7 @@ it('lets the admin correct the stored total', async () => {
   expect((await ledger()).storedBytes).toBe(1_000)
 })
 
-it('bounds the objects that an address wakes by asking about many documents, and hides no news', async () => {
+it('limits how many objects an address can wake by polling many documents, without hiding any update', async () => {
   const [url, peer] = [edge.url, await newOwner()]
   await edge.resetMeters()
   for (let round = 0; round < 10; round++) {
@@ -108,7 +108,7 @@ it('charges spaced DHT values for the rows of their shards, and for the report o
       (await request(`${url}/v1/dht/records/${key}?ttl=${ttlS}`, peer, 'PUT', value)).status,
     ).toBeLessThan(300)
   }
-  // The shards create their tables.
+  // Warm up, so that the shards create their tables.
   const keys = Array.from({ length: 128 }, () => random(32))
   const list = await signProvided(peer, keys, { ttlSeconds: 86_400, region: 'weur', createdMs: Date.now() })
   await request(`${url}/v1/dht/providers`, peer, 'POST', list)
@@ -122,7 +122,7 @@ it('charges spaced DHT values for the rows of their shards, and for the report o
   }
   await quiet.advance(7_200_000)
   const written = (await quiet.meters()).by.rowsWritten
-  // The other rows of the metrics, such as their history, have bounds of their own.
+  // Other metrics rows, such as the history, are bounded separately.
   const own = Object.entries(written).filter(([label]) => !label.includes('#metrics.'))
   const rows = own.reduce((sum, [, each]) => sum + each, count)
   expect(rows, JSON.stringify(written)).toBeLessThanOrEqual(

@@ -82,7 +82,7 @@ describe('each way to store something', () => {
   }
 })
 
-/** Commits each nuisance `times` times in each of these minutes. Returns the rows that were written meanwhile. */
+/** Performs each nuisance action `times` times in each of these minutes. Returns the number of rows written meanwhile. */
 async function pester(edge: TestEdge, url: string, minutes: number, times: number): Promise<number> {
   const before = (await edge.meters()).rowsWritten
   for (let minute = 0; minute < minutes; minute++) {
@@ -103,7 +103,7 @@ it('one address writes at most 10,000 rows and 100 MB in a day, including their 
   await pester(edge, url, 8, 20)
   await exhaust(url, [agreements, documents, ...Object.values(withoutClients)])
   await exhaust(edge.urlFrom('2001:db8::2'), [ATTACKS['lists of provider records']])
-  // Half an hour stands for the rest of the day.
+  // Simulate half an hour, and extrapolate to the rest of the day.
   const restOfDay = 47 * (await pester(edge, url, 30, 1))
   const { storedBytes } = await edge.meters()
   expect(await ATTACKS['large envelopes'](edge.url), 'another address').toBe(true)
@@ -138,7 +138,7 @@ it('writes a row a minute for an address that keeps joining, and still counts it
   expect(await peers()).toBe(0)
 })
 
-it('says quota for every write of an address without budget, while its rooms, reads and acknowledgements work', {
+it('refuses every write with `quota` once an address has no budget, but keeps its rooms, reads and acknowledgements working', {
   tags: ['slow'],
 }, async () => {
   await using edge = await startCloudEdge({ vars: { ...ALL, BUDGET_SCALE: '0.05' }, cloud: FAST })
@@ -203,7 +203,7 @@ it("reports the deployment's budget in /health and doctor until the next day", a
   expect((await healthOf(edge)).status).toBe('ok')
 })
 
-it("names Cloudflare's own limits as the cause", async () => {
+it("reports Cloudflare's own limits as the cause of a failure", async () => {
   await using edge = await startCloudEdge({ cloud: FAST })
   const waypost = await openClient(edge.url)
   await edge.setLimits({ rowsWritten: 0 })
@@ -222,7 +222,7 @@ it("names Cloudflare's own limits as the cause", async () => {
   })
 })
 
-it("names the Free plan's limit for Worker requests as the cause", async () => {
+it("reports the Free plan's limit on Worker requests as the cause of a failure", async () => {
   await using edge = await startCloudEdge({ cloud: FAST })
   await edge.setLimits({ workerRequests: 0 })
   await expect(doctor(edge.url)).rejects.toThrow(/out of quota.*Worker requests/)
@@ -242,7 +242,7 @@ it('lets an administrator read, but not change, while Cloudflare accepts no more
   await expect(admin('DELETE', '/v1/backup/storage?binding=SHARDS&name=a')).rejects.toThrow('out of quota')
 })
 
-it('does not ask every shard again for each anonymous search for peers', async () => {
+it('does not query every shard again for each anonymous peer search', async () => {
   await using edge = await startCloudEdge({ cloud: { ...FAST, isolates: 1, requestsPerIsolate: 1_000 } })
   const { id } = await openClient(edge.url)
   const search = async () => expect((await fetch(`${edge.url}/v1/dht/peers/${id}`)).status).toBe(200)

@@ -12,7 +12,7 @@ import { copyWithout, featuresOf } from './copy-without.ts'
 
 const LAYERS = ['cli', 'client', 'workers', 'durable-objects']
 
-it('build without features: makes the client, the command line, and the edge with its dashboard', () => {
+it('builds the client, the CLI, the edge and the dashboard with all features removed', () => {
   const copy = copyWithout(featuresOf(LAYERS), LAYERS)
   onTestFinished(() => rmSync(copy, { recursive: true, force: true }))
   for (const name of ['dashboard', 'scripts', 'tsconfig.build.json'])

@@ -1,5 +1,4 @@
-// The cache of test bundles. A bundle is made again when one of its files has changed, so that
-// tests never run old code.
+// Tests that cached bundles are rebuilt when a source file changes, so that tests never run stale code.
 
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -7,7 +6,7 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { bundled } from '../support/bundles.ts'
 
-it('test bundle: is made again after one of its files has changed', async () => {
+it('rebuilds a cached bundle after one of its source files has changed', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'waypost-bundle-'))
   try {
     const write = (name: string, text: string) => writeFileSync(join(folder, name), text)

@@ -120,7 +120,7 @@ it("fails with Cloudflare's errors at a daily limit, until the next day", async 
   expect(await get(edge, 'read')).toBe('3')
 })
 
-it('passes on tail events with the redaction of production', async () => {
+it('forwards tail events, redacted as in production', async () => {
   const events: unknown[] = []
   await using edge = await startFixture({ onTail: (event) => events.push(event) })
   await fetch(`${edge.url}/who`, { headers: { Authorization: 'secret', Other: 'visible' } })
@@ -129,7 +129,7 @@ it('passes on tail events with the redaction of production', async () => {
     .toMatchObject([{ event: { request: { headers: { authorization: 'REDACTED', other: 'visible' } } } }])
 })
 
-it('runs the real edge: clients in a room still hear each other after a deploy', async () => {
+it('runs the real edge, where room members can still exchange messages after a deploy', async () => {
   await using edge = await startCloudEdge()
   const ada = await (await openClient(edge.url)).join('lobby')
   const bob = await (await openClient(edge.url)).join('lobby')

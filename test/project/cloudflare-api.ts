@@ -20,7 +20,7 @@ export class CloudflareApi implements Disposable {
   readonly uploads: Upload[] = []
   readonly secrets: Record<string, string> = {}
   accounts = [{ id: 'a'.repeat(32), name: 'Personal' }]
-  /** Requests for paths that match are refused. */
+  /** Requests whose path matches this pattern are refused. */
   refused: RegExp | undefined
 
   readonly #server = createServer(async (request, response) => {
@@ -30,7 +30,7 @@ export class CloudflareApi implements Disposable {
     response.end(JSON.stringify({ success, errors: success ? [] : [reply], messages: [], ...reply }))
   })
 
-  /** Resolves to the environment variables that send wrangler here. */
+  /** Resolves to the environment variables that point wrangler at this server. */
   async listen(): Promise<Record<string, string>> {
     await once(this.#server.listen(0, '127.0.0.1'), 'listening')
     return {

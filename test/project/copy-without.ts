@@ -63,7 +63,7 @@ function removeObjectClasses(copy: string): void {
   writeFileSync(path, left)
 }
 
-/** The only lines of a layer that name a feature are exports of the files that put the layer together. */
+/** Removes a feature's export lines from the files that assemble a layer. No other lines in the layer refer to features. */
 function removeExports(folder: string, feature: string): void {
   const exports = new RegExp(`^export (?:type )?\\{[^}]*\\} from '\\.[^']*/${feature}/[^']*'\\n`, 'gm')
   for (const name of readdirSync(folder).filter((file) => file.endsWith('.ts'))) {
@@ -71,7 +71,7 @@ function removeExports(folder: string, feature: string): void {
     const source = readFileSync(path, 'utf8')
     const left = source.replace(exports, '')
     if (left === source) continue
-    // A file without any import or export is no module.
+    // TypeScript does not treat a file without imports or exports as a module.
     writeFileSync(path, /^(?:import|export) /m.test(left) ? left : `${left}export {}\n`)
   }
 }

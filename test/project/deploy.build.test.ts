@@ -32,7 +32,7 @@ async function setUp(api: CloudflareApi) {
   return { app, deploy: (more = {}) => app.runWith({ ...variables, ...more }, 'deploy') }
 }
 
-it('deploy: shows the admin token although it fails after the upload, and the next deploy keeps the secrets', async () => {
+it('prints the admin token even if the deploy fails after the upload, and keeps the secrets on the next deploy', async () => {
   using api = new CloudflareApi()
   const { app, deploy } = await setUp(api)
   app.write('wrangler.toml', 'routes = [{ pattern = "app.example.test", custom_domain = true }]\n')
@@ -68,7 +68,7 @@ it('deploy: shows the admin token although it fails after the upload, and the ne
     })
 })
 
-it('deploy: asks which of two accounts to use, and creates no admin token in CI', async () => {
+it('asks which of two accounts to deploy to, and creates no admin token in CI', async () => {
   using api = new CloudflareApi()
   const work = { id: 'b'.repeat(32), name: 'Work' }
   api.accounts.push(work)

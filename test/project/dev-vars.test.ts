@@ -1,5 +1,4 @@
-// The settings file of a local edge. Its secrets are made once, are kept, and can be read only by
-// their owner.
+// Tests the settings file of a local edge. Its secrets are generated once, reused afterwards, and readable only by the file's owner.
 
 import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -24,20 +23,20 @@ beforeEach(() => {
 })
 afterEach(() => rmSync(folder, { recursive: true, force: true }))
 
-it('local settings: are created with a valid secret', () => {
+it('creates the settings file with a valid secret', () => {
   expect(ensureDevVars(folder)).toBe(true)
   expect(secretIn(text())).toHaveLength(32)
   expectPrivate()
 })
 
-it('local settings: stay the same the next time', () => {
+it('keeps the same settings on the next start', () => {
   ensureDevVars(folder)
   const before = text()
   expect(ensureDevVars(folder)).toBe(false)
   expect(text()).toBe(before)
 })
 
-it('local settings: are added to an existing file, and leave its lines unchanged', () => {
+it('adds settings to an existing file without changing its lines', () => {
   writeFileSync(path(), '# PASS_SECRET=no\nOTHER=1')
   chmodSync(path(), 0o644)
   expect(ensureDevVars(folder)).toBe(true)
@@ -46,14 +45,14 @@ it('local settings: are added to an existing file, and leave its lines unchanged
   expectPrivate()
 })
 
-it("local settings: never replace the user's own", () => {
+it('never overwrites settings that the user has made', () => {
   const own = 'PASS_SECRET="own"\nADMIN_TOKEN=own\nNETWORK_VIEW=admin\nREPORT_EVERY_MS=0\n'
   writeFileSync(path(), own)
   expect(ensureDevVars(folder)).toBe(false)
   expect(text()).toBe(own)
 })
 
-it('local settings: are valid for the edge', () => {
+it('generates settings that the edge accepts', () => {
   ensureDevVars(folder)
   const vars = Object.fromEntries(
     [...text().matchAll(/^(\w+)=(.*)$/gm)].map(([, name, value]) => [name, value]),
@@ -62,4 +61,5 @@ it('local settings: are valid for the edge', () => {
   expect(problemsIn(SETTINGS, vars)).toEqual([])
 })
 
-it('local settings: are ignored by git', () => expect(read('.gitignore')).toMatch(/^\.dev\.vars/m))
+it('writes the settings to a file that git ignores', () =>
+  expect(read('.gitignore')).toMatch(/^\.dev\.vars/m))

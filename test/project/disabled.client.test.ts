@@ -1,4 +1,4 @@
-// On an edge with default settings, the caller of the SDK learns which line enables what it tried to use.
+// Checks that when an SDK call needs something that is disabled by default, the error names the setting that enables it.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -22,7 +22,7 @@ afterAll(() => edge.close())
 
 const naming = (line: string) => ({ code: 'not-allowed', message: expect.stringContaining(line) })
 
-it('disabled: an unlisted network is refused with the line that lists it', async () => {
+it('refuses an unlisted network, and shows the setting that would allow it', async () => {
   const refusal = naming('NETWORKS = "staging"')
   const directory = mkdtempSync(join(tmpdir(), 'waypost-disabled-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
@@ -37,7 +37,7 @@ it('disabled: an unlisted network is refused with the line that lists it', async
   await expect.poll(() => document.error).toMatchObject(refusal)
 })
 
-it('disabled: agreement and private routes are refused with the line that enables them', async () => {
+it('refuses agreement and private routes, and shows the setting that would enable them', async () => {
   await using waypost = await connect(edge.url)
   const room = await waypost.join('lobby')
   await expect.soft(openAgreement(room)).rejects.toMatchObject(naming('FEATURES = "agreement"'))

@@ -1,4 +1,4 @@
-// The code in the README and in docs/ is type-checked against the client. readme.browser.test.ts runs that of the README.
+// Type-checks the code examples in the README and in docs/ against the client. readme.browser.test.ts also runs the README's examples.
 
 import { spawnSync } from 'node:child_process'
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -35,7 +35,7 @@ const MODULES = {
 
 const pages = ['README.md', ...globSync('docs/**/*.md', { cwd: root })]
 
-/** Returns the code blocks of a page. The name of each has the page, and the line at which the block begins. */
+/** Returns the code blocks of a page, each named after the page and its starting line. */
 function codeOf(page: string): [name: string, code: string][] {
   const text = readFileSync(join(root, page), 'utf8')
   return [...text.matchAll(/^```(?:jsx?|tsx?)\n([\s\S]*?)^```$/gm)].map(({ 1: code = '', index }) => {
@@ -44,7 +44,7 @@ function codeOf(page: string): [name: string, code: string][] {
   })
 }
 
-it('documentation: its code compiles against the client', { tags: ['slow'] }, () => {
+it('type-checks every code example in the documentation against the client', { tags: ['slow'] }, () => {
   mkdirSync(join(root, 'dist'), { recursive: true })
   const folder = mkdtempSync(join(root, 'dist', 'docs-'))
   try {

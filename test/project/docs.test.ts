@@ -30,7 +30,7 @@ const documents = globSync('**/*.md', {
 })
 
 describe('documents', () => {
-  it('documents: are found', () => {
+  it('finds the Markdown documents', () => {
     expect(documents).toEqual(expect.arrayContaining(['README.md', 'SECURITY.md', 'docs/operations.md']))
   })
 
@@ -43,7 +43,7 @@ describe('documents', () => {
     expect(missing).toEqual([])
   })
 
-  it('documents and comments: name only files and folders that exist', () => {
+  it('mentions only existing files and folders in documents and comments', () => {
     const files = trackedFiles()
     const paths = files.map((path) => `/${path}\n`).join('')
     const exists = (name: string) => paths.includes(name.endsWith('/') ? `/${name}` : `/${name}\n`)
@@ -54,13 +54,13 @@ describe('documents', () => {
     expect(missing).toEqual([])
   })
 
-  it('client/core/README.md: shows a feature that the tests run', () => {
+  it('shows the same example feature in client/core/README.md that the tests run', () => {
     const [, example] = read('client/core/README.md').match(/```ts\n([\s\S]*?)```/) ?? []
     const tested = read('test/core/features/echo-feature.ts').replaceAll('../../../client/', '../')
     expect(example).toBe(tested)
   })
 
-  it('docs/operations.md: lists every setting with its default, its range and its purpose', () => {
+  it('lists every setting in docs/operations.md with its default, range and description', () => {
     const [secrets = [], others = []] = [true, false].map((wanted) =>
       Object.entries(SETTINGS).filter(([, { isSecret }]) => isSecret === wanted),
     )
@@ -76,7 +76,7 @@ describe('documents', () => {
     expect(documented?.sort()).toEqual(expected.sort())
   })
 
-  it('wrangler.toml: has only known settings, and no secret', () => {
+  it('has only known settings and no secrets in wrangler.toml', () => {
     const vars = read('wrangler.toml').split('[vars]')[1] ?? ''
     const names = [...vars.matchAll(/^([A-Z_]+) *=/gm)].map((match) => match[1])
     expect(names.length).toBeGreaterThan(0)
@@ -84,18 +84,18 @@ describe('documents', () => {
     for (const name of names) expect(settings.map(([one]) => one)).toContain(name)
   })
 
-  it('wrangler.toml: binds the Durable Object classes of all features', () => {
+  it('binds the Durable Object classes of all features in wrangler.toml', () => {
     const bound = [...read('wrangler.toml').matchAll(/name = "(\w+)", class_name = "(\w+)"/g)]
     const objects = Object.assign({}, ...withCore(features).map((feature) => feature.objects))
     expect(Object.fromEntries(bound.map(([, binding, name]) => [binding, name]))).toEqual(objects)
   })
 
-  it('version: is the same in the package, in the client and in the documents', () => {
+  it('has the same version in the package, the client and the documentation', () => {
     expect((JSON.parse(read('package.json')) as { version: string }).version).toBe(VERSION)
     expect(read('docs/operations.md')).toContain(`"version": "${VERSION}"`)
   })
 
-  it('error codes: each has a hint that is a sentence', () => {
+  it('has a full-sentence hint for every error code', () => {
     for (const hint of Object.values(HINTS)) expect(hint).toMatch(/^[A-Z].+[.?]$/)
   })
 })

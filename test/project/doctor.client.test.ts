@@ -1,4 +1,4 @@
-// `npx waypost doctor`: what it says about edges and networks.
+// Tests what `npx waypost doctor` reports about edges and networks.
 
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { doctor } from '../../cli/doctor.ts'
@@ -33,7 +33,7 @@ async function examine(url: string): Promise<string> {
   return output
 }
 
-it('doctor: sends a message over the edge, and names the kind of NAT', async () => {
+it('the doctor sends a message through the edge and reports the NAT type', async () => {
   const output = await examine(edge.url)
   expect(output).toMatch(/Message +arrived in \d+ ms/)
   expect(output).toMatch(/TURN +is not set up/)
@@ -57,7 +57,7 @@ it.skipIf(lacking !== '')(`doctor: tries the credentials of a TURN server${lacki
   }
 })
 
-it('doctor: says how to start an edge if no edge answers on this machine', async () => {
+it('the doctor explains how to start an edge if none is running locally', async () => {
   await expect(doctor(`http://localhost:${await freePort()}`)).rejects.toMatchObject({
     message: expect.stringContaining('No answer from http://localhost'),
     hint: expect.stringContaining('npx waypost dev'),

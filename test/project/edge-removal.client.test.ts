@@ -32,7 +32,7 @@ it.each(FEATURES)('edge without %s: compiles', (feature) => {
   compiledWithout(feature)
 })
 
-it('edge without features: relays messages between members', async () => {
+it('relays messages between room members with all edge features removed', async () => {
   const copy = compiledWithout(...FEATURES)
   const edge = await LocalEdge.start({ repository: copy })
   try {

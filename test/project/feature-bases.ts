@@ -1,9 +1,10 @@
-// Declares the bases of features. A feature may import only its bases, and is deleted with them.
+// Declares each feature's bases, which are the features that it depends on. A feature may import only its bases, and must be deleted if one
+// of them is.
 
-/** A feature without a line here is built on the core alone. */
+/** Features that are not listed here depend only on the core. */
 export const BASES: Readonly<Record<string, readonly string[]>> = {
   'admin/protection': ['monitoring'],
-  /** The drill writes mail and records. */
+  /** The recovery drill writes mail and DHT records. */
   'admin/recovery': ['dht', 'mail'],
   agreement: ['connections'],
   compute: ['connections', 'dht'],

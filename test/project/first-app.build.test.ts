@@ -1,4 +1,4 @@
-// The first steps of a new user: an empty folder, three commands, and two tabs that chat.
+// Follows a new user's first steps: starting from an empty folder, three commands must lead to two tabs that can chat.
 
 // @module-tag slow
 
@@ -10,11 +10,11 @@ import { type Browser, chromium, type Page } from 'playwright-core'
 import { afterAll, beforeAll, expect, inject, it } from 'vitest'
 import { findBrowser } from '../../scripts/find-browser.mjs'
 
-/** Installing takes half a minute of computing, and minutes on a busy machine. */
+/** Installing takes half a minute of CPU time, which can mean several minutes on a busy machine. */
 const TIMEOUT_MS = 480_000
 
 const app = mkdtempSync(join(tmpdir(), 'waypost-first-app-'))
-/** Without the tools of this repository, because a new user does not have them. */
+/** Leaves out this repository's tools, because a new user would not have them. */
 const PATH = (process.env.PATH ?? '').split(delimiter).filter((entry) => !entry.includes('node_modules'))
 const env = {
   ...process.env,
@@ -26,7 +26,7 @@ const env = {
 const run = (command: string, ...args: string[]) =>
   execFileSync(command, args, { cwd: app, env, stdio: ['ignore', 'pipe', 'inherit'], encoding: 'utf8' })
 
-/** Makes an app in the folder of the last one, whose tools stay installed: installing them is most of the work. */
+/** Creates an app in the previous app's folder, to reuse its installed tools. Installing them takes most of the time. */
 function init(...options: string[]): void {
   for (const name of ['index.html', 'main.js', 'main.jsx', 'worker.js'])
     rmSync(join(app, name), { force: true })
@@ -52,7 +52,7 @@ it(
       const dashboard = await newPage()
       await dashboard.goto(`${url}edge/`)
       await dashboard.locator('#room-pill', { hasText: 'Joined' }).waitFor()
-      // A page without a bundler loads the client from the edge. As text, because vitest would rewrite the import.
+      // A page without a bundler loads the client from the edge. The code is a string, because vitest would rewrite the import.
       const joined = `import('/edge/waypost.js').then(async ({ connect }) => {
       const waypost = await connect('/edge')
       return (await waypost.join('lobby')).name

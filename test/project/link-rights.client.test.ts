@@ -1,4 +1,5 @@
-// Some features serve linked peers what the edge serves too. On a closed edge, they must ignore a peer that lacks the right for it.
+// Some features offer the same services over peer links as the edge does. On a closed edge, they must ignore peers that lack the required
+// right.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'

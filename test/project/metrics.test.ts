@@ -14,7 +14,7 @@ const written = new Set(
     .map(([, name]) => name as string),
 )
 
-it('docs/operations.md: lists exactly the metrics that exist', () => {
+it('lists exactly the existing metrics in docs/operations.md', () => {
   expect(written.size).toBeGreaterThan(15)
   const said = namesIn(read('docs/operations.md'))
   expect([...written].filter((name) => !said.has(name))).toEqual([])
@@ -22,7 +22,7 @@ it('docs/operations.md: lists exactly the metrics that exist', () => {
   expect(strange).toEqual([])
 })
 
-it('docs/alerts.yml: uses only metrics that exist', () => {
+it('uses only existing metrics in docs/alerts.yml', () => {
   const named = [...namesIn(read('docs/alerts.yml'))].map((name) => name.replace(/_(bucket|sum|count)$/, ''))
   expect(named.length).toBeGreaterThan(4)
   expect(named.filter((name) => !written.has(name))).toEqual([])

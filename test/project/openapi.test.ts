@@ -21,13 +21,13 @@ const operations = Object.entries(document.paths).flatMap(([path, methods]) =>
 )
 
 describe('/openapi.json', () => {
-  it('OpenAPI document: is valid OpenAPI 3.1', async () => {
+  it('is valid OpenAPI 3.1', async () => {
     const { valid, errors } = await new Validator().validate(structuredClone(document) as never)
     expect(errors).toBe(undefined)
     expect(valid).toBe(true)
   })
 
-  it('OpenAPI validator: rejects an invalid document', async () => {
+  it('uses a validator that rejects an invalid document', async () => {
     const broken = structuredClone(document) as unknown as {
       paths: Record<string, { get: { responses: unknown } }>
     }
@@ -36,14 +36,14 @@ describe('/openapi.json', () => {
     expect((await new Validator().validate(broken as never)).valid).toBe(false)
   })
 
-  it('OpenAPI document: has exactly the schemas that it uses', () => {
+  it('defines exactly the schemas that it references', () => {
     const text = JSON.stringify(document)
     const referred = new Set([...text.matchAll(/#\/components\/schemas\/(\w+)/g)].map(([, name]) => name))
     expect([...referred].sort()).toEqual(Object.keys(document.components.schemas).sort())
     expect(text).not.toMatch(/"\$(schema|id)"/)
   })
 
-  it('OpenAPI document: gives each operation a name of its own, and describes the parameters in its path', () => {
+  it('gives each operation a unique name, and describes its path parameters', () => {
     const ids = operations.map(({ operationId }) => operationId)
     expect(new Set(ids).size).toBe(ids.length)
     for (const { path, parameters = [], summary } of operations) {

@@ -52,7 +52,7 @@ function run(command: string): Promise<string> {
   return new Promise((resolve) => child.on('close', () => resolve(output)))
 }
 
-/** A part of each command, and its output. */
+/** Pairs a fragment of each command with the expected output. */
 const EXPECTED: readonly (readonly [string, RegExp])[] = [
   ['blacklist"', new RegExp(`"id":"${PEER}".*"note":"sends spam"`)],
   ['blacklist?', new RegExp(`"entries":\\[\\{"id":"${PEER}"`)],
@@ -72,7 +72,7 @@ const EXPECTED: readonly (readonly [string, RegExp])[] = [
   ['events', /event: /],
 ]
 
-it('docs/operations.md: each command does what the page says', {
+it('runs each command in docs/operations.md with the documented result', {
   tags: ['slow'],
   timeout: 240_000,
 }, async () => {
@@ -87,7 +87,7 @@ it('docs/operations.md: each command does what the page says', {
   }
 })
 
-it('docs/operations.md: its secrets are valid, and a local edge says that it cannot go back in time', async () => {
+it('accepts the secrets in docs/operations.md, and reports that a local edge has no point-in-time recovery', async () => {
   const commands = commandsOf(true)
   const makers = commands.filter((command) => command.startsWith('openssl rand -base64'))
   expect(makers).toHaveLength(2)

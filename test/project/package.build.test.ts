@@ -28,7 +28,7 @@ function packageOf(specifier: string): string {
     .join('/')
 }
 
-/** Compiles a file of an application as strictly as applications do, and looks into the types of libraries too. */
+/** Type-checks an application file in strict mode, including the declarations of its libraries. */
 function checkTypes(folder: string, file: string, own: object = {}): void {
   const compilerOptions = {
     target: 'ES2022',
@@ -76,7 +76,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
     return output[0].code.length
   }
 
-  it('package: has the client, the edge and the command line, and nothing else', () => {
+  it('the package contains the client, the edge and the CLI, and nothing else', () => {
     const expected = [
       /^dist\/(?:client|protocol)\/.*\.d\.ts$/,
       /^dist\/(?:chunks|client)\/.*\.js$/,
@@ -92,14 +92,14 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
     }
   })
 
-  it('package: has a file for every export', () => {
+  it('the package contains a file for every export', () => {
     const targets = Object.values<string | object>(readJson('package.json').exports).flatMap((target) =>
       typeof target === 'string' ? [target] : Object.values<string>({ ...target }),
     )
     for (const target of targets) expect(files).toContain(target.replace('./', '').replace('*', 'peerjs'))
   })
 
-  it('package: imports only its dependencies, and none in the file that a page loads first', () => {
+  it('the package imports only its declared dependencies, and none in the file that a page loads first', () => {
     const scripts = files.filter((path) => /^dist\/(?:chunks|client)\/.*\.js$/.test(path))
     const sources = parse(
       Object.fromEntries(
@@ -115,7 +115,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
     expect(foreign.map(({ path }) => path)).not.toContain('dist/chunks/core.ts')
   })
 
-  it('package: has types that compile without `skipLibCheck`', () => {
+  it("the package's types compile without `skipLibCheck`", () => {
     writeFileSync(
       join(consumer, 'use.ts'),
       `import { connect } from 'waypost'\nexport const start: typeof connect = connect\nexport { edge } from 'waypost/edge'\n`,
@@ -129,7 +129,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
     expect(await app.run('vite', 'build')).toMatch(/tasks-[\w-]+\.js/)
   })
 
-  it('package: loads with import and with require', () => {
+  it('the package loads with both import and require', () => {
     const load = (...args: string[]) =>
       spawnSync(process.execPath, [...args], { cwd: consumer, encoding: 'utf8' }).stdout
     expect(load('-p', `typeof require('waypost').connect`)).toBe('function\n')
@@ -137,14 +137,14 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
     expect(load('--input-type=module', '-e', code)).toBe('function\n')
   })
 
-  it('package: `waypost/node` starts without its optional dependencies, and says so', () => {
+  it('`waypost/node` starts without its optional dependencies, and reports that they are missing', () => {
     const code = `import { connect } from 'waypost/node'
       console.log((await connect('http://127.0.0.1:9')).status().report.node.webrtc)`
     const options = { cwd: consumer, encoding: 'utf8' } as const
     expect(spawnSync(process.execPath, ['--input-type=module', '-e', code], options).stdout).toBe('missing\n')
   })
 
-  it("package: mounts the edge in an application's own Worker, beside its own routes", async () => {
+  it('an application can mount the edge in its own Worker, alongside its own routes', async () => {
     const worker = `import { edge } from 'waypost/edge'
 export * from 'waypost/edge/objects'
 export * from 'waypost/edge/ipfs'
@@ -202,7 +202,7 @@ export default {
     }
   })
 
-  it('package: adds almost nothing to an application that does not use `connect`', async () => {
+  it('the package adds almost nothing to the bundle of an application that does not use `connect`', async () => {
     const whole = await bundledLength(`import { connect } from 'waypost'; globalThis.kept = connect`)
     const small = await bundledLength(
       `import { identities, WaypostError } from 'waypost'; globalThis.kept = [identities, WaypostError]`,

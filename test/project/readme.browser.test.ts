@@ -36,7 +36,7 @@ afterAll(async () => {
 
 const readme = readFileSync(join(root, 'README.md'), 'utf8')
 
-/** The code under a heading, with the package as a global. */
+/** Returns the code example under a heading, rewritten to take the package from a global. */
 function example(heading: string): string {
   const [, code] = new RegExp(`## ${heading}\n[\\s\\S]*?\`\`\`js\n([\\s\\S]*?)\`\`\``).exec(readme) ?? []
   if (code === undefined) throw new Error(`the README has no example under '${heading}'`)
@@ -51,7 +51,7 @@ async function openPage(): Promise<Page> {
   return page
 }
 
-/** Runs the code as a module of the page. Returns the lines that it logs, as they come, and one more at its end. */
+/** Runs the code as a module in the page. Returns a live list of its log lines, with one extra line once it has finished. */
 async function run(page: Page, code: string): Promise<string[]> {
   const lines: string[] = []
   page.on('console', (message) => message.type() === 'log' && lines.push(message.text()))
@@ -61,7 +61,7 @@ async function run(page: Page, code: string): Promise<string[]> {
 
 const logs = (lines: string[], line: string) => expect.poll(() => lines, { timeout: 20_000 }).toContain(line)
 
-it('README: two pages chat', async () => {
+it("the README's chat example lets two pages talk", async () => {
   const first = await run(await openPage(), example('A chat'))
   await logs(first, 'the end')
   const second = await run(await openPage(), example('A chat'))
@@ -70,7 +70,7 @@ it('README: two pages chat', async () => {
   await logs(first, 'Ada says Hello, everyone')
 })
 
-it('README: a file reaches the other page', async () => {
+it("the README's file example sends a file to the other page", async () => {
   const enter = `const room = await (await api.connect('${edge.url}')).join('files')\n`
   const first = await run(await openPage(), enter + example('Files and streams'))
   await logs(first, 'the end')
@@ -78,7 +78,7 @@ it('README: a file reaches the other page', async () => {
   await logs(first, 'photo.jpg 7')
 })
 
-it('README: a backup restores an identity', async () => {
+it("the README's backup example restores an identity", async () => {
   const page = await openPage()
   const said: string[] = []
   for (let i = 0; i < 2; i++) {
@@ -91,7 +91,7 @@ it('README: a backup restores an identity', async () => {
   expect(said[1]).toBe(said[0])
 })
 
-it('README: mail reaches a peer that is offline, also from a page that was offline', async () => {
+it("the README's mail example reaches an offline peer, even from a page that was offline itself", async () => {
   const [alice, bob] = [await openPage(), await openPage()]
   const id = await bob.evaluate(async (url) => {
     const waypost = await api.connect(url, { identity: 'bob' })
@@ -121,7 +121,7 @@ it('README: mail reaches a peer that is offline, also from a page that was offli
   await logs(offline, 'sent by mailbox')
 })
 
-it('README: published data is found', async () => {
+it("the README's DHT example finds published data", async () => {
   const lines = await run(await openPage(), example('Publish data that everyone can find'))
   await expect.poll(() => lines, { timeout: 20_000 }).toEqual(['hello, reader', 'the end'])
 })

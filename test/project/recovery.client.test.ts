@@ -1,4 +1,4 @@
-// All features together while the token endpoint fails, and a process that closes them on a dead connection.
+// Tests all features together while the token endpoint is failing, and that a process can close them over a dead connection.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -47,7 +47,7 @@ async function errorsWith(endpoint: TokenEndpoint, timeoutMs: number) {
   return { waypost, errors: await Promise.all(calls.map((call) => call.catch((error: unknown) => error))) }
 }
 
-it('topics, agreements and mail: name a failing token endpoint when they time out, and recover', {
+it('blames a failing token endpoint when topics, agreements and mail time out, and recovers afterwards', {
   tags: ['slow'],
 }, async () => {
   const endpoint = new TokenEndpoint(502)
@@ -61,7 +61,7 @@ it('topics, agreements and mail: name a failing token endpoint when they time ou
   await expect.poll(() => reportOf(waypost).mail?.state).toBe('open')
 })
 
-it('topics, agreements and mail: reject with the refusal of the token endpoint, and do not ask it again', async () => {
+it('rejects topic, agreement and mail calls when the token endpoint refuses, and does not retry it', async () => {
   const endpoint = new TokenEndpoint(403)
   const { errors } = await errorsWith(endpoint, 20_000)
   expect(errors).toMatchObject(
@@ -70,7 +70,7 @@ it('topics, agreements and mail: reject with the refusal of the token endpoint, 
   expect(endpoint.requests).toBe(2) // One for the topic, and one without a room.
 })
 
-it('background work: stops asking for tokens that the edge rejects, and resumes after the next successful join', {
+it('stops background requests for tokens that the edge rejects, and resumes after the next successful join', {
   tags: ['slow'],
 }, async () => {
   let secret = 'x'.repeat(32)
@@ -78,7 +78,7 @@ it('background work: stops asking for tokens that the edge rejects, and resumes 
   const waypost = await openClient(edge.url, { token, identity: 'carol', directory })
   await expect.poll(() => reportOf(waypost).mail?.state).toMatch(/closed|refused|ended|failed/)
   const host = hostOf(waypost, 'documents')
-  /** Makes one attempt of each kind, as their timers would, and resolves to the calls of token() that each caused. */
+  /** Triggers each kind of background attempt once, as its timer would. Resolves to the token() calls that each caused. */
   const attempt = async () => {
     const calls: number[] = []
     for (const work of [

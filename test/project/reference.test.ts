@@ -21,7 +21,7 @@ const SOURCES = {
   'waypost/peer': ['client/node/peer/index.ts', 'client/node/peer/api.ts'],
 }
 
-/** Returns what a module exports, with its comments. Of functions, only their first lines. */
+/** Returns a module's exported declarations with their comments. Function bodies are omitted. */
 function declarationsOf(path: string): string {
   const source = readFileSync(join(root, path), 'utf8')
   const exported =
@@ -31,7 +31,7 @@ function declarationsOf(path: string): string {
     .join('\n\n')
 }
 
-it('docs/reference.md: has the types of the client', async () => {
+it("keeps docs/reference.md in sync with the client's types", async () => {
   const parts = Object.entries(SOURCES).map(
     ([name, paths]) =>
       `## \`${name}\`\n\n\`\`\`typescript\n${[paths].flat().map(declarationsOf).join('\n\n')}\n\`\`\`\n`,

@@ -1,5 +1,5 @@
-// The files of the repository for the project tests: those that git tracks or would add. Ignored
-// files are left out, such as node_modules and build output.
+// Lists the repository's files for the project tests: everything that git tracks or would add, which excludes node_modules and build
+// output.
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
@@ -7,7 +7,7 @@ import { join, relative } from 'node:path'
 import { root } from '../../scripts/paths.ts'
 
 export function trackedFiles(): readonly string[] {
-  // CI may check out as one user and test as another. By default, git refuses to work then.
+  // CI may check out and test as different users, in which case git refuses to run by default.
   const trust = ['-c', 'safe.directory=*']
   const list = ['ls-files', '--cached', '--others', '--exclude-standard', '-z']
   const git = spawnSync('git', [...trust, ...list], { cwd: root, encoding: 'utf8' })

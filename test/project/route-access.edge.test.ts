@@ -30,7 +30,7 @@ const POLICY = {
     'POST /v1/passes',
     'GET /compat/peerjs',
     'GET /compat/peerjs/:key/id',
-    // The socket in a tunnel passes the check of its own route.
+    // A tunnelled socket is checked by the route that it connects to.
     'POST /v1/tunnels',
     'POST /v1/tunnels/events',
   ],
@@ -98,7 +98,7 @@ const POLICY = {
     'GET /routing/v1/peers/:peer',
     'GET /routing/v1/dht/closest/peers/:key',
     'GET /routing/v1/ipns/:name',
-    // IPFS tools have no pass. The record has a signature.
+    // IPFS tools have no pass, but the record itself is signed.
     'PUT /routing/v1/ipns/:name',
   ],
   dht: ['PUT /v1/dht/records/:key', 'POST /v1/dht/providers', 'POST /v1/dht/providers/:key'],
@@ -120,7 +120,7 @@ const NAMES = ['stage', 'compat/y-webrtc', 'compat/tracker', 'compat/peerjs/ada'
 const PEER = newPeer()
 
 interface Caller {
-  /** Whose pass it shows, and for which network. */
+  /** The peer and the network of the pass that this caller presents. */
   readonly pass?: readonly [peer: Uint8Array, network?: string]
   readonly access?: Access
   readonly secret?: string
@@ -204,7 +204,7 @@ async function requestBy(
   })
 }
 
-/** Bodies are checked after the caller, and have a table of their own. */
+/** Request bodies are validated after the caller is checked, and are tested separately. */
 const changes = { body: { description: 'Not checked here' } }
 const edgeWith = (vars: object, authorize?: () => Access) =>
   probeEdge({ ADMIN_TOKEN, NETWORK_VIEW: 'admin', ...vars }, { changes, ...(authorize && { authorize }) })
@@ -222,7 +222,7 @@ async function expectAdmitted(ask: typeof closedEdge, caller: Caller, admitted: 
   expect(wrong).toEqual([])
 }
 
-it('access table: has each route exactly once', () => {
+it('lists each route exactly once in the access table', () => {
   expect(Object.values(POLICY).flat().sort()).toEqual(Object.keys(ROUTES).sort())
 })
 

@@ -1,5 +1,5 @@
-// An edge with the real routes and checks, whose handlers only report that they were reached. The tables of routes use it, so that they
-// can call every route, even those that erase data.
+// An edge with the real routes and checks, but with handlers that only report being reached. This lets the table-driven tests call every
+// route, including those that erase data.
 
 import { createExecutionContext } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -11,7 +11,7 @@ import * as features from '../../workers/features.ts'
 
 const all = withCore({ ...features, parties: features.parties.configure?.({ Chat: {} }) ?? features.parties })
 
-/** By method and path. */
+/** Keyed by method and path. */
 export const ROUTES: Readonly<Record<string, Route>> = Object.assign({}, ...all.map(({ routes }) => routes))
 
 export const isSocket = (route: Route) => 101 in route.answers && !(200 in route.answers)

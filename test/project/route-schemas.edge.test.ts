@@ -1,5 +1,5 @@
-// Sends every parameter and every JSON field of every route a range of values. The edge must accept exactly those that another
-// implementation of JSON Schema accepts.
+// Tries a range of values for every parameter and JSON field of every route. The edge must accept exactly the values that an independent
+// JSON Schema validator accepts.
 
 import { Validator } from '@cfworker/json-schema'
 import { expect, it } from 'vitest'
@@ -39,7 +39,7 @@ function valuesFor(schema: Schema): readonly unknown[] {
     return [example, ...changed, { ...example, unknown: 1 }, { ...example, constructor: 1 }, [], null]
   }
   const length = Number(/\{(\d+)\}/.exec(`${schema.pattern}`)?.[1] ?? maxLength)
-  const sized = [length, length + 1, length + 2].map((letters) => 'A'.repeat(letters))
+  const sized = [length, length + 1, length + 2].map((count) => 'A'.repeat(count))
   return [...[schema.const ?? schema.enum ?? []].flat(), ...TEXTS, ...sized, 7]
 }
 
@@ -59,7 +59,7 @@ function* variantsOf(at: string): Generator<readonly [what: string, parts: Parts
     for (const [name, whole] of Object.entries(route[place] ?? {})) {
       const schema = whole.type === 'array' ? (whole.items as Schema) : whole
       for (const value of valuesFor(schema).map(String)) {
-        // An empty segment is another path, and a header cannot have every character.
+        // An empty segment would change the path, and some characters are not allowed in headers.
         if (place === 'path' ? value === '' : place === 'headers' && !/^[ -~]*$/.test(value)) continue
         const typed = schema.type === 'integer' && value !== 'x' ? Number(value) : value
         const parts = { ...valid, [place]: { ...(place === 'path' && path), [name]: value } }

@@ -30,11 +30,11 @@ it.each([
   expect(hashedFolders(files)).toEqual(folders)
 })
 
-it('deploy: an application without a name is named after its folder', () => {
+it('names an unnamed application after its folder', () => {
   expect(new Project(join(tmpdir(), 'My_Shop 2')).name).toBe('my-shop-2')
 })
 
-it('site: each page gets hints for its own styles and scripts', () => {
+it("adds preload hints for each page's own styles and scripts", () => {
   const { _headers: headers } = prepared({
     'docs/index.html':
       '<link rel="stylesheet" href="../a.css"><script src="https://other.example/a.js"></script>',
@@ -47,12 +47,12 @@ it('site: each page gets hints for its own styles and scripts', () => {
   )
 })
 
-it("site: keeps the application's own sw.js and cache rules, and publishes no hidden file", () => {
+it("keeps the application's sw.js and cache rules, and does not publish hidden files", () => {
   const own = { 'index.html': '', 'sw.js': 'own', _headers: '/*\n  Cache-Control: no-cache\n' }
   expect(prepared({ ...own, '.env': 'SECRET=1', 'assets/index-B4x_9Qz1.js': '' })).toEqual(own)
 })
 
-it('site: sw.js changes with a script that has no hash', () => {
+it('changes sw.js when a script without a content hash changes', () => {
   const workerWith = (script: string) =>
     prepared({ 'index.html': '<script src="a.js"></script>', 'a.js': script })['sw.js']
   expect(workerWith('1')).toContain('["/","/a.js"]')

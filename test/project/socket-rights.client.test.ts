@@ -79,7 +79,7 @@ beforeAll(async () => {
 afterAll(() => edge.stop())
 
 describe('rights on open sockets', () => {
-  it('the table has every socket of the edge', async () => {
+  it('covers every socket route of the edge', async () => {
     const response = await fetch(`${edge.url}/openapi.json`)
     const { paths } = (await response.json()) as { paths: Record<string, { get?: { responses: object } }> }
     const sockets = Object.keys(paths).filter((path) => 101 in (paths[path]?.get?.responses ?? {}))

@@ -25,7 +25,7 @@ export interface FunctionSpan {
   readonly name: string
   readonly line: number
   readonly lines: number
-  /** The function that is called with it as an argument, such as `describe` or `it`. */
+  /** The function that receives this one as an argument, such as `describe` or `it`. */
   readonly callee?: string
 }
 

@@ -129,7 +129,7 @@ async function deploy(
   sockets: ReturnType<typeof recordSockets>,
   vars: Record<string, string>,
 ) {
-  // An object that is busy at a deployment keeps its settings until it is idle, so wait for a moment without traffic.
+  // An object that is busy during a deployment keeps its old settings until it is idle, so wait for a moment without traffic.
   const traffic = async () =>
     (await edge.meters()).socketMessages + sockets.reduce((sum, each) => sum + each.received, 0)
   let before = -1
@@ -189,7 +189,7 @@ it.each([
   },
 )
 
-it('after the edge is closed, a stranger who was inside sends and receives nothing', {
+it('stops an already connected stranger from sending or receiving once the edge is closed', {
   tags: ['slow'],
 }, async () => {
   const sockets = recordSockets()
@@ -215,7 +215,7 @@ it('after the edge is closed, a stranger who was inside sends and receives nothi
   expect([ada.heard.includes('spam'), text(ada.document)]).toEqual([false, 'secret'])
 })
 
-it('a ban ends a topic, an agreement and a document that are open', { tags: ['slow'] }, async () => {
+it("closes a banned peer's open topic, agreement and document", { tags: ['slow'] }, async () => {
   const sockets = recordSockets()
   await using edge = await startFullEdge()
   const eve = await openEverything(edge, 'eve', {})

@@ -17,7 +17,7 @@ const DAY_MS = 86_400_000
 
 beforeAll(buildEdge, 60_000)
 
-it('setOnline(): an offline client is shown as reconnecting until it is online again', async () => {
+it('shows a client as reconnecting while setOnline() keeps it offline', async () => {
   await using edge = await startEdge()
   await using alice = await connect(edge.url)
   await using bob = await connect(edge.url)
@@ -32,7 +32,7 @@ it('setOnline(): an offline client is shown as reconnecting until it is online a
   await expect.poll(() => room.peers[0]?.state).toBe('connected')
 })
 
-it('advance(): an unread message expires when the clock moves past its lifetime', {
+it('expires an unread message when advance() moves the clock past its lifetime', {
   tags: ['slow'],
 }, async () => {
   await using edge = await startEdge()
@@ -52,7 +52,7 @@ it('advance(): an unread message expires when the clock moves past its lifetime'
   rmSync(directory, { recursive: true })
 })
 
-it('advance(): connected clients stay in their room', async () => {
+it('keeps connected clients in their room during advance()', async () => {
   await using edge = await startEdge()
   await using alice = await connect(edge.url)
   const room = await alice.join('long')
@@ -64,7 +64,7 @@ it('advance(): connected clients stay in their room', async () => {
   expect(states).toEqual([])
 })
 
-it('waypost dev --cloud: serves the dashboard and rooms, and prints what they would cost', {
+it('serves the dashboard and rooms with `waypost dev --cloud`, and prints what they would cost', {
   tags: ['slow'],
 }, async () => {
   const cwd = mkdtempSync(join(tmpdir(), 'waypost-dev-cloud-'))

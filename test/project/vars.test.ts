@@ -1,4 +1,4 @@
-// Settings that stop a deployment: invalid values, unknown names, and secrets in a file.
+// Tests the checks that stop a deployment: invalid values, unknown setting names, and secrets in a configuration file.
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -10,11 +10,11 @@ import { problemsInVars } from '../../scripts/wrangler-vars.ts'
 import { read } from './repository-files.ts'
 
 describe('the vars of a configuration file', () => {
-  it('settings check: accepts valid settings', () => {
+  it('accepts valid settings', () => {
     expect(problemsInVars({ ROOM_PEERS_MAX: 1_000, NETWORK_VIEW: 'open', DHT_REGIONS: '' })).toEqual([])
   })
 
-  it('settings check: names all invalid settings, and their valid values', () => {
+  it('lists every invalid setting together with its valid values', () => {
     expect(
       problemsInVars({
         ROOM_PEERS_MAX: 0,
@@ -30,7 +30,7 @@ describe('the vars of a configuration file', () => {
     ])
   })
 
-  it('settings check: accepts only one source of TURN credentials', () => {
+  it('accepts only one source of TURN credentials', () => {
     const coturn = { TURN_URLS: 'turn:turn.example' }
     expect(problemsInVars(coturn)).toEqual([])
     expect(problemsInVars({ ...coturn, TURN_KEY_ID: 'key' })).toEqual([
@@ -38,7 +38,7 @@ describe('the vars of a configuration file', () => {
     ])
   })
 
-  it('settings check: rejects each invalid ICE server, because browsers would refuse the whole list', () => {
+  it('rejects any invalid ICE server, because browsers would refuse the whole list', () => {
     const problems = (...ICE_SERVERS: object[]) => problemsInVars({ ICE_SERVERS }).length
     const turn = { username: 'name', credential: 'word' }
     for (const good of [
@@ -59,12 +59,12 @@ describe('the vars of a configuration file', () => {
       expect(problems({ urls: 'stun:stun.example' }, bad), JSON.stringify(bad)).toBe(1)
   })
 
-  it('settings check: rejects a trace collector with a password in its address', () => {
+  it('rejects a trace collector URL that contains a password', () => {
     expect(problemsInVars({ TRACE_COLLECTOR: 'https://collector.example/v1/traces' })).toEqual([])
     expect(problemsInVars({ TRACE_COLLECTOR: 'https://me:word@collector.example' })).toHaveLength(1)
   })
 
-  it('npm run deploy: stops if a setting is invalid', { tags: ['slow'] }, () => {
+  it('stops `npm run deploy` if a setting is invalid', { tags: ['slow'] }, () => {
     expect((JSON.parse(read('package.json')) as { scripts: { deploy: string } }).scripts.deploy).toMatch(
       /^node scripts\/check-settings.ts && /,
     )

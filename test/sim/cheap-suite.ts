@@ -1,5 +1,5 @@
-// A replacement for cryptography that costs less than toy-suite.ts, which spends a third of a schedule on SHA-256.
-// One checksum of 64 bits stands for the hash, the tags and the signatures. It notices each wrong key and damaged byte, but stops no forger.
+// A fake crypto suite that is even cheaper than toy-suite.ts, which spends a third of a schedule in SHA-256. A single 64-bit checksum
+// replaces hashes, tags and signatures. It detects wrong keys and corrupted bytes, but offers no protection against forgery.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { type AeadKey, SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
@@ -33,7 +33,7 @@ export function checksum(parts: readonly Uint8Array[], length: number = SIZES.ha
   return bytes
 }
 
-/** A public key is its first 32 bytes. */
+/** A public key is identified by its first 32 bytes. */
 const nameOf = (publicKey: Uint8Array) => publicKey.slice(0, SIZES.hash)
 
 function aeadKey(key: Uint8Array): AeadKey {

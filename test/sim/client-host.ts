@@ -45,7 +45,7 @@ export class Client {
   readonly present = new Set<string>()
   ended: string | undefined
   line: Line | undefined
-  /** Called when the client ends, as a browser closes the connections of a closed page. */
+  /** Called when the client ends, to close its connections as a browser does for a closed page. */
   readonly whenGone: (() => void)[] = []
   readonly #edge: EdgeNode
   readonly #room: string
@@ -60,7 +60,7 @@ export class Client {
   #lastEpoch = 0
   #gone = false
 
-  /** `life` numbers the sessions of one peer. A reloaded page is the same peer in another session. */
+  /** `life` numbers a peer's sessions. Reloading a page keeps the peer but starts a new session. */
   constructor(
     edge: EdgeNode,
     room: string,
@@ -103,7 +103,7 @@ export class Client {
     this.vanishes()
   }
 
-  /** The process dies, or its computer never wakes up. No other node gets a packet about it. */
+  /** Simulates a crash, or a computer that never wakes up. No other node is notified. */
   vanishes(): void {
     this.#gone = true
     this.line?.goesSilent()
@@ -233,7 +233,7 @@ export class Client {
   }
 
   #givesUp(id: string, link: AnyLink | undefined): void {
-    // The peer left the room, but its direct connection still works. Keep the link.
+    // The peer left the room, but its direct connection still works, so keep the link.
     if (link?.machine.path === 'webrtc') {
       return this.#lingers(id, DEPARTED_GRACE_MS, () => this.#givesUp(id, link))
     }
@@ -257,8 +257,7 @@ export class Client {
       relay: (payload) => this.#give({ kind: 'relay', to: id, payload: withFront(payload) }),
       canRelay: () => this.machine.canReach(id),
       newEpoch: () => {
-        // The time in seconds, as in client/core/link/peer-link.ts. A second link in the same
-        // second gets the next number.
+        // The epoch is the time in seconds. A second link within the same second gets the next number.
         this.#lastEpoch = Math.max(this.#lastEpoch + 1, Math.floor(this.#world.nowMs / 1_000))
         return this.#lastEpoch
       },

@@ -1,5 +1,5 @@
-// A direct connection between two clients, which the scenario makes without negotiation. It
-// delivers single packets. So links see more loss and reordering than on a data channel.
+// A direct connection between two clients, which the scenario creates without negotiation. It delivers individual packets, so links see
+// more loss and reordering than they would on a data channel.
 
 import type { Client } from './client-host.ts'
 import { LinkHost } from './link-host.ts'
@@ -27,7 +27,7 @@ export class DirectLine {
     return new DirectLine(network, a, b, [atA, atB])
   }
 
-  /** Delivers nothing, although both ends believe that the connection is open. */
+  /** Stops delivering data, while both ends still believe that the connection is open. */
   goesSilent(): void {
     this.#passes = false
   }

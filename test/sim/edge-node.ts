@@ -40,7 +40,7 @@ export class EdgeNode {
     return { line, end: line.a }
   }
 
-  /** All room objects lose their memory between two events. Clients must not notice. */
+  /** Evicts all room objects from memory between two events. Clients must not notice. */
   evicts(): void {
     for (const room of this.#rooms.values()) room.evict()
   }

@@ -1,6 +1,5 @@
-// A direct connection between two clients as in a browser, which the scenario makes. It has two
-// ordered channels, an unordered one, and a certificate at each end. It opens at one end before the
-// other.
+// A browser-like direct connection between two clients, created by the scenario. It has two ordered channels, one unordered channel and a
+// certificate at each end. One end opens before the other.
 
 import { bothEnds } from '../../client/core/base/path.ts'
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
@@ -29,7 +28,7 @@ export class KeyedLine {
   #kept: (() => void)[] = []
   over = false
 
-  /** `swapped`: an attacker is in the middle, so each end sees a certificate that the other does not have. */
+  /** If `swapped` is set, a man in the middle has replaced the certificates, so each end sees one that the other does not own. */
   private constructor(network: Network, a: Linked, b: Linked, swapped: boolean) {
     this.#network = network
     const random = network.world.random(`line ${network.world.ran}`)
@@ -55,7 +54,7 @@ export class KeyedLine {
     return a.link.hasDirect || b.link.hasDirect ? undefined : new KeyedLine(network, a, b, swapped)
   }
 
-  /** Delivers nothing, although both ends believe that the connection is open. */
+  /** Stops delivering data, while both ends still believe that the connection is open. */
   goesSilent(): void {
     this.#silent = true
   }

@@ -42,7 +42,7 @@ export class KeyedLink {
   readonly machine: LinkMachine
   readonly secure: SecureLink
   readonly drops = new Map<string, number>()
-  /** How often the link changed to a direct connection. */
+  /** How many times the link switched to a direct connection. */
   direct = 0
   readonly #world: World
   readonly #name: string
@@ -117,7 +117,7 @@ export class KeyedLink {
     if (this.#direct === end) this.secure.receive(end, channel, bytes)
   }
 
-  /** Without `room`, the message is from the only room. */
+  /** `room` may be omitted if there is only one room. */
   heard(_path: 'relay', bytes: Uint8Array, room?: string): void {
     const relay = this.#relays.get(room ?? [...this.#relays.keys()][0] ?? '')
     if (relay === undefined || this.#stopped) return this.#dropped('unknown-peer')

@@ -12,7 +12,7 @@ import { toySuite } from './toy-suite.ts'
 export interface ClientKeys {
   readonly suite: Suite
   readonly identity: Identity
-  /** Delivers a relayed message as the room does: perhaps twice, late, or never. */
+  /** Delivers a relayed message as a room might: duplicated, late or not at all. */
   readonly carried: (arrive: () => void) => void
   readonly made: (link: KeyedLink) => void
 }
@@ -25,10 +25,10 @@ export interface RoomWeather {
 
 const LATE_MS = 800
 
-/** The identities of all names. They are made before the simulation starts, because making keys is asynchronous. */
+/** Holds an identity for each name. They are created before the simulation starts, because key generation is asynchronous. */
 export class Keyring {
   readonly room: RoomWeather = { lossShare: 0, duplicateShare: 0, lateShare: 0 }
-  /** All links of all clients, also closed ones. */
+  /** The links of all clients, including closed links. */
   readonly links: KeyedLink[] = []
   readonly #world: World
   readonly #suite: Suite

@@ -1,13 +1,12 @@
-// The latency between nodes. By default it comes from a seed: nodes are places on a map that is
-// fitted to measurements of PlanetLab (round trips p10 32, p50 135, p90 291 ms). So every machine
-// simulates the same. `measuredLatency` uses the measurements themselves, if their file is beside
-// the project.
+// Models the latency between nodes. By default, a seed places the nodes on a map fitted to PlanetLab measurements (round trips of 32 ms at
+// p10, 135 ms at p50 and 291 ms at p90), so results are the same on every machine. `measuredLatency` uses the raw measurements instead, if
+// their file is next to the project.
 
 import { existsSync, readFileSync } from 'node:fs'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import type { Random } from './random.ts'
 
-/** Returns the latency of one direction in ms. It is the same in both directions. */
+/** Returns the one-way latency in ms, which is the same in both directions. */
 export type Latency = (from: string, to: string) => number
 
 export interface Place {
@@ -32,7 +31,7 @@ export function seededLatency(random: Random): Latency {
   const placeOf = (name: string) => {
     const known = places.get(name)
     if (known !== undefined) return known
-    // The place depends only on the name, not on the order of the calls.
+    // A node's position depends only on its name, not on the order of the calls.
     const place = placed(random.fork(name))
     places.set(name, place)
     return place
@@ -58,7 +57,7 @@ function drawn(random: Random): (typeof REGIONS)[number] {
   return region ?? REGIONS[0]
 }
 
-/** Returns the middle of a region, as the place of a server. */
+/** Returns the centre of a region, for use as a server's position. */
 export function centreOf(name: Region): Place {
   const { region, x, y } = REGIONS.find((known) => known.region === name) ?? REGIONS[0]
   return { region, x, y, accessMs: 0 }

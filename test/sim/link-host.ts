@@ -38,7 +38,7 @@ export class LinkHost {
     this.#host.give(input)
   }
 
-  /** Restarts the relay path even if it was up before, because messages on their way may have been lost. */
+  /** Restarts the relay path even if it was already up, because messages in flight may have been lost. */
   reachChanged(): void {
     const up = this.#listener.canRelay()
     if (!this.#relayUp && !up) return

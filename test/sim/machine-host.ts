@@ -1,10 +1,10 @@
-// Runs a machine in virtual time, as client/core/base/machine-runner.ts runs it in a page. Throws if a
-// machine wakes again and again at the same time.
+// Runs a machine in virtual time, as client/core/base/machine-runner.ts does in a page. Throws if the machine keeps waking without time
+// advancing.
 
 import type { Machine } from '../../protocol/core/base/machine-interface.ts'
 import type { Planned, World } from './simulator.ts'
 
-/** A machine that wakes more often at the same time is in an endless loop. */
+/** A machine that wakes more often than this at a single instant is in an endless loop. */
 const WAKES_AT_ONCE_MAX = 100
 
 export class MachineHost<Input, Effect> {
@@ -43,7 +43,7 @@ export class MachineHost<Input, Effect> {
     this.#rearm()
   }
 
-  /** The client closed, or its computer never wakes up. No alarm runs any more. */
+  /** Cancels all alarms, because the client has closed or its computer will never wake up. */
   stop(): void {
     this.#stopped = true
     this.#alarm?.cancel()

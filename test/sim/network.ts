@@ -1,13 +1,13 @@
-// The simulated network. It delays, loses, duplicates and reorders packets, and can be partitioned.
-// A line is like a WebSocket: ordered, and complete until it breaks, with or without a close event.
-// `packet` is like an unreliable data channel: each packet is independent.
+// The simulated network, which can delay, lose, duplicate and reorder packets, and can be partitioned. A `Line` is a connection like a
+// WebSocket: ordered and reliable until it breaks, with or without a close event. `packet` is like an unreliable data channel, where each
+// packet is independent.
 
 import type { Latency } from './latency.ts'
 import type { Random } from './random.ts'
 import type { World } from './simulator.ts'
 
 export interface Weather {
-  /** Share of packets that are lost. A line sends them again after a pause. */
+  /** Fraction of packets that are lost. Connections retransmit them after a delay. */
   readonly lossShare: number
   readonly duplicateShare: number
   /** Each packet takes up to this much longer than the latency. This reorders packets. */
@@ -17,9 +17,9 @@ export interface Weather {
 export const FINE: Weather = { lossShare: 0, duplicateShare: 0, jitterMs: 1 }
 export const ROUGH: Weather = { lossShare: 0.05, duplicateShare: 0.02, jitterMs: 60 }
 
-/** A line sends a lost packet again after about this time. */
+/** Approximate delay before a connection retransmits a lost packet. */
 const RETRANSMIT_MS = 250
-/** During a partition, a line tries again after this time. */
+/** Retry interval of a connection during a partition. */
 const RETRY_MS = 500
 
 export class Network {
@@ -36,7 +36,7 @@ export class Network {
     this.#random = world.random('network')
   }
 
-  /** From now on, only nodes of the same island reach each other. All nodes without an island are on the mainland. */
+  /** Partitions the network, so that only nodes in the same island can reach each other. Unlisted nodes form one more island. */
   partition(...islands: readonly (readonly string[])[]): void {
     this.#islands = new Map(islands.flatMap((names, i) => names.map((name) => [name, i + 1] as const)))
   }
@@ -75,7 +75,7 @@ export class Network {
 
 export interface LineEvents {
   message(data: Uint8Array | string): void
-  /** Called once. `clean`: the other end closed the connection. */
+  /** Called once. `clean` is true if the other end closed the connection deliberately. */
   closed(code: number, reason: string, clean: boolean): void
 }
 
@@ -105,7 +105,7 @@ export class Line {
     return this.a.silent
   }
 
-  /** Delivers nothing any more, and causes no close event, as if a cable were pulled out. */
+  /** Stops delivering data without a close event, as if a cable had been unplugged. */
   goesSilent(): void {
     this.a.silence()
     this.b.silence()
@@ -130,7 +130,7 @@ export class LineEnd {
   }
 
   send(data: Uint8Array | string): void {
-    // Copies the data, because a room writes into relayed messages and sends a broadcast as one array.
+    // Copy the data, because a room modifies relayed messages in place and shares one array among a broadcast's recipients.
     if (!this.#over) this.#put({ data: typeof data === 'string' ? data : data.slice() })
   }
 

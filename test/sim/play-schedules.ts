@@ -20,7 +20,7 @@ export async function playSchedules(
   { seed: first, print }: LongRunOptions,
 ): Promise<LongRunResult> {
   const faults: string[] = []
-  // An unhandled rejection belongs to the schedule that runs now.
+  // Attribute unhandled rejections to the schedule that is currently running.
   let unhandled: unknown
   const keep = (error: unknown) => {
     unhandled = error

@@ -1,5 +1,5 @@
-// Reproducible random numbers: streams from a seed and a name (sfc32, seeded by FNV-1a). Each node
-// of a simulation has its own stream. So another draw in one node does not change the others.
+// Reproducible random number streams, derived from a seed and a name (sfc32, seeded with FNV-1a). Each simulated node has its own stream,
+// so an extra draw in one node does not affect the others.
 
 export class Random {
   readonly #name: string
@@ -16,7 +16,7 @@ export class Random {
     for (let i = 0; i < 12; i++) this.u32()
   }
 
-  /** Returns the stream with this name, which is always the same. */
+  /** Returns the stream with this name. The same name always gives the same numbers. */
   fork(name: string | number): Random {
     return new Random(`${this.#name}/${name}`)
   }
@@ -29,12 +29,12 @@ export class Random {
     return sum >>> 0
   }
 
-  /** Returns a number from 0 to below 1. */
+  /** Returns a number in [0, 1). */
   unit(): number {
     return this.u32() / 0x1_0000_0000
   }
 
-  /** Returns a whole number from 0 to below the bound. */
+  /** Returns an integer in [0, bound). */
   below(bound: number): number {
     return Math.floor(this.unit() * bound)
   }
@@ -54,7 +54,7 @@ export class Random {
     return Array.from({ length: count }, () => left.splice(this.below(left.length), 1)[0] as T)
   }
 
-  /** Returns a random time between independent events. */
+  /** Returns an exponentially distributed value, such as the time between independent events. */
   exponential(mean: number): number {
     return -Math.log(1 - this.unit()) * mean
   }

@@ -49,7 +49,7 @@ export class RoomHost implements Members {
     this.#receive({ kind: 'join', join, grant: new Uint8Array(GRANT_BYTES) }, nowMs, socket)
   }
 
-  /** The room owns these bytes from now on, and writes into them. */
+  /** The room takes ownership of these bytes, and modifies them in place. */
   message(socket: RoomSocketPort, bytes: Uint8Array, nowMs: number): void {
     const from = this.#connections.get(socket)?.member
     if (from !== undefined) this.#receive({ kind: 'message', from, bytes }, nowMs)
@@ -71,7 +71,7 @@ export class RoomHost implements Members {
     if (member !== undefined) this.#receive({ kind: 'disconnect', member, clean }, nowMs)
   }
 
-  /** The object leaves memory and comes back. Only the stored bytes of its members are left. */
+  /** Evicts the object from memory and restores it, using only the serialized state of its members. */
   evict(): void {
     for (const connection of this.#connections.values()) {
       const member = unpackMember(packMember(connection.member).slice())

@@ -1,5 +1,5 @@
-// Clients around one edge, with a record of all messages. Checks that each message arrives once and
-// in order. Measures how long clients see a peer that has gone.
+// Simulates clients around one edge, and records all messages. It checks that each message arrives once and in order, and measures how long
+// clients keep seeing a peer that has left.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import type { Lane } from '../../protocol/core/wire/frames.ts'
@@ -56,7 +56,7 @@ export class Town {
     this.edge = new EdgeNode(this.network)
   }
 
-  /** The longest time that a client still saw a peer that had gone. */
+  /** The longest time for which a client kept seeing a peer that had left. */
   get oldestGhostMs(): number {
     return this.#oldestGhostMs
   }
@@ -142,8 +142,7 @@ export class Town {
       throw new Error(`${to.name} received a message that was never sent: ${text}`)
     if (sent.by.id !== from || sent.to !== to.id)
       throw new Error(`${token} was not for ${to.name}, or not from there`)
-    // Tokens count up, so they also increase on each lane of each link. This proves that messages
-    // arrive once and in order.
+    // Tokens are sequential, so they must increase on each lane of each link. That proves that messages arrive once and in order.
     const lane0 = `${from} ${to.id} ${lane}`
     const before = this.#order.get(lane0) ?? -1
     if (token <= before) throw new Error(`${to.name} heard ${token} after ${before}`)

@@ -20,13 +20,13 @@ interface Place {
 
 export class Room {
   readonly name: string
-  /** The real places of the peers, by name. A peer that is not in the room has none. */
+  /** The actual address and session of each peer in the room, by name. */
   readonly truth = new Map<string, Place>()
-  /** The places that each peer last learned from the room, by name. */
+  /** The addresses and sessions that each peer last learned from the room, by name. */
   readonly told = new Map<string, ReadonlyMap<string, Place>>()
   /** True if the room relays no messages. */
   silent = false
-  /** True if the room tells each peer a wrong address of the other. */
+  /** True if the room gives each peer a wrong address for the other. */
   lies = false
 
   constructor(name: string) {
@@ -134,7 +134,7 @@ export class RoomsOfTwo {
     this.tells(room)
   }
 
-  /** Each peer learns the current places after its own delay. */
+  /** Notifies each peer of the current addresses, each after its own delay. */
   tells(room: Room): void {
     for (const person of this.people) {
       const { life } = person
@@ -159,7 +159,7 @@ export class RoomsOfTwo {
     by.link.give({ kind: 'send', token, lane, data: utf8(text), deadlineMs: this.world.nowMs + 600_000 })
   }
 
-  /** Messages without an outcome. Those of ended sessions do not count. */
+  /** Messages that have no outcome yet, excluding those of ended sessions. */
   get unsettled(): readonly Word[] {
     return this.words.filter((word) => word.outcome === undefined && this.#lifeOf.get(word) !== 'over')
   }
@@ -184,7 +184,7 @@ export class RoomsOfTwo {
     const word = this.words[token]
     if (word?.text !== text || word.lane !== lane || word.by === to)
       throw new Error(`${to.name} received a message that was never sent: ${text.slice(0, 40)}`)
-    // Tokens count up, so they also increase on each lane during one pair of sessions.
+    // Tokens are sequential, so they must increase on each lane for as long as both sessions last.
     const key = `${to.name} ${to.life} ${word.lane}`
     const before = this.#order.get(key) ?? -1
     if (token <= before) throw new Error(`${to.name} heard ${token} after ${before}`)

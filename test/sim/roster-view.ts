@@ -1,7 +1,6 @@
-// A member's view of a room, from nothing but the frames that it received. It throws if the room
-// announces a member twice, or removes one that was not there (invariant 3 of
-// protocol/core/room/server/machine.ts). It uses no platform API, so tests in Node, in workerd and in the
-// simulator share it.
+// Reconstructs a member's view of a room purely from the frames that it received. It throws if the room announces a member twice, or
+// removes one that was not there (invariant 3 of protocol/core/room/server/machine.ts). It uses no platform API, so tests in Node, in
+// workerd and in the simulator can share it.
 
 import { isOwnEntry } from '../../protocol/core/room/origin.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'

@@ -1,5 +1,5 @@
-// Runs one random schedule: a few clients in one room with encrypted links, about a minute of
-// failures, and then calm. Throws if a check fails. The same seed gives the same events.
+// Runs one random schedule: a few clients with encrypted links share a room through about a minute of faults, followed by a fault-free
+// period. Throws if a check fails. The same seed gives the same events.
 
 import type { Lane } from '../../protocol/core/wire/frames.ts'
 import type { Client } from './client-host.ts'
@@ -18,11 +18,11 @@ const ROOMS: readonly RoomWeather[] = [
   { lossShare: 0.15, duplicateShare: 0.1, lateShare: 0.2 },
   { lossShare: 0.4, duplicateShare: 0, lateShare: 0.1 },
 ]
-/** After a storm, every member sees all others within this time. Its limits are those of protocol/core/room/client/. */
+/** After the faults end, every member must see all others within this time. It follows from the limits in protocol/core/room/client/. */
 const SETTLES_MS = 90_000
 /**
- * After a storm, all of its messages are settled within this time. The slowest case is a dead
- * direct connection, the longest resend interval, and a new handshake.
+ * After the faults end, all earlier messages must settle within this time. The worst case is a dead direct connection, followed by the
+ * longest retransmission interval and a new handshake.
  */
 const ACKNOWLEDGED_MS = 60_000
 /** Without faults, new messages are acknowledged within this time. */
@@ -34,7 +34,7 @@ export interface Told {
   readonly words: number
   readonly events: number
   readonly virtualMs: number
-  /** How long it took in calm until all earlier messages were settled, and then until new ones were acknowledged. */
+  /** How long it took after the faults ended for all earlier messages to settle, and then for new ones to be acknowledged. */
   readonly settledMs: number
   readonly pathMs: number
   /** Number of links, of changes to a direct connection, and of dropped messages by reason. */
@@ -167,7 +167,7 @@ class Story {
   }
 }
 
-/** Runs a schedule. An error names its seed. */
+/** Runs a schedule. Any error includes the seed. */
 export async function schedule(seed: number | string): Promise<Told> {
   try {
     return await tell(seed)
@@ -182,7 +182,9 @@ interface Pace {
   readonly troubleEveryMs: number
 }
 
-/** Usually about a minute. Sometimes an hour, to test new keys and secrets. Rarely a day, after which signatures are renewed. */
+/**
+ * Most schedules last about a minute. Some last an hour, to test key and secret rotation, and a few last a day, to test signature renewal.
+ */
 function paceOf(random: Random): Pace {
   const chance = random.unit()
   if (chance < 0.001) return { lengthMs: 90_000_000, wordEveryMs: 600_000, troubleEveryMs: 14_400_000 }

@@ -7,7 +7,7 @@ import { Random } from './random.ts'
 import { World } from './simulator.ts'
 
 describe('virtual time', () => {
-  it('virtual time: runs events in order of time, and then in order of planning', () => {
+  it('runs events in time order, and simultaneous events in the order they were scheduled', () => {
     const world = new World('order')
     const ran: number[] = []
     const times = [5, 1, 3, 1, 5, 0, 3]
@@ -20,7 +20,7 @@ describe('virtual time', () => {
     expect([world.passedMs, world.ran]).toEqual([10, 7])
   })
 
-  it('virtual time: runs ten thousand random events in order', () => {
+  it('runs ten thousand random events in order', () => {
     const world = new World('many')
     const random = world.random('times')
     let lastMs = 0
@@ -36,7 +36,7 @@ describe('virtual time', () => {
 })
 
 describe('random numbers', () => {
-  it('random numbers: depend only on the seed and the name', () => {
+  it('depend only on the seed and the name', () => {
     const draws = (seed: string) =>
       Array.from({ length: 20 }, (_, __, random = new Random(seed)) => random.u32())
     expect(draws('a')).toEqual(draws('a'))
@@ -46,7 +46,7 @@ describe('random numbers', () => {
     expect(parent.fork('child').u32()).toBe(child.u32())
   })
 
-  it('random numbers: are evenly distributed', () => {
+  it('are evenly distributed', () => {
     const random = new Random('even')
     const counts = Array<number>(10).fill(0)
     for (let i = 0; i < 100_000; i++) counts[random.below(10)]!++
@@ -58,7 +58,7 @@ describe.each([
   ['made from a seed', seededLatency],
   ['measured on PlanetLab, where the measurement is here', measuredLatency],
 ])('latency %s', (_, make) => {
-  it('simulated latency: is like that between hosts of the Internet', () => {
+  it('simulated latency is distributed like that between Internet hosts', () => {
     const latency = make(new Random('map')) ?? seededLatency(new Random('map'))
     const roundTrips: number[] = []
     for (let a = 0; a < 300; a++)
@@ -90,14 +90,14 @@ describe('a line', () => {
   }
   const numbers = (count: number) => Array.from({ length: count }, (_, i) => `b ${i}`)
 
-  it('line: delivers everything in order over a bad network', () => {
+  it('delivers everything in order over a bad network', () => {
     const { world, both, heard } = line()
     for (let i = 0; i < 200; i++) both.a.send(`${i}`)
     world.runs(20_000)
     expect(heard).toEqual(numbers(200))
   })
 
-  it('line: delivers earlier messages, and then closes once at each end', () => {
+  it('delivers pending messages, and then closes once at each end', () => {
     const { world, both, heard } = line(FINE)
     both.a.send('0')
     both.a.close(4_001, 'done')
@@ -106,7 +106,7 @@ describe('a line', () => {
     expect(heard).toEqual(['b 0', 'b closed 4001 done true', 'a closed 4001 done true'])
   })
 
-  it('line: breaks with a close event at both ends, or silently', () => {
+  it('can break either with a close event at both ends or silently', () => {
     const told = line(FINE)
     told.both.a.send('lost')
     told.both.breaks()
@@ -119,7 +119,7 @@ describe('a line', () => {
     expect(untold.heard).toEqual([])
   })
 
-  it('line: waits during a partition, and then continues', () => {
+  it('stalls during a partition, and resumes afterwards', () => {
     const { world, network, both, heard } = line(FINE)
     both.a.send('0')
     world.runs(1_000)

@@ -1,9 +1,9 @@
-// Virtual time: a queue of planned events. The same seed gives the same events in the same order.
-// Equal hashes of the trace prove it.
+// Virtual time, implemented as a queue of scheduled events. The same seed gives the same events in the same order, which tests verify by
+// comparing trace hashes.
 
 import { fnv1a, Random } from './random.ts'
 
-/** An arbitrary time. Machines only compare times. */
+/** An arbitrary start time, since machines only compare times. */
 export const BEGAN_AT_MS = 1_800_000_000_000
 
 export interface Planned {
@@ -12,7 +12,7 @@ export interface Planned {
 }
 
 interface Event extends Planned {
-  /** Events for the same time run in the order of planning. */
+  /** Events with the same time run in the order in which they were scheduled. */
   readonly seq: number
   run: (() => void) | undefined
 }
@@ -57,7 +57,7 @@ export class World {
     this.#hash = fnv1a(`${this.passedMs.toFixed(3)} ${who} ${what}\n`, this.#hash)
   }
 
-  /** Plans an event. A time in the past means now, after the other events that are planned for now. */
+  /** Schedules an event. If the time is in the past, the event runs now, after those that are already due. */
   at(atMs: number, run: () => void): Planned {
     const event: Event = {
       atMs: Math.max(atMs, this.#nowMs),
@@ -80,7 +80,7 @@ export class World {
     while (this.step(untilMs));
   }
 
-  /** Runs the next event. If none is due by that time, moves on to it and returns false. */
+  /** Runs the next event. If none is due by `untilMs`, advances to that time and returns false. */
   step(untilMs: number): boolean {
     for (let next = this.#heap[0]; next !== undefined && next.atMs <= untilMs; next = this.#heap[0]) {
       this.#pop()
@@ -141,7 +141,7 @@ export class World {
   }
 }
 
-/** Resolves when all promises have settled that wait for nothing external. */
+/** Resolves once all promises that are not waiting for I/O have settled. */
 export function promisesKept(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve))
 }

@@ -1,5 +1,4 @@
-// Real Chromium pages with the SDK, for tests. Each peer has a browser context of its own, and so
-// its own renderer process, like the browsers of different people.
+// Opens real Chromium pages with the SDK loaded. Each peer gets a separate browser context and renderer process, as different users would.
 
 import { globSync } from 'node:fs'
 import { createServer, type Server } from 'node:http'
@@ -8,14 +7,14 @@ import { bundlePageClient } from '../../scripts/client-bundle.ts'
 import { findBrowser } from '../../scripts/find-browser.mjs'
 import { root } from '../../scripts/paths.ts'
 import { bundled } from './bundles.ts'
-import { cheapPlacesBundled } from './cheap-node-ids.ts'
+import { cheapNodeIdsBundled } from './cheap-node-ids.ts'
 import type * as Sdk from './page-sdk.ts'
 
 declare global {
   var sdk: typeof Sdk & PageFeatures
   /** The exports of each feature's page-sdk.ts. */
   interface PageFeatures {}
-  /** In test processes. Starting a Chromium takes two seconds of CPU time, so the test files of a process share one. */
+  /** Starting Chromium takes two seconds of CPU time, so all test files in a process share one instance. */
   var chromiumOfTests: Promise<Browser> | undefined
 }
 
@@ -49,9 +48,9 @@ export interface BrowserOptions {
   readonly webrtcBlocked?: boolean
   /** Load the client bundle that an edge serves. */
   readonly asPublished?: boolean
-  /** Pages do almost no proof of work for their node ids in the mesh. Otherwise each one takes a second. */
-  readonly cheapPlaces?: boolean
-  /** A Chromium that no other test uses. */
+  /** Reduces the proof of work for mesh node ids to almost nothing. Otherwise it takes a second per page. */
+  readonly cheapNodeIds?: boolean
+  /** Starts a separate Chromium instead of sharing one with other tests. */
   readonly ownProcess?: boolean
 }
 
@@ -91,7 +90,7 @@ export class TestBrowser {
 
   static async launch(options: BrowserOptions = {}): Promise<TestBrowser> {
     const { server, url } = await serveSdk(options)
-    // Vitest ends the process and its children. A benchmark would wait forever for an open Chromium.
+    // Vitest kills its child processes on exit, but a benchmark would hang forever if Chromium stayed open.
     const { ownProcess = process.env.VITEST === undefined } = options
     if (ownProcess) return new TestBrowser(await startChromium(), server, url, { ...options, ownProcess })
     globalThis.chromiumOfTests ??= startChromium()
@@ -133,7 +132,7 @@ export class TestBrowser {
     return page
   }
 
-  /** Crashes the renderer process. No event runs, and the page closes no socket. */
+  /** Crashes the renderer process, so that the page gets no events and cannot close its sockets. */
   async killPage(page: Page): Promise<void> {
     const session = await page.context().newCDPSession(page)
     const crashed = new Promise((resolve) => page.once('crash', resolve))
@@ -141,7 +140,7 @@ export class TestBrowser {
     await crashed
   }
 
-  /** Stops every process of the browser, as on a laptop with a closed lid. Returns a function that continues them. */
+  /** Suspends all browser processes, as closing a laptop's lid would. Returns a function that resumes them. */
   async sleep(): Promise<() => void> {
     const processes = await this.#processes()
     for (const { id } of processes) process.kill(id, 'SIGSTOP')
@@ -155,13 +154,13 @@ export class TestBrowser {
   }
 
   /**
-   * Closes all pages. Call it between tests that share no page: open pages send pings, connect and
-   * paint during later tests. This was most of the cost of long test files.
+   * Closes all pages. Call this between independent tests, because leftover pages keep pinging, reconnecting and painting, which slows down
+   * later tests considerably.
    */
   async closePages(): Promise<void> {
     await Promise.all(
       [...this.#contexts].map(async (context) => {
-        // Drop requests that wait for a route of the test. The call fails for a crashed page.
+        // Discard requests that are still waiting for a test's route handler. This call fails if the page has crashed.
         const pages = context
           .pages()
           .map((page) => page.unrouteAll({ behavior: 'ignoreErrors' }).catch(() => {}))
@@ -183,7 +182,10 @@ export class TestBrowser {
   }
 }
 
-/** Takes a page offline. Resolves when requests fail, because Chromium reports success before its network process knows. */
+/**
+ * Takes a page offline. Waits until requests actually fail, because Chromium reports success before its network process has applied the
+ * change.
+ */
 export async function goesOffline(page: Page): Promise<void> {
   await page.context().setOffline(true)
   await page.waitForFunction(() =>
@@ -208,7 +210,7 @@ async function published(): Promise<ReadonlyMap<string, string>> {
 }
 
 /** Returns the script behind the global `sdk`: the client, and what each feature adds. */
-export async function pageSdk(cheapPlaces = false): Promise<string> {
+export async function pageSdk(cheapNodeIds = false): Promise<string> {
   const parts = globSync('test/*/page-sdk.ts', { cwd: root }).sort()
   const contents = parts.map((path) => `export * from ${JSON.stringify(`./${path}`)}`).join('\n')
   const files = await bundled({
@@ -216,14 +218,14 @@ export async function pageSdk(cheapPlaces = false): Promise<string> {
     bundle: true,
     format: 'esm',
     target: 'es2022',
-    plugins: cheapPlaces ? [cheapPlacesBundled] : [],
+    plugins: cheapNodeIds ? [cheapNodeIdsBundled] : [],
   })
   return [...files.values()].join('')
 }
 
 async function serveSdk(options: BrowserOptions): Promise<{ server: Server; url: string }> {
-  const { asPublished = false, cheapPlaces = false } = options
-  const scripts = asPublished ? await published() : new Map([['sdk.js', await pageSdk(cheapPlaces)]])
+  const { asPublished = false, cheapNodeIds = false } = options
+  const scripts = asPublished ? await published() : new Map([['sdk.js', await pageSdk(cheapNodeIds)]])
   const server = createServer((request, response) => {
     const script = scripts.get((request.url ?? '').slice(1))
     response.setHeader('Content-Type', script === undefined ? 'text/html' : 'text/javascript')

@@ -34,7 +34,7 @@ export default function setup(project: TestProject): () => void {
   const folder = mkdtempSync(join(tmpdir(), 'waypost-package-'))
   run('node', 'scripts/build.ts')
   const answer = JSON.parse(run('npm', 'pack', '--json', '--ignore-scripts', '--pack-destination', folder))
-  // npm 12 returns an object by package name, npm 11 a list.
+  // npm 12 returns an object keyed by package name, whereas npm 11 returns an array.
   const [pack] = Object.values(answer) as { filename: string; files: { path: string }[] }[]
   if (pack === undefined) throw new Error('npm pack names no package')
   project.provide('packed', {

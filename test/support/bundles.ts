@@ -43,14 +43,14 @@ async function made(options: BuildOptions, path: string): Promise<Bundle> {
     write: false,
     metafile: true,
   })
-  // Code without a file is part of the options, and so of the cache key.
+  // Inline source code is part of the options, so the cache key already covers it.
   const files = Object.keys(metafile.inputs).filter((input) => existsSync(join(root, input)))
   const bundle: Bundle = {
     inputs: Object.fromEntries(files.map((input) => [input, digestOf(input)])),
     files: Object.fromEntries(outputFiles.map(({ path, text }) => [basename(path), text])),
   }
   mkdirSync(dirname(path), { recursive: true })
-  // Another process may read or write the same bundle now. Renaming replaces the file at once.
+  // Another process may be using the same bundle, so replace the file atomically by renaming.
   const ours = `${path}.${process.pid}`
   writeFileSync(ours, JSON.stringify(bundle))
   renameSync(ours, path)

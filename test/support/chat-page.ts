@@ -1,4 +1,4 @@
-// A small chat as an application would build it: Vite bundles it with the package. Measures the scripts that its pages load.
+// Builds a small chat application with Vite and our package, as a user would, and measures the scripts that its pages load.
 
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, type Server } from 'node:http'
@@ -10,7 +10,7 @@ import { bundleClient } from '../../scripts/client-bundle.ts'
 import { dist } from '../../scripts/paths.ts'
 import type { TestBrowser } from './browser.ts'
 
-/** `#` and the address of the edge are in the URL of the page. The second page writes to the first. */
+/** The page reads the edge's address from its URL fragment. The second page sends a message to the first. */
 const SOURCE = `import { connect } from 'waypost'
 const waypost = await connect(location.hash.slice(1))
 const room = await waypost.join('lobby', { presence: { name: 'Ada' } })
@@ -36,7 +36,7 @@ export class ChatPage {
   }
 
   static async build(): Promise<ChatPage> {
-    // Below the repository, so that the client finds its own packages.
+    // The folder must be inside the repository, so that the client's dependencies can be resolved.
     mkdirSync(dist, { recursive: true })
     const folder = mkdtempSync(join(dist, 'chat-'))
     try {

@@ -17,8 +17,8 @@ function cheapened(code: string): string {
   return cheap
 }
 
-/** For bundles of edges and pages. Such an edge also accepts node ids with more work. */
-export const cheapPlacesBundled: BundlerPlugin = {
+/** The plugin for edge and page bundles. An edge built with it still accepts node ids of the real difficulty. */
+export const cheapNodeIdsBundled: BundlerPlugin = {
   name: NAME,
   setup({ onLoad }) {
     onLoad({ filter: FILE }, ({ path }) => ({
@@ -28,8 +28,8 @@ export const cheapPlacesBundled: BundlerPlugin = {
   },
 }
 
-/** For clients in the process of the tests. */
-export const cheapPlaces: Plugin = {
+/** The plugin for clients that run in the test process. */
+export const cheapNodeIds: Plugin = {
   name: NAME,
   enforce: 'pre',
   transform: (code, id) => (FILE.test(id) ? cheapened(code) : undefined),

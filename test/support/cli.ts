@@ -1,4 +1,4 @@
-// Runs `npx waypost` from its source, in a process of its own.
+// Runs the `waypost` command from source in a child process.
 
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'

@@ -1,4 +1,4 @@
-// Clients in the process of the test. Each is closed when its test ends.
+// Creates clients in the test process, and closes them when the test ends.
 
 import { afterEach, expect } from 'vitest'
 import { type ErrorCode, type Fields, type Room, type Waypost, WaypostError } from '../../client/index.ts'
@@ -16,7 +16,7 @@ export async function openClient(edge: string | readonly string[], options?: Nod
   return waypost
 }
 
-/** Connects clients and joins a new room, in this order. Resolves when all see each other. */
+/** Connects the clients and joins them to a new room in the given order. Resolves when they all see each other. */
 export async function openRoom<Presence extends object = Fields>(
   edge: string,
   presences: readonly Partial<Presence>[],

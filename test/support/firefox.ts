@@ -18,7 +18,7 @@ const PREFERENCES = {
   'media.autoplay.default': 0,
   'media.peerconnection.ice.loopback': true,
   'media.peerconnection.ice.obfuscate_host_addresses': false,
-  // A proxy that does not exist keeps Firefox's own requests on this machine. Loopback bypasses it.
+  // Configuring a nonexistent proxy stops Firefox's background requests from leaving this machine. Loopback traffic bypasses it.
   'network.proxy.type': 1,
   'network.proxy.socks': '127.0.0.1',
   'network.proxy.socks_port': 9,

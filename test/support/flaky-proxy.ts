@@ -5,9 +5,9 @@ import { connect, createServer, type Server, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 export interface Slowness {
-  /** Added to each chunk, in each direction. */
+  /** Delay added to each chunk, in each direction. */
   readonly delayMs?: number
-  /** For each connection and direction. */
+  /** Bandwidth limit per connection and direction. */
   readonly bytesPerSecond?: number
 }
 
@@ -16,12 +16,12 @@ export class FlakyProxy {
   readonly #sockets = new Set<Socket>()
   /** Closes the other ends of connections that were closed during a silence. */
   readonly #hungUp: (() => void)[] = []
-  /** Connections that forward nothing, not even their close, for as long as the proxy lives. */
+  /** Connections that will never forward anything again, not even a close. */
   readonly #lost = new WeakSet<Socket>()
   #silent = false
   #refuses = false
   #slowness: Slowness | undefined
-  /** True: forward only half of the next chunk, and then cut. */
+  /** If true, the proxy forwards half of the next chunk and then cuts the connection. */
   #cutsNext = false
 
   private constructor(server: Server) {
@@ -46,8 +46,8 @@ export class FlakyProxy {
   }
 
   /**
-   * Keeps all connections open, but forwards nothing, also on new ones. `speak` forwards the data
-   * and the closes that waited, as TCP repeats data that was not acknowledged.
+   * Stops forwarding on all current and new connections, but keeps them open. `speak` later delivers the buffered data and closes, as TCP
+   * retransmission would.
    */
   goSilent(): void {
     this.#silent = true
@@ -82,7 +82,7 @@ export class FlakyProxy {
     this.#hungUp.length = 0
   }
 
-  /** Ends a silence, a refusal and a slowdown. */
+  /** Restores normal operation after `goSilent`, `refuse` or `slowDown`. */
   recover(): void {
     this.#refuses = false
     this.#slowness = undefined

@@ -1,5 +1,4 @@
-// Measures the work of a page for each frame that it draws. It counts CPU time, so other processes
-// on the machine do not change the result.
+// Measures how much work a page does per animation frame. It counts CPU time, so other processes on the machine do not affect the result.
 
 import type { Page } from 'playwright-core'
 
@@ -61,13 +60,15 @@ function mainThread(events: readonly TraceEvent[]): string {
 }
 
 export interface Drawn {
-  /** Number of complete drawings. Each begins with its background. */
+  /** Number of full redraws, detected by the background that each one paints first. */
   readonly pictures: number
   /** Number of drawn lines and outlines, with any number of parts. */
   readonly strokes: number
 }
 
-/** Counts what pages that open from now on draw on their graph. Unlike times, counts are the same on every machine. */
+/**
+ * Counts the drawing operations on the graph in pages opened after this call. Unlike timings, these counts are the same on every machine.
+ */
 export async function countDrawing(page: Page): Promise<() => Promise<Drawn>> {
   await page.addInitScript(() => {
     const drawn = { pictures: 0, strokes: 0 }

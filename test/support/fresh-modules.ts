@@ -1,4 +1,4 @@
-// Test files that share a process do not share modules. So hooks that a helper registers when it is loaded work in every file.
+// Resets the module cache between test files that share a process, so that hooks which a helper registers on import apply to every file.
 
 import { afterAll, vi } from 'vitest'
 

@@ -28,7 +28,7 @@ class Timer {
   }
 
   clear(): void {
-    // Node keeps a list for each duration of a cleared timer without a ref, until its real time has come.
+    // When an unref'd timer is cleared, Node keeps the internal list for its duration until that time has really elapsed.
     real.clearTimeout(this.#real?.ref())
     pending.delete(this)
   }

@@ -1,7 +1,6 @@
-// A real edge in a process of its own. Tests call it over the network, kill it, and start it again.
-// It runs the built Worker in a bare workerd, with the settings of wrangler.toml and its objects in
-// a folder. It starts in 0.2 s, so tests can kill it hundreds of times. Only workerd has its files
-// open. It does not serve the dashboard: edge-with-dashboard.ts does.
+// Runs a real edge in a child process, which tests can call over the network, kill and restart. The built Worker runs directly in workerd,
+// with the settings of wrangler.toml, and stores its objects in a folder that only workerd opens. It starts in 0.2 seconds, so a test can
+// kill it hundreds of times. To serve the dashboard as well, use edge-with-dashboard.ts.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { randomInt } from 'node:crypto'
@@ -16,12 +15,12 @@ import { control, type EdgeBuild, mainModule } from '../../cli/miniflare-edge.ts
 import { type CloudOptions, TICK_MS } from '../../protocol/testing/controls.ts'
 import { root } from '../../scripts/paths.ts'
 import { bundled } from './bundles.ts'
-import { cheapPlacesBundled } from './cheap-node-ids.ts'
+import { cheapNodeIdsBundled } from './cheap-node-ids.ts'
 import { TEST_SECRET } from './passes.ts'
 
 export type EdgeVars = Readonly<Record<string, string | number>>
 
-/** A secret that no deployment has, and almost no proof of work. Most tests with a whole edge are about what follows admission. */
+/** A test-only secret and almost no proof of work, since most of these tests are about what happens after admission. */
 export const TEST_VARS: EdgeVars = {
   PASS_SECRET: TEST_SECRET,
   PROOF_OF_WORK_BITS: 4,
@@ -29,7 +28,7 @@ export const TEST_VARS: EdgeVars = {
   NETWORKS: '*',
 }
 
-/** Returns headers with which a request seems to come from this address, at one provider in the east of North America. */
+/** Returns headers that make a request appear to come from this address, always at the same provider in eastern North America. */
 export function comingFrom(address: string): Record<string, string> {
   return {
     'CF-Connecting-IP': address,
@@ -38,13 +37,13 @@ export function comingFrom(address: string): Record<string, string> {
 }
 
 export interface EdgeOptions {
-  /** Replace single [vars] of wrangler.toml. */
+  /** Overrides individual [vars] of wrangler.toml. */
   readonly vars?: EdgeVars
   /** A changed copy of the repository to run instead of this one. */
   readonly repository?: string
   /** Replaces `main` of wrangler.toml, for another kind of edge. */
   readonly entry?: string
-  /** Further Durable Object classes of `entry`. Each is bound under its own name. */
+  /** Additional Durable Object classes exported by `entry`. Each is bound under its class name. */
   readonly classes?: readonly string[]
   /** Receives the log of the edge. By default, the log goes to the terminal. */
   readonly heard?: (text: string) => void
@@ -84,7 +83,7 @@ export class LocalEdge {
       const worker = await bundled({
         ...workerBundle,
         stdin: { contents: entryOf(edge.#toml, entry), resolveDir: repository },
-        plugins: [cheapPlacesBundled],
+        plugins: [cheapNodeIdsBundled],
       })
       writeFileSync(join(edge.#folder, 'worker.js'), worker.get('stdin.js') ?? '')
     } else edge.#addPlatform(await buildFromSource(entry), cloud)
@@ -97,7 +96,7 @@ export class LocalEdge {
     return `http://127.0.0.1:${this.port}`
   }
 
-  /** The folder with the files of the objects. Each class has a folder in it. */
+  /** The folder in which the objects store their data, with a subfolder for each class. */
   get objects(): string {
     return join(this.#folder, 'objects')
   }
@@ -143,7 +142,7 @@ export class LocalEdge {
     await this.up()
   }
 
-  /** Kills the process with SIGKILL, so it closes no connection properly. */
+  /** Kills the process with SIGKILL, so that no connection is closed cleanly. */
   async kill(): Promise<void> {
     const child = this.#child
     this.#child = undefined
@@ -193,7 +192,7 @@ export async function buildFromSource(
       format,
       external: [...workerBundle.external, 'workerd:*'],
       define: { ...workerBundle.define, process: 'undefined' },
-      plugins: [cheapPlacesBundled],
+      plugins: [cheapNodeIdsBundled],
     })
     return files.get('stdin.js') ?? ''
   }
@@ -266,7 +265,10 @@ const edge :Workerd.Worker = (
 `
 }
 
-/** The system gives outgoing sockets ports from 32768 on. Such a socket could take our port before we listen, or during a restart. */
+/**
+ * The OS assigns ports from 32768 upwards to outgoing sockets. Stay below that range, or such a socket could take our port before we listen
+ * or during a restart.
+ */
 const FIRST_PORT = 20_000
 const PORTS = 6_000
 

@@ -2,7 +2,7 @@
 // each feature's tests.
 
 export interface LongRun {
-  /** Default number of kills, peers or schedules. The command line can change it. Absent if the run has a fixed size. */
+  /** The default number of kills, peers or schedules, which the command line can override. Absent if the run has a fixed size. */
   readonly size?: number
   /** True if another run includes this one. It then runs only when the command line names it. */
   readonly isPartOfAnother?: boolean

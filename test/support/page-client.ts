@@ -1,4 +1,4 @@
-// A client in a page of its own, which is in one room and records what happens there.
+// Runs a client in a separate page, joins it to one room and records what happens there.
 
 import type { Page } from 'playwright-core'
 import type {
@@ -17,7 +17,7 @@ import type { Report } from './report.ts'
 
 export interface Heard {
   readonly from: string
-  /** Long bytes are recorded by their length, because tests measure memory. */
+  /** Large byte arrays are recorded only by their length, so that they do not distort memory measurements. */
   readonly message: unknown
   readonly via: Via
 }
@@ -27,7 +27,7 @@ interface Tab {
   readonly waypost: Waypost
   readonly room: Room
   readonly heard: Heard[]
-  /** Such as `join ID`. */
+  /** Events as text, such as `join ID`. */
   readonly events: string[]
 }
 
@@ -54,7 +54,7 @@ export class PageClient {
     return new PageClient(browser, await browser.page())
   }
 
-  /** The page's requests for the bootstrap and for TURN seem to come from this address. */
+  /** Makes the page's bootstrap and TURN requests appear to come from this address. */
   async isAt(address: string): Promise<void> {
     await this.page.route(/\/v1\/(bootstrap|turn)/, (route) =>
       route.continue({ headers: { ...route.request().headers(), ...comingFrom(address) } }),
@@ -88,9 +88,9 @@ export class PageClient {
     return this
   }
 
-  /** Sends on the channel 'chat'. Without `to`: to everyone. Returns the way that the message took. */
+  /** Sends on the channel 'chat', to everyone unless `to` is given. Returns the path that the message took. */
   sends(message: Plain, { to, ...options }: SendOptions & { to?: PageClient } = {}): Promise<Via> {
-    // As JSON, because playwright's types do not accept nested values.
+    // Pass the message as JSON, because Playwright's types do not accept nested values.
     return this.page.evaluate(
       async ([message, options]) => (await tab.room.channel('chat').send(JSON.parse(message), options)).via,
       [JSON.stringify(message), { ...options, ...(to !== undefined && { to: to.id }) }] as const,
@@ -122,7 +122,7 @@ export class PageClient {
     return this.page.evaluate(() => tab.waypost.status().report as Report)
   }
 
-  /** Resolves when exactly these peers are in its room. */
+  /** Resolves when this client sees exactly these peers in its room. */
   async sees(...others: readonly Pick<PageClient, 'id'>[]): Promise<void> {
     await this.page.waitForFunction(
       (ids) => {

@@ -13,7 +13,7 @@ import { peerIdOf } from '../../protocol/core/identity/keys.ts'
 import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 
-/** The signing secret of edges in tests and benchmarks. No deployment has it. */
+/** The signing secret for edges in tests and benchmarks. It is never used in a deployment. */
 export const TEST_SECRET = 'a-secret-of-no-deployment-used-in-tests-only'
 
 export interface TestPass {

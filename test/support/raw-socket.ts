@@ -70,7 +70,7 @@ export class RawSocket {
     head[1] = 0x80 | (head.length === 2 ? payload.length : head.length === 4 ? 126 : 127)
     if (head.length === 4) head.writeUInt16BE(payload.length, 2)
     if (head.length === 10) head.writeUInt32BE(payload.length, 6)
-    // The mask is zero. This is valid, and leaves the bytes as they are.
+    // An all-zero mask is valid, and leaves the payload unchanged.
     this.#tcp.write(Buffer.concat([head, Buffer.alloc(4), payload]))
   }
 

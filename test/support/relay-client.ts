@@ -1,4 +1,4 @@
-// The client of `waypost` in Node, with identities in a folder. All its traffic takes the relay.
+// A Node client that stores its identities in a folder and sends all traffic through the relay.
 
 import { type ConnectOptions, connect as connectClient, type Waypost } from '../../client/index.ts'
 

@@ -21,7 +21,7 @@ export interface Report {
     readonly supernodes: readonly string[]
   }
   readonly edge: string
-  /** Undefined with one edge. */
+  /** Undefined if the client has only one edge. */
   readonly edges?: readonly {
     readonly url: string
     readonly state: string

@@ -1,6 +1,6 @@
 // Reproducible random numbers: the same seed gives the same faults in the same order.
 
-/** Returns a generator of numbers from 0 to below 1 (mulberry32). */
+/** Returns a generator of numbers in [0, 1), using mulberry32. */
 export function seeded(seed: number): () => number {
   let state = seed
   return () => {

@@ -1,15 +1,15 @@
-// Forwards UDP to a local port, and delays each packet. So a local server seems far away.
+// Forwards UDP packets to a local port with a delay, to make a local server seem far away.
 
 import { createSocket, type Socket } from 'node:dgram'
 
 export interface SlowUdp extends Disposable {
   /** Host and port. */
   readonly address: string
-  /** Received from clients. */
+  /** Number of packets received from clients. */
   readonly packets: number
 }
 
-/** `delayMs`: in each direction. */
+/** `delayMs` applies in each direction. */
 export async function slowUdp(host: string, toPort: number, delayMs: number): Promise<SlowUdp> {
   const front = createSocket('udp4')
   const backs = new Map<string, Socket>()

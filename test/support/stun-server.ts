@@ -1,5 +1,5 @@
-// A local STUN server for tests. It answers binding requests (RFC 5389) with the address of the
-// sender, or with a given one, as behind a NAT. A silent server is like one behind a firewall.
+// A local STUN server for tests. It answers binding requests (RFC 5389) with the sender's address, or with a configured address to imitate
+// a NAT. It can also stay silent to imitate a firewall.
 
 import { createSocket, type Socket } from 'node:dgram'
 

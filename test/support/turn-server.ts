@@ -1,6 +1,5 @@
-// A local coturn for tests, with credentials from a shared secret, as the edge makes them. coturn
-// continues sessions after their credentials have expired. `endExpired` ends them, as stricter
-// servers do.
+// Runs a local coturn that accepts the shared-secret credentials which the edge issues. coturn keeps sessions alive after their credentials
+// expire, so `endExpired` imitates stricter servers.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'

@@ -1,4 +1,4 @@
-// A server on this machine that keeps the requests it gets, for webhooks and push services.
+// A local HTTP server that records its requests, standing in for webhooks and push services.
 
 import { once } from 'node:events'
 import { createServer, type IncomingHttpHeaders } from 'node:http'

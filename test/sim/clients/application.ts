@@ -1,5 +1,5 @@
-// The application that runs in each simulated page. It uses only the public API, and records what it asks for and what it is told.
-// contract.ts judges those records.
+// The application that runs in each simulated page. It uses only the public API, and records its calls and the events that it receives.
+// contract.ts checks those records.
 
 import type { ByteStream, Peer, Priority, Room, Waypost, WaypostError } from '../../../client/core/api.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
@@ -9,7 +9,7 @@ export const CHANNELS = ['chat', 'moves'] as const
 export const NEVER = Number.POSITIVE_INFINITY
 
 export interface Presence {
-  /** Rises with each change of a client's presence. */
+  /** Incremented whenever the client's presence changes. */
   readonly version: number
 }
 
@@ -34,14 +34,14 @@ export interface MessagePlan {
   readonly priority: Priority
   readonly timeoutMs: number | undefined
   readonly bytes: number
-  /** How long the listener works on it. */
+  /** How long the listener takes to handle this message. */
   readonly workMs: number
 }
 
 export interface Message extends MessagePlan {
   readonly number: number
   readonly from: Visit
-  /** The peers that it was meant for, with their last visit to the room at that time. */
+  /** The intended recipients, each represented by its latest visit to the room at the time of sending. */
   readonly audience: readonly Visit[]
   /** True if the room was connected and had no other peers when the call began or resolved. */
   wasRoomEmpty: boolean
@@ -49,7 +49,7 @@ export interface Message extends MessagePlan {
   readonly call: Call
 }
 
-/** Reports what happens to the checker. */
+/** Reports events to the contract checker. */
 export interface Observer {
   readonly clients: ReadonlyMap<string, Client>
   readonly messages: Message[]
@@ -159,7 +159,7 @@ export class Client {
 export interface VisitPlan {
   readonly name: string
   readonly password: string | undefined
-  /** How long after the join the application adds its listeners for messages. */
+  /** Delay between joining and adding the message listeners. */
   readonly listensAfterMs: number
 }
 
@@ -314,7 +314,7 @@ export class Visit {
         length += next.value.length
       }
     } catch (error) {
-      // If the sender was told that the stream had arrived, the checker reports it as lost.
+      // If the sender was told that this stream had been delivered, the checker will report it as lost.
       return this.client.log(`reading a stream fails: ${error}`)
     }
     const number = ((head[0] ?? 0) << 8) | (head[1] ?? 0)

@@ -12,7 +12,7 @@ import { build, type Plugin } from 'esbuild'
 import { root } from '../../../scripts/paths.ts'
 import type { KeySizes } from '../cheap-suite.ts'
 
-/** A `let` at the top of a module, and a `const` there that holds a mutable collection. Its declaration must fit on one line. */
+/** Matches a top-level `let`, or a top-level `const` that holds a mutable collection. The declaration must fit on one line. */
 const VARIABLE = /^let (\w+)(?::.*?)?(?: = (.*))?$/gm
 const COLLECTION = /^const (\w+(?::.*?)? = (?:\[\]|new (?!Text|Uint8|RegExp|Weak)\w+(?:<.*>)?\(\w*\)))$/gm
 /** How esbuild writes `import()` in a bundle without chunks. */
@@ -32,7 +32,10 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
   [/\/platform-suite\.ts$/, 'export const platformSuite = async () => toyCrypto'],
 ]
 
-/** Post-quantum keys and signatures have kilobytes. The simulation shrinks them, because copying them would take a tenth of its time. */
+/**
+ * Real post-quantum keys and signatures are kilobytes long. The simulation shrinks them, because copying them would take a tenth of its
+ * time.
+ */
 export const KEY_SIZES: KeySizes = {
   kemPublicKey: 32,
   kemCiphertext: 32,

@@ -1,4 +1,4 @@
-// The short form of the simulation of whole clients. `npm run test:long -- core --clients 100000` is the long one.
+// A short run of the whole-client simulation. For a long run, use `npm run test:long -- core --clients 100000`.
 
 import { expect, it } from 'vitest'
 import { failingSeeds, playClients } from './schedules.ts'

@@ -21,29 +21,31 @@ import type { Faults } from './faults.ts'
 import type { Stage } from './realm.ts'
 import { hasSteadyDirectPath } from './webrtc.ts'
 
-/** The allowance for timers that are a little late, and for downloads of code. */
+/** Tolerance for slightly late timers and for lazily loaded code. */
 const SLACK_MS = 500
-/** On a healthy network, everyone hears of a leave within this time. */
+/** On a healthy network, every member must see a leave within this time. */
 const PROMPTLY_MS = 4_000
-/** A call may time out only if the network was troubled in this period before, which covers the longest wait for a retransmission. */
+/**
+ * A call may time out only if there was a network fault within this period before it. The period covers the longest retransmission delay.
+ */
 const PROGRESS_MS = 10_000
 /** A direct connection that has worked for this long counts as alive. */
 const STEADY_MS = 20_000
-/** A page that dies without closing its socket is noticed when it has missed its pings, and a member asks the room about it. */
+/** Time to detect a page that died without closing its socket: it must miss its pings, and then a member must ask the room about it. */
 const CRASH_NOTICED_MS = PRESENCE_TIMEOUT_MS + 2 * KEEP_ALIVE_MS
 const NOTICED_LATER_MS = PRESENCE_TIMEOUT_MS - KEEP_ALIVE_MS - PONG_TIMEOUT_MS
 
 export type Unmet = readonly [rule: string, what: string]
 
-/** What one visit has been told about one other client. */
+/** What one visit has learned about one other client. */
 interface Acquaintance {
-  /** From the last event. Undefined after a leave. */
+  /** The peer as reported by the last event, or undefined after it has left. */
   peer: Peer<Presence> | undefined
   joinedAtMs: number
   reconnectingSinceMs: number
   readonly leftAtMs: number[]
   missedAtMs: number
-  /** The number of leaves that are explained by the peer's own leaving. */
+  /** The number of leave events that are explained by the peer leaving voluntarily. */
   ownLeaves: number
   /** The number of the last message, by channel and priority. */
   readonly lastNumbers: Map<string, number>
@@ -129,7 +131,8 @@ export class Contract implements Observer {
       if (to !== undefined) {
         if (!this.#closedBeforeDelivery(visit, call)) return ['acknowledged but lost', what]
       } else if (visit.isOpen && visit.joinedAtMs <= call.startedAtMs) {
-        // A member knows that it may have missed messages if it was told so, or if it saw the sender leave, or has not always known it.
+        // A member knows that it may have missed messages if it got a `missed` event, saw the sender leave, or has not known the sender all
+        // along.
         const { missedAtMs, joinedAtMs, peer } = this.#acquaintance(visit, from.client)
         const isToldOfVisitor = (this.#missedVisitorAtMs.get(visit) ?? 0) >= call.startedAtMs
         if (joinedAtMs === NEVER && !isToldOfVisitor) return ['visitor missed silently', what]
@@ -143,7 +146,7 @@ export class Contract implements Observer {
     return undefined
   }
 
-  /** A client need not deliver what it acknowledged if it closes first. */
+  /** A client that closes need not deliver the messages that it has already acknowledged. */
   #closedBeforeDelivery({ client, name }: Visit, call: Call): boolean {
     return client.visits.some(({ name: other, endedAtMs, joinedAtMs, plan }) => {
       if (other !== name || endedAtMs === NEVER || endedAtMs < call.startedAtMs) return false
@@ -155,7 +158,7 @@ export class Contract implements Observer {
     })
   }
 
-  /** Judges the outcome of each call, with the knowledge of what happened after it. */
+  /** Checks the outcome of each call in hindsight, taking later events into account. */
   checkOutcomes(): void {
     for (const message of this.messages) {
       const { call, from, to, receivers } = message
@@ -187,7 +190,7 @@ export class Contract implements Observer {
       }
   }
 
-  /** The contract sets no time for a healthy network, but a long wait there means that the two sides were stuck until a timer freed them. */
+  /** The contract sets no deadline on a healthy network, but a long wait there means that both sides were stuck until a timer fired. */
   #wasNeedlesslySlow({ call, from, to, audience: [receiver], workMs }: Message): boolean {
     if (to === undefined || receiver === undefined || receiver.endedAtMs <= call.settledAtMs) return false
     const pages = [from.client.page, receiver.client.page] as const
@@ -221,14 +224,14 @@ export class Contract implements Observer {
       this.#acquaintance(visit, other.client).leftAtMs.some(
         (atMs) => atMs >= startedAtMs - 2 * RECONNECT_GRACE_MS && atMs <= settledAtMs + RECONNECT_GRACE_MS,
       )
-    // One of the two may not know yet that the other has left and joined again.
+    // Either side may not yet know that the other has left and rejoined.
     const isNews = ({ name, endedAtMs }: Visit) =>
       name === from.name &&
       endedAtMs <= settledAtMs &&
       (endedAtMs >= startedAtMs - PROMPTLY_MS || this.#faults.troubled(pages, endedAtMs, settledAtMs))
     if (receiver.endedAtMs <= settledAtMs || sawLeave(receiver, from) || sawLeave(from, receiver)) return true
     if (receiver.client.visits.some(isNews) || from.client.visits.some(isNews)) return true
-    // A receiver that stays cut off from this room cannot learn of a newcomer, and in the end says so through another room.
+    // A receiver that stays cut off from this room cannot learn about a newcomer, and eventually reports that through another room.
     const isUnknownThere =
       (error?.cause === 'not-in-room' || error?.cause === 'not-a-member') &&
       settledAtMs - startedAtMs >= CUT_OFF_STRANGER_WAITS_MS
@@ -311,7 +314,7 @@ export class Contract implements Observer {
     if (departures.length > known.ownLeaves) return void known.ownLeaves++
     const theirs = other.lastVisit(visit.name)
     if (!theirs?.isOpen) return
-    // A peer that has dropped us, or that joined while we were cut off, says so over the direct link. Then we drop it too.
+    // A peer that has removed us, or that joined while we were cut off, tells us so over the direct link, and we then remove it too.
     const isStrangerToIt = this.#acquaintance(theirs, visit.client).peer === undefined
     if (isStrangerToIt && this.#faults.troubled(pages, nowMs - PROMPTLY_MS)) return
     // The edge notices a silent peer later than the peer notices the silence, and that delay counts towards the grace period.
@@ -409,9 +412,9 @@ export class Contract implements Observer {
       : undefined
   }
 
-  // ---- in the end ------------------------------------------------------------------------------------------------------
+  // ---- eventual guarantees ---------------------------------------------------------------------------------------------
 
-  /** Returns the first rule that must hold in the end, and does not hold now. */
+  /** Returns the first eventual guarantee that does not hold yet. */
   unmet(): Unmet | undefined {
     for (const { client, what } of this.#pending)
       if (!client.page.isDead) return ['unsettled promise', `${what} of ${client.page.name} is still pending`]

@@ -1,4 +1,4 @@
-// The faults of a schedule, and a record of whom they troubled and when. The checker excuses a failure only if a fault explains it.
+// Injects a schedule's faults, and records which pages they affected and when. The checker excuses a failure only if a fault explains it.
 
 import { PONG_TIMEOUT_MS, RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
@@ -9,7 +9,7 @@ import type { Stage } from './realm.ts'
 import { directPathDisturbed } from './webrtc.ts'
 import type { Edge } from './workerd.ts'
 
-/** The time for a new socket and a few round trips on it. */
+/** Time needed to open a new socket and complete a few round trips on it. */
 const RECONNECT_MS = 2_000
 /** The longest time that a client needs to notice a connection or an attempt that died silently. */
 const NOTICE_MS = Math.max(KEEP_ALIVE_MS + PONG_TIMEOUT_MS, JOIN_TIMEOUT_MS)
@@ -38,7 +38,7 @@ export type Fault = (typeof FAULTS)[number]
 
 /** A period in which a page may have been without the edge, including the time that it may need to recover. */
 interface Trouble {
-  /** Undefined if it troubled all pages. */
+  /** Undefined if the fault affected all pages. */
   readonly page: Page | undefined
   readonly fromMs: number
   readonly untilMs: number
@@ -65,7 +65,7 @@ export class Faults {
     return Math.max(0, ...this.#troubles.map(({ untilMs }) => untilMs))
   }
 
-  /** Returns true if one of the pages was troubled at some time in this period. */
+  /** Returns true if a fault affected any of the pages during this period. */
   troubled(pages: readonly Page[], fromMs: number, untilMs = this.#stage.world.nowMs): boolean {
     return this.#troubles.some(
       (trouble) =>
@@ -153,7 +153,7 @@ export class Faults {
     this.#trouble(page, ms, losesSockets ? NOTICE_MS : 0)
   }
 
-  /** The wait between two attempts doubles, so it is about as long as the outage has lasted, including earlier faults that it follows. */
+  /** Reconnect backoff doubles, so the next wait is about as long as the outage so far, including any faults directly before it. */
   #trouble(page: Page | undefined, ms: number, noticeMs: number): void {
     const { nowMs } = this.#stage.world
     const earlier = this.#troubles.filter(

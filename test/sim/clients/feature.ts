@@ -19,6 +19,6 @@ export interface FeatureWorkload {
   connected(client: Client): void
   /** Makes the client do something random. Called in its page. */
   act(client: Client): void
-  /** Returns the first rule that must hold in the end, and does not hold now. */
+  /** Returns the first eventual guarantee that does not hold yet. */
   unmet(): Unmet | undefined
 }

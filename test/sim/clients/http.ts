@@ -1,5 +1,5 @@
-// As much of Headers, Request and Response as the product uses in the simulation. Node's own classes are too slow for it, and refuse the
-// status of a WebSocket upgrade.
+// Minimal versions of Headers, Request and Response, with only what the product uses in the simulation. Node's own classes are too slow,
+// and reject the status code of a WebSocket upgrade.
 
 type Fields = Readonly<Record<string, string>>
 

@@ -28,7 +28,7 @@ export class Pipe {
     if (this.#queue.push({ atMs, arrive }) === 1) this.#world.at(atMs, this.#pump)
   }
 
-  /** Loses what is under way, and all that is sent later. */
+  /** Discards the data in flight, and everything sent later. */
   break(): void {
     this.#isBroken = true
     this.#queue = []
@@ -48,15 +48,15 @@ export class Pipe {
 export class Page extends Realm {
   readonly edge: Edge
   readonly connections = new Set<Connection>()
-  /** Until then, new connections to the edge fail at once. */
+  /** Until this time, new connections to the edge fail immediately. */
   refusedUntilMs = 0
-  /** Until then, nothing travels to the edge, or from it. */
+  /** Until these times, traffic to and from the edge, respectively, is stalled. */
   upStalledUntilMs = 0
   downStalledUntilMs = 0
-  /** Until then, nothing travels on the direct path to that page. */
+  /** For each other page, the time until which the direct path to it is cut. */
   readonly directCutUntilMs = new Map<Page, number>()
   extraLatencyMs = 0
-  /** When the last bytes came, from the edge or from a peer. */
+  /** When the page last received data from the edge or from a peer. */
   receivedAtMs = 0
   readonly #latencyMs = 5 + this.random.below(60)
 
@@ -69,7 +69,7 @@ export class Page extends Realm {
     return this.#latencyMs + this.extraLatencyMs + this.random.below(8)
   }
 
-  /** Ends all connections to the edge, and says which sides notice. */
+  /** Breaks all connections to the edge. `noticedBy` selects which sides are notified. */
   breakConnections(noticedBy: { readonly page: boolean; readonly edge: boolean }): void {
     for (const connection of [...this.connections]) connection.break(noticedBy)
   }

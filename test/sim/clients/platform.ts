@@ -1,5 +1,5 @@
-// The globals that the product sees in the simulation: clocks, timers, random numbers, cryptography and the network. Each of them acts for
-// the realm that runs now.
+// The simulated globals that the product sees: clocks, timers, random numbers, cryptography and the network. Each one acts on behalf of the
+// currently running realm.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'

@@ -28,7 +28,7 @@ export interface Stage {
 const pageModules: ModuleState[] = []
 const edgeModules: ModuleState[] = []
 let current: Realm | undefined
-/** The realm whose values the variables of `pageModules` hold now. */
+/** The realm whose values are currently loaded into the variables of `pageModules`. */
 let loaded: Realm | undefined
 let clockReadings = 0
 
@@ -55,7 +55,7 @@ export class Timer {
   readonly repeats: boolean
   planned: Planned | undefined
   keepsAlive = true
-  /** Where it was set. Only known while a trace is wanted. */
+  /** Where the timer was set. Recorded only while tracing. */
   origin: string | undefined
 
   constructor(realm: Realm, ring: () => void, delayMs: number, repeats: boolean) {
@@ -83,9 +83,9 @@ export class Realm {
   readonly timers = new Set<Timer>()
   /** How far the date of this device is ahead of the true time. */
   dateErrorMs = 0
-  /** The longest time that an operation of WebCrypto takes. With 0, it takes only a microtask. */
+  /** Maximum duration of a WebCrypto operation. With 0, an operation takes only a microtask. */
   cryptoMs = 0
-  /** The longest time that the download of a lazily loaded module takes. */
+  /** Maximum time to download a lazily loaded module. */
   downloadMs = 0
   readonly downloads = new Map<string, Promise<void>>()
   isDead = false
@@ -120,7 +120,7 @@ export class Realm {
     return this.stage.world.nowMs - this.#monotonicOriginMs
   }
 
-  /** Runs code in this realm, now or when it wakes. Call it at most once in an event of the world, and never from another realm. */
+  /** Runs code in this realm, now or when it wakes up. Call this at most once per simulator event, and never from another realm. */
   run(code: () => void): void {
     if (this.isDead) return
     if (this.isAsleep) return void this.stage.world.at(this.wakesAtMs + 2, () => this.run(code))
@@ -132,7 +132,7 @@ export class Realm {
     }
   }
 
-  /** Plans code in this realm. Unlike a timer, it is not visible to the product. */
+  /** Schedules code in this realm. Unlike a timer, this is invisible to the product. */
   after(ms: number, code: () => void): void {
     this.stage.world.after(ms, () => this.run(code))
   }
@@ -142,7 +142,7 @@ export class Realm {
   }
 
   setTimer(ring: () => void, delayMs: number, repeats = false): Timer {
-    // Node turns every delay that is out of range into a millisecond.
+    // Node treats any out-of-range delay as one millisecond.
     const timer = new Timer(this, ring, delayMs >= 1 && delayMs < 2 ** 31 ? Math.trunc(delayMs) : 1, repeats)
     if (this.stage.log) timer.origin = new Error().stack?.split('\n').slice(3, 7).join('')
     this.timers.add(timer)
@@ -150,7 +150,7 @@ export class Realm {
     return timer
   }
 
-  /** With `stopsClock`, monotonic time and timers pause, as on a suspended laptop. Without it, overdue timers ring on waking. */
+  /** With `stopsClock`, monotonic time and timers pause, as on a suspended laptop. Otherwise overdue timers fire on waking. */
   sleep(ms: number, stopsClock: boolean): void {
     this.wakesAtMs = this.stage.world.nowMs + ms
     this.#sleptMs += ms

@@ -30,17 +30,17 @@ export interface Outcome {
   readonly counts: Readonly<Record<string, number>>
 }
 
-/** Seeds up to this play full schedules. Of the later ones only every tenth does, so that a long run stays affordable. */
+/** Seeds up to this number play full schedules. Beyond it, only every tenth seed does, to keep long runs affordable. */
 const FULL_SEEDS = 5_000
 const FULL_EVERY = 10
 /** The time to converge after recovery: a crashed peer is noticed, its grace period ends, and calls to it time out. */
 const CONVERGE_MS = 120_000
 /** A closed client may need this long to send its last messages. */
 const CLOSE_MS = 5_000
-/** More events than this at one instant mean that a timer fires in circles. */
+/** More events than this at a single instant indicate an endless timer loop. */
 const EVENTS_AT_ONCE_MAX = 50_000
 
-/** The features of a schedule that hold for all of its clients. Most rooms are small, because a large one takes twenty times as long. */
+/** Draws the parameters that apply to all clients of a schedule. Most rooms are small, because a large one takes twenty times as long. */
 function drawSetting(random: Random) {
   const isLarge = random.chance(0.03)
   return {
@@ -99,7 +99,7 @@ export class Schedule implements Stage {
   readonly #workloads: readonly FeatureWorkload[]
   readonly #counts: Record<string, number> = {}
   #violation: Unmet | undefined
-  /** When the last planned action happens. */
+  /** The time of the last scheduled action. */
   #busyUntilMs = 0
 
   constructor(
@@ -180,7 +180,7 @@ export class Schedule implements Stage {
       })
   }
 
-  /** Returns the time from which the next fault is planned. It overlaps with this one in a third of the cases. */
+  /** Returns the earliest time for the next fault, which overlaps with this one in a third of the cases. */
   #planFault(atMs: number): number {
     const random = this.#random
     const fault = random.pick(FAULTS)
@@ -235,7 +235,7 @@ export class Schedule implements Stage {
     if (this.#workloads.length > 0 && random.chance(0.6)) return random.pick(this.#workloads).act(client)
     if (!visit?.isOpen) return this.#join(client, name)
     if (random.chance(0.2)) return visit.updatePresence()
-    // Messages that follow each other at once test the order. A flood exceeds what a receiver holds for a listener that comes late.
+    // Back-to-back messages test ordering. A flood exceeds what a receiver buffers for a listener that is added late.
     const isFlood =
       this.#setting.hasLateListeners && this.#setting.size < SMALL_ROOM_PEERS_MAX && random.chance(0.02)
     const lane = { channel: random.pick(CHANNELS), priority: random.chance(0.9) ? 'normal' : 'high' } as const
@@ -319,7 +319,7 @@ export class Schedule implements Stage {
     const untilMs = world.nowMs + Math.max(0, ms)
     let eventsAtOnce = 0
     return new Promise((resolve) => {
-      // Node runs a tick that a microtask has queued when all microtasks are done. That is far cheaper than a turn of its event loop.
+      // A tick queued from a microtask runs once all microtasks are done, which is far cheaper than a full turn of Node's event loop.
       const afterMicrotasks = () => process.nextTick(step)
       const step = () => {
         const beforeMs = world.nowMs

@@ -39,7 +39,7 @@ async function load(): Promise<readonly [Product, readonly SimulatedFeature[]]> 
 
 export const failingSeeds = (): number[] => JSON.parse(readFileSync(FAILING_SEEDS, 'utf8'))
 
-/** Plays one schedule. With `print`, it also tells what happens, line by line. Schedules must not run concurrently. */
+/** Plays one schedule. With `print`, it also prints a line for each event. Schedules must not run concurrently. */
 export async function playClients(seed: number, print?: (line: string) => void): Promise<Outcome> {
   loading ??= load()
   const schedule = new Schedule(seed, ...(await loading), print)

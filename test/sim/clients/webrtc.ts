@@ -5,7 +5,7 @@
 import { type Page, Pipe } from './network.ts'
 import { currentRealm } from './realm.ts'
 
-/** Chromium's times from the last answer of the peer until it changes the state. */
+/** How long after the peer's last response Chromium changes the connection state. */
 const DISCONNECTED_AFTER_MS = 5_000
 const FAILED_AFTER_MS = 15_000
 
@@ -14,7 +14,7 @@ interface Description {
   readonly sdp: string
 }
 
-/** The connections of the schedule that runs now. A description names its connection by the index. */
+/** All connections in the current schedule. A session description refers to its connection by index. */
 let all: FakePeerConnection[] = []
 
 export function resetPeerConnections(): void {
@@ -121,7 +121,7 @@ export class FakePeerConnection {
     return new Map()
   }
 
-  /** The peer learns of it only if the path works. Data that is still held back is lost. */
+  /** The peer is notified only if the path works. Any data still buffered is lost. */
   close(): void {
     if (this.#isClosed) return
     const { peer } = this
@@ -144,7 +144,7 @@ export class FakePeerConnection {
     )
   }
 
-  /** Checks every second whether the peer answers, until it does. */
+  /** Checks once a second until the peer responds again. */
   watch(): void {
     if (this.#silentSinceMs !== undefined || this.#openedAtMs > this.#world.nowMs) return
     const sinceMs = this.#world.nowMs

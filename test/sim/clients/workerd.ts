@@ -17,7 +17,7 @@ export type Routes = Readonly<Record<string, { handler(context: object): Promise
 /** The parts of the bundled product that make up the edge. */
 export interface EdgeCode {
   readonly routes: Routes
-  /** By the name of their binding. */
+  /** Keyed by binding name. */
   readonly objects: Readonly<Record<string, ObjectClass>>
   settings(env: object): object
   checkRoute(context: object, route: object): Promise<FakeResponse | undefined>
@@ -39,7 +39,7 @@ export class ServerSocket {
   pingedAtMs: number | undefined
   #attachment: unknown = null
   #client: ClientEnd | undefined
-  /** What was sent before the response to the upgrade. */
+  /** Messages sent before the upgrade response. */
   readonly #early: ((client: ClientEnd) => void)[] = []
   #isClosed = false
 
@@ -200,7 +200,7 @@ export class Edge {
   }
   readonly connections = new Set<{ break(noticedBy: { page: boolean; edge: boolean }): void }>()
   realm: Realm
-  /** Until then, new connections fail at once. */
+  /** Until this time, new connections fail immediately. */
   downUntilMs = 0
   readonly #code: EdgeCode
   readonly #objects = new Map<string, DurableObjectHost>()

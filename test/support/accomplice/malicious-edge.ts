@@ -1,5 +1,4 @@
-// A malicious edge for tests. It starts like any other edge. A test orders it to lie, and an
-// accomplice can join it.
+// Starts a malicious edge. It behaves honestly until a test orders it to lie, and an accomplice can connect to it.
 
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
@@ -20,7 +19,7 @@ export function startMaliciousEdge(): Promise<LocalEdge> {
   return LocalEdge.start({ entry: join(FOLDER, 'malicious-edge', 'worker.ts') })
 }
 
-/** From now on, the edge follows this order in the room. */
+/** Makes the edge follow this order in the given room from now on. */
 export async function order(edge: LocalEdge, room: string, order: Order): Promise<void> {
   const query = new URLSearchParams({ room, order: JSON.stringify(order) })
   const { status } = await fetch(`${edge.url}${ORDERS_PATH}?${query}`, { method: 'POST' })

@@ -1,6 +1,5 @@
-// The page of the accomplice, a man in the middle of WebRTC. It answers each member's offer, and
-// makes an offer of its own to the other member. So each has a working connection to Mallory, who
-// records and forwards the messages.
+// The accomplice's page, which performs a man-in-the-middle attack on WebRTC. Mallory answers each member's offer and sends her own offer
+// to the other member, so that both end up connected to her. She records their messages and forwards them.
 
 import type { SignalFrame } from '../../../protocol/core/wire/frames.ts'
 import type { Diverted } from './orders.ts'
@@ -12,7 +11,7 @@ const CHANNELS: readonly RTCDataChannelInit[] = [
   { negotiated: true, id: 1, ordered: true },
   { negotiated: true, id: 2, ordered: false, maxRetransmits: 2 },
 ]
-/** The other member has this time to make an offer of its own. Then Mallory makes one. */
+/** How long Mallory waits for the other member's offer before sending her own. */
 const PATIENCE_MS = 300
 
 export interface Overheard {
@@ -26,7 +25,7 @@ declare global {
   var overheard: Overheard
 }
 
-/** Mallory's connection to one member, in the name of the other. */
+/** Mallory's connection to one member, in which she impersonates the other. */
 class Leg {
   readonly connection: number
   readonly pc = new RTCPeerConnection()
@@ -81,7 +80,7 @@ class Leg {
 
 class Mallory {
   readonly #edge: WebSocket
-  /** By the member at the other end. */
+  /** Keyed by the member at the other end. */
   readonly #legs = new Map<string, Leg>()
 
   constructor(edge: WebSocket) {

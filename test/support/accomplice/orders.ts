@@ -3,12 +3,12 @@
 
 import type { SignalFrame } from '../../../protocol/core/wire/frames.ts'
 
-/** Path of the accomplice's WebSocket. It needs no pass, because the accomplice is not a member. */
+/** Path of the accomplice's WebSocket, which needs no pass because the accomplice is not a room member. */
 export const ACCOMPLICE_PATH = '/accomplice'
 /** Path for orders. Both paths take `?room=`, the name of a room in the default network. */
 export const ORDERS_PATH = '/orders'
 
-/** Members are named by their PeerIds as text. */
+/** Members are identified by their PeerId strings. */
 export type Order =
   /** Behave honestly from now on, and undo `restart`. Members renamed by `rename` keep their wrong names. */
   | { readonly do: 'nothing' }
@@ -16,14 +16,14 @@ export type Order =
   | { readonly do: 'divert' }
   | { readonly do: 'double' }
   | { readonly do: 'swap' }
-  /** Deliver relayed frames for one member (`for`) also to another (`to`), which gets none of its own. */
+  /** Also deliver the frames addressed to one member (`for`) to another (`to`), in place of that member's own frames. */
   | { readonly do: 'misdeliver'; readonly for: string; readonly to: string }
   /** Tell one member (`told`) that another (`who`) has restarted. Relay frames as usual. */
   | { readonly do: 'restart'; readonly who: string; readonly told: string }
   /** From now on, announce one member (`who`) under the id of another (`as`). */
   | { readonly do: 'rename'; readonly who: string; readonly as: string }
 
-/** A signal that the accomplice received instead of a member, or sends in the name of a member. */
+/** A signal that was diverted to the accomplice, or that the accomplice sends while impersonating a member. */
 export interface Diverted {
   readonly from: string
   readonly to: string

@@ -31,7 +31,7 @@ class Conversation {
       await openClient(wire, port, ['alice', 'honest']),
       await openClient(wire, port, ['bob', 'honest']),
     ]
-    // Two connections have no common order, so the first message may arrive before Bob's greeting.
+    // Order is not guaranteed across connections, so the first message may overtake Bob's greeting.
     while (!bob.texts.some((text) => text.includes('hello'))) {
       alice.send(wire.message('alice', 'bob', 'honest', 'hello'))
       await setTimeout(50)
@@ -39,7 +39,7 @@ class Conversation {
     return new Conversation(wire, alice, bob)
   }
 
-  /** Alice and Bob speak in turns. Resolves when the message has arrived. Rejects if a socket was closed. */
+  /** Sends the next message, alternating between Alice and Bob. Resolves on delivery, and rejects if a socket was closed. */
   async step(): Promise<void> {
     const text = `message ${++this.said};`
     const isAlice = this.said % 2 === 1
@@ -55,7 +55,7 @@ class Conversation {
   }
 }
 
-/** Returns a valid frame with one odd value, or one with damaged bytes. */
+/** Returns either a well-formed frame with one unexpected value, or a frame with corrupted bytes. */
 function hostileFrame(samples: readonly object[], random: () => number): Uint8Array | string {
   const pick = <Item>(items: readonly Item[]) => items[Math.floor(random() * items.length)] as Item
   const sample = pick(samples)
@@ -74,7 +74,7 @@ function hostileFrame(samples: readonly object[], random: () => number): Uint8Ar
   )
 }
 
-/** Sends hostile frames to the honest clients' own group. An attacker reconnects when it is closed. */
+/** Sends hostile frames into the honest clients' group. Attackers reconnect whenever the edge closes their socket. */
 export async function hostileFrames(
   wire: CompatWire,
   edge: LocalEdge,
@@ -89,7 +89,7 @@ export async function hostileFrames(
   const attacker = async (name: string) => {
     while (sent < frames) {
       const socket = await openClient(wire, edge.port, [name, 'honest'])
-      // Each socket stays within its bursts, so that the edge reads every frame.
+      // Each socket stays within its burst limits, so that the edge reads every frame.
       for (let budget = 1_500_000; budget > 0 && sent < frames; ) {
         const frame = hostileFrame(samples, random)
         socket.send(frame)
@@ -145,14 +145,14 @@ export async function slowReaders(wire: CompatWire, edge: LocalEdge, count: numb
   const beforeKb = residentKilobytes(edge.pid)
   for (let round = 0; round < 6; round++)
     for (let at = 0; at < count; at++) {
-      // Each sender stays within its burst.
+      // Each sender stays within its burst limit.
       const name = `sender${round}x${at}`
       const sender = await openClient(wire, edge.port, [name, `slow${at}`])
       for (let i = 0; i < 25; i++)
         sender.send(wire.message(name, `slow${at}`, `slow${at}`, 'x'.repeat(60_000)))
       await survives(wire, sender, round, name)
       sender.destroy()
-      // A silent reader would be closed for its silence instead.
+      // The reader must keep sending, or the edge would close it for being idle instead.
       for (const frame of wire.echo(`slow${at}`, 'echo')) readers[at]?.send(frame)
       await honest.step()
     }
@@ -161,7 +161,7 @@ export async function slowReaders(wire: CompatWire, edge: LocalEdge, count: numb
   const faults: string[] = []
   for (const [at, reader] of readers.entries()) {
     reader.readsAgain()
-    // An echo is dropped too, until the reader has caught up.
+    // Echoes are dropped as well until the reader has caught up.
     while (!reader.closed && !reader.texts.some((text) => text.includes('echo end'))) {
       for (const frame of wire.echo(`slow${at}`, 'echo end')) reader.send(frame)
       await setTimeout(50)

@@ -1,4 +1,4 @@
-// The long runs that each route for another library's clients has.
+// The long runs that all compatibility servers share.
 
 import { LocalEdge } from '../local-edge.ts'
 import type { LongRunResult, LongRuns } from '../long-run.ts'
@@ -6,7 +6,7 @@ import { hostileFrames, slowReaders } from './attacks.ts'
 import { type CompatApp, pagesRun } from './pages.ts'
 import type { CompatWire } from './wire.ts'
 
-/** Runs an attack on an edge of its own. Anything that the edge logs is a fault. */
+/** Runs an attack against a fresh edge. Any log output from the edge counts as a failure. */
 export async function attack(
   wire: CompatWire,
   run: (edge: LocalEdge) => Promise<LongRunResult>,

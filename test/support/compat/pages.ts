@@ -22,15 +22,15 @@ export interface CompatApp {
   /** The path of the application's module. */
   readonly module: string
   readonly edge?: EdgeOptions
-  /** Only the first page speaks. The last page must hear all rounds, from pages that reconnected by themselves. */
+  /** Only the first page sends. The last page must receive every round, and pages must reconnect by themselves. */
   readonly isBroadcast?: boolean
-  /** Its idle sockets must let the object hibernate. `edge` must log the events of the object. */
+  /** Checks that idle sockets let the object hibernate. This requires an `edge` that logs the object's events. */
   readonly sleeps?: boolean
 }
 
 /** WebTorrent waits up to 310 s before it reconnects. */
 const ROUND_TIMEOUT_MS = 400_000
-/** Two pings of y-webrtc, and seven heartbeats of PeerJS. An object hibernates after 10 s. */
+/** Covers two y-webrtc pings or seven PeerJS heartbeats. An object hibernates after 10 seconds. */
 const IDLE_MS = 35_000
 
 export async function pagesRun(
@@ -63,7 +63,7 @@ export async function pagesRun(
     await rounds.play('edge restarted', pages)
     if (!(idles && compat.sleeps)) return { faults: [], counts: rounds.seconds }
 
-    // The last candidates may follow the first data.
+    // The last ICE candidates may still arrive after the first data.
     await setTimeout(10_000)
     log = ''
     await setTimeout(IDLE_MS)
@@ -86,7 +86,7 @@ class Rounds {
     this.#isBroadcast = isBroadcast
   }
 
-  /** Resolves when each page has heard each other page that speaks. */
+  /** Resolves when every page has received the message of every other sending page. */
   async play(round: string, pages: readonly Page[]): Promise<void> {
     const startedMs = performance.now()
     if (!this.#isBroadcast) this.#said = []

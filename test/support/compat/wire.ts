@@ -15,11 +15,11 @@ export interface CompatWire {
   path(client: string, group: string): string
   /** The frame that a client sends first. */
   greeting?(client: string, group: string): string
-  /** Returns a frame that brings the text to the other client. */
+  /** Returns a frame that delivers the text to the other client. */
   message(from: string, to: string, group: string, text: string): string
-  /** Returns frames that bring the text back to their sender. */
+  /** Returns frames that make the server echo the text to its sender. */
   echo(client: string, text: string): readonly string[]
-  /** Further valid frames, which hostile frames are made of. */
+  /** Additional valid frames, from which hostile frames are derived. */
   readonly samples: readonly object[]
 }
 
@@ -62,7 +62,7 @@ async function listens(port: number): Promise<boolean> {
     .finally(() => tcp.destroy())
 }
 
-/** Resolves to true if the server's process ends after it gets this frame from one client. */
+/** Resolves to true if this frame from a single client crashes the server's process. */
 export async function diesOf(script: string, path: string, frame: string): Promise<boolean> {
   const server = await startOriginal(script)
   const socket = new WebSocket(`ws://127.0.0.1:${server.port}${path}`)

@@ -1,4 +1,4 @@
-// Requests of an administrator to the edge under test.
+// Sends admin requests to the edge under test.
 
 import { exports } from 'cloudflare:workers'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'

@@ -1,4 +1,4 @@
-// The rules that hold on every route for clients of other libraries. The edge tests of each such feature run them.
+// Tests for the rules that apply to all compatibility servers. Each server's edge tests run them.
 
 import { exports } from 'cloudflare:workers'
 import { expect, it, vi } from 'vitest'
@@ -10,9 +10,9 @@ import { Figures } from './metrics.ts'
 
 export interface CompatRoute {
   readonly name: string
-  /** The route in /metrics. */
+  /** The route's label in /metrics. */
   readonly pattern: string
-  /** Returns a path with a query. Sockets with different numbers must not replace each other, and must reach one object. */
+  /** Returns a path with a query. Sockets with different numbers must reach the same object without replacing each other. */
   path(number: number): string
   /** The pattern that a token needs in `rooms`. */
   readonly room: string
@@ -74,7 +74,7 @@ function testRefusals(route: CompatRoute): void {
 
   it(`${name}: blacklists an address that keeps sending malformed frames`, async () => {
     const address = { 'CF-Connecting-IP': '203.0.113.2' }
-    // Without Cloudflare's own limiter, which allows 50 requests in these tests.
+    // Leave out Cloudflare's rate limiter, which allows only 50 requests in these tests.
     await deployedWith({ RATE_LIMITER: undefined }, async () => {
       const bystander = await open(route, undefined, address)
       let reason = 'malformed'

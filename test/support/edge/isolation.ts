@@ -13,6 +13,6 @@ afterAll(async () => {
   Object.assign(bindings, before)
   await reset()
   vi.resetModules()
-  // Yjs warns if it finds the mark of its previous import.
+  // Yjs prints a warning if it finds the global flag left by its previous import.
   Reflect.deleteProperty(globalThis, '__ $YJS$ __')
 })

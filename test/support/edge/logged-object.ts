@@ -1,4 +1,4 @@
-// Makes a Durable Object class log whenever its code runs. A silent log then shows that the object cost no time.
+// Makes a Durable Object class log whenever its code runs, so that an empty log proves that the object stayed asleep.
 
 type ObjectClass = new (ctx: DurableObjectState, env: never) => object
 

@@ -1,11 +1,11 @@
-// Changes valid frames at random, for tests with hostile room members and hostile callers of mailboxes.
+// Mutates valid frames at random, to simulate hostile room members and mailbox clients.
 
 import type { Random } from '../../sim/random.ts'
 
 export interface Spoiling {
-  /** Types that the frame may get instead of its own. */
+  /** Frame types that may be substituted for the original type. */
   readonly types: readonly number[]
-  /** Only the first bytes change, up to this number. The rest of some frames is ciphertext, which the receiver does not read. */
+  /** Limits mutations to this many leading bytes. Some frames end in ciphertext that the receiver never reads. */
   readonly changesWithin?: number
 }
 

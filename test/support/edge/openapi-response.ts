@@ -1,5 +1,5 @@
-// Compares the answers of the edge with /openapi.json: status, media type and body. A field that
-// the document does not describe is an error. Route tests send their requests through this module.
+// Validates the status, media type and body of the edge's responses against /openapi.json. Undocumented fields are errors. Route tests send
+// their requests through this module.
 
 import { exports } from 'cloudflare:workers'
 import { Validator } from '@cfworker/json-schema'
@@ -48,7 +48,7 @@ export function expectDescribed(method: string, path: string, answer: Response, 
   if (!valid) throw new Error(`${asked}: ${JSON.stringify(errors.slice(-2), null, 1)} of ${text}`)
 }
 
-/** Like fetch, but compares the answer with the document. */
+/** Like fetch, but validates the response against the OpenAPI document. */
 export async function fetchDescribed(address: string, init: RequestInit = {}): Promise<Response> {
   const answer = await exports.default.fetch(address, init as never)
   if (answer.status !== 101)

@@ -1,4 +1,4 @@
-// Requests to the edge under test. Each answer must match the OpenAPI document.
+// Sends requests to the edge under test, and checks each response against the OpenAPI document.
 
 import { fetchDescribed } from './openapi-response.ts'
 

@@ -31,7 +31,7 @@ export interface CloseSeen {
 
 export interface JoinOptions {
   readonly network?: string
-  /** The secret of the session. A join with the same secret resumes the membership. */
+  /** The session secret. Joining again with the same secret resumes the membership. */
   readonly secret?: Uint8Array
   readonly metadata?: Uint8Array
   readonly version?: number
@@ -75,7 +75,7 @@ export class RoomSocket {
   closed: CloseSeen | undefined
   /** Total length of the received frames, as the room counts unread bytes. */
   bytesRead = 0
-  /** The error of the roster view for a wrong frame. The next call that waits throws it. */
+  /** Set when the roster view rejects a frame. The next call that waits throws this error. */
   #wrong: unknown
   readonly #socket: WebSocket
   #read = 0
@@ -175,13 +175,12 @@ export class RoomSocket {
   }
 
   /**
-   * Returns the received frames in order, without the echoes of `settled`. Two runs of the same
-   * conversation must return the same. Members of a roster are sorted here, because the platform
-   * lists sockets in any order.
+   * Returns the received frames in order, without the echoes used by `settled`, so that two runs of a conversation can be compared. Roster
+   * members are sorted, because the platform lists sockets in no particular order.
    */
   heard(): string[] {
     return this.frames.map((frame) => {
-      // The record of departures starts from the clock, and an empty room loses it when it hibernates. Both are by design.
+      // The departure log is initialized from the clock, and an empty room loses it on hibernation. Both differences are intended.
       if (frame.kind === 'welcome')
         return `welcome ${toHex(encode({ ...frame, departures: 0, departed: frame.departed.map(() => 0) }))}`
       if (frame.kind !== 'roster') return `${frame.kind} ${toHex(encode(frame))}`
@@ -224,7 +223,7 @@ export class RoomSocket {
 export async function allSettled(members: readonly RoomSocket[]): Promise<void> {
   const open = () => members.filter((member) => member.closed === undefined)
   await Promise.all(open().map((member) => member.settled()))
-  // Once more: the last member may have caused frames that reach the first one after its echo.
+  // Repeat, because the last member may have triggered frames that reach the first member after its echo.
   await Promise.all(open().map((member) => member.settled()))
 }
 

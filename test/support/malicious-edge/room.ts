@@ -1,6 +1,5 @@
-// A room that lies. An honest room runs in an object of its own. This room forwards all frames
-// between it and the sockets of the members. On the way it can hold frames back, repeat them, send
-// them to another member, or change them.
+// A malicious room, which proxies frames between the members' sockets and an honest room in a separate object. In transit it can delay,
+// duplicate, misdirect or modify them.
 
 import { SignalingRoom } from '../../../durable-objects/core/signaling-room.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -12,7 +11,7 @@ import { decode, encode, type Frame, type RosterMember } from '../../../protocol
 import type { Env } from '../../../workers/core/feature.ts'
 import { ACCOMPLICE_PATH, type Diverted, ORDERS_PATH, type Order } from '../accomplice/orders.ts'
 
-/** The name of the honest room begins with this. No network has such a name. */
+/** Prefix for the honest room's name. It cannot collide with a network name. */
 const HONEST = '/honest/'
 
 /** The connection between a member and the honest room. */
@@ -21,7 +20,7 @@ interface Tap {
   readonly outside: WebSocket
   /** The member as the honest room lists it, after it has joined. */
   self: RosterMember
-  /** A relayed frame that waits until the next one has passed it. */
+  /** A relayed frame that is held back until the next frame has overtaken it. */
   overtaken: Frame | undefined
 }
 
@@ -179,7 +178,7 @@ function say(to: Tap, frame: Frame): void {
   try {
     to.outside.send(encode(frame))
   } catch {
-    // The member has gone.
+    // The member has disconnected.
   }
 }
 
@@ -188,6 +187,6 @@ function close(socket: WebSocket, code: number, reason: string): void {
   try {
     socket.close(sendable ? code : 1000, reason)
   } catch {
-    // It had closed already.
+    // The socket was already closed.
   }
 }

@@ -1,5 +1,4 @@
-// The entry of a malicious edge for tests. It does all that the honest edge does. It has two more
-// routes: one for the accomplice, and one for orders to lie.
+// Entry point of the malicious test edge: the normal edge plus two routes, one for the accomplice and one for orders to lie.
 
 import { DEFAULT_NETWORK, roomObjectName } from '../../../protocol/core/base/names.ts'
 import type { Env } from '../../../workers/core/feature.ts'
