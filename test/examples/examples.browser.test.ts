@@ -59,7 +59,7 @@ async function open(path: string): Promise<Page> {
 const shows = (page: Page, selector: string, text: string | RegExp) =>
   page.locator(selector, { hasText: text }).first().waitFor()
 
-it.each(['chat', 'chat-react'])('%s: a message reaches the other tab', async (example) => {
+it.each(['chat', 'chat-react'])('the %s example delivers a message to the other tab', async (example) => {
   const [one, other] = [await open(`${example}/`), await open(`${example}/`)]
   for (const page of [one, other]) await shows(page, '#people', /\(you\), Guest \d+/)
   await one.fill('[name=text]', 'hello')

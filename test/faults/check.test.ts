@@ -170,7 +170,7 @@ it.each<[string, string, Step[]]>([
       ...succeeds(2, 'ada:2', 'resolve', TO_BOB, { sequence: '1' }),
     ],
   ],
-])('fault checker: the rule %s catches %s', (rule, _what, steps) => {
+])('the rule %s catches %s', (rule, _what, steps) => {
   expect(brokenRules(steps)).toEqual([rule])
 })
 
@@ -187,6 +187,6 @@ it.each<[string, Step[]]>([
     [calls(1, 'ada:1', 'request'), fails(61, 'timeout'), [61, { type: 'lag', client: 'ada', ms: 50_000 }]],
   ],
   ['a leave after the grace period', [...outage(1, 40, 'bob'), sees(31, 'ada', 'leave', 'bob')]],
-])('fault checker: accepts %s', (_what, steps) => {
+])('the checker accepts %s', (_what, steps) => {
   expect(brokenRules(steps)).toEqual([])
 })

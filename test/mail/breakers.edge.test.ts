@@ -8,7 +8,7 @@ import {
   OBJECT_CALLS_MIN,
 } from '../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
-import { Figures } from '../support/edge/metrics.ts'
+import { Metrics } from '../support/edge/metrics.ts'
 import { ask } from '../support/edge/request.ts'
 import { allows, asOwner } from './http.edge.ts'
 import { mailboxObject } from './mailbox-objects.edge.ts'
@@ -38,7 +38,7 @@ describe('mailbox that fails', () => {
     expect(body.error.retryAfterMs).toBeGreaterThan(0)
     expect(Number(headers.get('Retry-After'))).toBe(Math.ceil((body.error.retryAfterMs ?? 0) / 1_000))
     for (let i = 0; i < 30; i++) expect((await reads(good)).status).toBe(200)
-    const figures = await Figures.read()
+    const figures = await Metrics.read()
     expect(figures.value('waypost_failing_objects', { class: 'RelayMailbox', state: 'open' })).toBe(1)
     expect(figures.value('waypost_breaker_state', { class: 'RelayMailbox', state: 'closed' })).toBe(1)
     const calls = (outcome: string) =>
@@ -50,7 +50,7 @@ describe('mailbox that fails', () => {
     const well = async () => expect((await reads(bad)).status).toBe(200)
     await vi.waitFor(well, { timeout: 20_000, interval: 100 })
     await well()
-    const after = await Figures.read()
+    const after = await Metrics.read()
     expect(after.value('waypost_failing_objects', { class: 'RelayMailbox', state: 'open' })).toBe(0)
   })
 
@@ -66,7 +66,7 @@ describe('mailbox that fails', () => {
     hanging.mockRestore()
     expect([status, body.error.code]).toEqual([503, 'unavailable'])
     expect(Date.now() - began).toBeGreaterThanOrEqual(CALL_TIMEOUT_MS - 100)
-    expect((await Figures.read()).value('waypost_object_calls_total', { outcome: 'timeout' })).toBe(1)
+    expect((await Metrics.read()).value('waypost_object_calls_total', { outcome: 'timeout' })).toBe(1)
   })
 
   it('circuit breaker does not count errors that the caller caused', async () => {
@@ -84,7 +84,7 @@ describe('mailbox that fails', () => {
 describe('load shedding', () => {
   it('refuses reads before writes, and never critical requests', async () => {
     const owner = await mailbox()
-    const before = await Figures.read()
+    const before = await Metrics.read()
     let release = () => {}
     const held = new Promise<void>((resolve) => {
       release = resolve
@@ -108,7 +108,7 @@ describe('load shedding', () => {
       expect(ends.filter((status) => status === 503).length).toBeGreaterThanOrEqual(15)
     })
     waiting.mockRestore()
-    const after = await Figures.read()
+    const after = await Metrics.read()
     const grown = (priority: string) =>
       after.value('waypost_shed_total', { priority }) - before.value('waypost_shed_total', { priority })
     expect(grown('low')).toBeGreaterThanOrEqual(16)

@@ -6,7 +6,7 @@ import { keyOf, peerOf, valueRecord } from '../dht/sample-records.ts'
 import { askShard } from '../dht/shard-objects.edge.ts'
 import { allows, put } from '../mail/http.edge.ts'
 import { contactPut, newOwner } from '../mail/participants.ts'
-import { Figures } from '../support/edge/metrics.ts'
+import { Metrics } from '../support/edge/metrics.ts'
 import { ask } from '../support/edge/request.ts'
 import { service, tell } from './network.edge.ts'
 import { summaryOf } from './summaries.ts'
@@ -14,7 +14,7 @@ import { summaryOf } from './summaries.ts'
 describe('GET /metrics', () => {
   it('GET /metrics: reports unknown health for a class of objects that was never called', async () => {
     const health = { class: 'TunnelInbox', health: 'unknown' }
-    expect((await Figures.read()).value('waypost_dependency_health', health)).toBe(1)
+    expect((await Metrics.read()).value('waypost_dependency_health', health)).toBe(1)
   })
 
   it('GET /metrics: has the mailboxes of the requested networks, and limits their number', async () => {
@@ -22,7 +22,7 @@ describe('GET /metrics', () => {
     await allows(owner)
     await put(owner, await contactPut(owner, { priority: 'high' }))
     await expect.poll(async () => (await service.status('figures')).queues.total.depth).toBe(1)
-    const figures = await Figures.read('?network=figures&network=silence')
+    const figures = await Metrics.read('?network=figures&network=silence')
     expect(figures.value('waypost_network_mailboxes', { network: 'figures' })).toBe(1)
     expect(figures.value('waypost_network_messages', { network: 'figures', priority: 'high' })).toBe(1)
     expect(figures.value('waypost_network_messages', { network: 'silence' })).toBe(0)
@@ -42,10 +42,10 @@ describe('GET /metrics', () => {
     const owner = peerOf('gauged')
     await askShard(network, '0101', { kind: 'put', record: valueRecord(keyOf(1, '0101')), owner })
     await vi.waitFor(async () => expect((await service.status(network)).health.dht.records).toBe(1), 20_000)
-    const calls = (of: Figures) =>
+    const calls = (of: Metrics) =>
       of.value('waypost_object_calls_total', { class: 'Bookkeeper', outcome: 'succeeded' })
-    const before = calls(await Figures.read())
-    const figures = await Figures.read(`?network=${network}`)
+    const before = calls(await Metrics.read())
+    const figures = await Metrics.read(`?network=${network}`)
     const value = (name: string, more = {}) => figures.value(`waypost_network_${name}`, { network, ...more })
     expect([value('peers'), value('rooms')]).toEqual([3, 2])
     expect([value('links', { path: 'direct' }), value('links', { path: 'relay' })]).toEqual([1, 0])
@@ -53,8 +53,8 @@ describe('GET /metrics', () => {
     expect([value('dht_records'), value('dht_bytes') > 1_000]).toEqual([1, true])
     expect(value('health', { status: 'healthy' })).toBe(1)
     expect(value('health')).toBe(1)
-    await Figures.read(`?network=${network}`)
+    await Metrics.read(`?network=${network}`)
     // A page does not count the calls that it causes itself.
-    expect(calls(await Figures.read()) - before).toBe(1)
+    expect(calls(await Metrics.read()) - before).toBe(1)
   })
 })

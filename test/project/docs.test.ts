@@ -34,7 +34,7 @@ describe('documents', () => {
     expect(documents).toEqual(expect.arrayContaining(['README.md', 'SECURITY.md', 'docs/operations.md']))
   })
 
-  it.each(documents)('%s: links only to files that exist', (document) => {
+  it.each(documents)('%s links only to files that exist', (document) => {
     const links = [...read(document).matchAll(/\]\(([^)\s]+)\)/g)].map((match) => match[1] as string)
     const local = links.filter((link) => !/^[a-z]+:/.test(link) && !link.startsWith('#'))
     const missing = local.filter(

@@ -42,7 +42,7 @@ it('the doctor sends a message through the edge and reports the NAT type', async
 })
 
 const lacking = findTurnServer() === undefined ? ' (not run: there is no turnserver on this machine)' : ''
-it.skipIf(lacking !== '')(`doctor: tries the credentials of a TURN server${lacking}`, async () => {
+it.skipIf(lacking !== '')(`the doctor tries the credentials of a TURN server${lacking}`, async () => {
   const server = await TurnServer.start()
   try {
     for (const [secret, state] of [
@@ -70,7 +70,7 @@ it.each([
   ['none', [undefined, undefined]],
   ['unknown', [BEHIND_NAT, 'silent']],
   ['udp-blocked', ['silent', 'silent']],
-] as const)('natKind(): is %s for the answers of two STUN servers', async (kind, mappings) => {
+] as const)('natKind() recognizes %s from the responses of two STUN servers', async (kind, mappings) => {
   const started = await Promise.all(mappings.map((mapping) => StunServer.start(mapping)))
   try {
     const asked = await Promise.all(started.map(({ url }) => stunServers(url)))

@@ -28,7 +28,7 @@ function compiledWithout(...features: readonly string[]): string {
   return copy
 }
 
-it.each(FEATURES)('edge without %s: compiles', (feature) => {
+it.each(FEATURES)('the edge compiles without %s', (feature) => {
   compiledWithout(feature)
 })
 

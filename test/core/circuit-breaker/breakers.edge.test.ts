@@ -4,7 +4,7 @@
 import { describe, expect, it, vi } from 'vitest'
 import { SignalingRoom } from '../../../durable-objects/core/signaling-room.ts'
 import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
-import { Figures } from '../../support/edge/metrics.ts'
+import { Metrics } from '../../support/edge/metrics.ts'
 import { ask } from '../../support/edge/request.ts'
 import { joinOf, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
 import { offerOf } from '../../support/passes.ts'
@@ -27,7 +27,7 @@ describe('circuit breaker of a class', () => {
     failing.mockRestore()
     expect(code).toBe('edge-busy')
     expect(frames.find(({ kind }) => kind === 'refusal')).toMatchObject({ retryAfterMs: expect.any(Number) })
-    const figures = await Figures.read()
+    const figures = await Metrics.read()
     expect(figures.value('waypost_breaker_state', { class: 'SignalingRoom', state: 'open' })).toBe(1)
     expect(figures.value('waypost_dependency_health', { class: 'SignalingRoom', health: 'unhealthy' })).toBe(
       1,

@@ -2,7 +2,7 @@
 
 import { env, exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
-import { Figures } from '../../support/edge/metrics.ts'
+import { Metrics } from '../../support/edge/metrics.ts'
 import { ask } from '../../support/edge/request.ts'
 import { joinOf, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
 import { offerOf } from '../../support/passes.ts'
@@ -38,7 +38,7 @@ describe('GET /metrics', () => {
 
   it('is valid Prometheus text, with each series listed once and labelled with the isolate', async () => {
     await ask('/health')
-    const figures = await Figures.read()
+    const figures = await Metrics.read()
     expect(figures.families.length).toBeGreaterThan(15)
     const series = figures.text.split('\n').filter((line) => line !== '' && !line.startsWith('#'))
     const names = series.map((line) => line.slice(0, line.lastIndexOf(' ')))
@@ -51,8 +51,8 @@ describe('GET /metrics', () => {
   })
 
   it('counts requests by the pattern of their route, without ids', async () => {
-    const before = await Figures.read()
-    const count = (figures: Figures, labels: Record<string, string>) =>
+    const before = await Metrics.read()
+    const count = (figures: Metrics, labels: Record<string, string>) =>
       figures.value('waypost_http_requests_total', labels)
     await ask('/v1/bootstrap?network=a')
     await ask('/v1/bootstrap?network=b')
@@ -60,7 +60,7 @@ describe('GET /metrics', () => {
     await ask('/v1/bootstrap', { method: 'DELETE' })
     for (let i = 0; i < 20; i++) await ask(`/nothing/${i}`)
     for (let i = 0; i < 20; i++) await ask(`/v1/rooms/room-${i}`)
-    const after = await Figures.read()
+    const after = await Metrics.read()
     const grown = (labels: Record<string, string>) => count(after, labels) - count(before, labels)
     const route = '/v1/bootstrap'
     expect(grown({ route, method: 'GET', status: '200' })).toBe(2)
@@ -83,24 +83,24 @@ describe('GET /metrics', () => {
   })
 
   it('counts accepted and refused sockets, with the reasons', async () => {
-    const before = await Figures.read()
+    const before = await Metrics.read()
     await (await RoomSocket.join('counted')).welcomed()
     const join = joinOf()
     const offered = await offerOf(join, { expiresAtMs: 1 })
     await refusedFor(RoomSocket.of(await upgrade('/v1/rooms/counted', offered), join))
-    const figures = await Figures.read()
+    const figures = await Metrics.read()
     const route = '/v1/rooms/:room'
     expect(figures.value('waypost_upgrades_total', { route, outcome: 'accepted' })).toBe(1)
     expect(figures.value('waypost_upgrades_total', { route, outcome: 'refused' })).toBe(1)
     expect(figures.value('waypost_refusals_total', { code: 'pass-expired', over: 'socket' })).toBe(1)
     const calls = { class: 'SignalingRoom', outcome: 'succeeded' }
-    const made = (of: Figures) => of.value('waypost_object_calls_total', calls)
+    const made = (of: Metrics) => of.value('waypost_object_calls_total', calls)
     expect(made(figures) - made(before)).toBe(1)
   })
 
   it('shows the health of each class of objects, and only its own request in progress', async () => {
     await (await RoomSocket.join('healthy')).welcomed()
-    const figures = await Figures.read()
+    const figures = await Metrics.read()
     const [{ labels } = {}] = figures
       .samples('waypost_dependency_health', { class: 'SignalingRoom' })
       .filter(({ value }) => value === '1')

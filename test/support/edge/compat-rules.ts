@@ -6,7 +6,7 @@ import { createToken } from '../../../client/token.ts'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { TOKEN_SECRET } from '../tokens.ts'
 import { administered, asAdmin } from './admin.ts'
-import { Figures } from './metrics.ts'
+import { Metrics } from './metrics.ts'
 
 export interface CompatRoute {
   readonly name: string
@@ -64,7 +64,7 @@ function testRefusals(route: CompatRoute): void {
   it(`${name}: limits the new sockets of an address, and /metrics counts them`, () =>
     deployedWith({ SOCKETS_PER_ADDRESS_MAX: 1 }, async () => {
       const labels = { route: route.pattern, outcome: 'accepted' }
-      const accepted = async () => (await Figures.read()).value('waypost_upgrades_total', labels)
+      const accepted = async () => (await Metrics.read()).value('waypost_upgrades_total', labels)
       const before = await accepted()
       const address = { 'CF-Connecting-IP': '203.0.113.1' }
       await open(route, undefined, address)

@@ -17,7 +17,7 @@ interface Family {
   readonly metrics: readonly Sample[]
 }
 
-export class Figures {
+export class Metrics {
   readonly families: readonly Family[]
   readonly text: string
 
@@ -26,11 +26,11 @@ export class Figures {
     this.families = parsePrometheus(text) as readonly Family[]
   }
 
-  static read(query = ''): Promise<Figures> {
+  static read(query = ''): Promise<Metrics> {
     return deployedWith({ NETWORK_VIEW: 'open' }, async () => {
       const answer = await exports.default.fetch(`https://edge.example/metrics${query}`)
       expect(answer.status).toBe(200)
-      return new Figures(await answer.text())
+      return new Metrics(await answer.text())
     })
   }
 
