@@ -1,15 +1,18 @@
-// Links without the edge: a shared neighbour carries the handshake and the WebRTC signals of two
-// peers. If they find no direct path, it goes on carrying their encrypted records.
+// Circuits connect two peers while the edge is unreachable. A neighbour that both are linked to acts as their relay peer, and forwards
+// their handshake and WebRTC signals. If they find no direct path, it keeps forwarding their encrypted records.
 
-import { type CircuitFrame, keyOf, tabOf } from '../../protocol/connections/frames.ts'
-import { CIRCUITS_PER_NEIGHBOUR_MAX } from '../../protocol/connections/limits.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { type CircuitFrame, keyOf, endpointOf } from '../../protocol/connections/frames.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import type { Endpoint, FeatureHost, LinkControl } from '../core/index.ts'
-import { carriesForOthers } from './device.ts'
+import { isRelayPeer } from './device.ts'
 import type { Traffic } from './traffic.ts'
 
+/** The most circuits that may reach this client through one neighbour. Further ones are ignored. */
+const CIRCUITS_PER_NEIGHBOUR_MAX = 4
+
 interface OpenCircuit {
-  readonly carrier: string
+  readonly relayPeer: string
   readonly end: NonNullable<ReturnType<LinkControl['openCircuit']>>
 }
 
@@ -18,9 +21,9 @@ export class Circuits {
   readonly #settings: ConnectionSettings
   readonly #traffic: Traffic
   readonly #isHeld: (peer: string) => boolean
-  /** By the peer at the other end. */
+  /** Open circuits, keyed by the peer at the other end. */
   readonly #open = new Map<string, OpenCircuit>()
-  /** The carrier that introduced each link. It outlasts the circuit. */
+  /** The relay peer that introduced each link. This is remembered after the circuit has closed. */
   readonly #introducers = new WeakMap<Endpoint, string>()
 
   constructor(
@@ -33,30 +36,30 @@ export class Circuits {
     this.#settings = settings
     this.#traffic = traffic
     this.#isHeld = isHeld
-    host.links.onChange((tab) => queueMicrotask(() => this.#linkChanged(keyOf(tab))))
+    host.links.onChange((endpoint) => queueMicrotask(() => this.#linkChanged(keyOf(endpoint))))
   }
 
   get size(): number {
     return this.#open.size
   }
 
-  carrierOf(peer: string): string | undefined {
-    return this.#open.get(peer)?.carrier
+  relayPeerOf(peer: string): string | undefined {
+    return this.#open.get(peer)?.relayPeer
   }
 
-  introducerOf(tab: Endpoint): string | undefined {
-    return this.#introducers.get(this.#host.links.of(tab)?.endpoint ?? tab)
+  introducerOf(endpoint: Endpoint): string | undefined {
+    return this.#introducers.get(this.#host.links.of(endpoint)?.tab ?? endpoint)
   }
 
-  /** Does nothing if the peer has a path already. */
-  open(peer: string, carrier: string): OpenCircuit | undefined {
+  /** Opens a circuit to a peer, unless there is already another path to it. */
+  open(peer: string, relayPeer: string): OpenCircuit | undefined {
     const send = (as: 'relay' | 'signal', bytes: Uint8Array) =>
-      void this.#traffic.send(tabOf(carrier), { kind: 'forward', as, peer, bytes }, { priority: 'high' })
-    const end = this.#host.links.openCircuit(tabOf(peer), send)
-    const link = this.#host.links.of(tabOf(peer))
+      void this.#traffic.send(endpointOf(relayPeer), { kind: 'forward', as, peer, bytes }, { priority: 'high' })
+    const end = this.#host.links.openCircuit(endpointOf(peer), send)
+    const link = this.#host.links.of(endpointOf(peer))
     if (end === undefined || link === undefined) return undefined
-    this.#open.set(peer, { carrier, end })
-    this.#introducers.set(link.endpoint, carrier)
+    this.#open.set(peer, { relayPeer, end })
+    this.#introducers.set(link.tab, relayPeer)
     return this.#open.get(peer)
   }
 
@@ -66,59 +69,59 @@ export class Circuits {
     circuit?.end.close()
   }
 
-  /** The edge is back, and relays better than a neighbour does. */
+  /** Called when the edge is reachable again, because it is a better relay than a neighbour. */
   closeAll(): void {
     for (const peer of [...this.#open.keys()]) this.close(peer)
   }
 
-  /** Carries a frame between two peers, if this client holds direct links to both. */
+  /** Forwards a frame between two peers, provided that this client holds direct links to both. */
   forward(from: Endpoint, { as, peer, bytes }: CircuitFrame): void {
     const sender = keyOf(from)
     if (!this.#holdsDirect(sender)) return this.#host.dropped('unknown-peer')
-    if (!this.#holdsDirect(peer) || !carriesForOthers(this.#settings) || this.#settings.relay === 'off')
+    if (!this.#holdsDirect(peer) || !isRelayPeer(this.#settings) || this.#settings.relay === 'off')
       return void this.#traffic.sendNow(from, {
         kind: 'forwarded',
         as: 'closed',
         peer,
-        bytes: new Uint8Array(),
+        bytes: NO_BYTES,
       })
     const frame = { kind: 'forwarded', as, peer: sender, bytes } as const
-    void this.#traffic.send(tabOf(peer), frame, {
+    void this.#traffic.send(endpointOf(peer), frame, {
       forOthers: true,
       priority: as === 'signal' ? 'high' : 'normal',
     })
   }
 
   receive(from: Endpoint, { as, peer, bytes }: CircuitFrame): void {
-    const carrier = keyOf(from)
-    const circuit = this.#open.get(peer) ?? (as === 'closed' ? undefined : this.#accept(peer, carrier))
-    if (circuit?.carrier !== carrier) return this.#host.dropped('stale')
+    const relayPeer = keyOf(from)
+    const circuit = this.#open.get(peer) ?? (as === 'closed' ? undefined : this.#accept(peer, relayPeer))
+    if (circuit?.relayPeer !== relayPeer) return this.#host.dropped('stale')
     if (as === 'closed') this.close(peer)
     else circuit.end.receive(as, bytes)
   }
 
-  #accept(peer: string, carrier: string): OpenCircuit | undefined {
-    const carried = [...this.#open.values()].filter((circuit) => circuit.carrier === carrier)
-    return this.#holdsDirect(carrier) && carried.length < CIRCUITS_PER_NEIGHBOUR_MAX
-      ? this.open(peer, carrier)
+  #accept(peer: string, relayPeer: string): OpenCircuit | undefined {
+    const existing = [...this.#open.values()].filter((circuit) => circuit.relayPeer === relayPeer)
+    return this.#holdsDirect(relayPeer) && existing.length < CIRCUITS_PER_NEIGHBOUR_MAX
+      ? this.open(peer, relayPeer)
       : undefined
   }
 
-  /** Circuits have two hops, so each hop is a direct link. */
+  /** Circuits are limited to two hops, so each hop must be a direct link. */
   #holdsDirect(peer: string): boolean {
     return this.#isHeld(peer) && this.#isDirect(peer)
   }
 
   #isDirect(peer: string): boolean {
-    return this.#host.links.of(tabOf(peer))?.heardAtMs !== undefined
+    return this.#host.links.of(endpointOf(peer))?.heardAtMs !== undefined
   }
 
-  /** A circuit ends when its link is direct or gone, or when its carrier is. */
+  /** Closes a circuit when the peers connect directly, or when the peer or its relay peer disconnects. */
   #linkChanged(changed: string): void {
-    for (const [peer, { carrier }] of [...this.#open]) {
-      if (peer !== changed && carrier !== changed) continue
-      const isGone = this.#host.links.of(tabOf(peer)) === undefined
-      if (isGone || this.#isDirect(peer) || !this.#isDirect(carrier)) this.close(peer)
+    for (const [peer, { relayPeer }] of [...this.#open]) {
+      if (peer !== changed && relayPeer !== changed) continue
+      const isGone = this.#host.links.of(endpointOf(peer)) === undefined
+      if (isGone || this.#isDirect(peer) || !this.#isDirect(relayPeer)) this.close(peer)
     }
   }
 }

@@ -1,32 +1,71 @@
-// The parts of the feature for one client, and the way of each frame to its part.
+// Wires up the connection pool, bandwidth shaping, circuits and overlays of one client, and routes incoming frames to them.
 
 import { keyOf, type OverlayFrame, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import type { Endpoint, FeatureHost, To } from '../core/index.ts'
+import { type Endpoint, type FeatureHost, type To, nowMs, setAlarm } from '../core/index.ts'
 import { Circuits } from './circuits.ts'
-import { holdLink } from './held-link.ts'
 import { Pool } from './pool.ts'
 import { changedSettings } from './settings.ts'
 import { Traffic } from './traffic.ts'
 import type { HeldLink, OverlayStatus } from './types.ts'
 
+
+function holdLink(
+  { id, connectionId }: Endpoint,
+  host: FeatureHost,
+  pool: Pool,
+  traffic: Traffic,
+): HeldLink {
+  const peer = { id, connectionId }
+  let state: HeldLink['state'] = 'connecting'
+  const release = () => {
+    state = 'released'
+    holder.close()
+  }
+  const holder = pool.holder({
+    changed: (_, next) => {
+      state = next === 'failed' ? 'connecting' : next
+      if (next !== 'failed') return
+      // The pool applies a backoff before the next attempt. An endpoint that the client has forgotten will never come back.
+      if (host.links.of(peer) === undefined) release()
+      else setAlarm(nowMs(), () => holder.hold(peer)) // Deferred, so that other events are handled first.
+    },
+    leastUseful: () => undefined,
+  })
+  holder.hold(peer)
+  return {
+    peer,
+    get state() {
+      return host.signal.aborted ? 'released' : state
+    },
+    get roundTripMs() {
+      return host.links.of(peer)?.roundTripMs
+    },
+    get rateKbps() {
+      return traffic.measuredKbps(peer)
+    },
+    release,
+    [Symbol.dispose]: release,
+  }
+}
+
 export interface JoinedOverlay {
   readonly status: OverlayStatus
   receive(from: Endpoint, frame: OverlayFrame): void
-  /** The settings have changed. */
+  /** Called after the settings have changed. */
   configured(): void
 }
 
 export class Connections {
   readonly host: FeatureHost
-  /** All machines read this object, so a change applies to their next decision. */
+  /** All machines share this object, so a change takes effect at their next decision. */
   readonly settings: ConnectionSettings = { ...DEFAULTS }
   readonly pool: Pool
   readonly traffic: Traffic
   readonly circuits: Circuits
-  /** By the number that frames carry. */
+  /** Joined overlays, keyed by the number that identifies them in frames. */
   readonly overlays = new Map<number, JoinedOverlay>()
 
   constructor(host: FeatureHost, isLive: () => boolean) {
@@ -36,7 +75,7 @@ export class Connections {
     this.pool = new Pool(host, this.settings, this.traffic, this.circuits)
     host.extend({ streamShaper: this.traffic })
     host.showStatus(() => ({
-      held: host.links.all.filter(({ endpoint: tab }) => this.pool.isHeld(keyOf(tab))).length,
+      held: host.links.all.filter((link) => this.pool.isHeld(keyOf(link.tab))).length,
       circuits: this.circuits.size,
       isLive: this.traffic.isLive,
       supernodes: this.settings.supernodes,
@@ -58,8 +97,8 @@ export class Connections {
       typeof peer !== 'string' && 'connectionId' in peer ? (peer as Endpoint) : (id as PeerId),
     )
     if (link === undefined)
-      throw new WaypostError('peer-unreachable', `the peer ${id} is in no room with this client`)
-    return holdLink(link.endpoint, this.host, this.pool, this.traffic)
+      throw new WaypostError('peer-unreachable', `the peer ${id} shares no room with this client`)
+    return holdLink(link.tab, this.host, this.pool, this.traffic)
   }
 
   receive(from: Endpoint, bytes: Uint8Array): void {
@@ -68,7 +107,7 @@ export class Connections {
     if (frame === undefined) return this.host.dropped('malformed')
     switch (frame.kind) {
       case 'probe':
-        return // The link's acknowledgement is the answer.
+        return // A probe needs no reply, because the link acknowledges it.
       case 'limit':
         return this.traffic.limited(from, frame)
       case 'held':

@@ -1,4 +1,4 @@
-// Detects phones, data saver and hidden tabs. Such a client carries no messages for others.
+// Decides whether this device should relay messages for other peers. Phones, data saver mode and hidden tabs should not.
 
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 
@@ -11,7 +11,7 @@ interface Device {
 export const isServer = () => typeof document === 'undefined'
 
 /** Returns false for a light peer: a phone, a data saver or a hidden tab. */
-export function carriesForOthers({ mode }: ConnectionSettings): boolean {
+export function isRelayPeer({ mode }: ConnectionSettings): boolean {
   if (mode !== 'auto' || isServer()) return mode !== 'light'
   const { userAgent, connection } = navigator as Device
   return !document.hidden && connection?.saveData !== true && !/Mobi|Android/.test(userAgent)

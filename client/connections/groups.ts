@@ -1,12 +1,135 @@
-// The two group rooms of an overlay: one that the client stays in, and one that it visits.
+// Finds candidate neighbours for an overlay. Peers meet in hidden rooms called groups: each peer stays in a home group, and briefly visits
+// a second group to make random links.
+//
+// A member's metadata consists of its origin (location, network and join time), which the edge writes, and one byte of flags, which the
+// member writes itself.
 
+import { RETRY_MS } from '../../protocol/connections/limits.ts'
 import { keyOf } from '../../protocol/connections/frames.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import type { Member, TopologyInput } from '../../protocol/connections/topology/types.ts'
-import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
-import { type Alarm, type Endpoint, type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
-import { carriesForOthers, isServer } from './device.ts'
-import { GroupRoom, type Traits } from './group-room.ts'
+import { GROUP_PREFIX, isOwnEntry, ORIGIN_BYTES, readOrigin } from '../../protocol/core/room/origin.ts'
+import { type Alarm, type Endpoint, type FeatureHost, nowMs, setAlarm, oncePerMicrotask, type SelectiveRoom } from '../core/index.ts'
+import { isRelayPeer, isServer } from './device.ts'
+import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
+
+
+type Traits = Pick<Member, 'isRelayPeer' | 'isReachable' | 'isServer'>
+
+interface GroupOptions {
+  readonly name: string
+  /** A visitor connects to the group's residents, but is not offered to them as a candidate. */
+  readonly isVisit: boolean
+  readonly traits: Traits
+  /** Called when the roster or the room's state has changed. */
+  changed(): void
+}
+
+const FLAG = { relayPeer: 1, reachable: 2, server: 4, visitor: 8 } as const
+const JOIN_TIMEOUT_MS = 15_000
+
+/** The room of one group, with its roster in the form that the topology machine needs. */
+class GroupRoom {
+  readonly name: string
+  state: 'joining' | 'joined' | 'interrupted' | 'closed' = 'joining'
+  readonly #host: FeatureHost
+  readonly #isVisit: boolean
+  readonly #room: SelectiveRoom
+  /** All members, including this client, keyed by peer. Join times use the edge's clock. */
+  readonly #members = new Map<string, Member & { readonly isVisitor: boolean }>()
+  readonly #changed: () => void
+  #traits: Traits
+  /** How far this client's clock is ahead of the edge's. */
+  #aheadMs: number | undefined
+
+  constructor(host: FeatureHost, { name, isVisit, traits, changed }: GroupOptions) {
+    this.name = name
+    this.#host = host
+    this.#isVisit = isVisit
+    this.#traits = traits
+    this.#changed = oncePerMicrotask(changed)
+    this.#room = host.links.joinRoom({
+      name,
+      metadata: this.#flags(),
+      joinTimeoutMs: JOIN_TIMEOUT_MS,
+      accept: async (member) => this.#seen(member),
+      joined: () => this.#become('joined'),
+      interrupted: (isInterrupted) => this.#become(isInterrupted ? 'interrupted' : 'joined'),
+      memberLeft: (member) => {
+        if (this.#members.delete(keyOf(member))) this.#changed()
+      },
+      closed: () => this.#become('closed'),
+    })
+  }
+
+  /** The members that are not just visiting. This can include the local client. */
+  get residents(): readonly Member[] {
+    return [...this.#members]
+      .filter(([, { isVisitor }]) => !isVisitor)
+      .map(([peer]) => this.member(peer) as Member)
+  }
+
+  member(peer: string): Member | undefined {
+    const member = this.#members.get(peer)
+    const own = peer === keyOf(this.#host.self) ? this.#traits : undefined
+    return member && { ...member, ...own, joinedAtMs: member.joinedAtMs + (this.#aheadMs ?? 0) }
+  }
+
+  describe(traits: Traits): void {
+    const [before] = this.#flags()
+    this.#traits = traits
+    if (this.#flags()[0] === before) return
+    this.#room.describe(this.#flags())
+    this.#changed()
+  }
+
+  connect(endpoint: Endpoint): void {
+    this.#room.connect(endpoint)
+  }
+
+  leave(): void {
+    this.#room.leave()
+  }
+
+  #become(state: GroupRoom['state']): void {
+    this.state = state
+    this.#changed()
+  }
+
+  #seen(known: KnownMember): boolean {
+    const origin = readOrigin(known.metadata)
+    if (origin === undefined) return false
+    const { self } = this.#host
+    const isOwn = isOwnEntry(known) && known.id === self.id
+    const joinedAtMs = origin.joinedAtSeconds * 1_000
+    if (isOwn) this.#aheadMs = Math.min(this.#aheadMs ?? Number.POSITIVE_INFINITY, nowMs() - joinedAtMs)
+    const has = (flag: number) => ((known.metadata[ORIGIN_BYTES] ?? 0) & flag) !== 0
+    const peer = keyOf(isOwn ? self : known)
+    this.#members.set(peer, {
+      peer,
+      place: origin.place,
+      network: origin.network,
+      joinedAtMs,
+      isRelayPeer: has(FLAG.relayPeer),
+      isReachable: has(FLAG.reachable),
+      isServer: has(FLAG.server),
+      isVisitor: has(FLAG.visitor),
+    })
+    this.#changed()
+    return !isOwn
+  }
+
+  #flags(): Uint8Array {
+    const { isRelayPeer, isReachable, isServer } = this.#traits
+    const flags = [
+      isRelayPeer && FLAG.relayPeer,
+      isReachable && FLAG.reachable,
+      isServer && FLAG.server,
+      this.#isVisit && FLAG.visitor,
+    ]
+    return Uint8Array.of(flags.reduce<number>((all, flag) => all | Number(flag), 0))
+  }
+}
 
 export class Groups {
   readonly #host: FeatureHost
@@ -15,7 +138,7 @@ export class Groups {
   #home: GroupRoom | undefined
   #visit: GroupRoom | undefined
   #visitName: string | undefined
-  #isAway = false
+  #isOffline = false
   #rejoin: Alarm | undefined
 
   constructor(host: FeatureHost, settings: ConnectionSettings, dispatch: (input: TopologyInput) => void) {
@@ -26,7 +149,7 @@ export class Groups {
 
   get traits(): Traits {
     return {
-      isCarrier: carriesForOthers(this.#settings),
+      isRelayPeer: isRelayPeer(this.#settings),
       isReachable: this.#host.links.isReachable,
       isServer: isServer(),
     }
@@ -65,12 +188,12 @@ export class Groups {
     this.#visit = room
   }
 
-  connect(tab: Endpoint): void {
-    const isVisited = this.#home?.member(keyOf(tab)) === undefined
-    ;(isVisited ? this.#visit : this.#home)?.connect(tab)
+  connect(endpoint: Endpoint): void {
+    const isVisited = this.#home?.member(keyOf(endpoint)) === undefined
+    ;(isVisited ? this.#visit : this.#home)?.connect(endpoint)
   }
 
-  /** Tells the group if this client has become a light peer or a carrier, reachable or not. */
+  /** Publishes this client's traits to the group, for example after it has become a light peer or has learned its NAT type. */
   describe(): void {
     this.#home?.describe(this.traits)
   }
@@ -90,7 +213,7 @@ export class Groups {
     this.#home = room
   }
 
-  /** While the edge is away, the machine keeps the last roster, and with it roles and networks. */
+  /** While the edge is unreachable, the machine keeps the last roster, so the roles and networks of peers stay known. */
   #homeChanged(room: GroupRoom): void {
     if (room.state === 'joining') return
     if (room.state === 'joined') {
@@ -99,10 +222,10 @@ export class Groups {
       this.#dispatch({ kind: 'group', group: 'home', members: room.residents })
     } else if (room.state === 'closed') {
       this.#rejoin?.cancel()
-      this.#rejoin = setAlarm(nowMs() + this.#settings.retryMs, () => this.#joinHome(room.name))
+      this.#rejoin = setAlarm(nowMs() + RETRY_MS, () => this.#joinHome(room.name))
     }
-    if (this.#isAway === (room.state !== 'joined')) return
-    this.#isAway = !this.#isAway
-    this.#dispatch({ kind: 'edge', isAway: this.#isAway })
+    if (this.#isOffline === (room.state !== 'joined')) return
+    this.#isOffline = !this.#isOffline
+    this.#dispatch({ kind: 'edge', isOffline: this.#isOffline })
   }
 }

@@ -1,10 +1,10 @@
-// `waypost/connections`: manages the direct links of a client, and shares its bandwidth. This file
-// only loads the rest, so a page that only chats downloads none of it.
+// `waypost/connections` manages a client's direct links and divides its bandwidth. The implementation is loaded on demand, so a page that
+// only chats never downloads it.
 
-import { CHAT_MS, LIVE_MS } from '../../protocol/connections/limits.ts'
+import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { type FeatureHost, hostOf, nowMs, type StreamShaper, type To, type Waypost } from '../core/index.ts'
-import type { Connections } from './connections.ts'
+import { lazy } from '../../protocol/core/base/promises.ts'
 import type {
   ConnectionsStatus,
   HeldLink,
@@ -13,6 +13,9 @@ import type {
   Overlay,
   OverlayListener,
 } from './types.ts'
+
+/** With `yieldToChat`, a client counts as live for this long after a reliable message, because people pause while they chat. */
+const CHAT_MS = 60_000
 
 export type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 export type { Share } from '../../protocol/core/base/traffic.ts'
@@ -27,22 +30,43 @@ export type {
 
 declare module '../core/index.ts' {
   interface FeatureStatus {
-    /** Undefined while nothing has needed the connection manager. */
+    /** Undefined until something has used the connection manager. */
     readonly connections?: ConnectionsStatus
   }
 }
 
-/** Changes the numbers by which links are managed. Rejects, and changes nothing, if one is invalid. */
+/**
+ * Changes bandwidth limits and other connection settings. Settings that you leave out keep their current values.
+ *
+ * @throws {TypeError | RangeError} if a setting is unknown or invalid. In that case, nothing is changed.
+ * @example
+ * await configure(waypost, { uploadKbps: 2_000, linksMax: 12 })
+ */
 export async function configure(waypost: Waypost, settings: Partial<ConnectionSettings>): Promise<void> {
   ;(await loaderOf(waypost).load()).configure(settings)
 }
 
-/** Keeps a direct link to a peer that a room shows, and makes it again if it fails. */
+/**
+ * Opens a direct link to a peer and keeps it open until you release it, reconnecting after failures.
+ *
+ * @throws {WaypostError} `peer-unreachable` if the peer shares no room with this client.
+ * @example
+ * const link = await hold(waypost, peer)
+ * console.log(link.state, link.roundTripMs)
+ * link.release()
+ */
 export async function hold(waypost: Waypost, peer: To): Promise<HeldLink> {
   return (await loaderOf(waypost).load()).hold(peer)
 }
 
-/** For features: keeps neighbours among the peers that join the same name. */
+/**
+ * For feature authors: joins an overlay, which is a mesh of direct links among all peers that use the same name.
+ *
+ * @example
+ * const overlay = await joinOverlay(waypost, 'news', { neighbour() {}, message: (from, bytes) => console.log(bytes) })
+ * overlay.setGroups('waypost/group/news')
+ * overlay.setSize(20)
+ */
 export async function joinOverlay(
   waypost: Waypost,
   name: string,
@@ -55,19 +79,19 @@ export async function joinOverlay(
   return new ManagedOverlay(name, listener, connections)
 }
 
-/** For features that choose their own peers: the pool makes, watches and limits their links. */
+/** For features that choose their own peers. The connection pool opens the links, monitors them and limits their number. */
 export async function openHolder(waypost: Waypost, listener: HolderListener): Promise<Holder> {
   return (await loaderOf(waypost).load()).pool.holder(listener)
 }
 
-/** For features whose streams never end: until the signal fires, bulk streams also yield to the application's reliable messages. */
+/** For features that stream continuously. Until the signal is aborted, bulk streams also yield to the application's reliable messages. */
 export function yieldToChat(waypost: Waypost, signal: AbortSignal): void {
   const loader = loaderOf(waypost)
   loader.chatRequests++
   signal.addEventListener('abort', () => loader.chatRequests--, { once: true })
 }
 
-/** Every client calls this by itself. */
+/** Installs the feature. Every client does this automatically. */
 export function openConnections(waypost: Waypost): void {
   loaderOf(waypost)
 }
@@ -80,12 +104,20 @@ function loaderOf(waypost: Waypost): Loader {
   return loader
 }
 
-/** Loads the code when a peer needs it, or when a stream moves during a call or a game. */
+/** Loads the implementation when a peer sends us a frame, or when a stream transfers data during a call or a game. */
 class Loader {
-  /** Calls of `yieldToChat` whose signal has not fired. */
+  /** The number of active `yieldToChat` requests. */
   chatRequests = 0
   readonly #host: FeatureHost
-  #loading: Promise<Connections> | undefined
+  readonly load = lazy(() =>
+    import('./connections.ts').then(
+      ({ Connections }) => new Connections(this.#host, () => this.#isLive()),
+      (error) => {
+        this.#host.reportFailure('loading')(error)
+        throw error
+      },
+    ),
+  )
 
   constructor(host: FeatureHost) {
     this.#host = host
@@ -98,27 +130,15 @@ class Loader {
           () => bytes,
         )
       },
-      moved: (tab, isOurs, bytes) => {
-        if (this.#isNeeded()) this.load().then(({ traffic }) => traffic.moved(tab, isOurs, bytes), ignore)
+      moved: (endpoint, isOurs, bytes) => {
+        if (this.#isNeeded()) this.load().then(({ traffic }) => traffic.moved(endpoint, isOurs, bytes), ignore)
       },
     }
     host.extend({ streamShaper })
   }
 
-  load(): Promise<Connections> {
-    this.#loading ??= import('./connections.ts').then(
-      ({ Connections }) => new Connections(this.#host, () => this.#isLive()),
-      (error) => {
-        this.#loading = undefined // The next reason to load tries again.
-        this.#host.reportFailure('loading')(error)
-        throw error
-      },
-    )
-    return this.#loading
-  }
-
   #isNeeded(): boolean {
-    return this.#loading !== undefined || this.#isLive()
+    return this.load.promise !== undefined || this.#isLive()
   }
 
   #isLive(): boolean {
@@ -128,5 +148,5 @@ class Loader {
   }
 }
 
-/** `load` has reported the error. */
+/** `load` has already reported the error. */
 const ignore = () => {}

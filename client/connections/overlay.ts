@@ -1,9 +1,10 @@
-// An overlay: the neighbours that a client keeps among the peers of one name. Runs the topology
-// machine (protocol/connections/topology) with the client's rooms, pool and bandwidth.
+// An overlay is a mesh among the peers that joined the same name. This file runs the topology machine (protocol/connections/topology), and
+// connects it to the client's rooms, connection pool and bandwidth shaping.
 
+import { SLOW_KBPS } from '../../protocol/connections/limits.ts'
 import { Datagrams } from '../../protocol/connections/datagrams.ts'
-import { keyOf, type OverlayFrame, tabOf } from '../../protocol/connections/frames.ts'
-import type { LinkState } from '../../protocol/connections/manager/types.ts'
+import { keyOf, type OverlayFrame, endpointOf } from '../../protocol/connections/frames.ts'
+import type { LinkState } from '../../protocol/connections/manager/machine.ts'
 import { Topology } from '../../protocol/connections/topology/machine.ts'
 import type {
   Conduct,
@@ -19,10 +20,14 @@ import type { Connections, JoinedOverlay } from './connections.ts'
 import { Groups } from './groups.ts'
 import type { Holder, Overlay, OverlayListener, OverlaySendOptions, OverlayStatus } from './types.ts'
 
+/** The smallest message worth compressing, on normal and on slow links. */
+const COMPRESS_MIN_BYTES = 512
+const SLOW_COMPRESS_MIN_BYTES = 128
+
 interface Neighbour {
-  readonly tab: Endpoint
+  readonly endpoint: Endpoint
   readonly datagrams: Datagrams
-  /** The token bucket of its messages. */
+  /** The token bucket that limits this neighbour's incoming messages. */
   paidUntilMs: number
   isSuspected?: boolean
 }
@@ -44,26 +49,26 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     host.signal.throwIfAborted()
     this.#name = name
     this.#number = numberOf(name)
-    if (overlays.has(this.#number)) throw new RangeError(`joinOverlay: '${name}' is joined already`)
+    if (overlays.has(this.#number)) throw new RangeError(`joinOverlay: '${name}' has already been joined`)
     overlays.set(this.#number, this)
     this.#listener = listener
     this.#connections = connections
     this.#groups = new Groups(host, settings, (input) => {
-      if (input.kind === 'edge' && !input.isAway) circuits.closeAll()
+      if (input.kind === 'edge' && !input.isOffline) circuits.closeAll()
       this.#runner.dispatch(input)
     })
     this.#machine = new Topology({
       self: { peer: keyOf(host.self), place: 0, network: 0, joinedAtMs: nowMs(), ...this.#groups.traits },
       random: Math.random,
       settings,
-      roundTripOf: (peer) => host.links.of(tabOf(peer))?.roundTripMs,
+      roundTripOf: (peer) => host.links.of(endpointOf(peer))?.roundTripMs,
     })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     this.#holder = pool.holder({
-      changed: (tab, state) => this.#linkChanged(tab, state),
-      leastUseful: (tabs) => {
-        const peer = this.#machine.leastUseful(tabs.map(keyOf))
-        return peer === undefined ? undefined : tabOf(peer)
+      changed: (endpoint, state) => this.#linkChanged(endpoint, state),
+      leastUseful: (endpoints) => {
+        const peer = this.#machine.leastUseful(endpoints.map(keyOf))
+        return peer === undefined ? undefined : endpointOf(peer)
       },
     })
     const { signal } = this.#left
@@ -84,24 +89,24 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     return this.#machine.shape
   }
 
-  get isCarrier(): boolean {
-    return this.#groups.traits.isCarrier
+  get isRelayPeer(): boolean {
+    return this.#groups.traits.isRelayPeer
   }
 
   get neighbours(): readonly Endpoint[] {
-    return [...this.#neighbours.values()].map(({ tab }) => tab)
+    return [...this.#neighbours.values()].map(({ endpoint }) => endpoint)
   }
 
   get compressFromBytes(): number {
     const { traffic, settings } = this.#connections
     const isSlow =
-      settings.uploadKbps < settings.slowKbps || this.neighbours.some((tab) => traffic.policy(tab).isSlow)
-    return isSlow ? settings.slowCompressFromBytes : settings.compressFromBytes
+      settings.uploadKbps < SLOW_KBPS || this.neighbours.some((endpoint) => traffic.policy(endpoint).isSlow)
+    return isSlow ? SLOW_COMPRESS_MIN_BYTES : COMPRESS_MIN_BYTES
   }
 
   get status(): OverlayStatus {
     const { shape, role } = this.#machine
-    return { name: this.#name, shape, role, isCarrier: this.isCarrier, neighbours: this.#neighbours.size }
+    return { name: this.#name, shape, role, isRelayPeer: this.isRelayPeer, neighbours: this.#neighbours.size }
   }
 
   send(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions = {}): Promise<boolean> {
@@ -147,7 +152,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     if (neighbour === undefined) return host.dropped('unknown-peer')
     this.#suspect(neighbour, false)
     for (const bytes of frame.kind === 'data' ? [frame.bytes] : neighbour.datagrams.unpack(frame))
-      this.#listener.message(neighbour.tab, bytes)
+      this.#listener.message(neighbour.endpoint, bytes)
   }
 
   #admits(neighbour: Neighbour): boolean {
@@ -160,21 +165,21 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   #suspect(neighbour: Neighbour, isSuspected: boolean): void {
     if (isSuspected === (neighbour.isSuspected ?? false)) return
     neighbour.isSuspected = isSuspected
-    if (isSuspected) this.#listener.suspected?.(neighbour.tab)
-    else this.#listener.recovered?.(neighbour.tab)
+    if (isSuspected) this.#listener.suspected?.(neighbour.endpoint)
+    else this.#listener.recovered?.(neighbour.endpoint)
   }
 
-  #linkChanged(tab: Endpoint, state: LinkState): void {
-    const peer = keyOf(tab)
+  #linkChanged(endpoint: Endpoint, state: LinkState): void {
+    const peer = keyOf(endpoint)
     const neighbour = this.#neighbours.get(peer)
     if (neighbour !== undefined && state !== 'failed') this.#suspect(neighbour, state === 'suspected')
     if (state === 'suspected') return
-    this.#groups.describe() // The first connections show the kind of NAT.
+    this.#groups.describe() // The first connections reveal our NAT type.
     this.#runner.dispatch({
       kind: 'link',
       peer,
       state,
-      roundTripMs: this.#connections.host.links.of(tab)?.roundTripMs,
+      roundTripMs: this.#connections.host.links.of(endpoint)?.roundTripMs,
     })
   }
 
@@ -182,29 +187,29 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     if (effect.kind === 'visit') return this.#groups.visit(effect.isWanted)
     const { traffic, circuits } = this.#connections
     const { peer } = effect
-    const tab = tabOf(peer)
+    const endpoint = endpointOf(peer)
     switch (effect.kind) {
       case 'hold': {
         const { through } = effect
-        return this.#holder.hold(tab, () =>
-          through === undefined ? this.#groups.connect(tab) : circuits.open(peer, through),
+        return this.#holder.hold(endpoint, () =>
+          through === undefined ? this.#groups.connect(endpoint) : circuits.open(peer, through),
         )
       }
       case 'release':
-        return this.#holder.release(tab)
+        return this.#holder.release(endpoint)
       case 'send':
-        return void traffic.sendNow(tab, { kind: 'topology', overlay: this.#number, message: effect.message })
+        return void traffic.sendNow(endpoint, { kind: 'topology', overlay: this.#number, message: effect.message })
       case 'neighbour':
         if (this.#left.signal.aborted) return
         if (effect.isNeighbour)
-          this.#neighbours.set(peer, { tab, datagrams: new Datagrams(), paidUntilMs: FULL })
+          this.#neighbours.set(peer, { endpoint, datagrams: new Datagrams(), paidUntilMs: FULL })
         else this.#neighbours.delete(peer)
-        return this.#listener.neighbour(tab, effect.isNeighbour)
+        return this.#listener.neighbour(endpoint, effect.isNeighbour)
     }
   }
 }
 
-/** FNV-1a. The number only tells apart the few overlays of one client, so it need not resist attacks. */
+/** Hashes a name with FNV-1a. The result only distinguishes the few overlays of one client, so it need not resist attacks. */
 function numberOf(name: string): number {
   return utf8(name).reduce((hash, byte) => Math.imul(hash ^ byte, 0x0100_0193), 0x811c_9dc5) >>> 0
 }

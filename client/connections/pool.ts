@@ -1,8 +1,8 @@
 // Runs the connection manager (protocol/connections/manager) on the links of a client.
 
-import { keyOf, tabOf } from '../../protocol/connections/frames.ts'
-import { ConnectionManager } from '../../protocol/connections/manager/machine.ts'
-import type { LinkReport, ManagerEffect, ManagerInput } from '../../protocol/connections/manager/types.ts'
+import { CONNECTING_MAX } from '../../protocol/connections/limits.ts'
+import { keyOf, endpointOf } from '../../protocol/connections/frames.ts'
+import { ConnectionManager, type LinkReport, type ManagerEffect, type ManagerInput } from '../../protocol/connections/manager/machine.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { type Endpoint, type FeatureHost, MachineRunner, nowMs, oncePerMicrotask } from '../core/index.ts'
 import type { Circuits } from './circuits.ts'
@@ -12,7 +12,7 @@ import type { Holder, HolderListener } from './types.ts'
 
 interface Holding {
   readonly listener: HolderListener
-  /** The held peers, each with the function that connects to it. */
+  /** The held peers, each with an optional function that starts the connection. */
   readonly peers: Map<string, (() => void) | undefined>
 }
 
@@ -36,8 +36,8 @@ export class Pool {
       isServer: isServer(),
       links: () => this.#reports(),
       leastUseful: (holder, peers) => {
-        const tab = this.#holdings.get(holder)?.listener.leastUseful(peers.map(tabOf))
-        return tab && keyOf(tab)
+        const endpoint = this.#holdings.get(holder)?.listener.leastUseful(peers.map(endpointOf))
+        return endpoint && keyOf(endpoint)
       },
     })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
@@ -47,10 +47,10 @@ export class Pool {
     this.configured()
   }
 
-  /** The core allows a few connections more than the pool, for attempts and for newcomers. */
+  /** Sets the core's connection limit a little above the pool's, which leaves room for attempts and incoming connections. */
   configured(): void {
     if (this.#host.links.canConnect)
-      void this.#host.links.limit(this.#machine.linksMax + this.#settings.connectingMax)
+      void this.#host.links.limit(this.#machine.linksMax + CONNECTING_MAX)
     this.#runner.dispatch({ kind: 'wake' })
   }
 
@@ -64,17 +64,17 @@ export class Pool {
     }
     this.#holdings.set(holder, { listener, peers })
     return {
-      hold: (tab, connect) => {
-        const peer = keyOf(tab)
+      hold: (endpoint, connect) => {
+        const peer = keyOf(endpoint)
         if (peers.has(peer) || !this.#holdings.has(holder)) return
         peers.set(peer, connect)
         this.#runner.dispatch({ kind: 'hold', holder, peer })
       },
-      release: (tab, options) => release(keyOf(tab), options?.avoid),
-      get hasPlace() {
-        return machine.hasPlace(holder)
+      release: (endpoint, options) => release(keyOf(endpoint), options?.avoid),
+      get hasCapacity() {
+        return machine.hasCapacity(holder)
       },
-      isBackingOff: (tab) => machine.isBackingOff(keyOf(tab), nowMs()),
+      isBackingOff: (endpoint) => machine.isBackingOff(keyOf(endpoint), nowMs()),
       close: () => {
         this.#holdings.delete(holder)
         for (const peer of [...peers.keys()]) release(peer)
@@ -86,15 +86,15 @@ export class Pool {
     return this.#machine.isHeld(peer)
   }
 
-  heldByPeer(tab: Endpoint, isHeld: boolean): void {
-    this.#runner.dispatch({ kind: 'heldByPeer', peer: keyOf(tab), isHeld })
+  heldByPeer(endpoint: Endpoint, isHeld: boolean): void {
+    this.#runner.dispatch({ kind: 'heldByPeer', peer: keyOf(endpoint), isHeld })
   }
 
-  /** A circuit has no pings. Its carrier watches both of its links, and says when one is gone. */
+  /** Circuits have no pings and always count as alive. The relay peer monitors both hops, and tells us when one closes. */
   *#reports(): Iterable<LinkReport> {
-    for (const { endpoint: tab, isReachable, isConnecting, isUsed, heardAtMs } of this.#host.links.all) {
-      const peer = keyOf(tab)
-      const isCircuit = this.#circuits.carrierOf(peer) !== undefined
+    for (const { tab: endpoint, isReachable, isConnecting, isUsed, heardAtMs } of this.#host.links.all) {
+      const peer = keyOf(endpoint)
+      const isCircuit = this.#circuits.relayPeerOf(peer) !== undefined
       if (!isConnecting && !isCircuit) continue
       const isUp = heardAtMs !== undefined || (isCircuit && isReachable)
       yield { peer, isUp, isUsed, heardAtMs: heardAtMs ?? nowMs() }
@@ -103,22 +103,22 @@ export class Pool {
 
   #perform(effect: ManagerEffect): void {
     const { peer } = effect
-    const tab = tabOf(peer)
+    const endpoint = endpointOf(peer)
     switch (effect.kind) {
       case 'connect':
         for (const { peers } of this.#holdings.values()) peers.get(peer)?.()
-        return this.#host.links.connect(tab)
+        return this.#host.links.connect(endpoint)
       case 'close':
         this.#circuits.close(peer)
-        if (this.#host.links.of(tab)?.isUsed !== true) this.#host.links.close(tab)
+        if (this.#host.links.of(endpoint)?.isUsed !== true) this.#host.links.close(endpoint)
         return
       case 'announce':
-        return void this.#traffic.sendNow(tab, { kind: 'held', isHeld: effect.isHeld })
+        return void this.#traffic.sendNow(endpoint, { kind: 'held', isHeld: effect.isHeld })
       case 'state': {
         const holding = this.#holdings.get(effect.holder)
         if (holding?.peers.has(peer) !== true) return
         if (effect.state === 'failed') holding.peers.delete(peer)
-        return holding.listener.changed(tab, effect.state)
+        return holding.listener.changed(endpoint, effect.state)
       }
     }
   }

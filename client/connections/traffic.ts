@@ -1,14 +1,7 @@
-// Runs the bandwidth machine (protocol/connections/bandwidth): messages and streams wait here for
-// their turn.
+// Runs the bandwidth machine (protocol/connections/bandwidth). Messages and streams wait here until it allows them to be sent.
 
-import { Bandwidth } from '../../protocol/connections/bandwidth/machine.ts'
-import type {
-  BandwidthEffect,
-  BandwidthInput,
-  Limit,
-  LinePolicy,
-} from '../../protocol/connections/bandwidth/types.ts'
-import { encodeFrame, type Frame, keyOf, tabOf } from '../../protocol/connections/frames.ts'
+import { Bandwidth, type BandwidthEffect, type BandwidthInput, type Limit, type SendPolicy } from '../../protocol/connections/bandwidth/machine.ts'
+import { encodeFrame, type Frame, keyOf, endpointOf } from '../../protocol/connections/frames.ts'
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import type { Share } from '../../protocol/core/base/traffic.ts'
@@ -30,14 +23,14 @@ export class Traffic implements StreamShaper {
     this.#machine = new Bandwidth({
       settings,
       isLive: () => this.isLive,
-      roundTripOf: (peer) => host.links.of(tabOf(peer))?.roundTripMs,
+      roundTripOf: (peer) => host.links.of(endpointOf(peer))?.roundTripMs,
     })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
-    host.links.onChange((tab) =>
+    host.links.onChange((endpoint) =>
       this.#runner.dispatch({
         kind: 'linkChanged',
-        peer: keyOf(tab),
-        hasEnded: host.links.of(tab) === undefined,
+        peer: keyOf(endpoint),
+        hasEnded: host.links.of(endpoint) === undefined,
       }),
     )
     host.signal.addEventListener('abort', () => this.#close(), { once: true })
@@ -54,7 +47,7 @@ export class Traffic implements StreamShaper {
     const bytes = encodeFrame(frame)
     if (this.#host.signal.aborted || this.#host.links.of(to) === undefined) return Promise.resolve(false)
     return new Promise((resolve) => {
-      // Messages that are granted together leave in one turn of the page, so the link puts them into one record.
+      // Messages that are granted together are sent in the same task, so the link can pack them into one record.
       const ticket = this.#ticket((granted) =>
         resolve(granted > 0 && this.#transmit(to, bytes, { priority, reliable })),
       )
@@ -70,7 +63,7 @@ export class Traffic implements StreamShaper {
     })
   }
 
-  /** Sends a frame of a few bytes that manages links, before all others and without a limit. */
+  /** Sends a small control frame with the highest priority, bypassing all bandwidth limits. */
   sendNow(to: Endpoint, frame: Frame): Promise<boolean> {
     return this.#transmit(to, encodeFrame(frame), { priority: 'critical' })
   }
@@ -91,20 +84,20 @@ export class Traffic implements StreamShaper {
     })
   }
 
-  moved(tab: Endpoint, isOurs: boolean, bytes: number): void {
-    this.#runner.dispatch({ kind: 'moved', peer: keyOf(tab), isOurs, bytes })
+  moved(endpoint: Endpoint, isOurs: boolean, bytes: number): void {
+    this.#runner.dispatch({ kind: 'moved', peer: keyOf(endpoint), isOurs, bytes })
   }
 
   limited(by: Endpoint, { isLive, kbps }: Limit): void {
     this.#runner.dispatch({ kind: 'limit', peer: keyOf(by), isLive, kbps })
   }
 
-  policy(tab: Endpoint): LinePolicy {
-    return this.#machine.policy(keyOf(tab), nowMs())
+  policy(endpoint: Endpoint): SendPolicy {
+    return this.#machine.policy(keyOf(endpoint), nowMs())
   }
 
-  measuredKbps(tab: Endpoint): number | undefined {
-    return this.#machine.measuredKbps(keyOf(tab))
+  measuredKbps(endpoint: Endpoint): number | undefined {
+    return this.#machine.measuredKbps(keyOf(endpoint))
   }
 
   #ticket(granted: (bytes: number) => void): number {
@@ -128,12 +121,12 @@ export class Traffic implements StreamShaper {
       }
       case 'probe': {
         const { peer } = effect
-        return void this.sendNow(tabOf(peer), effect).then(() =>
+        return void this.sendNow(endpointOf(peer), effect).then(() =>
           this.#runner.dispatch({ kind: 'probed', peer }),
         )
       }
       case 'limit':
-        return void this.sendNow(tabOf(effect.peer), effect)
+        return void this.sendNow(endpointOf(effect.peer), effect)
     }
   }
 

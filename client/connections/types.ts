@@ -1,6 +1,6 @@
-// The types that the feature offers to applications and to other features.
+// The public types of `waypost/connections`.
 
-import type { LinkState } from '../../protocol/connections/manager/types.ts'
+import type { LinkState } from '../../protocol/connections/manager/machine.ts'
 import type { Conduct, Role, Shape } from '../../protocol/connections/topology/types.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import type { Share } from '../../protocol/core/base/traffic.ts'
@@ -8,31 +8,31 @@ import type { Endpoint } from '../core/index.ts'
 
 export interface HeldLink extends Disposable {
   readonly peer: Endpoint
-  /** `connecting` also while the link waits for its next attempt. */
+  /** The state is also `connecting` while the link waits to retry. */
   readonly state: 'connecting' | 'up' | 'suspected' | 'released'
   readonly roundTripMs: number | undefined
-  /** The latest rate of our streams to the peer. Undefined until they have moved data for a second. */
+  /** The latest throughput of our streams to the peer. Undefined until they have transferred data for a second. */
   readonly rateKbps: number | undefined
-  /** A link that is not used otherwise closes a minute later. */
+  /** Stops holding the link. If nothing else uses it, it closes a minute later. */
   release(): void
 }
 
 export interface HolderListener {
-  /** `failed` ends the hold. */
+  /** Called when a link changes state. After `failed`, the link is no longer held. */
   changed(peer: Endpoint, state: LinkState): void
-  /** The pool is full. Returns which of these links to give up, or undefined if all are needed. */
+  /** Called when the pool is full. Returns the link to give up, or undefined if all of them are needed. */
   leastUseful(peers: readonly Endpoint[]): Endpoint | undefined
 }
 
 /** The links that one feature holds in the pool. */
 export interface Holder {
-  /** Makes the link when the pool has a place, with `connect` if the peer is in a selective room. */
+  /** Opens a link as soon as the pool has room. Pass `connect` if the peer is in a selective room, which connects only on request. */
   hold(peer: Endpoint, connect?: () => void): void
-  /** `avoid`: the link was of no use, so it closes at once and is not made again for a while. */
+  /** Stops holding a link. With `avoid`, the link closes immediately and the peer is not tried again for a while. */
   release(peer: Endpoint, options?: { readonly avoid?: boolean }): void
-  /** False if a new link would have to wait for a place. */
-  readonly hasPlace: boolean
-  /** Returns true if a link to the peer failed lately, or was of no use. */
+  /** False if a new link would have to wait for room in the pool. */
+  readonly hasCapacity: boolean
+  /** Returns true if a link to the peer recently failed, or was released with `avoid`. */
   isBackingOff(peer: Endpoint): boolean
   /** Releases all links. */
   close(): void
@@ -40,11 +40,11 @@ export interface Holder {
 
 export interface OverlayListener {
   neighbour(peer: Endpoint, isNeighbour: boolean): void
-  /** Only neighbours' messages arrive. */
+  /** Called for each message from a neighbour. Messages from other peers are dropped. */
   message(from: Endpoint, bytes: Uint8Array): void
-  /** The neighbour is silent. It may still come back. */
+  /** Called when a neighbour stops responding. It may still recover. */
   suspected?(peer: Endpoint): void
-  /** A suspected neighbour answered again. */
+  /** Called when a suspected neighbour responds again. */
   recovered?(peer: Endpoint): void
 }
 
@@ -52,25 +52,25 @@ export interface OverlaySendOptions {
   readonly priority?: Priority
   /** Default: `live`. */
   readonly share?: Share
-  /** The message is another peer's. It is refused above the limits for such messages. */
+  /** Marks a message that is forwarded for another peer. It is dropped if it exceeds the forwarding limits. */
   readonly forOthers?: boolean
   readonly reliable?: boolean
 }
 
 export interface Overlay {
-  /** Names the room to stay in, and one to visit for random links. Both begin with `waypost/group/`. */
+  /** Sets the home group, and optionally a group to visit for random links. Both names must begin with `waypost/group/`. */
   setGroups(home: string, visit?: string): void
-  /** The number of peers in the overlay, including this one. No link is made before the first call. */
+  /** Sets the number of peers in the overlay, including this one. No links are opened before the first call. */
   setSize(size: number): void
   readonly shape: Shape
-  /** False for a light peer, which should carry nothing for others. */
-  readonly isCarrier: boolean
+  /** False for a light peer, which should not forward messages for others. */
+  readonly isRelayPeer: boolean
   readonly neighbours: readonly Endpoint[]
-  /** Resolves to true when the neighbour has the message, or an unreliable one has left. Never rejects. */
+  /** Resolves to true once the neighbour has the message or, if it is unreliable, once it has been sent. Never rejects. */
   send(to: Endpoint, bytes: Uint8Array, options?: OverlaySendOptions): Promise<boolean>
-  /** Says whether a neighbour sent a message that it owed, or passed on a forged one. */
+  /** Reports that a neighbour delivered a message that it had advertised, failed to deliver one, or forwarded a forged one. */
   report(peer: Endpoint, conduct: Conduct): void
-  /** The size from which compression pays on this client's lines. */
+  /** The smallest message worth compressing, which depends on the speed of this client's links. */
   readonly compressFromBytes: number
   leave(): void
 }
@@ -79,16 +79,16 @@ export interface OverlayStatus {
   readonly name: string
   readonly shape: Shape
   readonly role: Role
-  readonly isCarrier: boolean
+  readonly isRelayPeer: boolean
   readonly neighbours: number
 }
 
 export interface ConnectionsStatus {
-  /** Links that features or `hold()` keep. */
+  /** The number of links held by features or by `hold()`. */
   readonly held: number
-  /** Links that go through another peer. */
+  /** The number of links that go through a relay peer. */
   readonly circuits: number
-  /** True if the client has a call, a game or a live stream, to which bulk streams yield. */
+  /** True during a call, a game or a live stream. Bulk streams yield to that traffic. */
   readonly isLive: boolean
   /** The peers that `configure()` or the network's agreement has named as supernodes. */
   readonly supernodes: readonly string[]

@@ -1,15 +1,78 @@
-// Reports of this client to the edge: in each room its links to members of that room, and how many messages arrived. The edge says how
-// often it wants them. They are what the dashboard and the health API show.
+// Sends periodic reports to the edge, which the dashboard and the health API are built from. In each room, the client reports its links to
+// that room's members. One report per period also has its message counts, offline time and errors. The edge sets the period.
 
 import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
-import { encodeReport, pairRank, type ReportedLink } from '../../protocol/monitoring/client-report.ts'
-import { REPORT_LINKS_MAX, REPORT_SILENT_PERIODS, REPORT_SPREAD } from '../../protocol/monitoring/limits.ts'
-import { type FeatureHost, hostOf, type RoomLink, type Waypost } from '../core/index.ts'
-import { OwnCounts } from './own-counts.ts'
+import { encodeReport, pairRank, type ReportedLink, type ClientCountName, type ClientCounts, COUNTED_ERRORS } from '../../protocol/monitoring/client-report.ts'
+import { REPORT_LINKS_MAX, REPORT_SILENT_PERIODS } from '../../protocol/monitoring/limits.ts'
+import { type FeatureHost, hostOf, type RoomLink, type Waypost, type Endpoint } from '../core/index.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+
+/** Reports are jittered by up to this fraction of the period, so that clients that joined together do not report together. */
+const REPORT_SPREAD = 0.25
+/** Shorter stays on a path are not counted, because every link starts out on the relay. */
+const PATH_SECONDS_MIN = 5
+
+/** The errors of all clients on this page, since any of them last reported. */
+let errors: Record<string, number> = {}
+
+/** Counts a client's offline time, its errors, and how long its links stay on each path. */
+class OwnCounts {
+  readonly #host: FeatureHost
+  readonly #paths = new Map<string, { readonly path: 'direct' | 'relay'; readonly sinceMs: number }>()
+  #counts: ClientCounts = {}
+  #sinceMs = performance.now()
+  #offlineSinceMs: number | undefined
+
+  constructor(host: FeatureHost) {
+    this.#host = host
+    WaypostError.onError = (code) => {
+      errors[code] = (errors[code] ?? 0) + 1
+    }
+    host.edges.on('online', (isOnline, hadFailed) => this.#onlineChanged(isOnline, hadFailed))
+    host.links.onChange((endpoint) => this.#linkChanged(endpoint))
+    for (const { tab: endpoint } of host.links.all) this.#linkChanged(endpoint)
+  }
+
+  /** Returns the counts and resets them. */
+  take(): ClientCounts {
+    this.#add('watchedMs', performance.now() - this.#sinceMs)
+    for (const code of COUNTED_ERRORS) this.#add(code, errors[code] ?? 0)
+    const counts = this.#counts
+    errors = {}
+    this.#counts = {}
+    this.#sinceMs = performance.now()
+    return counts
+  }
+
+  /** Offline time only counts as an outage if a connection failed, and not if the device knows that it has no network. */
+  #onlineChanged(isOnline: boolean, hadFailed: boolean): void {
+    if (!isOnline && globalThis.navigator?.onLine !== false) this.#offlineSinceMs = performance.now()
+    if (!isOnline || this.#offlineSinceMs === undefined) return
+    if (hadFailed) this.#add('offlineMs', performance.now() - this.#offlineSinceMs)
+    this.#offlineSinceMs = undefined
+  }
+
+  #linkChanged(endpoint: Endpoint): void {
+    const link = this.#host.links.of(endpoint)
+    const path = link?.isReachable ? (link.heardAtMs === undefined ? 'relay' : 'direct') : undefined
+    const before = this.#paths.get(endpoint.connectionId)
+    if (before?.path === path) return
+    if (path === undefined) this.#paths.delete(endpoint.connectionId)
+    else this.#paths.set(endpoint.connectionId, { path, sinceMs: performance.now() })
+    const seconds = before === undefined ? 0 : (performance.now() - before.sinceMs) / 1_000
+    if (before === undefined || seconds < PATH_SECONDS_MIN) return
+    this.#add(`${before.path}Ended`, 1)
+    this.#add(`${before.path}Seconds`, seconds)
+  }
+
+  #add(name: ClientCountName, amount: number): void {
+    if (amount > 0) this.#counts[name] = (this.#counts[name] ?? 0) + Math.round(amount)
+  }
+}
 
 /**
- * Reports begin with the first peer, or after this time, so that the edge knows rooms with a single member too. They do not begin at once,
- * because a request for the period would delay the first message.
+ * Reporting starts with the first peer or after this delay, so that rooms with a single member are reported too. It does not start
+ * immediately, because requesting the period would delay the first message.
  */
 const ALONE_MS = 5_000
 /** The first report comes within this time, even if the period is longer, so that short visits are reported too. */
@@ -22,7 +85,7 @@ export function openReports(waypost: Waypost): void {
   const wait = (ms: number, next: () => void) => {
     clearTimeout(timer)
     timer = setTimeout(next, ms)
-    // A process in Node does not stay alive for reports.
+    // Reports must not keep a Node process alive.
     ;(timer as { unref?: () => void }).unref?.()
   }
   const schedule = async (periods: number, periodMsMax = Number.POSITIVE_INFINITY) => {
@@ -55,7 +118,7 @@ class Reports {
     this.#own = new OwnCounts(host)
   }
 
-  /** Sends one report to each room. The messages and the client's own counts are in the first only. */
+  /** Sends one report to each room. Only the first report includes the message counts and the client's own counters. */
   send(): void {
     const { links, suite } = this.#host
     const rooms = [...links.rooms].sort((a, b) => (a.name < b.name ? -1 : 1))
@@ -80,7 +143,7 @@ class Reports {
     }
   }
 
-  /** Of too many links, both ends choose the same ones. */
+  /** Chooses which links to report if there are too many. Both ends rank a link the same way. */
   #choose(links: readonly RoomLink[]): ReportedLink[] {
     const { self } = this.#host
     return links

@@ -4,18 +4,22 @@ import { type Rate, take } from '../../protocol/core/base/token-bucket.ts'
 import { sumMetrics } from '../../protocol/core/edge/metrics.ts'
 import { Alerts, type Notice, type Raised } from '../../protocol/monitoring/alerts.ts'
 import { isOutage, thresholdAlerts } from '../../protocol/monitoring/goals.ts'
-import {
-  ALERT_ANSWER_MS,
-  ALERT_HOLD_MS,
-  ALERT_WINDOW_MS,
-  HOUR_MS,
-  MINUTE_MS,
-} from '../../protocol/monitoring/limits.ts'
+import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Backlog } from './backlog.ts'
 import type { HistoryTable } from './history-table.ts'
 
-/** Each alarm writes two rows, and strangers can cause alerts. Above this rate, notices wait for up to ten minutes. */
+/** Evaluation window for alerts. Availability is evaluated over an hour. */
+const ALERT_WINDOW_MS = 5 * MINUTE_MS
+/** An alert ends this long after its threshold was last exceeded. */
+const ALERT_HOLD_MS = 2 * MINUTE_MS
+/** Timeout for the webhook's response. */
+const ALERT_ANSWER_MS = 5_000
+
+/**
+ * Limits how often the alarm fires, because each alarm writes two rows and anyone can trigger alerts. Above this rate, notifications are
+ * delayed by up to ten minutes.
+ */
 const ALARM_RATE: Rate = { perSecond: 1 / 600, burst: 60 }
 
 export class Alerting {
@@ -74,7 +78,7 @@ export class Alerting {
     this.#alarm.rang()
     const { state } = this.#backlog
     state.alarmsPaidUntilMs = Math.max(state.alarmsPaidUntilMs, Date.now()) + 1_000 / ALARM_RATE.perSecond
-    // An alert must not end only because no report has come.
+    // Check again, so that an alert does not end merely because no report has arrived.
     this.check(Date.now())
     const due = this.#alerts.takeDue(Date.now())
     await Promise.all(due.map(async ({ notice, accepted }) => (await this.#send(notice)) && accepted()))

@@ -2,9 +2,11 @@
 
 import { desc, eq, gt, notInArray } from 'drizzle-orm'
 import { type Attempt, hopelessUntilMs, pairOf, withVote } from '../../protocol/monitoring/attempts.ts'
-import { ATTEMPT_PAIRS_MAX } from '../../protocol/monitoring/limits.ts'
 import type { Tables } from '../core/tables.ts'
 import { attempts } from './schema.ts'
+
+/** The most pairs in the table. Beyond this, the least recently reported pair is dropped, and its peers start trying again. */
+const ATTEMPT_PAIRS_MAX = 2_000
 
 /** Stores the reported attempts, and returns all pairs that are hopeless now. */
 export function recordAttempts(tables: Tables, reported: readonly Attempt[], nowMs: number): string[] {

@@ -17,7 +17,7 @@ import type { sources } from './schema.ts'
 
 const KEY = 'backlog'
 const SAMPLED_ROWS = 16
-/** It cannot be longer, because Cloudflare may evict an object after 70 s without a request, even if it has a timer. */
+/** This cannot be longer, because Cloudflare may evict an object after 70 s without a request, even if a timer is pending. */
 const SAVE_EVERY_MS = 60_000
 /** A row holds 2 MB, and a character can take two bytes. Above this length of JSON, the oldest sources are dropped. */
 const SOURCES_LENGTH_MAX = 900_000
@@ -27,11 +27,11 @@ export type SourceRow = typeof sources.$inferSelect
 export class Backlog {
   readonly state = {
     day: 0,
-    /** The estimated rows of each payer on that day. */
+    /** The estimated number of rows that each payer has caused on that day. */
     spent: new Map<number, number>(),
     /** Reports that replace their source's row in the table, the oldest first. */
     sources: new Map<string, SourceRow>(),
-    /** Counts by network that the history does not have yet, and when it last took them without a payer. */
+    /** Counts that are not in the history yet, by network, and when they were last flushed without a payer. */
     counts: new Map<string, Metrics>(),
     countsTakenAtMs: 0,
     alerts: [] as Alert[],
@@ -63,7 +63,7 @@ export class Backlog {
     return true
   }
 
-  /** Saves the state within a minute. Anyone may cause this call. */
+  /** Saves the state within a minute. This is rate-limited, so it is safe to call for untrusted requests. */
   saveSoon(): void {
     if (this.#isScheduled || this.saveIfDue()) return
     this.#isScheduled = true
@@ -73,7 +73,7 @@ export class Backlog {
     }, this.state.nextSaveAtMs - Date.now())
   }
 
-  /** For a change that may be lost. Returns true if it was saved. */
+  /** Saves the state if the rate limit allows, and returns whether it did. Use this for changes that are safe to lose. */
   saveIfDue(): boolean {
     if (Date.now() < this.state.nextSaveAtMs) return false
     this.state.nextSaveAtMs = Date.now() + SAVE_EVERY_MS
@@ -81,7 +81,7 @@ export class Backlog {
     return true
   }
 
-  /** The caller must bound how often it calls this. */
+  /** Saves the state immediately. The caller is responsible for limiting how often. */
   save(): void {
     let length = 0
     for (const [key, row] of [...this.state.sources].reverse()) {

@@ -3,7 +3,8 @@
 
 import { and, eq, gte, lt, max } from 'drizzle-orm'
 import { addMetrics, type Metrics } from '../../protocol/core/edge/metrics.ts'
-import { DAY_MS, HOUR_MS, KEPT_MS, MINUTE_MS, type StepMs } from '../../protocol/monitoring/limits.ts'
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
+import { KEPT_MS, type StepMs } from '../../protocol/monitoring/limits.ts'
 import type { Tables } from '../core/tables.ts'
 import { history } from './schema.ts'
 
@@ -37,7 +38,7 @@ export class HistoryTable {
       .run()
   }
 
-  /** Returns true if an hour has ended since the last call that did. */
+  /** Rolls up the minutes of finished hours and deletes expired rows. Returns false if there was nothing to roll up. */
   rollUp(nowMs: number): boolean {
     const finished = this.rows(MINUTE_MS, this.#rolledUpUntilMs(), startOf(nowMs, HOUR_MS))
     if (finished.length === 0) return false

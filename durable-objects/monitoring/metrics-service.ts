@@ -17,13 +17,8 @@ import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/rep
 import type { Raised } from '../../protocol/monitoring/alerts.ts'
 import type { Attempt } from '../../protocol/monitoring/attempts.ts'
 import { healthOf, queueStatsOf } from '../../protocol/monitoring/health.ts'
-import {
-  ALERT_CHECK_MS,
-  HOUR_MS,
-  MINUTE_MS,
-  RANGES,
-  type RangeName,
-} from '../../protocol/monitoring/limits.ts'
+import { RANGES, type RangeName } from '../../protocol/monitoring/limits.ts'
+import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import type { MetricsApi } from '../../protocol/monitoring/service.ts'
 import { findPeer, type ReportedRoom, topologyOf } from '../../protocol/monitoring/topology.ts'
 import { rangeView } from '../../protocol/monitoring/view.ts'
@@ -35,13 +30,19 @@ import { HistoryTable, startOf } from './history-table.ts'
 import { migrations } from './migrations/index.ts'
 import { SourceTable, sumKeptMs } from './source-table.ts'
 
-/** A network with this many rooms is added up for its history only once a minute. A smaller one is, whenever a room sends counts. */
+/** The thresholds are checked at most this often. */
+const ALERT_CHECK_MS = 5_000
+
+/**
+ * The gauges in a network's history are summed again whenever a room sends counts. From this many rooms on, that happens only once a
+ * minute.
+ */
 const MANY_ROOMS = 50
-/** Counts may begin a row of the history, which is deleted a day later. The same goes for an attempt. */
+/** The rows charged for a batch of counts or an attempt: one to insert it, and one to delete it later. */
 const ROWS_PER_ENTRY = 2
-/** Counts in the backlog go into the history with the next ones that have a payer, or with the first ones after this time. */
+/** Counts in the backlog are written together with the next counts that a payer covers, or with any counts after this time. */
 const COUNTS_WAIT_MS = 10 * MINUTE_MS
-/** Networks with counts in the backlog. Those of further ones count only for the deployment. */
+/** The most networks with their own counts in the backlog. Counts from further networks only go into the deployment's totals. */
 const WAITING_NETWORKS_MAX = 8
 
 interface Settings extends ReportSettings {

@@ -13,13 +13,13 @@ import { type MemberState, RoomMonitor, type RoomState } from '../../protocol/mo
 import type { ObservedRoom, RoomObserver } from '../core/feature.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 
-/** Drops of frames that were not delivered. All others are refusals. */
+/** Drop reasons that count as failed deliveries. All other reasons count as refusals. */
 const UNDELIVERED: ReadonlySet<DropReason> = new Set<DropReason>(['no-such-member', 'slow-receiver'])
 /** Frames that the room relays from one member to others. */
 const RELAYED: ReadonlySet<number | undefined> = new Set([FRAME.relay, FRAME.signal, FRAME.broadcast])
 /** A busy room saves its counts at most this often. The wait is short, because the room is billed for it. */
 const SAVE_EVERY_MS = 10
-/** A change in a room of this many members weighs double, so that large rooms send their long reports less often. */
+/** Each change weighs one more for every this many members, so that large rooms send their long reports less often. */
 const MEMBERS_PER_WEIGHT = 50
 
 interface Note {

@@ -9,7 +9,7 @@ import {
   type SourceKind,
   type SourceState,
 } from '../../protocol/core/edge/metrics.ts'
-import { HOUR_MS } from '../../protocol/monitoring/limits.ts'
+import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import type { Tables } from '../core/tables.ts'
 import type { Backlog, SourceRow } from './backlog.ts'
 import { sources } from './schema.ts'
@@ -17,8 +17,8 @@ import { sources } from './schema.ts'
 /** Rows are read in pages of this size, so that a large network is never in memory all at once. */
 const PAGE_ROWS = 100
 /**
- * The sum of more than a page of mailboxes or shards is stored, and reused for this long for each source, up to an hour. However often
- * it is requested, adding up then reads at most five rows a second until there are 18,000 sources.
+ * When there is more than one page of mailboxes or shards, their sum is cached for this long per source, up to an hour. That limits
+ * summing to five row reads per second for up to 18,000 sources, however often it is requested.
  */
 const SUM_KEPT_PER_SOURCE_MS = 200
 
@@ -47,7 +47,7 @@ export class SourceTable {
     this.#tables.write().insert(sources).values(set).onConflictDoUpdate({ target, set }).run()
   }
 
-  /** Like `put`, but only changes the backlog. The caller saves that. */
+  /** Like `put`, but only updates the backlog, which the caller must save. */
   defer(id: RowId, state: SourceState, nowMs: number): void {
     const deferred = this.#backlog.state.sources
     deferred.delete(keyOf(id))
@@ -113,7 +113,7 @@ function isSource({ kind, network, name }: RowId) {
 
 const keyOf = ({ kind, network, name }: RowId) => `${kind}/${network}/${name}`
 
-/** The row of a removed source has already expired. */
+/** A removed source is represented by a row that has already expired. */
 function rowOf(id: RowId, { gauges, detail = null, lifetimeMs }: SourceState, nowMs: number): SourceRow {
   const expiresAtMs = lifetimeMs === undefined ? Number.MAX_SAFE_INTEGER : nowMs + lifetimeMs
   return { ...id, reportedAtMs: nowMs, expiresAtMs: gauges ? expiresAtMs : 0, gauges: gauges ?? {}, detail }

@@ -1,7 +1,15 @@
 // Remembers which peers failed or misbehaved, and when they may be tried again.
 
-import { BACKOFF_PEERS_MAX } from './limits.ts'
-import type { ConnectionSettings } from './settings.ts'
+import { RETRY_MS } from './limits.ts'
+import { backoffMs } from '../core/base/backoff.ts'
+import { BoundedMap } from '../core/base/bounded-map.ts'
+import { MINUTE_MS } from '../core/base/units.ts'
+
+/** How many peers' failures are remembered. Beyond this, the oldest entry is forgotten. */
+const BACKOFF_PEERS_MAX = 256
+const RETRY_MAX_MS = 5 * MINUTE_MS
+/** How long to avoid a peer that misbehaved or was of no use. */
+export const AVOID_MS = 10 * MINUTE_MS
 
 interface Entry {
   readonly untilMs: number
@@ -10,25 +18,19 @@ interface Entry {
 }
 
 export class Backoff {
-  readonly #settings: ConnectionSettings
-  readonly #entries = new Map<string, Entry>()
+  readonly #entries = new BoundedMap<string, Entry>(BACKOFF_PEERS_MAX)
 
-  constructor(settings: ConnectionSettings) {
-    this.#settings = settings
-  }
-
-  /** Each failure doubles the wait. Failures are forgotten after `avoidMs` without one. */
+  /** Each failure doubles the delay. The count resets after `AVOID_MS` without a failure. */
   failed(peer: string, nowMs: number): void {
     if (this.isAvoided(peer, nowMs)) return
-    const { retryMs, retryMaxMs, avoidMs } = this.#settings
     const last = this.#entries.get(peer)
-    const failures = last !== undefined && nowMs < last.untilMs + avoidMs ? last.failures : 0
-    const untilMs = nowMs + Math.min(retryMaxMs, retryMs * 2 ** failures)
-    this.#set(peer, { untilMs, failures: failures + 1, isAvoided: false })
+    const failures = last !== undefined && nowMs < last.untilMs + AVOID_MS ? last.failures : 0
+    const untilMs = nowMs + backoffMs(failures, RETRY_MS, RETRY_MAX_MS)
+    this.#entries.set(peer, { untilMs, failures: failures + 1, isAvoided: false })
   }
 
-  avoid(peer: string, nowMs: number, forMs = this.#settings.avoidMs): void {
-    this.#set(peer, { untilMs: nowMs + forMs, failures: 0, isAvoided: true })
+  avoid(peer: string, nowMs: number, forMs = AVOID_MS): void {
+    this.#entries.set(peer, { untilMs: nowMs + forMs, failures: 0, isAvoided: true })
   }
 
   /** Returns a time in the past if the peer may be tried now. */
@@ -39,12 +41,5 @@ export class Backoff {
   isAvoided(peer: string, nowMs: number): boolean {
     const entry = this.#entries.get(peer)
     return entry?.isAvoided === true && nowMs < entry.untilMs
-  }
-
-  #set(peer: string, entry: Entry): void {
-    this.#entries.delete(peer)
-    this.#entries.set(peer, entry)
-    if (this.#entries.size > BACKOFF_PEERS_MAX)
-      this.#entries.delete(this.#entries.keys().next().value as string)
   }
 }

@@ -1,7 +1,10 @@
-// Numbers the unreliable messages to and from one neighbour. On a long line, each repeats the one
-// before (RFC 2198), because sending a lost message again would take too long.
+// Adds sequence numbers to the unreliable messages exchanged with one neighbour. On a high-latency link, each datagram also contains the
+// previous one (RFC 2198), because retransmitting a lost message would take too long.
 
-import { REPEAT_BYTES_MAX } from './limits.ts'
+import { NO_BYTES } from '../core/base/units.ts'
+
+/** An unreliable message includes the previous one only if both fit in one packet. */
+const REPEAT_BYTES_MAX = 1_000
 
 export interface Datagram {
   readonly number: number
@@ -11,21 +14,20 @@ export interface Datagram {
 
 /** A datagram that is overtaken by this many others is dropped. */
 const WINDOW = 64
-const NOTHING = new Uint8Array()
 
 export class Datagrams {
   #sent = 0
-  #last: Uint8Array = NOTHING
-  /** The latest number that came, for each remainder of the window. */
+  #last: Uint8Array = NO_BYTES
+  /** The highest sequence number received for each position in the window. */
   readonly #seen = new Uint32Array(WINDOW)
 
   pack(bytes: Uint8Array, repeats: boolean): Datagram {
-    const previous = repeats && this.#last.length + bytes.length <= REPEAT_BYTES_MAX ? this.#last : NOTHING
-    this.#last = repeats ? bytes.slice() : NOTHING
+    const previous = repeats && this.#last.length + bytes.length <= REPEAT_BYTES_MAX ? this.#last : NO_BYTES
+    this.#last = repeats ? bytes.slice() : NO_BYTES
     return { number: ++this.#sent, previous, bytes }
   }
 
-  /** Returns the messages that are new. */
+  /** Returns the messages in the datagram that have not been received before. */
   unpack({ number, previous, bytes }: Datagram): Uint8Array[] {
     const recovered = previous.length > 0 && this.#isNew(number - 1) ? [previous] : []
     return this.#isNew(number) ? [...recovered, bytes] : recovered

@@ -1,20 +1,22 @@
-// Bounds that protect a client from its peers. Unlike settings, they are the same for all clients.
+// Constants of the connection pool, overlays and bandwidth shaping that several files share. settings.ts has the configurable values.
 
-/** Peers whose failures are remembered. Above: the oldest entry is forgotten. */
-export const BACKOFF_PEERS_MAX = 256
-/** How long a linked peer may take to answer a graft, and a group to show its members. */
+import { MINUTE_MS, HOUR_MS } from '../core/base/units.ts'
+
+/** How long to wait for the reply to a graft, or for the roster of a group. */
 export const ANSWER_WAIT_MS = 5_000
-/** A peer with enough neighbours stops asking after this many refusals, until its next round. */
-export const REFUSALS_MAX = 3
-/** Peers that one neighbour can introduce. Above: the frame is malformed. */
+/** The most peers that an `introduce` message may list. A longer list is malformed. */
 export const INTRODUCTIONS_MAX = 12
-/** Circuits that one neighbour can open to this client. Above: further ones are ignored. */
-export const CIRCUITS_PER_NEIGHBOUR_MAX = 4
-/** Messages that wait for bandwidth. Above: further ones are refused. */
-export const WAITING_MESSAGES_MAX = 10_000
-/** An unreliable message repeats the one before only if both fit into one packet. */
-export const REPEAT_BYTES_MAX = 1_000
-/** A client counts as live for this long after an unreliable message. A peer's limit lasts as long. */
+/** A client counts as live for this long after an unreliable message. A limit that a peer sends us expires after the same time. */
 export const LIVE_MS = 5_000
-/** With `yieldToChat`, a client counts as live for this long after a reliable message. People pause between their messages. */
-export const CHAT_MS = 60_000
+/** How many links are opened at the same time. Each offer blocks the page's main thread for about 10 ms. */
+export const CONNECTING_MAX = 4
+/** The initial delay before a failed peer is tried again. */
+export const RETRY_MS = 15_000
+/** The most relay peers that a browser accepts as neighbours, unless it is a supernode. */
+export const DEGREE_MAX = 12
+/** A round trip of this length or longer earns no points. */
+export const SCORE_ROUND_TRIP_MS = 400
+/** A neighbour is failing while it delivers less than this fraction of the messages that it advertises. */
+export const DELIVERY_RATIO_MIN = 0.5
+/** A link counts as slow below this rate. */
+export const SLOW_KBPS = 1_000

@@ -1,10 +1,19 @@
-// The life of alerts. An alert lasts while it is raised again and again. The webhook gets a notice when it starts, each hour, and when it ends.
+// Tracks the lifecycle of alerts. An alert stays active for as long as it keeps being raised. The webhook is notified when an alert
+// starts, once an hour while it lasts, and when it ends.
 
-import { ALERT_REPEAT_MS, ALERT_RETRY_MS, ALERT_SUBJECTS_MAX, ALERTS_KEPT } from './limits.ts'
+import { HOUR_MS } from '../core/base/units.ts'
+
+const ALERT_REPEAT_MS = HOUR_MS
+/** A failed notice is retried at this interval, until an hour after the alert has ended. */
+const ALERT_RETRY_MS = 20_000
+/** The most active alerts with one name. Further subjects share the last alert, so that an attacker cannot flood the webhook. */
+const ALERT_SUBJECTS_MAX = 8
+/** How many alerts are retained before the oldest ended one is dropped. */
+const ALERTS_KEPT = 50
 
 export interface Raised {
   readonly name: string
-  /** Alerts of one name with different subjects are separate, so that one cannot hide another. */
+  /** Alerts with the same name but different subjects are tracked separately, so that one cannot hide another. */
   readonly subject?: string
   readonly text: string
   /** The alert ends after this time, unless it is raised again. */
@@ -31,7 +40,7 @@ export interface Notice {
 }
 
 export class Alerts {
-  /** The oldest first. The host stores them. */
+  /** All alerts, oldest first. The host persists this array. */
   readonly all: Alert[]
 
   constructor(stored: Alert[] = []) {
@@ -47,7 +56,7 @@ export class Alerts {
     if (this.all.length > ALERTS_KEPT && oldest >= 0) this.all.splice(oldest, 1)
   }
 
-  /** Returns the notices to send now. The host calls `accepted` for each that the webhook took. */
+  /** Returns the notices to send now. The host calls `accepted` for each one that the webhook accepts. */
   takeDue(nowMs: number): { readonly notice: Notice; accepted(): void }[] {
     const due = this.all.filter((alert) => dueAtMs(alert, nowMs) <= nowMs)
     return due.map((alert) => {

@@ -1,19 +1,21 @@
-// Learns which direct attempts are hopeless, for each pair of providers and NAT types. Reports may be lies, so they count as votes: an
-// address prefix has one vote in a pair, whichever end of the attempt it was.
+// Learns which direct connection attempts almost never succeed, for each pair of providers and NAT types, so that clients can skip them.
+// Clients can lie, so their reports count as votes: each address prefix has one vote per pair, whichever end of the attempt it was on.
 
 import type { Payer } from '../core/edge/budget/budget.ts'
 import type { NatType } from '../core/webrtc/paths/nat.ts'
-import {
-  ATTEMPT_HALF_LIFE_MS,
-  ATTEMPT_VOTES_MAX,
-  HOPELESS_ATTEMPTS_MIN,
-  HOPELESS_BELOW_SHARE,
-} from './limits.ts'
+
+/** Attempts for a pair of providers and NAT types are hopeless if fewer than this fraction succeeded, given enough attempts. */
+const HOPELESS_BELOW_SHARE = 0.05
+const HOPELESS_ATTEMPTS_MIN = 20
+/** A reported attempt loses half its weight in this time. */
+export const ATTEMPT_HALF_LIFE_MS = 3_600_000
+/** The most votes stored per pair, at 80 bytes each. Beyond this, the oldest vote is dropped. */
+export const ATTEMPT_VOTES_MAX = 128
 
 export interface AttemptEnd {
-  /** The number of its autonomous system. */
+  /** The autonomous system number (ASN). */
   readonly provider: number
-  /** A keyed hash of its /24 or /48. */
+  /** A keyed hash of the address's /24 or /48 prefix. */
   readonly prefix: string
   readonly nat: NatType
 }
@@ -21,7 +23,7 @@ export interface AttemptEnd {
 export interface Attempt {
   readonly ends: readonly [AttemptEnd, AttemptEnd]
   readonly opened: boolean
-  /** Who reported it. */
+  /** The payer whose allowance covers storing this report. */
   readonly payer?: Payer
 }
 
@@ -31,7 +33,7 @@ export interface Vote {
   readonly atMs: number
 }
 
-/** Returns the name of the attempt's row in the table. It is the same from both ends. */
+/** Returns the key of the attempt's row in the table, which is the same from both ends. */
 export function pairOf({ ends }: Attempt): string {
   return ends
     .map(({ provider, nat }) => `${provider} ${nat}`)
@@ -52,7 +54,7 @@ export function kindsByProvider(pairs: readonly string[]): ReadonlyMap<number, R
   return kinds
 }
 
-/** The attempt replaces earlier votes of its prefixes. No report replaces a recent success, or one prefix could erase them all. */
+/** Adds a vote, replacing earlier votes from the same prefixes. A recent success is never replaced, or one prefix could erase them all. */
 export function withVote(votes: readonly Vote[], { ends, opened }: Attempt, nowMs: number): readonly Vote[] {
   const prefixes = ends.map(({ prefix }) => prefix)
   const isReplaced = (vote: Vote) => vote.prefixes.some((prefix) => prefixes.includes(prefix))
@@ -63,7 +65,7 @@ export function withVote(votes: readonly Vote[], { ends, opened }: Attempt, nowM
   )
 }
 
-/** Returns when the votes will weigh too little to call the pair hopeless. 0 if it is not hopeless. */
+/** Returns when the votes will have decayed too far to call the pair hopeless, or 0 if it is not hopeless now. */
 export function hopelessUntilMs(votes: readonly Vote[], nowMs: number): number {
   const weightOf = (some: readonly Vote[]) =>
     some.reduce((sum, { atMs }) => sum + 2 ** ((atMs - nowMs) / ATTEMPT_HALF_LIFE_MS), 0)

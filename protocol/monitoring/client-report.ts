@@ -1,9 +1,57 @@
-// A client's report to a room, once a period: its links in this room, and how many of its messages arrived since the
-// last report. It travels as a message to the feature `network` of the room. README.md says when it is sent.
+// The report that a client sends to each room once per period: its links in that room, how many of its messages were delivered, and
+// counters for its offline time, path changes and errors. It is sent as a message to the room's `network` feature. See README.md.
 
-import { Reader, WireError, Writer } from '../core/base/bytes.ts'
-import { CLIENT_COUNTS, type ClientCounts } from './client-counts.ts'
-import { REPORT_LINKS_MAX, REPORT_RTT_MAX_MS } from './limits.ts'
+import * as t from '../core/base/codec.ts'
+import { REPORT_LINKS_MAX } from './limits.ts'
+
+/** Reported round-trip times are capped at this value. The next one, 0xffff, means unknown. */
+export const REPORT_RTT_MAX_MS = 65_534
+/** One client report can account for at most this much time, and at most `CLIENT_EVENTS_MAX` events of each kind. */
+const CLIENT_SECONDS_MAX = 900
+const CLIENT_EVENTS_MAX = 20
+
+/** Errors that the application causes itself, such as `aborted`, are not counted. */
+export const COUNTED_ERRORS = [
+  'timeout',
+  'version-mismatch',
+  'edge-unreachable',
+  'not-allowed',
+  'wrong-password',
+  'room-full',
+  'rate-limited',
+  'too-large',
+  'queue-full',
+  'peer-unreachable',
+  'mailbox-full',
+  'unverified',
+  'storage-failed',
+  'reset',
+  'quota',
+] as const
+
+const LIMITS = {
+  watchedMs: CLIENT_SECONDS_MAX * 1_000,
+  offlineMs: CLIENT_SECONDS_MAX * 1_000,
+}
+
+/** The counters that a client reports about itself. They are identified by their index, so add new names at the end. */
+const CLIENT_COUNTS = [
+  'watchedMs',
+  'offlineMs',
+  'directEnded',
+  'directSeconds',
+  'relayEnded',
+  'relaySeconds',
+  ...COUNTED_ERRORS,
+] as const
+
+export type ClientCountName = (typeof CLIENT_COUNTS)[number]
+export type ClientCounts = Partial<Record<ClientCountName, number>>
+
+/** Returns a counter, capped so that one dishonest client cannot distort the totals. */
+export function believedCount(counts: ClientCounts, name: ClientCountName): number {
+  return Math.min(counts[name] ?? 0, LIMITS[name as keyof typeof LIMITS] ?? CLIENT_EVENTS_MAX)
+}
 
 /** A link as one end sees it. */
 export interface ReportedLink {
@@ -14,9 +62,9 @@ export interface ReportedLink {
 }
 
 export interface ClientReport {
-  /** True if all of the client's cryptography is the platform's. */
+  /** True if all of the client's cryptography uses native implementations. */
   readonly native: boolean
-  /** Messages to peers since the last report that were acknowledged. `failed` counts those that were not acknowledged in time. */
+  /** How many messages to peers were acknowledged since the last report. `failed` counts those that were not acknowledged in time. */
   readonly delivered: number
   readonly failed: number
   readonly counts?: ClientCounts
@@ -25,78 +73,48 @@ export interface ClientReport {
 
 const NATIVE = 1
 const HAS_COUNTS = 2
-const DIRECT = 1
-const NOT_KNOWN = 0xffff
-const U32_MAX = 0xffff_ffff
+const UNKNOWN_RTT = 0xffff
+
+/** A counter saturates instead of overflowing. */
+const counter = t.mapped(t.u32, Number, (count) => Math.min(count, t.u32.max))
+const roundTripMs = t.mapped(
+  t.u16,
+  (raw) => (raw === UNKNOWN_RTT ? undefined : raw),
+  (ms) => (ms === undefined ? UNKNOWN_RTT : Math.min(Math.max(0, Math.round(ms)), REPORT_RTT_MAX_MS)),
+)
+const headCodec = t.record({ flags: t.atMost(t.u8, NATIVE | HAS_COUNTS), delivered: counter, failed: counter })
+const linksCodec = t.list(t.record({ address: t.u32, direct: t.flag, roundTripMs }), { max: REPORT_LINKS_MAX })
+/** Unknown counters come from newer clients, and are skipped. */
+const countsCodec = t.mapped(
+  t.list(t.record({ index: t.u8, count: counter }), { count: t.u8 }),
+  (all): ClientCounts =>
+    Object.fromEntries(all.filter(({ index }) => index in CLIENT_COUNTS).map(({ index, count }) => [CLIENT_COUNTS[index], count])),
+  (counts) => CLIENT_COUNTS.flatMap((name, index) => (counts[name] === undefined ? [] : { index, count: counts[name] })),
+)
+
+const reportCodec: t.Codec<ClientReport> = {
+  write({ native, counts, links, ...messages }, to) {
+    headCodec.write({ flags: (native ? NATIVE : 0) | (counts ? HAS_COUNTS : 0), ...messages }, to)
+    if (counts !== undefined) countsCodec.write(counts, to)
+    linksCodec.write(links, to)
+  },
+  read(from) {
+    const { flags, ...messages } = headCodec.read(from)
+    const optional = (flags & HAS_COUNTS) !== 0 && { counts: countsCodec.read(from) }
+    return { native: (flags & NATIVE) !== 0, ...messages, ...optional, links: linksCodec.read(from) }
+  },
+}
 
 export function encodeReport(report: ClientReport): Uint8Array<ArrayBuffer> {
-  const { native, delivered, failed, counts, links } = report
-  if (links.length > REPORT_LINKS_MAX) throw new RangeError(`a report has at most ${REPORT_LINKS_MAX} links`)
-  const to = new Writer(9 + 7 * links.length).u8((native ? NATIVE : 0) | (counts ? HAS_COUNTS : 0))
-  for (const count of [delivered, failed]) to.u32(Math.min(count, U32_MAX))
-  if (counts !== undefined) writeCounts(counts, to)
-  for (const { address, direct, roundTripMs } of links) {
-    const rtt =
-      roundTripMs === undefined
-        ? NOT_KNOWN
-        : Math.min(Math.max(0, Math.round(roundTripMs)), REPORT_RTT_MAX_MS)
-    to.u32(address)
-      .u8(direct ? DIRECT : 0)
-      .u16(rtt)
-  }
-  return to.done()
+  if (report.links.length > REPORT_LINKS_MAX) throw new RangeError(`a report has at most ${REPORT_LINKS_MAX} links`)
+  return t.encode(reportCodec, report)
 }
 
-export function tryDecodeReport(bytes: Uint8Array): ClientReport | undefined {
-  try {
-    return decodeReport(bytes)
-  } catch (error) {
-    if (error instanceof WireError) return undefined
-    throw error
-  }
-}
-
-function decodeReport(bytes: Uint8Array): ClientReport {
-  const from = new Reader(bytes)
-  const flags = from.u8()
-  if (flags > (NATIVE | HAS_COUNTS)) throw new WireError('bad-value')
-  const [delivered, failed] = [from.u32(), from.u32()]
-  const own = (flags & HAS_COUNTS) !== 0 && { counts: readCounts(from) }
-  const links: ReportedLink[] = []
-  while (from.remaining > 0) {
-    if (links.length === REPORT_LINKS_MAX) throw new WireError('bad-value')
-    const address = from.u32()
-    const direct = flag(from.u8())
-    const rtt = from.u16()
-    links.push({ address, direct, roundTripMs: rtt === NOT_KNOWN ? undefined : rtt })
-  }
-  return { native: (flags & NATIVE) !== 0, delivered, failed, ...own, links }
-}
-
-function writeCounts(counts: ClientCounts, to: Writer): void {
-  const named = [...CLIENT_COUNTS.entries()].filter(([, name]) => counts[name] !== undefined)
-  to.u8(named.length)
-  for (const [number, name] of named) to.u8(number).u32(Math.min(counts[name] ?? 0, U32_MAX))
-}
-
-/** Skips the counts of later versions. */
-function readCounts(from: Reader): ClientCounts {
-  const counts: ClientCounts = {}
-  for (let left = from.u8(); left > 0; left--) {
-    const [name, count] = [CLIENT_COUNTS[from.u8()], from.u32()]
-    if (name !== undefined) counts[name] = count
-  }
-  return counts
-}
-
-function flag(value: number): boolean {
-  if (value > 1) throw new WireError('bad-value')
-  return value === 1
-}
+export const tryDecodeReport = (bytes: Uint8Array): ClientReport | undefined => t.tryDecode(reportCodec, bytes)
 
 /**
- * Ranks a link by a number that is the same at both ends. A report has only the links of the lowest ranks, so both ends report the same
- * links. Ids are hashes, so any four of their bytes will do.
+ * Ranks a link in a way that both ends agree on. A report includes only the lowest-ranked links, so both ends tend to report the same
+ * ones. Ids are hashes, so any four of their bytes will do.
  */
 export function pairRank(ours: Uint8Array, theirs: Uint8Array): number {
   const word = (id: Uint8Array) => new DataView(id.buffer, id.byteOffset, id.length).getUint32(id.length - 4)

@@ -1,8 +1,14 @@
 // Compares the metrics with their goals and thresholds, and says what to do. The dashboard, the doctor and alerts show these sentences.
 
 import { type Metrics, sumMetrics } from '../core/edge/metrics.ts'
-import { ALERT_EVENTS_MIN, ALERT_SAMPLES_MIN, GOALS, THRESHOLDS } from './limits.ts'
 import { countOf, countsOf, labelsOf, percentileOf, ratesOf, regionsOf, shareOf } from './metrics.ts'
+
+const GOALS = { edgeRttMs: 50, errors: 0.001, availability: 0.9999, linkRttMs: 100, loss: 0.001 }
+const THRESHOLDS = { edgeRttMs: 150, errors: 0.01, availability: 0.999, loss: 0.01, split: 0.1 }
+/** An alert needs at least this many failed requests, failed messages, partitioned rooms, or interrupted clients in one minute. */
+const ALERT_EVENTS_MIN = 10
+/** A latency alert needs at least this many samples from a region. */
+const ALERT_SAMPLES_MIN = 100
 
 export const GOAL_STATES = ['met', 'missed', 'unknown'] as const
 
@@ -13,7 +19,7 @@ export interface Goal {
   readonly value: string
   readonly state: (typeof GOAL_STATES)[number]
   readonly advice: string
-  /** The value is past its threshold, with enough samples for an alert. */
+  /** True if the value has crossed its alert threshold and is based on enough samples. */
   readonly isAlarming: boolean
 }
 
@@ -35,33 +41,33 @@ const CHECKS: Readonly<Record<string, Check>> = {
   errors: {
     goal: `below ${percent(GOALS.errors)} of requests`,
     advice:
-      'Open /health and the log of the Worker. If this began with a deploy, run `npx wrangler rollback`.',
+      'Check /health and the Worker\'s logs. If this began with a deploy, run `npx wrangler rollback`.',
     find: errors,
   },
   'edge latency': {
     goal: `p95 below ${GOALS.edgeRttMs} ms in each region`,
     advice:
-      'This is the path from users to Cloudflare. If it has grown, see cloudflarestatus.com for that region.',
+      'This is the latency between users and Cloudflare. If it has increased, check cloudflarestatus.com for that region.',
     find: edgeLatency,
   },
   availability: {
     goal: `${percent(GOALS.availability)} of the clients' time`,
-    advice: 'Clients had no edge. Give `connect()` a second edge, on another account.',
+    advice: 'Clients could not reach an edge. Pass `connect()` a second edge that runs on another account.',
     find: availability,
   },
   'link latency': {
     goal: `p95 below ${GOALS.linkRttMs} ms inside each region`,
-    advice: 'Relayed links pass their room. Set up TURN, and check that ROOM_REGION is near your users.',
+    advice: 'Relayed links take a detour through their room. Set up TURN, and check that ROOM_REGION is near your users.',
     find: linkLatency,
   },
   loss: {
     goal: `below ${percent(GOALS.loss)} of messages`,
-    advice: 'Peers did not acknowledge messages in time. Look at the refusals and the errors of clients.',
+    advice: 'Peers did not acknowledge messages in time. Check the refusals and client errors.',
     find: loss,
   },
   partitions: {
-    goal: 'each room in one part',
-    advice: 'Groups in a room have no link between them. Look at the graph on the Network page.',
+    goal: 'no partitioned rooms',
+    advice: 'Some members of a room have no links to the others. Check the topology on the Network page.',
     find: partitions,
   },
 }
@@ -77,7 +83,7 @@ export function goalsOf(metrics: Metrics): Goal[] {
 /** An outage interrupts many clients in the same minute. Single clients lose their own networks all the time. */
 export const isOutage = (minute: Metrics) => countOf(minute, 'interrupted') >= ALERT_EVENTS_MIN
 
-/** Returns the alerts for the sum of the last minutes, and for each minute of the last hour. */
+/** Returns the alerts to raise. Availability is evaluated over `minutes` (the last hour), and everything else over `recent`. */
 export function thresholdAlerts(recent: Metrics, minutes: readonly Metrics[]) {
   const wasOutage = minutes.some(isOutage)
   return Object.entries(CHECKS).flatMap(([name, { goal, advice, find }]) => {
@@ -93,9 +99,9 @@ function errors(metrics: Metrics): Finding | undefined {
     ['failedRoute', 'failedClass', 'errors'] as const
   ).map((kind) => countsOf(metrics, kind)[0])
   const causes = [
-    route && `, most at ${route}`,
-    region !== undefined && region !== 'unknown' && `, most in ${region}`,
-    share > 0 && objectClass && `. Calls of ${objectClass} fail`,
+    route && `, mostly at ${route}`,
+    region !== undefined && region !== 'unknown' && `, mostly in ${region}`,
+    share > 0 && objectClass && `. Calls to ${objectClass} are failing`,
   ]
   return {
     value: `${percent(share)} of requests failed${causes.filter(Boolean).join('')}`,
@@ -140,7 +146,7 @@ function availability(metrics: Metrics): Finding | undefined {
   const share = ratesOf(metrics).availability
   if (share === null) return undefined
   return {
-    value: `Clients had an edge for ${percent(share)} of their time`,
+    value: `Clients could reach an edge for ${percent(share)} of their time`,
     isMet: share >= GOALS.availability,
     isAlarming: share < THRESHOLDS.availability,
   }
@@ -168,7 +174,7 @@ function partitions(metrics: Metrics): Finding | undefined {
   if (share === null) return undefined
   const diameter = Math.max(0, ...labelsOf(metrics, 'diameter').map(Number))
   return {
-    value: `${percent(share)} of rooms were in several parts. The largest diameter is ${diameter}`,
+    value: `${percent(share)} of rooms were partitioned. The largest diameter is ${diameter}`,
     isMet: split === 0,
     isAlarming: share >= THRESHOLDS.split && split >= ALERT_EVENTS_MIN,
   }

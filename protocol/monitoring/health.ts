@@ -1,21 +1,22 @@
-// Turns the metrics of one network into the answers of /network/health and /network/queue/stats, and judges its health.
+// Computes the responses of /network/health and /network/queue/stats from a network's metrics, including its health status.
 
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { addMetric, type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { MAIL_REFUSALS } from '../mail/frames.ts'
-import { HOUR_MS, MINUTE_MS, roomLifetimeMs, spanOfReportsMs } from './limits.ts'
+import { HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
+import { roomLifetimeMs, spanOfReportsMs } from './limits.ts'
 import { countOf, countsOf, labelsOf, percentileOf } from './metrics.ts'
 import { distinctPeers, type ReportedRoom } from './topology.ts'
 
 export const STATUSES = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
 export type HealthStatus = (typeof STATUSES)[number]
 
-/** Health is judged by the counts of this many periods, but of at least two minutes and at most an hour. */
+/** Health is evaluated over this many reporting periods, but over at least two minutes and at most an hour. */
 const WINDOW_PERIODS = 5
-/** The lowest shares of delivered messages in a healthy and in a degraded network. */
+/** The minimum delivery rates of a healthy and of a degraded network. */
 const SUCCESS_HEALTHY = 0.95
 const SUCCESS_DEGRADED = 0.8
-/** With fewer messages than this, the success rate is not judged. */
+/** The success rate is ignored if it is based on fewer messages than this. */
 const SUCCESS_MESSAGES_MIN = 20
 /** The highest median and p95 round trip of a healthy network. The median allows for a continent, or for one relay. */
 const RTT_MEDIAN_HEALTHY_MS = 300
@@ -72,13 +73,11 @@ export function healthOf(network: NetworkMetrics, everyMs: number, nowMs: number
     traffic: { windowMs, ...trafficOf(counts), dropped, successRate: successRate(deliveries) },
     regions: peersByRegion,
     refusals: top('refused'),
-    dht: { shards, splits, records, bytes, behind: 0, gets, found, puts, refusals: top('dhtRefused') },
+    dht: { shards, splits, records, bytes, gets, found, puts, refusals: top('dhtRefused') },
     mail: {
       mailboxes: countOf(mailboxSum, 'sources'),
-      behind: 0,
       messages: countOf(mailboxSum, 'depth'),
       bytes: countOf(mailboxSum, 'bytes'),
-      partial: false,
     },
     history: historyOf(minutes, members === 0 ? 1 : peers / members, everyMs, nowMs),
   }
@@ -166,7 +165,6 @@ export function queueStatsOf(sum: Metrics, nowMs: number) {
   const oldestAgeMs = hours.length === 0 ? null : Math.max(0, nowMs - Math.min(...hours) * HOUR_MS)
   return {
     mailboxes,
-    behind: 0,
     total: { ...flowOf(), bytes, oldestAgeMs, known, refused: countOf(sum, 'refused') },
     priorities: byKey(PRIORITIES, flowOf),
     refused: byKey([...MAIL_REFUSALS], (reason) => countOf(sum, 'refused', reason)),

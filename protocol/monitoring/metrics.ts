@@ -17,7 +17,7 @@ export function addRoundTrip(metrics: Metrics, kind: Histogram, label: string, m
   addMetric(metrics, `${kind} ${label} ${Math.max(0, Math.min(LAST_BUCKET, bucket))}`)
 }
 
-/** Returns a percentile of one label or of all labels: 0.95 as `share` gives the p95. `ms` is null without samples. */
+/** Returns a percentile for one label or for all labels. A `share` of 0.95 gives the p95. `ms` is null if there are no samples. */
 export function percentileOf(metrics: Metrics, kind: Histogram, share: number, label?: string) {
   const buckets = countsOf(metrics, label === undefined ? kind : `${kind} ${label}`)
     .map(([name, count]) => ({ bucket: Number(name.split(' ').at(-1)), count }))

@@ -7,13 +7,12 @@
 import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/edge/metrics.ts'
 import type { Region } from '../core/edge/regions.ts'
 import { peerIdText } from '../core/identity/peer-id.ts'
-import { believedCount, COUNTED_ERRORS } from './client-counts.ts'
-import type { ClientReport } from './client-report.ts'
+import { believedCount, COUNTED_ERRORS, type ClientReport } from './client-report.ts'
 import { roomLifetimeMs } from './limits.ts'
 import { addRoundTrip } from './metrics.ts'
 import type { Link, RegionName, RoomDetail } from './topology.ts'
 
-/** A client's report is dropped if it follows the last one sooner than this share of the period. Honest clients wait at least 0.75. */
+/** A report is dropped if it follows the previous one by less than this fraction of the period. Honest clients wait at least 0.75. */
 const REPORT_EARLIEST = 0.5
 /** The links of a client that has stopped reporting are dropped after this many periods. */
 const LINKS_KEPT_PERIODS = 3
@@ -21,9 +20,9 @@ const LINKS_KEPT_PERIODS = 3
 export const REPORT_MESSAGES_MAX = 1_000
 /** A room lists at most this many members by id, which is 0.7 MB with their links. The others are only counted. */
 export const LISTED_MEMBERS_MAX = 2_000
-/** The time that a link spent on one path counts up to a day. */
+/** The time that a link spent on one path is capped at a day. */
 const PATH_SECONDS_MAX = 86_400
-/** Breadth-first searches that estimate the diameter of a room. */
+/** The number of breadth-first searches used to estimate a room's diameter. */
 const DIAMETER_SEARCHES = 8
 
 export interface MonitoredMember {
@@ -43,7 +42,7 @@ export interface MemberState {
 export interface RoomState {
   reportedAtMs: number
   countsSentAtMs: number
-  /** True once every member has reported at the same time. */
+  /** True once there has been a moment at which every member had reported. */
   wasComplete: boolean
   counts: Metrics
 }
@@ -51,14 +50,14 @@ export interface RoomState {
 export class RoomMonitor {
   readonly #everyMs: number
   readonly state: RoomState = { reportedAtMs: 0, countsSentAtMs: 0, wasComplete: false, counts: {} }
-  /** By address. */
+  /** The latest report of each member, keyed by address. */
   readonly members = new Map<number, MemberState>()
 
   constructor(everyMs: number) {
     this.#everyMs = everyMs
   }
 
-  /** Takes the report of a member. Returns false if it came too soon after the last one. */
+  /** Records a member's report. Returns false if it arrived too soon after the previous one. */
   receive(address: number, region: RegionName, report: ClientReport, nowMs: number): boolean {
     const before = this.members.get(address)
     if (before !== undefined && nowMs - before.atMs < this.#everyMs * REPORT_EARLIEST) return false
@@ -68,7 +67,7 @@ export class RoomMonitor {
     return true
   }
 
-  /** Returns true if a report is due although the members are the same. A new room shows its links as soon as it knows all of them. */
+  /** Returns true if a report is due even without a change of members: after a period, or once all members of a new room have reported. */
   takeDue(memberCount: number, nowMs: number): boolean {
     const { state } = this
     const becameComplete = !state.wasComplete && memberCount > 1 && this.members.size === memberCount
@@ -107,7 +106,7 @@ export class RoomMonitor {
     for (const [from, { address }] of listed.entries()) {
       const report = this.members.get(address)
       if (report === undefined || nowMs - report.atMs > this.#everyMs * LINKS_KEPT_PERIODS) continue
-      // The map removes duplicates, or a member could confirm its own link.
+      // Duplicates are removed, because a member could otherwise confirm its own link.
       for (const [other, isDirect, rttMs] of new Map(report.links.map((link) => [link[0], link])).values()) {
         const to = indexOf.get(other)
         if (to === undefined || to === from) continue
@@ -163,7 +162,7 @@ export function linkMetrics({ members, links }: RoomDetail): Metrics {
   return metrics
 }
 
-/** Returns a lower bound, or undefined if the graph has several parts. Each search begins where the last one ended. */
+/** Returns a lower bound for the diameter, or undefined if the graph is partitioned. Each search starts where the previous one ended. */
 export function diameterOf(neighbours: readonly (readonly number[])[]): number | undefined {
   let [diameter, start] = [0, 0]
   for (let search = 0; search < Math.min(DIAMETER_SEARCHES, neighbours.length); search++) {

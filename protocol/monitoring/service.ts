@@ -1,4 +1,4 @@
-// What the Worker can ask of the metrics service. Objects report to the same service through `SourceService` (protocol/core/edge/metrics.ts).
+// The Worker's interface to the metrics service. Objects report to it through `SourceService` (protocol/core/edge/metrics.ts).
 
 import { type BookkeeperEnv, bookkeeper } from '../core/edge/bookkeeper.ts'
 import type { Payer } from '../core/edge/budget/budget.ts'
@@ -16,11 +16,11 @@ export interface NetworkStatus {
 }
 
 export interface MetricsApi {
-  /** Takes what an isolate has collected since its last report. Returns the pairs between which direct attempts are hopeless. */
+  /** Stores what an isolate has collected since its last report. Returns the pairs for which direct attempts are hopeless. */
   reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): string[]
   raiseAlert(alert: Raised): void
   status(network: string): NetworkStatus
-  /** Returns the members of all rooms. A peer counts once for each room. */
+  /** Returns the total number of room members. A peer counts once for each room that it is in. */
   connections(network: string): number
   topology(network: string, limit: number): Topology
   peer(network: string, id: string): ReturnType<typeof findPeer>

@@ -2,14 +2,16 @@
 // taking the peers with the smallest ids. Ids are hashes, so that sample is fair, and it is the same in every response.
 
 import type { Region } from '../core/edge/regions.ts'
-import { TOPOLOGY_LINKS_MAX } from './limits.ts'
+
+/** The most links in a topology. Further links are omitted, and `truncated` is set. */
+export const TOPOLOGY_LINKS_MAX = 20_000
 
 export type RegionName = Region | 'unknown'
 export type Path = 'direct' | 'relay'
 
 /** `a` and `b` are indexes of members, the lower one first. `oneSided` means that only one end has reported the link. */
 export type Link = readonly [a: number, b: number, path: Path, rttMs: number | null, oneSided: boolean]
-/** `native` says whether all of the peer's cryptography is the platform's. It is null until the peer has reported. */
+/** `native` is true if all of the peer's cryptography uses native implementations. It is null until the peer has reported. */
 type Member = readonly [id: string, region: RegionName, sinceMs: number, native: boolean | null]
 
 /** What a room reports besides its gauges. It uses tuples, because a large room has thousands of links. */

@@ -1,8 +1,9 @@
-// Turns counts into what an operator reads: shares and percentiles, in total, by region and by cause.
+// Turns raw counts into the rates and percentiles that operators see, in total and broken down by region and by cause.
 
 import { type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { goalsOf } from './goals.ts'
-import { MINUTE_MS, RANGES, type RangeName, spanOfReportsMs } from './limits.ts'
+import { MINUTE_MS } from '../core/base/units.ts'
+import { RANGES, type RangeName, spanOfReportsMs } from './limits.ts'
 import { countOf, countsOf, labelsOf, percentileOf, ratesOf, regionsOf, shareOf } from './metrics.ts'
 
 export interface Alerting {
@@ -16,10 +17,10 @@ export interface Alerting {
   }[]
 }
 
-/** The answer of GET /network/metrics. */
+/** The response of GET /network/metrics. */
 export type DeploymentView = ReturnType<typeof rangeView> & Alerting
 
-/** `steps` has the counts of a range by the start of each step. */
+/** Builds the view of one time range. `steps` maps the start time of each step to its counts. */
 export function rangeView(
   steps: Map<number, Metrics>,
   range: RangeName,

@@ -1,11 +1,15 @@
 // Sybils, eclipses, droppers and forgers against the topology of honest peers.
 
+import { AVOID_MS } from '../../protocol/connections/backoff.ts'
+import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
+import { CHOSEN_LINKS, PER_NETWORK_MAX } from '../../protocol/connections/topology/slots.ts'
+import { FAILING_MS_MAX } from '../../protocol/connections/topology/machine.ts'
 import { describe, expect, it } from 'vitest'
 import { DEFAULTS } from '../../protocol/connections/settings.ts'
 import { OverlayWorld } from './overlay-world.ts'
 
 const MINUTE_MS = 60_000
-const GRAFT = { kind: 'graft', seat: 'random', isNeedy: true } as const
+const GRAFT = { kind: 'graft', slot: 'random', isUnderconnected: true } as const
 const isHostile = (peer: string) => peer.startsWith('hostile')
 
 function flood(world: OverlayWorld, hostile: readonly string[], victims: readonly string[]): void {
@@ -20,7 +24,7 @@ function probe(world: OverlayWorld): void {
 }
 
 describe('sybils', () => {
-  it('sybils: ten to each honest peer, from one network, get two seats at each, and split nothing', () => {
+  it('sybils: ten to each honest peer, from one network, get two slots at each, and split nothing', () => {
     const world = new OverlayWorld()
     const honest = world.add(60)
     const hostile = world.add(600, () => ({ network: 666, joinedAtMs: -MINUTE_MS * 90 }), true)
@@ -30,7 +34,7 @@ describe('sybils', () => {
       world.run(MINUTE_MS)
     }
     for (const peer of honest)
-      expect(world.machine(peer).neighbours.filter(isHostile).length).toBe(DEFAULTS.perNetworkMax)
+      expect(world.machine(peer).neighbours.filter(isHostile).length).toBe(PER_NETWORK_MAX)
     expect(world.reach()).toBe(1)
   })
 
@@ -44,7 +48,7 @@ describe('sybils', () => {
     expect(world.reach()).toBe(1)
   })
 
-  it('sybils: ten to each honest peer, each from its own network, lose their seats when they drop messages', () => {
+  it('sybils: ten to each honest peer, each from its own network, lose their slots when they drop messages', () => {
     const world = new OverlayWorld()
     world.add(20)
     world.add(200, undefined, true)
@@ -56,19 +60,19 @@ describe('sybils', () => {
 })
 
 describe('eclipse', () => {
-  it('eclipse: a victim whose seats were all taken first still chooses two neighbours itself', () => {
+  it('eclipse: a victim whose slots were all taken first still chooses two neighbours itself', () => {
     const world = new OverlayWorld()
     const [victim = ''] = world.add(90)
     // They only visit the victim's group, so it never chooses them.
     const hostile = world.add(50, undefined, true)
     const members = [...world.members.values()].filter(({ peer }) => !isHostile(peer))
     flood(world, hostile, [victim])
-    expect(world.machine(victim).neighbours.length).toBe(DEFAULTS.degreeMax)
+    expect(world.machine(victim).neighbours.length).toBe(DEGREE_MAX)
     world.give(victim, { kind: 'group', group: 'home', members })
     world.give(victim, { kind: 'size', size: members.length })
     const honest = () => world.machine(victim).neighbours.filter((peer) => !isHostile(peer))
     const chosen = honest()
-    expect(chosen.length).toBe(DEFAULTS.chosenLinks)
+    expect(chosen.length).toBe(CHOSEN_LINKS)
     world.run(10 * MINUTE_MS, () => flood(world, hostile, [victim]))
     expect(honest()).toEqual(expect.arrayContaining(chosen))
   })
@@ -83,16 +87,16 @@ describe('eclipse', () => {
     world.give(late, { kind: 'size', size: 200 })
     expect(
       world.machine(late).neighbours.filter((peer) => [victim, ...honest].includes(peer)).length,
-    ).toBeGreaterThanOrEqual(DEFAULTS.chosenLinks)
+    ).toBeGreaterThanOrEqual(CHOSEN_LINKS)
   })
 
-  it('eclipse: without the edge, one neighbour fills at most two seats with itself and those it introduces', () => {
+  it('eclipse: without the edge, one neighbour fills at most two slots with itself and those it introduces', () => {
     const world = new OverlayWorld()
     const [victim = ''] = world.add(1)
     const [liar = '', ...others] = world.add(3, undefined, true)
-    world.add(10, () => ({ isCarrier: false }), true)
+    world.add(10, () => ({ isRelayPeer: false }), true)
     world.announce()
-    world.give(victim, { kind: 'edge', isAway: true })
+    world.give(victim, { kind: 'edge', isOffline: true })
     const invented = world.add(12, undefined, true)
     world.send(liar, victim, { kind: 'introduce', peers: invented })
     for (const peer of invented) world.give(victim, { kind: 'message', peer, message: GRAFT, through: liar })
@@ -133,9 +137,9 @@ describe('misconduct', () => {
   it('dropper: is replaced after 30 s of broken promises, and refused for ten minutes', () => {
     const { world, report, graft, degree } = pair()
     report('broken', 'broken')
-    world.run(DEFAULTS.dropperMs - 1_000)
+    world.run(FAILING_MS_MAX - 1_000)
     expect(degree()).toBe(1)
-    world.run(DEFAULTS.avoidMs, graft)
+    world.run(AVOID_MS, graft)
     expect(degree()).toBe(0)
     world.run(1_000, graft)
     expect(degree()).toBe(1)

@@ -1,9 +1,7 @@
 // Token buckets, shares, priorities, the table of slow lines, and bulk streams that yield.
 
 import { describe, expect, it } from 'vitest'
-import { Bandwidth } from '../../protocol/connections/bandwidth/machine.ts'
-import type { BandwidthInput, Request } from '../../protocol/connections/bandwidth/types.ts'
-import { WAITING_MESSAGES_MAX } from '../../protocol/connections/limits.ts'
+import { Bandwidth, type BandwidthInput, type Request, WAITING_MESSAGES_MAX } from '../../protocol/connections/bandwidth/machine.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { SHARES } from '../../protocol/core/base/traffic.ts'
 import { sendThrough } from './bottleneck.ts'
@@ -93,7 +91,7 @@ describe('bandwidth: token buckets', () => {
   })
 
   it('bandwidth: the limit of each peer shrinks while the client is busy, and grows back', () => {
-    const sender = new Sender({ carryKbps: 800, peerCarryKbps: 800, quietBelow: 0.5 })
+    const sender = new Sender({ forwardKbps: 800, peerForwardKbps: 800 })
     const carriedIn = (seconds: number) => {
       for (let step = 0; step < seconds * 10; step++) {
         sender.send(20, { forOthers: true })
@@ -128,11 +126,11 @@ describe('bandwidth: shares and priorities', () => {
   })
 
   it('shares: get their minimum against a far heavier share, and never more than their maximum', () => {
-    const bulk = { ...DEFAULTS.shares.bulk, weight: 100_000 }
-    const sender = new Sender({ uploadKbps: 4_000, burstMs: 10, shares: { ...DEFAULTS.shares, bulk } })
-    for (const share of ['bulk', 'live'] as const) sender.send(3_000, { share })
-    sender.run(4_000)
-    expect(sender.percent('share', ['live'])[0]).toBeGreaterThanOrEqual(20)
+    // By weight alone, bulk would get 40 % of this upload. Its minimum of 1,000 kbit/s is 45 %.
+    const sender = new Sender({ uploadKbps: 2_200, burstMs: 10 })
+    for (const share of SHARES) sender.send(1_900, { share })
+    sender.run(10_000)
+    expect(sender.percent('share', ['bulk'])[0]).toBeGreaterThanOrEqual(44)
     const free = new Sender()
     free.send(1_000, { share: 'telemetry' })
     free.run(1_000)
@@ -166,8 +164,8 @@ describe('bandwidth: the table of lines', () => {
   })
 
   it('far line: gathers for 20 ms and repeats, and a good line does neither', () => {
-    expect(new Sender({}, 201).machine.policy('a', 0)).toEqual({ gatherMs: 20, repeats: true, isSlow: false })
-    expect(new Sender({}, 200).machine.policy('a', 0)).toEqual({ gatherMs: 0, repeats: false, isSlow: false })
+    expect(new Sender({}, 201).machine.policy('a', 0)).toEqual({ batchMs: 20, repeats: true, isSlow: false })
+    expect(new Sender({}, 200).machine.policy('a', 0)).toEqual({ batchMs: 0, repeats: false, isSlow: false })
   })
 })
 

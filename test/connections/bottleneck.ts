@@ -1,7 +1,6 @@
 // Bulk streams and one bandwidth machine behind a simulated line with an endless buffer.
 
-import { Bandwidth } from '../../protocol/connections/bandwidth/machine.ts'
-import type { BandwidthInput } from '../../protocol/connections/bandwidth/types.ts'
+import { Bandwidth, type BandwidthInput } from '../../protocol/connections/bandwidth/machine.ts'
 import { DEFAULTS } from '../../protocol/connections/settings.ts'
 import { Random } from '../sim/random.ts'
 

@@ -30,7 +30,7 @@ describe('frames', () => {
     { kind: 'held', isHeld: true },
     { kind: 'forward', as: 'signal', peer, bytes },
     { kind: 'forwarded', as: 'closed', peer, bytes },
-    { kind: 'topology', overlay: 7, message: { kind: 'graft', seat: 'super', isNeedy: true } },
+    { kind: 'topology', overlay: 7, message: { kind: 'graft', slot: 'super', isUnderconnected: true } },
     introduce(INTRODUCTIONS_MAX),
     { kind: 'data', overlay: 0xffff_ffff, bytes },
     { kind: 'datagram', overlay: 7, number: 9, previous: bytes, bytes },
@@ -70,19 +70,18 @@ describe('configure', () => {
     [{ degre: 5 }, "unknown option 'degre'. Did you mean 'degree'?"],
     [{ degree: '5' }, 'degree must be a number'],
     [{ idleMs: undefined }, 'idleMs must be a number'],
-    [{ uploadKbps: 0 }, 'uploadKbps must be more than 0, not 0'],
-    [{ discoverMs: Number.POSITIVE_INFINITY }, 'discoverMs must be finite'],
-    [{ superFraction: 10 }, 'superFraction must be at most 1'],
-    [{ degree: 10 }, 'degree (10) must not be above degreeHigh (8)'],
+    [{ uploadKbps: 0 }, 'uploadKbps must be positive, not 0'],
+    [{ failMs: Number.POSITIVE_INFINITY }, 'failMs must be finite'],
+    [{ degreeHigh: 13 }, 'degreeHigh must be at most 12'],
+    [{ degree: 10 }, 'degree (10) must not exceed degreeHigh (8)'],
     [{ supernodes: ['bob'] }, 'must be an array of peer ids'],
-    [{ mode: 'carier' }, "Did you mean 'carrier'?"],
-    [{ shares: { bulk: { weight: 1 } } }, 'shares.bulk.minKbps must be a number'],
+    [{ mode: 'ligt' }, "Did you mean 'light'?"],
   ])('configure: refuses %j', (changes, message) => {
     expect(() => changedSettings(DEFAULTS, changes as Partial<ConnectionSettings>)).toThrow(message)
   })
 
   it('configure: keeps the settings that are not named', () => {
-    const changes = { degreeHigh: 12, superLinks: 0, carryKbps: Number.POSITIVE_INFINITY }
+    const changes = { degreeHigh: 12, superLinks: 0, forwardKbps: Number.POSITIVE_INFINITY }
     expect(changedSettings(DEFAULTS, changes)).toEqual({ ...DEFAULTS, ...changes })
   })
 })

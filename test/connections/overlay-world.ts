@@ -39,7 +39,7 @@ export class OverlayWorld {
       const peer = `${isHostile ? 'hostile' : 'peer'} ${network}`
       const usual = {
         place: PLACES[network % PLACES.length] as number,
-        isCarrier: true,
+        isRelayPeer: true,
         isReachable: true,
         isServer: false,
       }
@@ -109,7 +109,7 @@ export class OverlayWorld {
   reach(): number {
     const reached = new Set([...this.machines.keys()].slice(0, 1))
     for (const peer of reached)
-      if (this.members.get(peer)?.isCarrier)
+      if (this.members.get(peer)?.isRelayPeer)
         for (const other of this.machine(peer).neighbours) if (this.machines.has(other)) reached.add(other)
     return reached.size / this.machines.size
   }

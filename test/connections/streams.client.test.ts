@@ -80,7 +80,7 @@ it('connections: refuses misuse with an error that names it', async () => {
   expect(await codeOf(hold(ada, stranger.id))).toBe('peer-unreachable')
   const join = () => joinOverlay(ada, 'news', { neighbour() {}, message() {} })
   const overlay = await join()
-  await expect(join()).rejects.toThrow("'news' is joined already")
+  await expect(join()).rejects.toThrow("'news' has already been joined")
   expect(() => overlay.setGroups('lobby')).toThrow("must begin with 'waypost/group/'")
   overlay.leave()
   await join()

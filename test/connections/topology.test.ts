@@ -1,9 +1,10 @@
 // The shapes that topology machines form together, and how they keep them.
 
+import { SERVER_DEGREE, SUPER_DEGREE_MAX } from '../../protocol/connections/topology/slots.ts'
 import { describe, expect, it } from 'vitest'
 import { DEFAULTS } from '../../protocol/connections/settings.ts'
 import { scoreOf } from '../../protocol/connections/topology/neighbour.ts'
-import { ShapeChoice } from '../../protocol/connections/topology/shape.ts'
+import { ShapeChoice } from '../../protocol/connections/topology/machine.ts'
 import { OverlayWorld, PLACES } from './overlay-world.ts'
 
 const MINUTE_MS = 60_000
@@ -21,7 +22,7 @@ const mean = (values: readonly number[]) => values.reduce((a, b) => a + b, 0) / 
 
 describe('topology: shapes', () => {
   it('topology: nine peers link everyone with everyone, also light ones on one network', () => {
-    expect(settled(9, () => ({ network: 1, isCarrier: false })).degrees).toEqual(Array(9).fill(8))
+    expect(settled(9, () => ({ network: 1, isRelayPeer: false })).degrees).toEqual(Array(9).fill(8))
   })
 
   it('topology: sixty peers have four to eight neighbours each, who agree, and many are near', () => {
@@ -48,7 +49,7 @@ describe('topology: shapes', () => {
     for (const peer of supers) {
       expect(world.members.get(peer)?.isReachable).toBe(true)
       expect(peers.indexOf(peer)).toBeLessThan(160)
-      expect(world.machine(peer).neighbours.length).toBeLessThanOrEqual(DEFAULTS.superDegreeMax)
+      expect(world.machine(peer).neighbours.length).toBeLessThanOrEqual(SUPER_DEGREE_MAX)
     }
     const leaves = peers.filter((peer) => world.machine(peer).role === 'leaf')
     const superLinks = leaves.map(
@@ -78,15 +79,15 @@ describe('topology: shapes', () => {
   })
 
   it('topology: light peers link only to carriers, and servers make more links', () => {
-    const { world, peers } = settled(80, (i) => ({ isCarrier: i < 40, isServer: i === 0 }))
+    const { world, peers } = settled(80, (i) => ({ isRelayPeer: i < 40, isServer: i === 0 }))
     for (const light of peers.slice(40))
-      expect(new Set(world.neighboursOf(light).map(({ isCarrier }) => isCarrier))).toEqual(new Set([true]))
-    expect(world.neighboursOf(peers[0] as string).length).toBeGreaterThanOrEqual(DEFAULTS.serverDegree)
+      expect(new Set(world.neighboursOf(light).map(({ isRelayPeer }) => isRelayPeer))).toEqual(new Set([true]))
+    expect(world.neighboursOf(peers[0] as string).length).toBeGreaterThanOrEqual(SERVER_DEGREE)
     expect(world.reach()).toBe(1)
   })
 
   it('shape: changes at 10 and 100 upwards, at 8 and 80 downwards, and only after a minute', () => {
-    const choice = new ShapeChoice(DEFAULTS)
+    const choice = new ShapeChoice()
     let nowMs = 0
     const shapeAt = (size: number, ms = MINUTE_MS) => {
       choice.update(size, false, nowMs)
@@ -131,7 +132,7 @@ describe('topology: upkeep', () => {
   })
 
   it('topology: replaces a far near-neighbour in the second round that finds a nearer peer', () => {
-    const world = new OverlayWorld({ chosenLinks: 0, degree: 2, degreeLow: 1 })
+    const world = new OverlayWorld({ degree: 2, degreeLow: 1 })
     const [peer = ''] = world.add(1, () => ({ place: PLACES[0] }))
     world.add(10, () => ({ place: PLACES[3] }), true)
     world.announce()
@@ -140,14 +141,14 @@ describe('topology: upkeep', () => {
     world.run(MINUTE_MS)
     expect(world.machine(peer).neighbours).not.toContain(near)
     world.run(MINUTE_MS)
-    expect(world.machine(peer).neighbours).toEqual([expect.anything(), near])
+    expect(world.machine(peer).neighbours).toEqual([expect.anything(), expect.anything(), near])
   })
 
   it('score: gives 50 points for the round trip, 30 for age and 20 for kept promises', () => {
     expect([
-      scoreOf(DEFAULTS, 0, 2 * HOUR_MS, 1),
-      scoreOf(DEFAULTS, 200, HOUR_MS / 2, 0.5),
-      scoreOf(DEFAULTS, 900, 0, 0),
+      scoreOf(0, 2 * HOUR_MS, 1),
+      scoreOf(200, HOUR_MS / 2, 0.5),
+      scoreOf(900, 0, 0),
     ]).toEqual([100, 50, 0])
   })
 })

@@ -115,7 +115,6 @@ export class LargeNetwork {
         splits: 0,
         records: 1_204,
         bytes: 6_291_456,
-        behind: 0,
         gets: 912,
         found: 847,
         puts: 61,
@@ -130,7 +129,6 @@ export class LargeNetwork {
 const QUEUES = {
   network: 'default',
   mailboxes: 412,
-  behind: 0,
   total: { depth: 1_207, bytes: 9_800_000, oldestAgeMs: 5 * 3_600_000 },
   priorities: { critical: { depth: 12 }, high: { depth: 188 }, normal: { depth: 841 }, low: { depth: 166 } },
   refused: {},

@@ -37,7 +37,6 @@ describe('GET /network/queue/stats', () => {
     expect(body).toMatchObject({
       network: 'silence',
       mailboxes: 0,
-      behind: 0,
       total: { depth: 0, bytes: 0, oldestAgeMs: null, accepted: 0, refused: 0 },
       priorities: { critical: { depth: 0 }, low: { expired: 0 } },
     })
@@ -66,7 +65,6 @@ describe('GET /network/queue/stats', () => {
     const body = await stats(network)
     expect(body).toMatchObject({
       mailboxes: 3,
-      behind: 0,
       total: {
         depth: 3,
         bytes: 3 * 4_096,
@@ -107,7 +105,7 @@ describe('GET /network/queue/stats', () => {
     const [owner, nobody] = [await newOwner('opened'), await newOwner('opened')]
     await allows(owner)
     expect((await put(nobody, await contactPut(nobody))).status).toBe(404)
-    await reaches('opened', { mailboxes: 1, behind: 0, total: { refused: 0 } })
+    await reaches('opened', { mailboxes: 1, total: { refused: 0 } })
   })
 
   it('mailbox statistics are the same if objects are evicted at any moment', async () => {
@@ -141,7 +139,7 @@ describe('GET /network/queue/stats', () => {
       if (random() < 0.3) await evict(metricsObject())
       if (random() < 0.2) await stats(network)
     }
-    await reaches(network, { mailboxes: 2, behind: 0, priorities: counts })
+    await reaches(network, { mailboxes: 2, priorities: counts })
   })
 })
 

@@ -1,8 +1,7 @@
 // When reported attempts make a pair of providers hopeless, and what a liar can do about it.
 
 import { describe, expect, it } from 'vitest'
-import { type Attempt, hopelessUntilMs, type Vote, withVote } from '../../protocol/monitoring/attempts.ts'
-import { ATTEMPT_HALF_LIFE_MS, ATTEMPT_VOTES_MAX } from '../../protocol/monitoring/limits.ts'
+import { type Attempt, hopelessUntilMs, type Vote, withVote, ATTEMPT_HALF_LIFE_MS, ATTEMPT_VOTES_MAX } from '../../protocol/monitoring/attempts.ts'
 
 const NOW_MS = 1_700_000_000_000
 

@@ -3,8 +3,8 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { encodeReport, pairRank, tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
-import { REPORT_LINKS_MAX, REPORT_RTT_MAX_MS } from '../../protocol/monitoring/limits.ts'
+import { encodeReport, pairRank, tryDecodeReport, REPORT_RTT_MAX_MS } from '../../protocol/monitoring/client-report.ts'
+import { REPORT_LINKS_MAX } from '../../protocol/monitoring/limits.ts'
 import { idOf } from './summaries.ts'
 
 const u32 = fc.integer({ min: 0, max: 0xffff_ffff })

@@ -2,7 +2,7 @@
 
 import { evictDurableObject } from 'cloudflare:test'
 import { afterEach, expect, it, vi } from 'vitest'
-import { DAY_MS, HOUR_MS } from '../../protocol/monitoring/limits.ts'
+import { DAY_MS, HOUR_MS } from '../../protocol/core/base/units.ts'
 import { enters } from '../core/admission/gate-requests.edge.ts'
 import { ADMIN, administered } from '../support/edge/admin.ts'
 import { ask } from '../support/edge/request.ts'

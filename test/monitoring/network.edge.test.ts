@@ -57,7 +57,7 @@ describe('a network with reports', () => {
           links: { direct: 1, relay: 0, oneSided: 0 },
           traffic: { successRate: 1 },
           regions: { unknown: 2 },
-          mail: { mailboxes: 0, messages: 0, bytes: 0, partial: false },
+          mail: { mailboxes: 0, messages: 0, bytes: 0 },
         })
       })
       expect((await health(network)).traffic).toMatchObject({ messages: expect.any(Number) })

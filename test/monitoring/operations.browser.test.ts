@@ -42,7 +42,7 @@ it('page Operations: names the route, the class and the region of a planted faul
   await page.keyboard.press('Enter')
   await page.getByRole('link', { name: 'Operations' }).click()
 
-  const cause = 'most at GET /v1/mailboxes/:id/devices, most in oc. Calls of RelayMailbox fail'
+  const cause = 'mostly at GET /v1/mailboxes/:id/devices, mostly in oc. Calls to RelayMailbox are failing'
   await page.locator('#operations-alerts').getByText(cause).waitFor()
   await expect
     .poll(() => webhook.notices)

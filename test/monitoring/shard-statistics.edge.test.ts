@@ -27,7 +27,7 @@ describe('DHT statistics', () => {
     await askShard(network, '0101', put(1, '0101'), put(2, '0101'))
     await eventually(async () =>
       expect(await health(network)).toMatchObject({
-        dht: { shards: 1, splits: 0, records: 2, behind: 0, gets: 0, found: 0, puts: 2, refusals: {} },
+        dht: { shards: 1, splits: 0, records: 2, gets: 0, found: 0, puts: 2, refusals: {} },
       }),
     )
     const now = Date.now.bind(Date)
@@ -65,7 +65,7 @@ describe('DHT statistics', () => {
     await askShard(network, prefix, put(1, prefix))
     await eventually(async () => expect((await health(network)).dht.records).toBe(1))
     await evictDurableObject(metricsObject())
-    expect((await health(network)).dht).toMatchObject({ shards: 1, records: 1, behind: 0 })
+    expect((await health(network)).dht).toMatchObject({ shards: 1, records: 1 })
     await evictDurableObject(shardObject(network, prefix))
     await askShard(network, prefix, put(2, prefix))
     await eventually(async () => expect((await health(network)).dht).toMatchObject({ records: 2 }))

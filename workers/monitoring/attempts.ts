@@ -1,10 +1,12 @@
-// Takes reports of direct attempts, and tells clients which attempts are hopeless. An isolate exchanges both with the metrics service when
-// it sends its own report (isolate-report.ts), so no request waits for the service.
+// Collects reports of direct connection attempts, and tells clients which attempts to skip. An isolate exchanges both with the metrics
+// service as part of its own report (isolate-report.ts), so no request waits for the service.
+//
+// The edge gives each endpoint a signed ticket that names its provider and address prefix. A client passes its ticket to the peer, which
+// includes it when it reports their attempt. So neither end can claim a different provider, or vote on behalf of many networks.
 
 import type { AttemptInfo } from '../../protocol/core/edge/bootstrap.ts'
 import { ATTEMPT_REPORTS_MAX } from '../../protocol/core/webrtc/paths/limits.ts'
 import { NAT_TYPES } from '../../protocol/core/webrtc/paths/nat.ts'
-import { ATTEMPT_REPORT_BYTES_MAX, ATTEMPTS_WAITING_MAX } from '../../protocol/monitoring/limits.ts'
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
@@ -21,20 +23,66 @@ import {
   text,
 } from '../core/schema.ts'
 import { directAttempts, reportPeriodMs } from './isolate-report.ts'
-import { makeTicket, originOf, readTicket } from './tickets.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
+import { HOUR_MS } from '../../protocol/core/base/units.ts'
+import type { AttemptEnd } from '../../protocol/monitoring/attempts.ts'
+import { addressOf, keyedHash } from '../core/middleware/client-address.ts'
+
+/** The most attempts that an isolate buffers until its next report. Further ones are dropped. */
+const ATTEMPTS_WAITING_MAX = 256
+/** The largest accepted request body. Real reports are about 150 bytes. */
+const ATTEMPT_REPORT_BYTES_MAX = 512
+/** How long a ticket is accepted in reports. */
+const TICKET_VALID_HOURS = 24
+
+type Origin = Omit<AttemptEnd, 'nat'>
+
+const PREFIX_BYTES = 3
+const MAC_BYTES = 12
+
+/** Returns undefined if the platform does not say where the request comes from. */
+async function originOf(c: EdgeContext): Promise<Origin | undefined> {
+  const provider = (c.req.raw as { cf?: { asn?: unknown } }).cf?.asn
+  const address = addressOf(c.req.raw)
+  if (typeof provider !== 'number' || address === undefined) return undefined
+  // The first three groups of an address are a /24 in IPv4 and a /48 in IPv6.
+  const hash = await keyedHash(c.env, `prefix ${address.split(/[.:]/, 3).join(' ')}`)
+  return { provider, prefix: toBase64url(hash.subarray(0, PREFIX_BYTES)) }
+}
+
+async function makeTicket(
+  c: EdgeContext,
+  { provider, prefix }: Origin,
+  tab: string,
+  hour = Math.floor(Date.now() / HOUR_MS),
+): Promise<string> {
+  const claims = `${provider}.${prefix}.${hour}`
+  const mac = await keyedHash(c.env, `ticket ${claims} ${tab}`)
+  return `${claims}.${toBase64url(mac.subarray(0, MAC_BYTES))}`
+}
+
+/** Returns undefined if the ticket is forged, has expired, or belongs to another endpoint. */
+async function readTicket(c: EdgeContext, ticket: string, tab: string): Promise<Origin | undefined> {
+  const [, provider, prefix = '', hour] = /^(\d+)\.([\w-]+)\.(\d+)\./.exec(ticket) ?? []
+  if (!(Date.now() / HOUR_MS - Number(hour) < TICKET_VALID_HOURS)) return undefined
+  const origin = { provider: Number(provider), prefix }
+  return equalMacs(utf8(await makeTicket(c, origin, tab, Number(hour))), utf8(ticket)) ? origin : undefined
+}
 
 const nat = oneOf(NAT_TYPES)
 const Report = object({ nat, peer: object({ tab: text(), nat, ticket: text() }), opened: flag })
 
 export const attemptRoutes: Routes = {
   'POST /v1/attempts': {
-    summary: 'Report how a direct attempt ended',
+    summary: 'Report the outcome of a direct connection attempt',
     priority: 'low',
     access: { right: 'join' },
     query: { network: networkName },
     body: json("The caller's NAT, the peer, and whether the connection opened", Report),
     bytesMax: ATTEMPT_REPORT_BYTES_MAX,
-    answers: { 204: { description: 'The report was taken. It may not count' } },
+    answers: { 204: { description: 'The report was received. It may be ignored if the caller has sent too many' } },
     errors: { 400: ['malformed'] },
     handler: report,
   },
@@ -42,9 +90,9 @@ export const attemptRoutes: Routes = {
 
 export const attemptsField = optional(
   described(
-    'If asked for with `tab`, and the edge knows the provider of the caller',
+    'Present if the request has `tab` and the edge knows the caller\'s provider',
     object({
-      ticket: described("Names the caller's provider. Peers show it in their reports", text()),
+      ticket: described("A signed statement of the caller's provider, which peers include in their reports", text()),
       hopeless: described(
         "Kinds of attempts to skip: the caller's NAT, and the peer's provider and NAT",
         list(text()),
@@ -65,12 +113,12 @@ async function report(c: EdgeContext): Promise<Response> {
   const { nat, opened, peer: other } = c.get('body') as TypeOf<typeof Report>
   const peer = await readTicket(c, other.ticket, other.tab)
   if (!peer)
-    return refuse(c, 400, 'malformed', "the ticket must be the peer's, from its bootstrap of the last day")
+    return refuse(c, 400, 'malformed', "the ticket is invalid, has expired, or belongs to another peer")
   const own = await originOf(c)
   if (own !== undefined && reportPeriodMs(c.env) > 0) {
     const payer = await payerOf(c)
     const { waiting } = directAttempts
-    // One prefix must not fill the list.
+    // A single prefix must not be able to fill the buffer.
     const ofPrefix = waiting.filter(({ ends }) => ends[0].prefix === own.prefix).length
     if (waiting.length < ATTEMPTS_WAITING_MAX && ofPrefix < ATTEMPT_REPORTS_MAX)
       waiting.push({

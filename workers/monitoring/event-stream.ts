@@ -1,5 +1,5 @@
-// Changes of a network as server-sent events. The Worker compares what it sees every few seconds, while a client
-// reads. So a watcher keeps no Durable Object awake.
+// Streams the changes of a network as server-sent events. While a client is reading, the Worker takes a snapshot every few seconds and
+// sends the differences, so a watcher does not keep any Durable Object awake.
 
 import type { Listing } from '../../protocol/admin/blacklist/machine.ts'
 import type { NetworkHealth } from '../../protocol/monitoring/health.ts'
@@ -9,22 +9,61 @@ import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { networkName, text } from '../core/schema.ts'
 import { ADMIN_ERRORS, maySeePeers, SHARED_FOR_MS, sharedForMs, statusOf, WHO_SEES } from './shared-reads.ts'
-import { countStream } from './stream-limit.ts'
 import { sharedTopology } from './topology.ts'
+import { limitedAddress } from '../core/middleware/client-address.ts'
+import { connectionWaitMs } from '../core/middleware/rate-limit.ts'
+
+
+interface OpenStream {
+  readonly address: string
+  readonly endAtMs: number
+}
+
+/**
+ * The open streams of this isolate, oldest first. Entries expire, because the platform may drop a request without cancelling its stream.
+ */
+const streams = new Set<OpenStream>()
+const countByAddress = new Map<string, number>()
+
+/** Counts a new stream against the socket limit of its address. Returns a retry delay if the address is over the limit. */
+function countStream(c: EdgeContext): { release(): void } | { readonly retryAfterMs: number } {
+  const address = limitedAddress(c.req.raw, c.env)
+  const most = c.get('settings').SOCKETS_PER_ADDRESS_MAX
+  if (address === undefined || most === 0) return { release() {} }
+  const nowMs = Date.now()
+  for (const stream of streams) {
+    if (stream.endAtMs > nowMs) break
+    release(stream)
+  }
+  const count = countByAddress.get(address) ?? 0
+  const retryAfterMs = count >= most ? WATCH_FOR_MS : connectionWaitMs(c.env, address, nowMs)
+  if (retryAfterMs > 0) return { retryAfterMs }
+  const stream = { address, endAtMs: nowMs + WATCH_FOR_MS }
+  streams.add(stream)
+  countByAddress.set(address, count + 1)
+  return { release: () => release(stream) }
+}
+
+function release(stream: OpenStream): void {
+  if (!streams.delete(stream)) return
+  const left = (countByAddress.get(stream.address) ?? 1) - 1
+  if (left === 0) countByAddress.delete(stream.address)
+  else countByAddress.set(stream.address, left)
+}
 
 const RETRY_MS = 3_000
 /** The stream compares snapshots at most this often, however short the reporting period is. */
 const WATCH_EVERY_MIN_MS = 1_000
-/** Peers whose joins and leaves a stream reports. */
+/** The most peers whose joins and leaves a stream reports. */
 const WATCH_PEERS_MAX = 500
 
 const EVENTS = `${WHO_SEES}
 
-The edge looks every ${SHARED_FOR_MS / 1_000} s, or more often if \`REPORT_EVERY_MS\` is below its default. It ends the stream after ${WATCH_FOR_MS / 60_000} minutes, and
-browsers then reconnect. Ids of events count from 1 in each stream. Data is JSON:
+The edge checks for changes every ${SHARED_FOR_MS / 1_000} s, or more often if \`REPORT_EVERY_MS\` is below its default. It ends the stream after ${WATCH_FOR_MS / 60_000} minutes, and
+browsers then reconnect. Event ids start at 1 in each stream. The data of each event is JSON:
 
-- \`health\`: first, and whenever it changes. As in GET /network/health, without \`mail\` and \`history\`
-- \`peer-joined\`, \`peer-left\`: \`{ "id", "region" }\`, of at most ${WATCH_PEERS_MAX} peers
+- \`health\`: sent first, and whenever it changes. The same as GET /network/health, without \`mail\` and \`history\`
+- \`peer-joined\`, \`peer-left\`: \`{ "id", "region" }\`, for at most ${WATCH_PEERS_MAX} peers
 - \`refusals\`: new refusals by code
 - \`blacklisted\`: a Listing; \`unblacklisted\`: \`{ "id" }\`
 
@@ -63,7 +102,7 @@ async function networkEvents(c: EdgeContext): Promise<Response> {
 
 interface WatchedNetwork {
   readonly c: EdgeContext
-  /** Includes peers and the blacklist. */
+  /** True if the caller may see individual peers and the blacklist. */
   readonly maySee: boolean
 }
 
@@ -74,7 +113,7 @@ interface Snapshot {
   readonly listed: ReadonlyMap<string, Listing>
 }
 
-/** Asks for changes only while a client reads. */
+/** Returns a stream that polls for changes only while the client is reading. */
 function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uint8Array> {
   const encoder = new TextEncoder()
   const everyMs = Math.max(WATCH_EVERY_MIN_MS, sharedForMs(watched.c))
@@ -95,11 +134,11 @@ function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uin
           })
         if (ended) return
         if (Date.now() >= endAtMs) return controller.close()
-        const now = await look(watched)
+        const now = await takeSnapshot(watched)
         if (ended) return
         const chunks = changes(before, now).map(([event, data]) => formatEvent(event, data))
         before = now
-        // Sends a comment if nothing changed, because only a write shows that the client is gone.
+        // Send a comment even if nothing has changed, because only a write reveals that the client is gone.
         const text = chunks.length === 0 ? ': nothing new\n\n' : chunks.join('')
         controller.enqueue(encoder.encode(first ? `retry: ${RETRY_MS}\n\n${text}` : text))
       },
@@ -113,7 +152,7 @@ function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uin
   )
 }
 
-async function look({ c, maySee }: WatchedNetwork): Promise<Snapshot> {
+async function takeSnapshot({ c, maySee }: WatchedNetwork): Promise<Snapshot> {
   const network = c.get('network')
   const { mail: _, history: __, ...health } = (await statusOf(c, network)).health
   const peers = maySee ? (await sharedTopology(c, WATCH_PEERS_MAX)).peers : []
@@ -144,7 +183,7 @@ function changes(before: Snapshot | undefined, now: Snapshot): readonly Change[]
   return events
 }
 
-/** Resolves after this time, or earlier if the function is called that `stoppable` gets. */
+/** Resolves after `ms`. `stoppable` receives a function that ends the wait early. */
 function pause(ms: number, stoppable: (stop: () => void) => void): Promise<void> {
   return new Promise((resolve) => {
     const timer = setTimeout(resolve, ms)

@@ -24,27 +24,26 @@ import {
 import { sharedForMs, statusOf } from './shared-reads.ts'
 
 export const region = oneOf([...REGIONS, 'unknown'])
-const behind = described('Always 0, because mailboxes and shards report by themselves', count)
-export const rttMs = nullable(described('Null if no peer reported it', count))
-const refusals = described('By code, the most frequent ones', record(count))
+export const rttMs = nullable(described('Round-trip time, or null if no peer has reported it', count))
+const refusals = described('Counts of the most frequent refusal codes', record(count))
 
 const Health = object(
   {
     network: networkName,
     atMs: ms,
-    refreshMs: described('The edge shares an answer between callers for this long', ms),
+    refreshMs: described('How long the edge caches this response', ms),
     partial: described(
       'Some rooms are too large to list all their members, so `peers` may count a peer twice',
       flag,
     ),
     status: oneOf(STATUSES),
-    reasons: described('Sentences for people', list(text())),
+    reasons: described('Human-readable reasons for the status', list(text())),
     peers: described('Distinct peers in all rooms', count),
     rooms: count,
     links: object({
       direct: count,
       relay: count,
-      oneSided: described('Reported by one end only. They count as neither direct nor relayed', count),
+      oneSided: described('Links that only one end has reported. They count as neither direct nor relayed', count),
       medianRttMs: rttMs,
       p95RttMs: rttMs,
     }),
@@ -62,25 +61,22 @@ const Health = object(
         } as Schema<number>),
       ),
     }),
-    regions: described('Peers of each region', record(count)),
+    regions: described('Number of peers in each region', record(count)),
     refusals,
     dht: object({
-      shards: described('Shards that store something, or did', count),
+      shards: described('Shards that have stored records', count),
       splits: described('Shards that have split. New records go to the shards below them', count),
-      records: described('In the first region. Each region has all of them in the end', count),
-      bytes: described('Storage in all regions', count),
-      behind,
+      records: described('Records in the first region. Every region eventually has all records', count),
+      bytes: described('Storage in bytes, over all regions', count),
       gets: described('Reads during `traffic.windowMs`', count),
-      found: described('Reads that found something', count),
-      puts: described('Writes', count),
+      found: described('Reads that found a record', count),
+      puts: described('Writes during `traffic.windowMs`', count),
       refusals,
     }),
     mail: object({
       mailboxes: count,
-      behind,
       messages: count,
       bytes: count,
-      partial: described('Always false', flag),
     }),
     history: described(
       'One point for each minute of the last hour, the oldest first',
@@ -107,13 +103,12 @@ const QueueStats = object(
   {
     network: networkName,
     mailboxes: count,
-    behind,
     total: object({ ...flow, bytes: count, oldestAgeMs: nullable(ms), known: count, refused: count }),
     priorities: perPriority(object(flow)),
     refused: object(
       Object.fromEntries(MAIL_REFUSALS.map((reason) => [reason, count])) as Record<MailRefusal, typeof count>,
     ),
-    staleMsMax: described('How old the sum may be. It grows with the number of mailboxes', ms),
+    staleMsMax: described('Maximum age of these totals, which grows with the number of mailboxes', ms),
   },
   'QueueStats',
 )
@@ -123,14 +118,14 @@ export const healthRoutes: Routes = {
     summary: 'The health of a network, now and during the last hour',
     access: 'viewerIfClosed',
     query: { network: networkName },
-    answers: { 200: json('The sum of the latest reports', Health) },
+    answers: { 200: json('Totals from the latest reports', Health) },
     handler: networkHealth,
   },
   'GET /network/queue/stats': {
-    summary: 'Messages that wait in the mailboxes of a network, and what became of the others',
+    summary: 'Queue depths and delivery counts for the mailboxes of a network',
     access: 'viewerIfClosed',
     query: { network: networkName },
-    answers: { 200: json('The sum of all mailboxes', QueueStats) },
+    answers: { 200: json('Totals over all mailboxes', QueueStats) },
     handler: queueStats,
   },
 }

@@ -1,4 +1,4 @@
-// Health, topology and metrics of a network. They include data of mailboxes, shards and the blacklist, so this feature needs those.
+// The monitoring feature: health, topology and metrics. It depends on the mail, DHT and blacklist features, whose data it includes.
 
 import { REPORT_SETTING } from '../../protocol/core/edge/report-period.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -28,7 +28,7 @@ export const monitoring: EdgeFeature = {
   bootstrap: {
     query: { tab: described('The connection id of the caller', text()) },
     fields: {
-      reportEveryMs: described('How often clients report their links. 0: never', ms),
+      reportEveryMs: described('How often clients should report their links, or 0 to disable reports', ms),
       attempts: attemptsField,
     },
     answer: async (c) => ({ reportEveryMs: reportPeriodMs(c.env), ...(await attemptInfo(c)) }),

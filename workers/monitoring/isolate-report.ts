@@ -43,14 +43,14 @@ export function countExchange({ request, response, env, context }: Exchange): vo
     addMetric(counts, `errors ${region}`)
     addMetric(counts, `failedRoute ${failedRoute ?? 'load shedding'}`)
   }
-  // Only accepted sockets count for latency. So each user counts about once, and a flood does not.
+  // Latency is sampled from accepted sockets only, so each user counts about once and a flood does not skew it.
   if (response.status === 101 && !wasRefused(response)) {
     addMetric(counts, `joins ${region}`)
     const { clientTcpRtt, clientQuicRtt } = (request.cf ?? {}) as Readonly<Record<string, unknown>>
     const rttMs = clientTcpRtt || clientQuicRtt
     if (typeof rttMs === 'number') addRoundTrip(counts, 'edgeRtt', region, rttMs)
   }
-  // A flush that is overdue belongs to a request that the platform has ended.
+  // If a flush is overdue, the platform has ended the request that scheduled it, so we schedule a new one.
   if (Date.now() <= flushAtMs || MONITORING.test(request.url)) return
   const waitMs = Math.min(FLUSH_AFTER_MS, reportPeriodMs(env) / 3)
   if (waitMs === 0) return

@@ -24,12 +24,12 @@ import { flushMetrics } from './isolate-report.ts'
 const TEST_ALERT = { name: 'test', text: 'An administrator is testing the webhook.', forMs: 10_000 }
 
 export const ALERT_URL = secret(
-  'a webhook that gets each alert as JSON with a `text`, such as one of Slack. Without it, only the dashboard shows alerts',
+  'A webhook, such as Slack\'s, that receives each alert as JSON with a `text` field. Without it, alerts appear only in the dashboard',
   (name, given) => {
     const url = URL.canParse(given) ? new URL(given) : undefined
     if (given === '' || (/^https?:$/.test(url?.protocol ?? '') && url?.username === '')) return given
     throw new RangeError(
-      `${name} must be an address like https://hooks.example/abc, without a name and password`,
+      `${name} must be a URL like https://hooks.example/abc, without a username or password`,
     )
   },
 )
@@ -37,10 +37,10 @@ export const ALERT_URL = secret(
 const rate = nullable(decimal)
 const rates = {
   requests: count,
-  errors: described('The share of requests that failed', rate),
+  errors: described('The fraction of requests that failed', rate),
   edgeRttMs: described('p95 of the round trip between clients and Cloudflare', rate),
-  availability: described("The share of the clients' time with an edge", rate),
-  loss: described('The share of messages between peers that were not delivered', rate),
+  availability: described("The fraction of the clients' time during which an edge was reachable", rate),
+  loss: described('The fraction of messages between peers that were not delivered', rate),
 }
 const causes = list(object({ name: text(), count }))
 
@@ -52,10 +52,10 @@ const DeploymentMetrics = object(
         atMs: ms,
         ...rates,
         refused: count,
-        clients: described('In rooms, on average', decimal),
+        clients: described('Average number of clients in rooms', decimal),
         joins: described('New sockets', count),
-        linkRttMs: described('p95', rate),
-        direct: described('The share of direct links', rate),
+        linkRttMs: described('p95 round-trip time of links', rate),
+        direct: described('The fraction of links that are direct', rate),
       }),
     ),
     goals: list(
@@ -69,15 +69,15 @@ const DeploymentMetrics = object(
       }),
     ),
     regions: list(object({ region: text(), ...rates })),
-    pairs: list(object({ regions: list(text()), rttMs: described('p95 of links', rate), samples: count })),
-    paths: list(object({ path: text(), share: rate, meanSeconds: described('Of a link on it', rate) })),
+    pairs: list(object({ regions: list(text()), rttMs: described('p95 round-trip time of links', rate), samples: count })),
+    paths: list(object({ path: text(), share: rate, meanSeconds: described('Mean time that a link stays on this path', rate) })),
     failedRoutes: causes,
     failedClasses: causes,
     refusals: causes,
     clientErrors: causes,
     hasWebhook: flag,
     alerts: described(
-      'The newest first, whatever the range',
+      'All recent alerts regardless of the range, newest first',
       list(object({ name: text(), text: text(), sinceMs: ms, endedAtMs: nullable(ms), isSent: flag })),
     ),
   },
@@ -99,7 +99,7 @@ export const operationRoutes: Routes = {
   'POST /network/alerts/test': {
     summary: 'Raise an alert that ends after ten seconds',
     access: 'admin',
-    answers: { 204: { description: 'The alert is raised' } },
+    answers: { 204: { description: 'The alert was raised' } },
     async handler(c) {
       await metricsService(c.env).raiseAlert(TEST_ALERT)
       return c.body(null, 204)

@@ -1,4 +1,4 @@
-// The metrics of networks in GET /metrics. They are the same in every isolate, so they have no `isolate` label.
+// The per-network metrics in GET /metrics. They are the same in every isolate, so they have no `isolate` label.
 
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { STATUSES } from '../../protocol/monitoring/health.ts'
@@ -18,20 +18,20 @@ const GAUGES: Readonly<Record<string, readonly [string, (status: NetworkStatus) 
   waypost_network_peers: ['Distinct peers in rooms.', ({ health }) => health.peers],
   waypost_network_rooms: ['Rooms with members.', ({ health }) => health.rooms],
   waypost_network_links: [
-    'Links that both ends report.',
+    'Links that both ends have reported, by path.',
     ({ health }) => (['direct', 'relay'] as const).map((path) => [{ path }, health.links[path]]),
   ],
-  waypost_network_mailboxes: ['Mailboxes.', ({ queues }) => queues.mailboxes],
+  waypost_network_mailboxes: ['Number of mailboxes.', ({ queues }) => queues.mailboxes],
   waypost_network_messages: [
-    'Messages that wait in mailboxes, by priority.',
+    'Messages waiting in mailboxes, by priority.',
     ({ queues }) => PRIORITIES.map((priority) => [{ priority }, queues.priorities[priority].depth]),
   ],
   waypost_network_message_bytes: [
-    'Bytes of the messages that wait in mailboxes.',
+    'Total size in bytes of the messages waiting in mailboxes.',
     ({ queues }) => queues.total.bytes,
   ],
   waypost_network_dht_shards: [
-    'Shards of the DHT, and those that have split.',
+    'DHT shards, by whether they have split.',
     ({ health: { dht } }) => [
       [{ state: 'whole' }, dht.shards],
       [{ state: 'split' }, dht.splits],

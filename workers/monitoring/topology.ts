@@ -1,7 +1,6 @@
-// The topology of a network: its peers and the links between them, up to a limit. Also finds a single peer.
+// The routes that return a network's topology and the details of a single peer.
 
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
-import { TOPOLOGY_PEERS, TOPOLOGY_PEERS_MAX } from '../../protocol/monitoring/limits.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
 import { blacklistOf, Listing } from '../admin/blacklist/index.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
@@ -27,38 +26,40 @@ import {
 import { region, rttMs } from './health.ts'
 import { ADMIN_ERRORS, maySeePeers, shared, WHO_SEES } from './shared-reads.ts'
 
-const partial = described('Always false. If the metrics service does not answer, the request fails', flag)
+/** The most peers that a topology request can ask for, which is 1.2 MB of JSON with their links. A higher `limit` gets status 400. */
+const TOPOLOGY_PEERS_MAX = 2_000
+const TOPOLOGY_PEERS = 500
+
 const linkPath = oneOf(['direct', 'relay'])
-const native = 'Its cryptography is that of the platform'
+const native = 'True if all of the peer\'s cryptography uses native implementations'
 
 const Topology = object(
   {
     network: networkName,
     atMs: ms,
-    truncated: described('There is more than is shown', flag),
-    restricted: optional(described('The lists are empty, because they need the ADMIN_TOKEN', only(true))),
-    partial,
+    truncated: described('True if some peers or links were omitted', flag),
+    restricted: optional(described('Set if the lists are empty because they require the ADMIN_TOKEN', only(true))),
     peers: list(
       object({
         id: peerId,
         region,
-        rooms: described('Ids of rooms', list(count)),
+        rooms: described('The ids of the rooms that the peer is in', list(count)),
         sinceMs: ms,
         native: optional(described(native, flag)),
       }),
     ),
     rooms: list(
       object({
-        id: described('Its place in this list', count),
+        id: described('The index of the room in this list', count),
         name: text(),
-        members: described('All of them, also those that are not shown', count),
-        region: described('Of most members', region),
+        members: described('Number of members, including those that are not listed', count),
+        region: described('The most common region among the members', region),
       }),
     ),
     links: list(
       object({
-        a: described('Place of a peer in the list of peers', count),
-        b: described('Place of the other peer', count),
+        a: described('The index of one end in `peers`', count),
+        b: described('The index of the other end in `peers`', count),
         path: linkPath,
         rttMs,
         oneSided: optional(described('Only one end reported the link', only(true))),
@@ -72,8 +73,7 @@ const Peer = object(
   {
     network: networkName,
     id: peerId,
-    partial,
-    seenAtMs: nullable(described('Null if no room reported it lately', ms)),
+    seenAtMs: nullable(described('When a room last reported the peer, or null if none has recently', ms)),
     region,
     native: nullable(described(native, flag)),
     rooms: list(object({ name: text(), sinceMs: ms })),
@@ -91,20 +91,20 @@ export const topologyRoutes: Routes = {
     query: {
       network: networkName,
       limit: described(
-        'Peers at most. Of more, a fair sample is shown',
+        'Maximum number of peers. A larger network is sampled',
         integer({ minimum: 1, maximum: TOPOLOGY_PEERS_MAX, default: TOPOLOGY_PEERS }),
       ),
     },
-    answers: { 200: json('As rooms reported them lately', Topology) },
+    answers: { 200: json('The topology according to the latest reports', Topology) },
     errors: ADMIN_ERRORS,
     handler: networkTopology,
   },
   'GET /network/peer/:id': {
-    summary: 'Where one peer is, and with whom it is linked',
+    summary: 'The rooms and links of one peer',
     access: 'viewer',
     path: { id: peerId },
     query: { network: networkName },
-    answers: { 200: json('As rooms reported it lately, and its entry of the blacklist', Peer) },
+    answers: { 200: json('The peer according to the latest reports, and its blacklist entry', Peer) },
     errors: { 404: ['no-such-peer'] },
     handler: networkPeer,
   },
@@ -125,7 +125,7 @@ async function networkTopology(c: EdgeContext): Promise<Response> {
   if (maySee instanceof Response) return maySee
   const limit = Number(c.req.query('limit') ?? TOPOLOGY_PEERS)
   const topology = maySee ? await sharedTopology(c, limit) : RESTRICTED
-  const body: TypeOf<typeof Topology> = { network, atMs, partial: false, ...topology }
+  const body: TypeOf<typeof Topology> = { network, atMs, ...topology }
   return c.json(body, 200, NO_STORE)
 }
 
@@ -144,6 +144,6 @@ async function networkPeer(c: EdgeContext): Promise<Response> {
   ])
   if (found.seenAtMs === null && blacklisted === null)
     return refuse(c, 404, 'no-such-peer', 'no room has reported this peer recently')
-  const body: TypeOf<typeof Peer> = { network, id, partial: false, ...found, blacklisted }
+  const body: TypeOf<typeof Peer> = { network, id, ...found, blacklisted }
   return c.json(body, 200, NO_STORE)
 }

@@ -44,7 +44,7 @@ export class PeerDiscovery implements HolderListener {
     this.#machine = new DiscoveryMachine({
       self: node.id,
       random: Math.random,
-      hasPlace: () => this.#holder?.hasPlace === true,
+      hasCapacity: () => this.#holder?.hasCapacity === true,
       isBackingOff: (peer) =>
         this.#endpointsOf(peer as PeerId).some((endpoint) => this.#holder?.isBackingOff(endpoint)),
     })

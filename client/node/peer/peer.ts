@@ -31,8 +31,8 @@ export async function openPeer(
   } = rest
   const waypost = await connect(edge, { identity: 'peer', ...node })
   try {
-    const limits = { uploadKbps, downloadKbps, carryKbps: uploadKbps, peerCarryKbps: uploadKbps / 2 }
-    await configure(waypost, { mode: 'carrier', relay: relay ? 'on' : 'off', ...limits })
+    const limits = { uploadKbps, downloadKbps, forwardKbps: uploadKbps, peerForwardKbps: uploadKbps / 2 }
+    await configure(waypost, { mode: 'full', relay: relay ? 'on' : 'off', ...limits })
     const host = hostOf(waypost, 'peer')
     const tasks = new Tasks(log, host.signal)
     const keeper = new Keeper(waypost, host, tasks, diskMb * MB)

@@ -6,7 +6,7 @@ export class Bucket {
   /** When the bucket is full again. */
   #paidUntilMs = Number.NEGATIVE_INFINITY
 
-  /** Returns when the bytes may be sent. A message above the burst needs a full bucket. */
+  /** Returns when the bytes may be sent. A message larger than the burst size waits for a full bucket. */
   readyAtMs(bytes: number, kbps: number, burstMs: number): number {
     return this.#paidUntilMs + Math.min(durationMs(bytes, kbps), burstMs) - burstMs - ROUNDING_MS
   }

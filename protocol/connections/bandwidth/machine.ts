@@ -1,38 +1,221 @@
-// Decides who may send how much now. A request first waits for the limits of its peer, then for its
-// share of the upload. ../README.md describes it.
+// Decides when each message and stream chunk may be sent. A request first waits for the limits that apply to its peer: the upload limit,
+// the limit that the receiver asked for, and the pacer. It then waits for its share of the total upload, which is divided by weighted fair
+// queueing. See ../README.md.
 //
 // Invariants
 // 1. Each request gets exactly one grant.
-// 2. Only a message for others, or one above the queue's limit, is refused. A refusal costs no tokens.
+// 2. A message is refused only if it is forwarded for another peer or the queue is full. A refusal costs no tokens.
 
+import { SLOW_KBPS, LIVE_MS } from '../limits.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { LIVE_MS, WAITING_MESSAGES_MAX } from '../limits.ts'
 import { Bucket } from './bucket.ts'
-import { Line } from './line.ts'
 import { Pacer } from './pacer.ts'
-import { Shares } from './shares.ts'
-import type { BandwidthConfig, BandwidthEffect, BandwidthInput, Limit, LinePolicy, Request } from './types.ts'
+import { PriorityQueue, type Priority } from '../../core/base/priority-queue.ts'
+import { SHARES, type Share } from '../../core/base/shares.ts'
+import type { ConnectionSettings } from '../settings.ts'
 
-/** A paced stream sends this much time's worth at once, but at least one packet. */
+/** The most messages that may wait for bandwidth. Further ones are refused. */
+export const WAITING_MESSAGES_MAX = 10_000
+/** How often the per-peer forwarding limit is adjusted. It shrinks while the total is busy, and grows back while it is quiet. */
+const ADAPT_MS = 5_000
+const BUSY_ABOVE = 0.8
+const BUSY_FACTOR = 0.8
+const QUIET_BELOW = 0.5
+const QUIET_FACTOR = 1.2
+/** The queueing delay that bulk streams may add while they yield to live traffic. */
+const QUEUE_DELAY_MS = 25
+/** A link counts as high-latency above this round-trip time. */
+const FAR_MS = 200
+/** How long messages are batched on slow links and on high-latency links. */
+const SLOW_BATCH_MS = 100
+const FAR_BATCH_MS = 20
+
+interface BandwidthConfig {
+  readonly settings: ConnectionSettings
+  /** Returns true during a call, a game or a live stream of this client. */
+  readonly isLive: () => boolean
+  readonly roundTripOf: (peer: string) => number | undefined
+}
+
+/** Asks for permission to send. The answer is one `grant` with the same ticket. */
+export interface Request {
+  readonly ticket: number
+  readonly peer: string
+  readonly bytes: number
+  readonly share: Share
+  readonly priority: Priority
+}
+
+/** A receiver's limits for incoming streams. */
+export interface Limit {
+  readonly isLive: boolean
+  readonly kbps: number
+}
+
+export type BandwidthInput =
+  | ({ readonly kind: 'message'; readonly forOthers: boolean } & Request)
+  /** A stream may be granted fewer bytes than it asks for. */
+  | ({ readonly kind: 'stream' } & Request)
+  /** The peer acknowledged bytes of our streams, or sent bytes of its own. */
+  | { readonly kind: 'moved'; readonly peer: string; readonly isOurs: boolean; readonly bytes: number }
+  /** The peer acknowledged the probe, or the probe was lost. */
+  | { readonly kind: 'probed'; readonly peer: string }
+  | ({ readonly kind: 'limit'; readonly peer: string } & Limit)
+  /** The link has ended or changed its path, so its measurements no longer hold. */
+  | { readonly kind: 'linkChanged'; readonly peer: string; readonly hasEnded: boolean }
+  | { readonly kind: 'wake' }
+
+export type BandwidthEffect =
+  /** A grant of zero bytes means that the message is refused. */
+  | { readonly kind: 'grant'; readonly ticket: number; readonly bytes: number }
+  /** Send a tiny message, and answer with `probed`. */
+  | { readonly kind: 'probe'; readonly peer: string }
+  | ({ readonly kind: 'limit'; readonly peer: string } & Limit)
+
+/** How to send to one peer, depending on the quality of the link. */
+export interface SendPolicy {
+  /** Messages are delayed this long, so that they can share packets. */
+  readonly batchMs: number
+  /** If true, each unreliable message also contains the previous one, as in RFC 2198. */
+  readonly repeats: boolean
+  /** On a slow link, only `high` and `critical` messages are forwarded for other peers. */
+  readonly isSlow: boolean
+}
+
+/** Length of a throughput sample. A pause of the same length discards the sample. */
+const SAMPLE_MS = 1_000
+
+/** The limits and measurements for one peer. */
+class PeerState {
+  readonly upload = new Bucket()
+  readonly forwarded = new Bucket()
+  /** Enforces the rate limit that the peer has requested. */
+  readonly asked = new Bucket()
+  limit: (Limit & { readonly untilMs: number }) | undefined
+  pacer: Pacer | undefined
+  /** When the current batch of messages will be sent. */
+  batchUntilMs = 0
+  receivedAtMs = Number.NEGATIVE_INFINITY
+  limitSentAtMs = Number.NEGATIVE_INFINITY
+  /** The latest throughput of our streams. Undefined until they have transferred data for a second. */
+  measuredKbps: number | undefined
+  #sample: { readonly fromMs: number; lastMs: number; bytes: number } | undefined
+
+  acknowledged(bytes: number, nowMs: number): void {
+    const sample = this.#sample
+    if (sample !== undefined && nowMs - sample.lastMs < SAMPLE_MS) {
+      sample.bytes += bytes
+      sample.lastMs = nowMs
+      if (nowMs - sample.fromMs < SAMPLE_MS) return
+      this.measuredKbps = (sample.bytes * 8) / (nowMs - sample.fromMs)
+    }
+    this.#sample = { fromMs: nowMs, lastMs: nowMs, bytes: 0 }
+  }
+}
+
+/** Shares with waiting data divide the upload by weight. A share that is below its minimum rate is served first. */
+const SHARE_LIMITS: Readonly<Record<Share, Record<'weight' | 'minKbps' | 'maxKbps', number>>> = {
+  bulk: { weight: 40, minKbps: 1_000, maxKbps: 100_000 },
+  live: { weight: 40, minKbps: 1_000, maxKbps: 100_000 },
+  consensus: { weight: 10, minKbps: 100, maxKbps: 10_000 },
+  telemetry: { weight: 5, minKbps: 10, maxKbps: 1_000 },
+  control: { weight: 5, minKbps: 10, maxKbps: 1_000 },
+}
+
+interface ShareQueue {
+  readonly share: Share
+  readonly requests: PriorityQueue<Request>
+  readonly floor: Bucket
+  readonly ceiling: Bucket
+  /** Bytes served, divided by the share's weight. The share with the lowest value goes next. */
+  served: number
+}
+
+/** Divides the upload between shares by weighted fair queueing. Within a share, priorities are served in the ratio 4 : 2 : 1 : 0.5. */
+class Shares {
+  readonly #settings: ConnectionSettings
+  readonly #upload = new Bucket()
+  readonly #queues = SHARES.map(
+    (share): ShareQueue => ({
+      share,
+      requests: new PriorityQueue(),
+      floor: new Bucket(),
+      ceiling: new Bucket(),
+      served: 0,
+    }),
+  )
+  /** The value of `served` at which an idle share restarts, so that it cannot save up credit. */
+  #level = 0
+
+  constructor(settings: ConnectionSettings) {
+    this.#settings = settings
+  }
+
+  get length(): number {
+    return this.#queues.reduce((sum, { requests }) => sum + requests.length, 0)
+  }
+
+  /** When the next request can be sent. Infinite if nothing is waiting. */
+  get readyAtMs(): number {
+    const { uploadKbps, burstMs } = this.#settings
+    const ownMs = Math.min(...this.#queues.map((queue) => this.#readyAtMs(queue)))
+    // The upload bucket may go into debt by one request. Otherwise, small requests would always overtake large ones.
+    return Math.max(ownMs, this.#upload.readyAtMs(0, uploadKbps, burstMs))
+  }
+
+  push(request: Request): void {
+    const queue = this.#queues[SHARES.indexOf(request.share)] as ShareQueue
+    if (queue.requests.length === 0) queue.served = Math.max(queue.served, this.#level)
+    queue.requests.push(request)
+  }
+
+  /** Removes and returns the next request that may be sent now. */
+  shift(nowMs: number): Request | undefined {
+    if (this.readyAtMs > nowMs) return undefined
+    const { uploadKbps, burstMs } = this.#settings
+    const ready = this.#queues.filter((queue) => this.#readyAtMs(queue) <= nowMs)
+    const starving = ready.filter(
+      ({ share, floor }) => floor.readyAtMs(0, SHARE_LIMITS[share].minKbps, burstMs) <= nowMs,
+    )
+    const queue = (starving.length > 0 ? starving : ready).reduce((a, b) => (b.served < a.served ? b : a))
+    const request = queue.requests.shift() as Request
+    const { weight, minKbps, maxKbps } = SHARE_LIMITS[queue.share]
+    if (starving.length > 0) queue.floor.take(request.bytes, minKbps, nowMs)
+    queue.ceiling.take(request.bytes, maxKbps, nowMs)
+    this.#upload.take(request.bytes, uploadKbps, nowMs)
+    this.#level = queue.served
+    queue.served += request.bytes / weight
+    return request
+  }
+
+  #readyAtMs({ share, requests, ceiling }: ShareQueue): number {
+    const { burstMs } = this.#settings
+    return requests.length === 0
+      ? Number.POSITIVE_INFINITY
+      : ceiling.readyAtMs(0, SHARE_LIMITS[share].maxKbps, burstMs)
+  }
+}
+
+/** A paced stream sends chunks that take this long at its current rate, but never less than one packet. */
 const CHUNK_MS = 10
 const CHUNK_BYTES_MIN = 1_000
 /** A receiver repeats its limit well before it expires. */
-const TELL_MS = LIVE_MS / 3
-/** A line counts as slow for this long after it was congested. */
+const RESEND_LIMIT_MS = LIVE_MS / 3
+/** A link counts as slow for this long after it was congested. */
 const SLOW_MS = 60_000
-/** The limit for one peer never shrinks below this fraction of its setting. */
-const CARRY_FACTOR_MIN = 0.05
+/** The per-peer forwarding limit never shrinks below this fraction of its setting. */
+const FORWARD_FACTOR_MIN = 0.05
 const UNLIMITED = Number.POSITIVE_INFINITY
 
 export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   readonly #config: BandwidthConfig
   readonly #shares: Shares
-  readonly #lines = new Map<string, Line>()
+  readonly #states = new Map<string, PeerState>()
   /** Requests that wait for their peer's limits, earliest first. */
   readonly #delayed: { readonly request: Request; readonly atMs: number }[] = []
-  readonly #carried = new Bucket()
-  #carriedBytes = 0
-  #carryFactor = 1
+  readonly #forwarded = new Bucket()
+  #forwardedBytes = 0
+  #forwardFactor = 1
   #adaptedAtMs: number | undefined
   #nowMs = 0
   #effects: BandwidthEffect[] = []
@@ -47,26 +230,26 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return atMs === UNLIMITED ? undefined : Math.ceil(atMs)
   }
 
-  /** Returns false if a stream need not ask, because no limit applies to it. */
+  /** Returns false if no limit applies to a stream, which can then bypass this machine. */
   limitsStream(peer: string, share: Request['share'], nowMs: number): boolean {
     const { uploadKbps, peerUploadKbps } = this.#config.settings
     const askedKbps = this.#limitOf(peer, nowMs)?.kbps ?? UNLIMITED
     return Math.min(uploadKbps, peerUploadKbps, askedKbps) < UNLIMITED || this.#yields(peer, share, nowMs)
   }
 
-  /** The latest rate of our streams to the peer. Undefined until they have moved data for a second. */
+  /** The latest throughput of our streams to the peer. Undefined until they have transferred data for a second. */
   measuredKbps(peer: string): number | undefined {
-    return this.#lines.get(peer)?.measuredKbps
+    return this.#states.get(peer)?.measuredKbps
   }
 
-  policy(peer: string, nowMs: number): LinePolicy {
-    const { uploadKbps, peerUploadKbps, slowKbps, slowGatherMs, farMs, farGatherMs } = this.#config.settings
-    const congested = this.#lines.get(peer)?.pacer?.congested
-    const lineKbps = congested !== undefined && nowMs < congested.atMs + SLOW_MS ? congested.kbps : UNLIMITED
-    if (Math.min(uploadKbps, peerUploadKbps, lineKbps) < slowKbps)
-      return { gatherMs: slowGatherMs, repeats: false, isSlow: true }
-    const isFar = (this.#config.roundTripOf(peer) ?? 0) > farMs
-    return { gatherMs: isFar ? farGatherMs : 0, repeats: isFar, isSlow: false }
+  policy(peer: string, nowMs: number): SendPolicy {
+    const { uploadKbps, peerUploadKbps } = this.#config.settings
+    const congested = this.#states.get(peer)?.pacer?.congested
+    const bottleneckKbps = congested !== undefined && nowMs < congested.atMs + SLOW_MS ? congested.kbps : UNLIMITED
+    if (Math.min(uploadKbps, peerUploadKbps, bottleneckKbps) < SLOW_KBPS)
+      return { batchMs: SLOW_BATCH_MS, repeats: false, isSlow: true }
+    const isFar = (this.#config.roundTripOf(peer) ?? 0) > FAR_MS
+    return { batchMs: isFar ? FAR_BATCH_MS : 0, repeats: isFar, isSlow: false }
   }
 
   receive(input: BandwidthInput, nowMs: number): readonly BandwidthEffect[] {
@@ -87,20 +270,20 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
       case 'stream':
         return this.#stream(input)
       case 'moved':
-        if (input.isOurs) return this.#line(input.peer).acknowledged(input.bytes, this.#nowMs)
-        return this.#tellLimit(input.peer)
+        if (input.isOurs) return this.#state(input.peer).acknowledged(input.bytes, this.#nowMs)
+        return this.#sendLimit(input.peer)
       case 'probed':
-        return this.#lines.get(input.peer)?.pacer?.probed(this.#config.settings.queueDelayMs, this.#nowMs)
+        return this.#states.get(input.peer)?.pacer?.probed(QUEUE_DELAY_MS, this.#nowMs)
       case 'limit':
-        this.#line(input.peer).limit = {
+        this.#state(input.peer).limit = {
           isLive: input.isLive,
           kbps: input.kbps,
           untilMs: this.#nowMs + LIVE_MS,
         }
         return
       case 'linkChanged':
-        if (input.hasEnded) this.#lines.delete(input.peer)
-        else if (this.#lines.has(input.peer)) this.#line(input.peer).pacer = undefined
+        if (input.hasEnded) this.#states.delete(input.peer)
+        else if (this.#states.has(input.peer)) this.#state(input.peer).pacer = undefined
     }
   }
 
@@ -109,43 +292,43 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   #message(request: Request, forOthers: boolean): void {
     const { ticket, peer, bytes, priority } = request
     const { peerUploadKbps, burstMs } = this.#config.settings
-    const line = this.#line(peer)
-    const { gatherMs, isSlow } = this.policy(peer, this.#nowMs)
+    const state = this.#state(peer)
+    const { batchMs, isSlow } = this.policy(peer, this.#nowMs)
     const isUrgent = priority === 'critical' || priority === 'high'
     const isFull = this.#delayed.length + this.#shares.length >= WAITING_MESSAGES_MAX
-    if (isFull || (forOthers && ((isSlow && !isUrgent) || !this.#carries(line, bytes))))
+    if (isFull || (forOthers && ((isSlow && !isUrgent) || !this.#mayForward(state, bytes))))
       return void this.#effects.push({ kind: 'grant', ticket, bytes: 0 })
-    const atMs = line.upload.reserve(bytes, peerUploadKbps, burstMs, this.#nowMs)
+    const atMs = state.upload.reserve(bytes, peerUploadKbps, burstMs, this.#nowMs)
     if (priority === 'critical') return this.#delay(request, atMs)
-    if (line.gatherUntilMs <= this.#nowMs) line.gatherUntilMs = this.#nowMs + gatherMs
-    this.#delay(request, Math.max(atMs, line.gatherUntilMs))
+    if (state.batchUntilMs <= this.#nowMs) state.batchUntilMs = this.#nowMs + batchMs
+    this.#delay(request, Math.max(atMs, state.batchUntilMs))
   }
 
-  /** Takes the bytes from the client's bucket and from the peer's, or from neither. */
-  #carries(line: Line, bytes: number): boolean {
-    const { carryKbps, peerCarryKbps, burstMs } = this.#config.settings
+  /** Charges forwarded bytes to both the total and the per-peer bucket. Returns false, and charges nothing, if either is empty. */
+  #mayForward(state: PeerState, bytes: number): boolean {
+    const { forwardKbps, peerForwardKbps, burstMs } = this.#config.settings
     this.#adapt()
     const buckets = [
-      [this.#carried, carryKbps],
-      [line.carried, peerCarryKbps * this.#carryFactor],
+      [this.#forwarded, forwardKbps],
+      [state.forwarded, peerForwardKbps * this.#forwardFactor],
     ] as const
     if (buckets.some(([bucket, kbps]) => bucket.readyAtMs(bytes, kbps, burstMs) > this.#nowMs)) return false
     for (const [bucket, kbps] of buckets) bucket.take(bytes, kbps, this.#nowMs)
-    this.#carriedBytes += bytes
+    this.#forwardedBytes += bytes
     return true
   }
 
-  /** Shrinks the limit of each peer while the client's is busy, so that a few peers cannot use it up. */
+  /** Shrinks the per-peer forwarding limit while the total is nearly used up, so that a few peers cannot take all of it. */
   #adapt(): void {
-    const { carryKbps, adaptMs, busyAbove, busyFactor, quietBelow, quietFactor } = this.#config.settings
+    const { forwardKbps } = this.#config.settings
     this.#adaptedAtMs ??= this.#nowMs
     const passedMs = this.#nowMs - this.#adaptedAtMs
-    if (passedMs < adaptMs) return
-    const use = (this.#carriedBytes * 8) / passedMs / carryKbps
-    const step = use > busyAbove ? busyFactor : use < quietBelow ? quietFactor : 1
-    const factor = this.#carryFactor * step ** Math.floor(passedMs / adaptMs)
-    this.#carryFactor = Math.min(1, Math.max(CARRY_FACTOR_MIN, factor))
-    this.#carriedBytes = 0
+    if (passedMs < ADAPT_MS) return
+    const use = (this.#forwardedBytes * 8) / passedMs / forwardKbps
+    const step = use > BUSY_ABOVE ? BUSY_FACTOR : use < QUIET_BELOW ? QUIET_FACTOR : 1
+    const factor = this.#forwardFactor * step ** Math.floor(passedMs / ADAPT_MS)
+    this.#forwardFactor = Math.min(1, Math.max(FORWARD_FACTOR_MIN, factor))
+    this.#forwardedBytes = 0
     this.#adaptedAtMs = this.#nowMs
   }
 
@@ -155,27 +338,27 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const { peer, share } = request
     const { uploadKbps, peerUploadKbps, burstMs } = this.#config.settings
     const nowMs = this.#nowMs
-    const line = this.#line(peer)
+    const state = this.#state(peer)
     const askedKbps = this.#limitOf(peer, nowMs)?.kbps ?? UNLIMITED
     const pacer = this.#yields(peer, share, nowMs) ? this.#pacerOf(peer) : undefined
     if (pacer?.probes(nowMs)) this.#effects.push({ kind: 'probe', peer })
     const kbps = Math.min(uploadKbps, peerUploadKbps, askedKbps, pacer?.kbps ?? UNLIMITED)
     const bytes = Math.min(request.bytes, Math.max(CHUNK_BYTES_MIN, Math.floor((kbps * CHUNK_MS) / 8)))
     const atMs = Math.max(
-      line.upload.reserve(bytes, peerUploadKbps, burstMs, nowMs),
-      line.asked.reserve(bytes, askedKbps, burstMs, nowMs),
+      state.upload.reserve(bytes, peerUploadKbps, burstMs, nowMs),
+      state.asked.reserve(bytes, askedKbps, burstMs, nowMs),
       pacer?.reserve(bytes, nowMs) ?? nowMs,
     )
     this.#delay({ ...request, bytes }, atMs)
   }
 
   #pacerOf(peer: string): Pacer {
-    const line = this.#line(peer)
-    line.pacer ??= new Pacer(this.#config.roundTripOf(peer))
-    return line.pacer
+    const state = this.#state(peer)
+    state.pacer ??= new Pacer(this.#config.roundTripOf(peer))
+    return state.pacer
   }
 
-  /** Bulk yields to live traffic at either end, because the narrow part of the line may be at either. */
+  /** Bulk streams yield to live traffic at either end, because the bottleneck may be at either end. */
   #yields(peer: string, share: Request['share'], nowMs: number): boolean {
     if (share !== 'bulk' || this.#config.settings.bulkYields === 'never') return false
     return this.#isLive || this.#limitOf(peer, nowMs)?.isLive === true
@@ -186,23 +369,23 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return bulkYields === 'always' || (bulkYields === 'auto' && this.#config.isLive())
   }
 
-  /** Only a sender can keep a queue short, so a receiver tells its senders what it needs. */
-  #tellLimit(peer: string): void {
+  /** Only the sender can keep the network queue short, so a receiver sends its limits to its senders. */
+  #sendLimit(peer: string): void {
     const { downloadKbps, peerDownloadKbps } = this.#config.settings
-    const line = this.#line(peer)
-    line.receivedAtMs = this.#nowMs
-    if (this.#nowMs < line.toldAtMs + TELL_MS) return
-    const senders = [...this.#lines.values()].filter(
-      ({ receivedAtMs }) => this.#nowMs < receivedAtMs + TELL_MS,
+    const state = this.#state(peer)
+    state.receivedAtMs = this.#nowMs
+    if (this.#nowMs < state.limitSentAtMs + RESEND_LIMIT_MS) return
+    const senders = [...this.#states.values()].filter(
+      ({ receivedAtMs }) => this.#nowMs < receivedAtMs + RESEND_LIMIT_MS,
     )
     const limit = { isLive: this.#isLive, kbps: Math.min(peerDownloadKbps, downloadKbps / senders.length) }
     if (!limit.isLive && limit.kbps === UNLIMITED) return
-    line.toldAtMs = this.#nowMs
+    state.limitSentAtMs = this.#nowMs
     this.#effects.push({ kind: 'limit', peer, ...limit })
   }
 
   #limitOf(peer: string, nowMs: number): Limit | undefined {
-    const limit = this.#lines.get(peer)?.limit
+    const limit = this.#states.get(peer)?.limit
     return limit !== undefined && nowMs < limit.untilMs ? limit : undefined
   }
 
@@ -210,9 +393,9 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#delayed.splice(this.#delayed.findLastIndex((other) => other.atMs <= atMs) + 1, 0, { request, atMs })
   }
 
-  #line(peer: string): Line {
-    const line = this.#lines.get(peer) ?? new Line()
-    this.#lines.set(peer, line)
-    return line
+  #state(peer: string): PeerState {
+    const state = this.#states.get(peer) ?? new PeerState()
+    this.#states.set(peer, state)
+    return state
   }
 }

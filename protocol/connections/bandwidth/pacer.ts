@@ -1,29 +1,29 @@
-// Finds the rate at which bulk streams leave the line free for calls and games. Like LEDBAT
-// (RFC 6817), it takes a round trip above the shortest one as a queue, and slows down until that is
-// short. WebRTC's own congestion control slows down only when the queue overflows.
+// Finds the highest rate at which bulk streams do not delay calls and games. Like LEDBAT (RFC 6817), it treats any round-trip time above
+// the lowest one as queueing delay, and slows down until that delay is small. WebRTC's own congestion control is not enough, because it
+// only slows down when the queue overflows.
 
 import { Bucket } from './bucket.ts'
 
 const PROBE_MS = 50
-/** A busy page or a radio delays some probes. A queue delays all, so the fastest of these counts. */
+/** A busy page or a radio link delays some probes, but a queue delays all of them. So we use the fastest of this many probes. */
 const FILTER_PROBES = 4
 const JITTER_PROBES = 16
 const START_KBPS = 200
-/** A file still moves while a call fills the line. */
+/** The minimum rate, so that a file still makes progress while a call saturates the link. */
 const FLOOR_KBPS = 32
-/** The growth for each probe is slow near the rate at which the line was last congested, and fast elsewhere. */
+/** Rate increase per probe: slow near the rate at which the link was last congested, and fast elsewhere. */
 const GROWTH = { near: 0.007, far: 0.05 }
-/** A busy page can look like a queue. Smaller steps would keep a stream slow for seconds after that. */
+/** The smallest increase. A busy page can look like congestion, and smaller steps would take seconds to recover from that. */
 const STEP_KBPS_MIN = 10
-/** The congested rate is measured while the queue grows, and comes out about a tenth too low. */
+/** What counts as near the congested rate. That rate is measured while the queue grows, so it comes out about 10% too low. */
 const NEAR = { from: 0.85, to: 1.3 }
-/** After a queue, streams stay below the line's rate by enough to drain it in this time. */
+/** After congestion, streams stay far enough below the link's capacity to drain the queue in this time. */
 const DRAIN_MS = 500
-/** The rate halves each time that a probe is this much later, as when a call begins on a congested line. */
+/** The rate is halved for each such interval that a probe is overdue, as happens when a call starts on a congested link. */
 const OVERDUE_MS = 150
-/** Timers ring late, so a sender may catch up this much. */
+/** Timers fire late, so a sender may catch up by this much. */
 const BURST_MS = 20
-/** The shortest round trip is that of the last one or two periods, because routes change. */
+/** The base round-trip time is the minimum over the last one or two periods of this length, because routes change. */
 const BASE_PERIOD_MS = 60_000
 
 interface Probe {
@@ -33,18 +33,18 @@ interface Probe {
 
 export class Pacer {
   kbps = START_KBPS
-  /** The rate at which the line last had a queue. */
+  /** The rate at which the link was last congested. */
   congested: { readonly kbps: number; readonly atMs: number } | undefined
   readonly #bucket = new Bucket()
   #probedAtMs = Number.NEGATIVE_INFINITY
   #isProbing = false
-  /** The probes since the last step down, at most `FILTER_PROBES`. */
+  /** The latest probes since the rate was last reduced, at most `FILTER_PROBES`. */
   #latest: readonly Probe[] = []
   #shortestMs: [earlier: number, current: number]
   #periodEndsAtMs = 0
   #overdueAtMs = 0
   #jitterMs = 0
-  /** True if a stream had to wait since the last probe. Otherwise the rate is untested. */
+  /** True if a stream has had to wait since the last probe. If not, the current rate is untested and must not grow. */
   #wasLimiting = false
 
   constructor(roundTripMs = Number.POSITIVE_INFINITY) {
@@ -58,7 +58,7 @@ export class Pacer {
     return atMs
   }
 
-  /** Returns true if a probe should be sent now. An overdue probe shows a queue before it returns. */
+  /** Returns true if a probe should be sent now. Also slows down if the last probe is overdue, which is an early sign of congestion. */
   probes(nowMs: number): boolean {
     const sinceMs = nowMs - this.#probedAtMs
     if (this.#isProbing && nowMs >= this.#overdueAtMs) {
@@ -72,7 +72,7 @@ export class Pacer {
     return true
   }
 
-  /** Streams slow down only at a delay above the line's jitter. Otherwise they starve on a noisy line. */
+  /** Handles an answered probe. Only delay beyond the link's jitter counts as congestion, or streams would starve on a noisy link. */
   probed(delayMs: number, nowMs: number): void {
     if (!this.#isProbing) return
     this.#isProbing = false
@@ -81,7 +81,7 @@ export class Pacer {
     const queuesMs = this.#latest.map(({ roundTripMs }) => roundTripMs - this.#baseMs)
     const queueMs = Math.min(...queuesMs)
     if (queuesMs.length === FILTER_PROBES && queueMs > targetMs)
-      this.#slowDown(this.#lineKbps(), queueMs, nowMs)
+      this.#slowDown(this.#bottleneckKbps(), queueMs, nowMs)
     else if (this.#wasLimiting && (queuesMs.at(-1) as number) < Math.max(delayMs, this.#jitterMs)) {
       const ofCongested = this.kbps / (this.congested?.kbps ?? Number.POSITIVE_INFINITY)
       const isNear = ofCongested > NEAR.from && ofCongested < NEAR.to
@@ -102,17 +102,17 @@ export class Pacer {
     this.#latest = [...this.#latest, { sentAtMs: this.#probedAtMs, roundTripMs }].slice(-FILTER_PROBES)
   }
 
-  /** A growing queue spreads the probes by as much as the streams are faster than the line. */
-  #lineKbps(): number {
+  /** When we send faster than the link drains, probes come back further apart than they were sent. That ratio gives the link's rate. */
+  #bottleneckKbps(): number {
     const [first, last] = [this.#latest[0], this.#latest.at(-1)] as [Probe, Probe]
     const sentMs = last.sentAtMs - first.sentAtMs
     return (this.kbps * sentMs) / (sentMs + Math.max(-sentMs / 2, last.roundTripMs - first.roundTripMs))
   }
 
-  #slowDown(lineKbps: number, queueMs: number, nowMs: number): void {
+  #slowDown(bottleneckKbps: number, queueMs: number, nowMs: number): void {
     this.#latest = []
-    this.congested = { kbps: lineKbps, atMs: nowMs }
-    this.kbps = Math.max(FLOOR_KBPS, Math.min(this.kbps, lineKbps * (1 - Math.min(0.5, queueMs / DRAIN_MS))))
+    this.congested = { kbps: bottleneckKbps, atMs: nowMs }
+    this.kbps = Math.max(FLOOR_KBPS, Math.min(this.kbps, bottleneckKbps * (1 - Math.min(0.5, queueMs / DRAIN_MS))))
   }
 
   get #baseMs(): number {

@@ -1,23 +1,63 @@
-// The pool of a client's direct links. Features say which links they need. The manager makes them,
-// watches them, closes idle ones, and keeps their number below the limit. ../README.md describes it.
+// The pool of a client's direct links. Features declare which links they need by holding them. The manager opens those links, detects
+// failures, closes idle links and keeps the total below the limit. See ../README.md.
 //
 // Invariants
 // 1. A link that the application uses is never closed.
-// 2. A hold ends with the holder's `release`, or with one `failed`.
-// 3. A peer is not connected again before its backoff has passed.
-// 4. One silence fails a link once. A holder may answer `failed` with a new hold, and no loop follows.
+// 2. A hold ends either with the holder's `release` or with exactly one `failed`.
+// 3. A peer is not reconnected before its backoff has passed.
+// 4. One period of silence fails a link only once, so a holder can respond to `failed` with a new hold without causing a loop.
 
+import { NEVER } from '../../core/base/units.ts'
+import { CONNECTING_MAX, ANSWER_WAIT_MS } from '../limits.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { Backoff } from '../backoff.ts'
-import { ANSWER_WAIT_MS } from '../limits.ts'
-import type { LinkReport, LinkState, ManagerConfig, ManagerEffect, ManagerInput } from './types.ts'
+import type { ConnectionSettings } from '../settings.ts'
+
+
+export type LinkState = 'up' | 'suspected' | 'failed'
+
+/** The state of a direct connection or circuit that is open or connecting. */
+export interface LinkReport {
+  readonly peer: string
+  readonly isUp: boolean
+  /** When we last received something from the peer. */
+  readonly heardAtMs: number
+  /** True if the application or a stream is using the link, in which case the manager never closes it. */
+  readonly isUsed: boolean
+}
+
+interface ManagerConfig {
+  readonly settings: ConnectionSettings
+  readonly isServer: boolean
+  /** Returns all of the client's links, including those that the manager did not open. */
+  readonly links: () => Iterable<LinkReport>
+  /** Returns which of these links the holder gives up, or undefined if it needs them all. */
+  readonly leastUseful: (holder: string, peers: readonly string[]) => string | undefined
+}
+
+export type ManagerInput =
+  | { readonly kind: 'hold'; readonly holder: string; readonly peer: string }
+  /** With `avoid`, the peer is not tried again for a while, and the link closes immediately unless it has another holder. */
+  | { readonly kind: 'release'; readonly holder: string; readonly peer: string; readonly avoid?: boolean }
+  /** The peer has started or stopped holding its end of the link. */
+  | { readonly kind: 'heldByPeer'; readonly peer: string; readonly isHeld: boolean }
+  /** The host also dispatches this whenever a link has changed. */
+  | { readonly kind: 'wake' }
+
+export type ManagerEffect =
+  | { readonly kind: 'connect'; readonly peer: string }
+  | { readonly kind: 'close'; readonly peer: string }
+  /** Tell the peer whether this client holds the link. */
+  | { readonly kind: 'announce'; readonly peer: string; readonly isHeld: boolean }
+  /** Notifies a holder of a link's state. After `failed`, the link is no longer held. */
+  | { readonly kind: 'state'; readonly holder: string; readonly peer: string; readonly state: LinkState }
 
 interface Entry {
   readonly peer: string
   readonly holders: Set<string>
-  /** `waiting`: for a place in the pool, or for the end of a backoff. */
+  /** An entry is `waiting` while the pool is full or its peer is in backoff. */
   state: 'waiting' | 'connecting' | 'up' | 'suspected'
-  /** When the attempt began, or when the peer was last heard. */
+  /** When the attempt began or, once the link is open, when we last received something from the peer. */
   sinceMs: number
   openedAtMs: number
   idleSinceMs: number | undefined
@@ -26,13 +66,12 @@ interface Entry {
   isAnnounced: boolean
 }
 
-/** A link can open, or recover, without changing its path. So the manager looks this often. */
+/** How often to poll links that are connecting or suspected, because they can open or recover without an event. */
 const CHECK_MS = 1_000
-const NEVER = Number.POSITIVE_INFINITY
 
 export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   readonly #config: ManagerConfig
-  readonly #backoff: Backoff
+  readonly #backoff = new Backoff()
   /** Oldest first. */
   readonly #entries = new Map<string, Entry>()
   #nowMs = 0
@@ -40,7 +79,6 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
 
   constructor(config: ManagerConfig) {
     this.#config = config
-    this.#backoff = new Backoff(config.settings)
   }
 
   get linksMax(): number {
@@ -53,13 +91,13 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     return atMs === NEVER ? undefined : atMs
   }
 
-  /** Returns true if a new link of this holder need not wait for a place. */
-  hasPlace(holder: string): boolean {
+  /** Returns true if this holder can open another link without waiting for room in the pool. */
+  hasCapacity(holder: string): boolean {
     const needed = this.#all.filter(({ holders, isUsed }) => holders.size > 0 || isUsed)
     return needed.length < this.linksMax || this.#heldBy(holder).length < this.#linksMin
   }
 
-  /** Returns true if a link to the peer failed lately, or was of no use. */
+  /** Returns true if a link to the peer recently failed, or was released with `avoid`. */
   isBackingOff(peer: string, nowMs: number): boolean {
     return nowMs < this.#backoff.retryAtMs(peer)
   }
@@ -112,13 +150,13 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     const { connectTimeoutMs, suspectMs, failMs } = this.#config.settings
     entry.isUsed = report?.isUsed ?? entry.isUsed
     const silentMs = report?.isUp === true ? this.#nowMs - report.heardAtMs : NEVER
-    // A failed link that the application uses stays open, and is reported again with its old silence. Until the peer is heard, that
-    // link is only an attempt, with an attempt's timeout.
+    // A failed link stays open while the application uses it, and keeps being reported as silent. Until the peer responds, we treat it as
+    // a new attempt with the connect timeout (invariant 4).
     if (report !== undefined && silentMs < Math.min(failMs, isOpen(entry.state) ? NEVER : suspectMs)) {
       const state = silentMs >= suspectMs ? 'suspected' : 'up'
       entry.sinceMs = report.heardAtMs
       entry.openedAtMs = Math.min(entry.openedAtMs, this.#nowMs)
-      if (state !== entry.state) this.#tell(entry, state)
+      if (state !== entry.state) this.#notify(entry, state)
       entry.state = state
     } else if (isOpen(entry.state)) this.#fail(entry)
     else if (entry.state === 'connecting' && this.#nowMs >= entry.sinceMs + connectTimeoutMs)
@@ -133,8 +171,8 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   // ---- the pool ----------------------------------------------------------------------------------
 
   /**
-   * A full pool accepts a newcomer and evicts an older link. If full peers refused instead, newcomers
-   * would find only peers that never refuse, such as attackers. Attempts do not count, as they may fail.
+   * A full pool accepts an incoming link and evicts an older one. If full peers refused instead, newcomers would only find peers that
+   * never refuse, such as attackers. Attempts are not counted, because they may fail.
    */
   #evict(): void {
     for (let open = this.#counted; open.length > this.linksMax; open = this.#counted) {
@@ -144,7 +182,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     }
   }
 
-  /** Links without a holder go first. Then the holder with the most links gives one up. */
+  /** Links that nobody holds are evicted first. After that, the holder with the most links has to give one up. */
   #leastUseful(entries: readonly Entry[]): Entry | undefined {
     const unheld = entries.filter(({ holders }) => holders.size === 0)
     if (unheld.length > 0) return unheld.find(({ isHeldByPeer }) => !isHeldByPeer) ?? unheld[0]
@@ -170,7 +208,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
         ({ state, holders, isUsed }) => state !== 'waiting' && (holders.size > 0 || isUsed),
       )
       const connecting = begun.filter(({ state, holders }) => state === 'connecting' && holders.size > 0)
-      if (connecting.length >= this.#config.settings.connectingMax) return
+      if (connecting.length >= CONNECTING_MAX) return
       const isShort = (holder: string) =>
         begun.filter(({ holders }) => holders.has(holder)).length < this.#linksMin
       if (entry.holders.size === 0 || (begun.length >= this.linksMax && ![...entry.holders].some(isShort)))
@@ -195,7 +233,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   #close(entry: Entry): void {
     this.#entries.delete(entry.peer)
     if (!entry.isUsed) this.#effects.push({ kind: 'close', peer: entry.peer })
-    this.#tell(entry, 'failed')
+    this.#notify(entry, 'failed')
   }
 
   #dueAtMs({ peer, state, sinceMs, idleSinceMs = NEVER }: Entry): number {
@@ -227,7 +265,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     return entry
   }
 
-  #tell({ peer, holders }: Entry, state: LinkState): void {
+  #notify({ peer, holders }: Entry, state: LinkState): void {
     for (const holder of holders) this.#effects.push({ kind: 'state', holder, peer, state })
   }
 
@@ -239,7 +277,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     return [...this.#entries.values()]
   }
 
-  /** The open links. A newcomer counts when a feature holds it, or has had the time to. */
+  /** The open links that count towards the limit. An incoming link counts once a feature holds it, or has had time to do so. */
   get #counted(): readonly Entry[] {
     const isKnown = ({ holders, isUsed, openedAtMs }: Entry) =>
       holders.size > 0 || isUsed || this.#nowMs >= openedAtMs + ANSWER_WAIT_MS

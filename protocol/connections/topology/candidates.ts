@@ -1,72 +1,76 @@
-// The peers that could become neighbours: members of two groups, or introductions without the edge.
+// Picks the peers that could become neighbours. They come from the home group and the visited group or, while the edge is unreachable,
+// from the introductions of existing neighbours.
 
+import { SCORE_ROUND_TRIP_MS } from '../limits.ts'
 import { distanceKm } from '../../core/room/origin.ts'
 import { Backoff } from '../backoff.ts'
-import type { Group } from './group.ts'
+import type { Group, Slots } from './slots.ts'
 import { type Candidate, lowest, type Neighbour, scoreOf } from './neighbour.ts'
-import type { Seats } from './seats.ts'
-import type { Member, Seat, TopologyConfig } from './types.ts'
+import type { Member, Slot, TopologyConfig } from './types.ts'
 
-/** Light needs 1 ms for 100 km there and back, and cables are half as long again as the distance. */
+/** A near neighbour is replaced by a peer whose score is higher by this fraction in two consecutive rounds. */
+const BETTER_BY = 0.2
+
+/** Light in fibre needs 1 ms for a round trip of 100 km each way, and cables are about 50% longer than the direct distance. */
 const KM_PER_MS = 67
 
 export class Candidates {
-  readonly backoff: Backoff
+  readonly backoff = new Backoff()
   visited: Group | undefined
-  isEdgeAway = false
+  isEdgeOffline = false
   readonly #config: TopologyConfig
-  readonly #seats: Seats
-  /** By the neighbour that introduced them. */
+  readonly #slots: Slots
+  /** Introduced peers, keyed by the neighbour that introduced them. */
   readonly introductions = new Map<string, readonly string[]>()
 
-  constructor(config: TopologyConfig, seats: Seats) {
+  constructor(config: TopologyConfig, slots: Slots) {
     this.#config = config
-    this.#seats = seats
-    this.backoff = new Backoff(config.settings)
+    this.#slots = slots
   }
 
-  /** Near links go to the home group, and random links to the visited one. Supernodes get one of each. */
-  pick(seat: Seat, nowMs: number, leaving?: Neighbour): Candidate | undefined {
-    if (this.isEdgeAway) return seat === 'super' ? undefined : this.#introduced(nowMs)
-    const from = (group: Group | undefined) => this.#free(group, seat, nowMs, leaving)
-    if (this.isNear(seat)) return this.#nearest(this.#preferHubs(from(this.#seats.home)))
-    return this.#any(from(this.visited)) ?? this.#any(from(this.#seats.home))
+  /**
+   * Near links go to the home group and random links to the visited group. Of the supernode links, the first is near and the rest random.
+   */
+  pick(slot: Slot, nowMs: number, leaving?: Neighbour): Candidate | undefined {
+    if (this.isEdgeOffline) return slot === 'super' ? undefined : this.#introduced(nowMs)
+    const from = (group: Group | undefined) => this.#free(group, slot, nowMs, leaving)
+    if (this.isNear(slot)) return this.#nearest(this.#preferHubs(from(this.#slots.home)))
+    return this.#any(from(this.visited)) ?? this.#any(from(this.#slots.home))
   }
 
-  isNear(seat: Seat): boolean {
-    if (seat !== 'super') return seat === 'near'
-    return this.#seats.count((other) => other.seat === 'super' && other.isChosen) === 0
+  isNear(slot: Slot): boolean {
+    if (slot !== 'super') return slot === 'near'
+    return this.#slots.count((other) => other.slot === 'super' && other.isChosen) === 0
   }
 
-  /** Returns a member that would score clearly more than this near neighbour. */
+  /** Returns a member whose expected score is clearly higher than that of the given near neighbour. */
   betterThan(neighbour: Neighbour, nowMs: number): Candidate | undefined {
-    const { settings } = this.#config
-    // A round trip also includes both home lines. The best neighbour shows how much that adds.
-    const linesMs = Math.min(
-      ...this.#seats.joined.map(
-        ({ member, roundTripMs = settings.scoreRoundTripMs }) => roundTripMs - this.#distanceMs(member),
+    // A round trip also includes the access links at both ends. We estimate that overhead from the best neighbour.
+    const accessMs = Math.min(
+      ...this.#slots.joined.map(
+        ({ member, roundTripMs = SCORE_ROUND_TRIP_MS }) => roundTripMs - this.#distanceMs(member),
       ),
     )
     const expected = ({ member }: Candidate) =>
-      scoreOf(settings, Math.max(0, linesMs) + this.#distanceMs(member), nowMs - member.joinedAtMs, 1)
-    const best = lowest(this.#free(this.#seats.home, 'near', nowMs, neighbour), (each) => -expected(each))
-    const needed = neighbour.score(settings, nowMs) * (1 + settings.betterBy)
+      scoreOf(Math.max(0, accessMs) + this.#distanceMs(member), nowMs - member.joinedAtMs, 1)
+    const best = lowest(this.#free(this.#slots.home, 'near', nowMs, neighbour), (each) => -expected(each))
+    const needed = neighbour.score(nowMs) * (1 + BETTER_BY)
     return best !== undefined && expected(best) >= needed ? best : undefined
   }
 
-  /** An introduced peer counts in its introducer's network, so one neighbour cannot fill all seats. */
+  /** An introduced peer counts as part of its introducer's network, so that one neighbour cannot fill all slots. */
   introducedBy(through: string | undefined, peer: string, nowMs: number): Member | undefined {
-    const introducer = through === undefined ? undefined : this.#seats.taken.get(through)
+    const introducer = through === undefined ? undefined : this.#slots.taken.get(through)
     if (introducer?.state !== 'joined') return undefined
-    const unknown = { place: 0, joinedAtMs: nowMs, isCarrier: true, isReachable: false, isServer: false }
-    const known = this.#seats.home.members.find((member) => member.peer === peer)
+    const unknown = { place: 0, joinedAtMs: nowMs, isRelayPeer: true, isReachable: false, isServer: false }
+    const known = this.#slots.home.members.find((member) => member.peer === peer)
     return known ?? { peer, network: introducer.member.network, ...unknown }
   }
 
-  /** The neighbour with the best score introduces first. */
+  /** Prefers the introductions of the neighbour with the highest score. */
   #introduced(nowMs: number): Candidate | undefined {
-    const score = (neighbour: Neighbour) => neighbour.score(this.#config.settings, nowMs)
-    for (const { member: introducer } of this.#seats.joined.sort((a, b) => score(b) - score(a))) {
+    const score = (neighbour: Neighbour) => neighbour.score(nowMs)
+    for (const { member: introducer } of this.#slots.joined.sort((a, b) => score(b) - score(a))) {
       const through = introducer.peer
       const free = (this.introductions.get(through) ?? [])
         .map((peer) => this.introducedBy(through, peer, nowMs) as Member)
@@ -77,30 +81,30 @@ export class Candidates {
     return undefined
   }
 
-  #free(group: Group | undefined, seat: Seat, nowMs: number, leaving?: Neighbour): Candidate[] {
+  #free(group: Group | undefined, slot: Slot, nowMs: number, leaving?: Neighbour): Candidate[] {
     const free: Candidate[] = []
     for (const member of group?.members ?? []) {
-      const role = this.#seats.roleIn(group as Group, member.peer)
-      if ((role === 'super') === (seat === 'super') && this.#isFree(member, nowMs, leaving))
+      const role = this.#slots.roleIn(group as Group, member.peer)
+      if ((role === 'super') === (slot === 'super') && this.#isFree(member, nowMs, leaving))
         free.push({ member, role })
     }
     return free
   }
 
   #isFree(member: Member, nowMs: number, leaving?: Neighbour): boolean {
-    const seats = this.#seats
-    if (member.peer === seats.self.peer || seats.taken.has(member.peer)) return false
-    if (!member.isCarrier && seats.shape !== 'complete') return false
-    return nowMs >= this.backoff.retryAtMs(member.peer) && seats.fits(member, leaving)
+    const slots = this.#slots
+    if (member.peer === slots.self.peer || slots.taken.has(member.peer)) return false
+    if (!member.isRelayPeer && slots.shape !== 'complete') return false
+    return nowMs >= this.backoff.retryAtMs(member.peer) && slots.fits(member, leaving)
   }
 
   #preferHubs(free: Candidate[]): Candidate[] {
-    if (this.#seats.count(({ role }) => role === 'hub') >= this.#config.settings.hubLinks) return free
+    if (this.#slots.count(({ role }) => role === 'hub') >= this.#config.settings.hubLinks) return free
     const hubs = free.filter(({ role }) => role === 'hub')
     return hubs.length > 0 ? hubs : free
   }
 
-  /** A millisecond of chance spreads the peers of one place over its members. */
+  /** Adds up to 1 ms of random noise, so that peers in the same location do not all pick the same member. */
   #nearest(free: readonly Candidate[]): Candidate | undefined {
     return lowest(free, ({ member }) => this.#distanceMs(member) + this.#config.random())
   }
@@ -110,6 +114,6 @@ export class Candidates {
   }
 
   #distanceMs({ place }: Member): number {
-    return distanceKm(this.#seats.self.place, place) / KM_PER_MS
+    return distanceKm(this.#slots.self.place, place) / KM_PER_MS
   }
 }

@@ -1,84 +1,125 @@
-// Chooses the neighbours of one peer in one overlay. ../README.md describes it.
+// Chooses the neighbours of one peer in one overlay. The peer has slots for near, random and supernode links (slots.ts). To fill a slot,
+// it picks a candidate (candidates.ts), holds a link to it, and sends `graft`, which the candidate answers with `accept` or `prune`.
+// Periodic rounds retry empty slots, replace slow near links and rotate old random links. See ../README.md.
 //
 // Invariants
-// 1. Two peers are neighbours only if both agree. Either can end it.
+// 1. Two peers are neighbours only while both agree.
 // 2. Each `hold` is followed by exactly one `release`.
 // 3. A replacement joins before the neighbour that it replaces is pruned.
 
+import { NEVER, MINUTE_MS, HOUR_MS } from '../../core/base/units.ts'
+import { RETRY_MS, DELIVERY_RATIO_MIN, ANSWER_WAIT_MS, INTRODUCTIONS_MAX } from '../limits.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { ANSWER_WAIT_MS, INTRODUCTIONS_MAX, REFUSALS_MAX } from '../limits.ts'
 import { Candidates } from './candidates.ts'
-import { Group } from './group.ts'
+import { Group, Slots } from './slots.ts'
 import { type Candidate, lowest, Neighbour } from './neighbour.ts'
-import { Seats } from './seats.ts'
-import { ShapeChoice } from './shape.ts'
-import type {
-  Conduct,
-  Member,
-  Role,
-  Seat,
-  Shape,
-  TopologyConfig,
-  TopologyEffect,
-  TopologyInput,
-  TopologyMessage,
-} from './types.ts'
+import type { Conduct, Member, Role, Slot, Shape, TopologyConfig, TopologyEffect, TopologyInput, TopologyMessage } from './types.ts'
+import type { ConnectionSettings } from '../settings.ts'
 
-const SEATS: readonly Seat[] = ['random', 'near', 'super']
-const NEVER = Number.POSITIVE_INFINITY
+/** A peer that has enough neighbours stops sending grafts after this many refusals, until its next round. */
+const REFUSALS_MAX = 3
+/** The sizes at which a growing overlay changes its shape. */
+const REGULAR_FROM = 10
+const LARGE_FROM = 100
+/** A shrinking overlay changes back at this fraction of those sizes. */
+const SHRINK_AT = 0.8
+const SHAPE_DELAY_MS = MINUTE_MS
+/** How often a peer tries to fill empty slots. */
+const DISCOVER_MS = 30_000
+/** How often a peer prunes surplus neighbours and looks for a better near neighbour. */
+const OPTIMISE_MS = MINUTE_MS
+/** How often a peer replaces one random link that is older than `ROTATE_AGE_MS`. */
+const ROTATE_MS = 5 * MINUTE_MS
+const ROTATE_AGE_MS = HOUR_MS
+/** A neighbour is replaced after it has failed to deliver messages for this long. */
+export const FAILING_MS_MAX = 30_000
+/** A neighbour is dropped after this many forged messages. */
+const FORGED_MAX = 3
+
+/** Chooses an overlay's shape from its size. Hysteresis and a delay keep a size near a threshold from rebuilding the mesh repeatedly. */
+export class ShapeChoice {
+  /** Undefined until the overlay's size is known. */
+  shape: Shape | undefined
+  #changeAtMs: number | undefined
+
+  get wakeAtMs(): number | undefined {
+    return this.#changeAtMs
+  }
+
+  update(size: number, isStable: boolean, nowMs: number): void {
+    const next = this.#fitting(size, isStable)
+    if (next === this.shape) {
+      this.#changeAtMs = undefined
+      return
+    }
+    this.#changeAtMs ??= this.shape === undefined ? nowMs : nowMs + SHAPE_DELAY_MS
+    if (nowMs < this.#changeAtMs) return
+    this.shape = next
+    this.#changeAtMs = undefined
+  }
+
+  #fitting(size: number, isStable: boolean): Shape {
+    const reaches = (threshold: number, isAbove: boolean) =>
+      isAbove ? size > threshold * SHRINK_AT : size >= threshold
+    const isLarge = this.shape === 'star' || this.shape === 'random'
+    if (reaches(LARGE_FROM, isLarge)) return isStable ? 'star' : 'random'
+    return reaches(REGULAR_FROM, isLarge || this.shape === 'regular') ? 'regular' : 'complete'
+  }
+}
+
+const SLOTS: readonly Slot[] = ['random', 'near', 'super']
 
 export class Topology implements Machine<TopologyInput, TopologyEffect> {
   readonly #config: TopologyConfig
-  readonly #seats: Seats
+  readonly #slots: Slots
   readonly #candidates: Candidates
-  readonly #shape: ShapeChoice
+  readonly #shape = new ShapeChoice()
   #size: number | undefined
   #discoverAtMs = NEVER
   #optimiseAtMs = NEVER
   #rotateAtMs = NEVER
   /** Refusals and failures since the last round of discovery. */
   #refusals = 0
-  /** Set during a visit: until when the machine waits for the group's roster. */
+  /** During a visit, the deadline for the group's roster to arrive. */
   #visitUntilMs: number | undefined
   #mayVisit = true
   #askAgainAtMs = 0
   /** The near neighbour for which the last round found a better peer. */
   #outscored: Neighbour | undefined
-  /** The random neighbour that waits for its replacement. */
+  /** The random neighbour that will be pruned once its replacement has joined. */
   #rotating: Neighbour | undefined
   #nowMs = 0
   #effects: TopologyEffect[] = []
 
   constructor(config: TopologyConfig) {
     this.#config = config
-    this.#seats = new Seats(config.self, config.settings)
-    this.#candidates = new Candidates(config, this.#seats)
-    this.#shape = new ShapeChoice(config.settings)
+    this.#slots = new Slots(config.self, config.settings)
+    this.#candidates = new Candidates(config, this.#slots)
   }
 
   get shape(): Shape {
-    return this.#seats.shape
+    return this.#slots.shape
   }
 
   get role(): Role {
-    return this.#seats.role
+    return this.#slots.role
   }
 
   get neighbours(): readonly string[] {
-    return this.#seats.joined.map(({ member }) => member.peer)
+    return this.#slots.joined.map(({ member }) => member.peer)
   }
 
   get wakeAtMs(): number | undefined {
     let atMs = Math.min(this.#discoverAtMs, this.#shape.wakeAtMs ?? NEVER)
     if (this.#awaitsRoster) atMs = Math.min(atMs, this.#visitUntilMs ?? NEVER)
-    for (const neighbour of this.#seats.taken.values()) atMs = Math.min(atMs, this.#deadlineOf(neighbour))
+    for (const neighbour of this.#slots.taken.values()) atMs = Math.min(atMs, this.#deadlineOf(neighbour))
     return atMs === NEVER ? undefined : atMs
   }
 
   /** Returns which of these neighbours the pool should evict. */
   leastUseful(peers: readonly string[]): string | undefined {
-    const neighbours = peers.flatMap((peer) => this.#seats.taken.get(peer) ?? [])
-    return this.#seats.leastUseful(neighbours, this.#nowMs)?.member.peer
+    const neighbours = peers.flatMap((peer) => this.#slots.taken.get(peer) ?? [])
+    return this.#slots.leastUseful(neighbours, this.#nowMs)?.member.peer
   }
 
   receive(input: TopologyInput, nowMs: number): readonly TopologyEffect[] {
@@ -96,22 +137,22 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         this.#size = input.size
         return
       case 'self':
-        this.#seats.self = input.member
+        this.#slots.self = input.member
         return
       case 'group':
         return this.#groupChanged(input.group, input.members)
       case 'link':
         return this.#linkChanged(input.peer, input.state, input.roundTripMs)
       case 'message':
-        return this.#heard(input)
+        return this.#onMessage(input)
       case 'conduct':
-        return this.#judge(input.peer, input.conduct)
+        return this.#recordConduct(input.peer, input.conduct)
       case 'edge':
-        this.#candidates.isEdgeAway = input.isAway
+        this.#candidates.isEdgeOffline = input.isOffline
         this.#refusals = 0
         return
       case 'wake':
-        for (const neighbour of [...this.#seats.taken.values()])
+        for (const neighbour of [...this.#slots.taken.values()])
           if (this.#nowMs >= this.#deadlineOf(neighbour))
             this.#drop(neighbour, neighbour.state === 'joined' ? 'avoid' : 'retry')
         if (this.#nowMs >= this.#discoverAtMs) this.#round()
@@ -119,45 +160,43 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   }
 
   #groupChanged(group: 'home' | 'visit', members: readonly Member[]): void {
-    if (group === 'home') this.#seats.home = Group.of(members)
+    if (group === 'home') this.#slots.home = Group.of(members)
     else this.#candidates.visited = Group.of(members)
   }
 
   #linkChanged(peer: string, state: 'up' | 'failed', roundTripMs: number | undefined): void {
-    const neighbour = this.#seats.taken.get(peer)
+    const neighbour = this.#slots.taken.get(peer)
     if (neighbour === undefined) return
     if (state === 'failed') return this.#drop(neighbour, 'retry', false)
     neighbour.roundTripMs = roundTripMs ?? neighbour.roundTripMs
     if (neighbour.state !== 'connecting') return
     neighbour.state = 'asked'
     neighbour.sinceMs = this.#nowMs
-    this.#send(peer, { kind: 'graft', seat: neighbour.seat, isNeedy: this.#seats.isNeedy })
+    this.#send(peer, { kind: 'graft', slot: neighbour.slot, isUnderconnected: this.#slots.isUnderconnected })
   }
 
-  #judge(peer: string, conduct: Conduct): void {
-    const neighbour = this.#seats.taken.get(peer)
+  #recordConduct(peer: string, conduct: Conduct): void {
+    const neighbour = this.#slots.taken.get(peer)
     if (neighbour?.state !== 'joined') return
-    const { keptMin, forgedMax } = this.#config.settings
-    if (conduct !== 'forged') return neighbour.countPromise(conduct === 'kept', keptMin, this.#nowMs)
-    if (++neighbour.forged < forgedMax) return
+    if (conduct !== 'forged') return neighbour.recordDelivery(conduct === 'kept', this.#nowMs)
+    if (++neighbour.forged < FORGED_MAX) return
     this.#drop(neighbour, 'avoid')
     this.#settle()
   }
 
   #deadlineOf({ state, sinceMs, failingSinceMs }: Neighbour): number {
-    const { discoverMs, dropperMs } = this.#config.settings
-    if (state === 'joined') return (failingSinceMs ?? NEVER) + dropperMs
-    return sinceMs + (state === 'asked' ? ANSWER_WAIT_MS : discoverMs)
+    if (state === 'joined') return (failingSinceMs ?? NEVER) + FAILING_MS_MAX
+    return sinceMs + (state === 'asked' ? ANSWER_WAIT_MS : DISCOVER_MS)
   }
 
   // ---- messages ----------------------------------------------------------------------------------
 
-  #heard({ peer, message, member, through }: Extract<TopologyInput, { kind: 'message' }>): void {
-    const neighbour = this.#seats.taken.get(peer)
+  #onMessage({ peer, message, member, through }: Extract<TopologyInput, { kind: 'message' }>): void {
+    const neighbour = this.#slots.taken.get(peer)
     switch (message.kind) {
       case 'graft': {
         const sender = member ?? this.#candidates.introducedBy(through, peer, this.#nowMs)
-        const accepted = neighbour ?? (sender && this.#admit(sender, message.seat, message.isNeedy))
+        const accepted = neighbour ?? (sender && this.#admit(sender, message.slot, message.isUnderconnected))
         this.#send(peer, { kind: accepted === undefined ? 'prune' : 'accept' })
         return accepted && this.#join(accepted)
       }
@@ -166,8 +205,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       case 'prune':
         return neighbour && this.#pruned(neighbour)
       case 'ask': {
-        if (neighbour?.state !== 'joined' || !this.#seats.self.isCarrier) return
-        const others = this.#seats.joined.filter((other) => other !== neighbour && other.member.isCarrier)
+        if (neighbour?.state !== 'joined' || !this.#slots.self.isRelayPeer) return
+        const others = this.#slots.joined.filter((other) => other !== neighbour && other.member.isRelayPeer)
         const peers = others.slice(-INTRODUCTIONS_MAX).map((other) => other.member.peer)
         return this.#send(peer, { kind: 'introduce', peers })
       }
@@ -176,19 +215,18 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
   }
 
-  /** A neighbour must not erase its conduct, or refill its rate limits, by leaving and coming back. */
+  /** Backs off from a neighbour that left, so that it cannot clear its record or reset its rate limit by rejoining. */
   #pruned(neighbour: Neighbour): void {
-    const { keptMin, retryMs } = this.#config.settings
-    const hasMisbehaved = neighbour.forged > 0 || neighbour.keptFraction < keptMin
-    const isBrief = neighbour.state === 'joined' && this.#nowMs - neighbour.sinceMs < retryMs
+    const hasMisbehaved = neighbour.forged > 0 || neighbour.deliveryRatio < DELIVERY_RATIO_MIN
+    const isBrief = neighbour.state === 'joined' && this.#nowMs - neighbour.sinceMs < RETRY_MS
     this.#drop(neighbour, hasMisbehaved ? 'avoid' : 'retry', false)
-    if (isBrief && !hasMisbehaved) this.#candidates.backoff.avoid(neighbour.member.peer, this.#nowMs, retryMs)
+    if (isBrief && !hasMisbehaved) this.#candidates.backoff.avoid(neighbour.member.peer, this.#nowMs, RETRY_MS)
   }
 
-  #admit(member: Member, seat: Seat, isNeedy: boolean): Neighbour | undefined {
+  #admit(member: Member, slot: Slot, isUnderconnected: boolean): Neighbour | undefined {
     if (this.#candidates.backoff.isAvoided(member.peer, this.#nowMs)) return undefined
-    if (!this.#seats.admits(member, seat, isNeedy)) return undefined
-    return this.#hold({ member, role: this.#seats.roleIn(this.#seats.home, member.peer) }, seat, false)
+    if (!this.#slots.admits(member, slot, isUnderconnected)) return undefined
+    return this.#hold({ member, role: this.#slots.roleIn(this.#slots.home, member.peer) }, slot, false)
   }
 
   #join(neighbour: Neighbour): void {
@@ -196,59 +234,59 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     neighbour.state = 'joined'
     neighbour.sinceMs = this.#nowMs
     this.#effects.push({ kind: 'neighbour', peer: neighbour.member.peer, isNeighbour: true })
-    const replaced = neighbour.replaces === undefined ? undefined : this.#seats.taken.get(neighbour.replaces)
+    const replaced = neighbour.replaces === undefined ? undefined : this.#slots.taken.get(neighbour.replaces)
     if (replaced !== undefined) this.#drop(replaced, 'retry')
   }
 
-  // ---- filling seats -----------------------------------------------------------------------------
+  // ---- filling slots -----------------------------------------------------------------------------
 
   #settle(): void {
     if (this.#size === undefined) return
-    const seats = this.#seats
+    const slots = this.#slots
     // The first shape of a large overlay depends on the roster.
-    if (this.#shape.shape === undefined && seats.home.members.length === 0) return
-    this.#shape.update(this.#size, seats.home.isStable(this.#config.settings, this.#nowMs), this.#nowMs)
-    seats.shape = this.#shape.shape as Shape
-    for (const seat of SEATS) while (this.#mayAsk && seats.lacks(seat)) if (!this.#fill(seat)) break
+    if (this.#shape.shape === undefined && slots.home.members.length === 0) return
+    this.#shape.update(this.#size, slots.home.isStable(this.#nowMs), this.#nowMs)
+    slots.shape = this.#shape.shape as Shape
+    for (const slot of SLOTS) while (this.#mayAsk && slots.lacks(slot)) if (!this.#fill(slot)) break
     if (this.#rotating !== undefined) this.#fill('random', this.#rotating)
     if (this.#awaitsRoster) return
     this.#rotating = undefined
-    if (seats.count(({ state }) => state !== 'joined') === 0) this.#endVisit()
+    if (slots.count(({ state }) => state !== 'joined') === 0) this.#endVisit()
   }
 
-  /** Each refusal costs a WebRTC connection, so a peer with enough neighbours soon stops asking. */
+  /** Each refused graft wastes a WebRTC connection, so a peer that has enough neighbours soon stops trying. */
   get #mayAsk(): boolean {
-    return this.#refusals < REFUSALS_MAX || this.#seats.isNeedy || this.#seats.shape === 'complete'
+    return this.#refusals < REFUSALS_MAX || this.#slots.isUnderconnected || this.#slots.shape === 'complete'
   }
 
-  #fill(seat: Seat, leaving?: Neighbour): boolean {
-    if (!this.#candidates.isNear(seat)) {
+  #fill(slot: Slot, leaving?: Neighbour): boolean {
+    if (!this.#candidates.isNear(slot)) {
       this.#beginVisit()
       if (this.#awaitsRoster) return false
     }
-    const candidate = this.#candidates.pick(seat, this.#nowMs, leaving)
-    if (candidate === undefined) this.#askNeighbours(seat)
-    else this.#hold(candidate, seat, true).replaces = leaving?.member.peer
+    const candidate = this.#candidates.pick(slot, this.#nowMs, leaving)
+    if (candidate === undefined) this.#askNeighbours(slot)
+    else this.#hold(candidate, slot, true).replaces = leaving?.member.peer
     return candidate !== undefined
   }
 
-  #askNeighbours(seat: Seat): void {
-    if (!this.#candidates.isEdgeAway || seat === 'super' || this.#nowMs < this.#askAgainAtMs) return
-    if (this.#seats.shape === 'complete' && this.#seats.taken.size + 1 >= (this.#size ?? 0)) return
+  #askNeighbours(slot: Slot): void {
+    if (!this.#candidates.isEdgeOffline || slot === 'super' || this.#nowMs < this.#askAgainAtMs) return
+    if (this.#slots.shape === 'complete' && this.#slots.taken.size + 1 >= (this.#size ?? 0)) return
     this.#askAgainAtMs = this.#nowMs + ANSWER_WAIT_MS
     for (const peer of this.neighbours) this.#send(peer, { kind: 'ask' })
   }
 
   get #awaitsRoster(): boolean {
-    const { visited, isEdgeAway } = this.#candidates
-    return visited === undefined && !isEdgeAway && this.#nowMs < (this.#visitUntilMs ?? 0)
+    const { visited, isEdgeOffline } = this.#candidates
+    return visited === undefined && !isEdgeOffline && this.#nowMs < (this.#visitUntilMs ?? 0)
   }
 
-  /** A peer visits at most once a round, because each visit is a join at the edge. */
+  /** A peer visits another group at most once per round, because each visit costs a join at the edge. */
   #beginVisit(): void {
     const isOnlyGroup =
-      this.#seats.shape === 'complete' || this.#seats.home.members.length >= (this.#size ?? 0)
-    if (isOnlyGroup || this.#candidates.isEdgeAway || this.#visitUntilMs !== undefined || !this.#mayVisit)
+      this.#slots.shape === 'complete' || this.#slots.home.members.length >= (this.#size ?? 0)
+    if (isOnlyGroup || this.#candidates.isEdgeOffline || this.#visitUntilMs !== undefined || !this.#mayVisit)
       return
     this.#mayVisit = false
     this.#visitUntilMs = this.#nowMs + ANSWER_WAIT_MS
@@ -266,45 +304,43 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   /** Rounds begin at a random time, so that peers that joined together do not act together. */
   #startRounds(): void {
-    const { discoverMs, optimiseMs, rotateMs } = this.#config.settings
-    const startMs = this.#nowMs - (this.#config.random() * discoverMs) / 2
-    this.#discoverAtMs = startMs + discoverMs
-    this.#optimiseAtMs = startMs + optimiseMs
-    this.#rotateAtMs = startMs + rotateMs
+    const startMs = this.#nowMs - (this.#config.random() * DISCOVER_MS) / 2
+    this.#discoverAtMs = startMs + DISCOVER_MS
+    this.#optimiseAtMs = startMs + OPTIMISE_MS
+    this.#rotateAtMs = startMs + ROTATE_MS
   }
 
   #round(): void {
-    const { discoverMs, optimiseMs, rotateMs, rotateAgeMs } = this.#config.settings
-    this.#discoverAtMs = this.#nowMs + discoverMs
+    this.#discoverAtMs = this.#nowMs + DISCOVER_MS
     this.#refusals = 0
     this.#mayVisit = true
     if (this.#nowMs >= this.#optimiseAtMs) {
-      this.#optimiseAtMs = this.#nowMs + optimiseMs
+      this.#optimiseAtMs = this.#nowMs + OPTIMISE_MS
       this.#optimise()
     }
-    if (this.#nowMs < this.#rotateAtMs || this.#seats.shape === 'complete') return
-    this.#rotateAtMs = this.#nowMs + rotateMs
-    this.#rotating = this.#seats.joined.find(
-      ({ seat, isChosen, sinceMs }) => seat === 'random' && isChosen && this.#nowMs - sinceMs >= rotateAgeMs,
+    if (this.#nowMs < this.#rotateAtMs || this.#slots.shape === 'complete') return
+    this.#rotateAtMs = this.#nowMs + ROTATE_MS
+    this.#rotating = this.#slots.joined.find(
+      ({ slot, isChosen, sinceMs }) => slot === 'random' && isChosen && this.#nowMs - sinceMs >= ROTATE_AGE_MS,
     )
   }
 
   #optimise(): void {
-    const seats = this.#seats
-    const { settings, roundTripOf } = this.#config
-    for (const member of seats.home.members) {
-      const neighbour = seats.taken.get(member.peer)
+    const slots = this.#slots
+    const { roundTripOf } = this.#config
+    for (const member of slots.home.members) {
+      const neighbour = slots.taken.get(member.peer)
       if (neighbour !== undefined) neighbour.member = member
     }
-    for (const neighbour of seats.joined) {
+    for (const neighbour of slots.joined) {
       neighbour.roundTripMs = roundTripOf?.(neighbour.member.peer) ?? neighbour.roundTripMs
-      neighbour.fade()
+      neighbour.decay()
     }
-    for (let extra = seats.surplus(this.#nowMs); extra !== undefined; extra = seats.surplus(this.#nowMs))
+    for (let extra = slots.surplus(this.#nowMs); extra !== undefined; extra = slots.surplus(this.#nowMs))
       this.#drop(extra, 'retry')
-    if (this.#candidates.isEdgeAway) return
-    const near = seats.joined.filter(({ seat, member }) => seat === 'near' && member.isCarrier)
-    const worst = lowest(near, (neighbour) => neighbour.score(settings, this.#nowMs))
+    if (this.#candidates.isEdgeOffline) return
+    const near = slots.joined.filter(({ slot, member }) => slot === 'near' && member.isRelayPeer)
+    const worst = lowest(near, (neighbour) => neighbour.score(this.#nowMs))
     const better = worst && this.#candidates.betterThan(worst, this.#nowMs)
     if (better !== undefined && worst === this.#outscored)
       this.#hold(better, 'near', true).replaces = worst?.member.peer
@@ -313,20 +349,20 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   // ---- effects -----------------------------------------------------------------------------------
 
-  #hold(candidate: Candidate, seat: Seat, isChosen: boolean): Neighbour {
-    const neighbour = new Neighbour(candidate, seat, isChosen, this.#nowMs)
+  #hold(candidate: Candidate, slot: Slot, isChosen: boolean): Neighbour {
+    const neighbour = new Neighbour(candidate, slot, isChosen, this.#nowMs)
     const { peer } = candidate.member
-    this.#seats.taken.set(peer, neighbour)
+    this.#slots.taken.set(peer, neighbour)
     this.#effects.push({ kind: 'hold', peer, through: candidate.through })
     return neighbour
   }
 
-  #drop({ member: { peer }, state }: Neighbour, then: 'retry' | 'avoid', tellsPeer = true): void {
-    this.#seats.taken.delete(peer)
+  #drop({ member: { peer }, state }: Neighbour, then: 'retry' | 'avoid', sendsPrune = true): void {
+    this.#slots.taken.delete(peer)
     this.#candidates.introductions.delete(peer)
     if (then === 'avoid') this.#candidates.backoff.avoid(peer, this.#nowMs)
     else this.#candidates.backoff.failed(peer, this.#nowMs)
-    if (tellsPeer && state !== 'connecting') this.#send(peer, { kind: 'prune' })
+    if (sendsPrune && state !== 'connecting') this.#send(peer, { kind: 'prune' })
     if (state === 'joined') this.#effects.push({ kind: 'neighbour', peer, isNeighbour: false })
     else this.#refusals++
     this.#effects.push({ kind: 'release', peer })

@@ -1,7 +1,16 @@
-// A neighbour, or a peer that is about to become one, with its conduct and its score.
+// Tracks the state, behaviour and score of a neighbour, or of a peer that is about to become one.
 
+import { SCORE_ROUND_TRIP_MS, DELIVERY_RATIO_MIN } from '../limits.ts'
 import type { ConnectionSettings } from '../settings.ts'
-import type { Member, Role, Seat } from './types.ts'
+import type { Member, Role, Slot } from './types.ts'
+import { HOUR_MS } from '../../core/base/units.ts'
+
+/** The weights of latency, age and delivery ratio in a neighbour's score. */
+const ROUND_TRIP_POINTS = 50
+const AGE_POINTS = 30
+const DELIVERY_POINTS = 20
+/** A peer of this age or older earns all the points for age. */
+const SCORE_AGE_MS = HOUR_MS
 
 export interface Candidate {
   readonly member: Member
@@ -13,64 +22,62 @@ export interface Candidate {
 export class Neighbour {
   member: Member
   readonly role: Role
-  readonly seat: Seat
-  /** False if the peer asked for the link. */
+  readonly slot: Slot
+  /** True if we initiated the link, and false if the peer did. */
   readonly isChosen: boolean
   state: 'connecting' | 'asked' | 'joined' = 'connecting'
-  /** When the state began. */
+  /** When the current state began. */
   sinceMs: number
   roundTripMs: number | undefined
   /** The neighbour that is pruned when this one has joined. */
   replaces: string | undefined
   forged = 0
-  /** Set while it keeps too few promises. */
+  /** Set while the neighbour delivers too few of the messages that it advertises. */
   failingSinceMs: number | undefined
-  #promised = 0
-  #kept = 0
+  #advertised = 0
+  #delivered = 0
 
-  constructor({ member, role }: Candidate, seat: Seat, isChosen: boolean, nowMs: number) {
+  constructor({ member, role }: Candidate, slot: Slot, isChosen: boolean, nowMs: number) {
     this.member = member
     this.role = role
-    this.seat = seat
+    this.slot = slot
     this.isChosen = isChosen
     this.sinceMs = nowMs
   }
 
-  get keptFraction(): number {
-    return this.#promised === 0 ? 1 : this.#kept / this.#promised
+  get deliveryRatio(): number {
+    return this.#advertised === 0 ? 1 : this.#delivered / this.#advertised
   }
 
-  /** One broken promise alone is no evidence, because honest peers lose messages too. */
-  countPromise(isKept: boolean, keptMin: number, nowMs: number): void {
-    this.#promised++
-    if (isKept) this.#kept++
-    const isFailing = this.#promised > 1 && this.keptFraction < keptMin
+  /** Records whether an advertised message was delivered. A single miss proves nothing, because honest peers lose messages too. */
+  recordDelivery(wasDelivered: boolean, nowMs: number): void {
+    this.#advertised++
+    if (wasDelivered) this.#delivered++
+    const isFailing = this.#advertised > 1 && this.deliveryRatio < DELIVERY_RATIO_MIN
     this.failingSinceMs = isFailing ? (this.failingSinceMs ?? nowMs) : undefined
   }
 
-  /** Halves the past, so that a good hour does not hide a bad minute. */
-  fade(): void {
-    this.#promised /= 2
-    this.#kept /= 2
+  /** Halves the weight of past deliveries, so that a good hour cannot hide a bad minute. */
+  decay(): void {
+    this.#advertised /= 2
+    this.#delivered /= 2
   }
 
-  score(settings: ConnectionSettings, nowMs: number): number {
-    const roundTripMs = this.roundTripMs ?? settings.scoreRoundTripMs
-    return scoreOf(settings, roundTripMs, nowMs - this.member.joinedAtMs, this.keptFraction)
+  score(nowMs: number): number {
+    const roundTripMs = this.roundTripMs ?? SCORE_ROUND_TRIP_MS
+    return scoreOf(roundTripMs, nowMs - this.member.joinedAtMs, this.deliveryRatio)
   }
 }
 
 export function scoreOf(
-  settings: ConnectionSettings,
   roundTripMs: number,
   ageMs: number,
-  kept: number,
+  deliveryRatio: number,
 ): number {
-  const { roundTripPoints, agePoints, keptPoints, scoreRoundTripMs, scoreAgeMs } = settings
   return (
-    roundTripPoints * (1 - Math.min(1, roundTripMs / scoreRoundTripMs)) +
-    agePoints * Math.min(1, Math.max(0, ageMs) / scoreAgeMs) +
-    keptPoints * kept
+    ROUND_TRIP_POINTS * (1 - Math.min(1, roundTripMs / SCORE_ROUND_TRIP_MS)) +
+    AGE_POINTS * Math.min(1, Math.max(0, ageMs) / SCORE_AGE_MS) +
+    DELIVERY_POINTS * deliveryRatio
   )
 }
 

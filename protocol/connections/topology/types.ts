@@ -5,19 +5,19 @@ import type { ConnectionSettings } from '../settings.ts'
 
 export type Shape = 'complete' | 'regular' | 'star' | 'random'
 export type Role = 'super' | 'hub' | 'leaf'
-/** Why a link was made. */
-export type Seat = 'near' | 'random' | 'super'
+/** The purpose of a link: low latency, random connectivity, or reaching a supernode. */
+export type Slot = 'near' | 'random' | 'super'
 export type Conduct = 'kept' | 'broken' | 'forged'
 
-/** An entry of a group's roster. The edge states place, network and time (core/room/origin.ts). */
+/** An entry in a group's roster. The edge supplies the place, network and join time (core/room/origin.ts), so peers cannot fake them. */
 export interface Member {
   readonly peer: string
   readonly place: number
   readonly network: number
   readonly joinedAtMs: number
-  /** False for light peers, which carry nothing for others. */
-  readonly isCarrier: boolean
-  /** False behind a NAT that most peers cannot pass. */
+  /** False for light peers, which do not forward messages for others. */
+  readonly isRelayPeer: boolean
+  /** False behind a NAT that most peers cannot traverse. */
   readonly isReachable: boolean
   readonly isServer: boolean
 }
@@ -26,25 +26,25 @@ export interface TopologyConfig {
   readonly self: Member
   readonly random: Random
   readonly settings: ConnectionSettings
-  /** Returns the latest round trip to a neighbour. Without it, the first one counts. */
+  /** Returns the latest round-trip time to a neighbour. If omitted, the time measured when the link opened is used. */
   readonly roundTripOf?: (peer: string) => number | undefined
 }
 
 export type TopologyMessage =
-  /** Asks to become a neighbour. `isNeedy`: the sender has fewer than `degreeLow`. */
-  | { readonly kind: 'graft'; readonly seat: Seat; readonly isNeedy: boolean }
+  /** Asks to become a neighbour. `isUnderconnected` means that the sender has fewer than `degreeLow` neighbours. */
+  | { readonly kind: 'graft'; readonly slot: Slot; readonly isUnderconnected: boolean }
   | { readonly kind: 'accept' }
-  /** Refuses a graft, or ends a neighbourhood. */
+  /** Refuses a graft, or drops an existing neighbour. */
   | { readonly kind: 'prune' }
-  /** Asks a neighbour for its neighbours, while the edge is away. */
+  /** Asks a neighbour to introduce its own neighbours. Used while the edge is unreachable. */
   | { readonly kind: 'ask' }
   | { readonly kind: 'introduce'; readonly peers: readonly string[] }
 
 export type TopologyInput =
-  /** The number of peers in the overlay, including this one. The machine makes no link before it. */
+  /** The number of peers in the overlay, including this one. The machine opens no links until it knows the size. */
   | { readonly kind: 'size'; readonly size: number }
   | { readonly kind: 'self'; readonly member: Member }
-  /** A group's roster. It may include this peer. The machine keeps the array, so never change it. */
+  /** A group's roster, which may include this peer. The machine keeps a reference to the array, so do not modify it. */
   | { readonly kind: 'group'; readonly group: 'home' | 'visit'; readonly members: readonly Member[] }
   | {
       readonly kind: 'link'
@@ -52,7 +52,7 @@ export type TopologyInput =
       readonly state: 'up' | 'failed'
       readonly roundTripMs?: number | undefined
     }
-  /** A graft needs the sender's `member`, or the neighbour `through` which the sender came. */
+  /** A graft is only accepted with the sender's roster entry (`member`), or with the neighbour that introduced it (`through`). */
   | {
       readonly kind: 'message'
       readonly peer: string
@@ -61,11 +61,11 @@ export type TopologyInput =
       readonly through?: string | undefined
     }
   | { readonly kind: 'conduct'; readonly peer: string; readonly conduct: Conduct }
-  | { readonly kind: 'edge'; readonly isAway: boolean }
+  | { readonly kind: 'edge'; readonly isOffline: boolean }
   | { readonly kind: 'wake' }
 
 export type TopologyEffect =
-  /** Keep a link to the peer, and answer with `link`. `through`: signal over this neighbour. */
+  /** Hold a link to the peer, and respond with `link`. If `through` is set, signal through that neighbour. */
   | { readonly kind: 'hold'; readonly peer: string; readonly through?: string | undefined }
   | { readonly kind: 'release'; readonly peer: string }
   | { readonly kind: 'send'; readonly peer: string; readonly message: TopologyMessage }

@@ -91,7 +91,7 @@ export class SimPeer implements RelayClient {
       place: square,
       network,
       joinedAtMs,
-      isCarrier: !isPhone,
+      isRelayPeer: !isPhone,
       isReachable: !isPhone,
       isServer: false,
     }

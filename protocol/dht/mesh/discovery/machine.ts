@@ -23,7 +23,7 @@ interface DiscoveryConfig {
   readonly self: Uint8Array
   readonly random: Random
   /** Returns false while the pool of links is full. */
-  readonly hasPlace: () => boolean
+  readonly hasCapacity: () => boolean
   /** Returns true if a recent link to the peer failed or turned out to be useless. */
   readonly isBackingOff: (peer: string) => boolean
 }
@@ -421,7 +421,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     for (const bucket of this.#wanted) {
       if (this.#isFilled(bucket)) continue
       if (bucket >= neighbourhood.bits.length) this.#connectToBucket(neighbourhood, bucket)
-      else if (this.#visit === undefined && this.#config.hasPlace()) {
+      else if (this.#visit === undefined && this.#config.hasCapacity()) {
         const bits = bucketRoom(this.#config.self, bucket, neighbourhood.bits.length, this.#config.random)
         this.#visit = { bucket, room: this.#enter(bits) }
       }
@@ -442,7 +442,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     if (this.#connectToBucket(room, bucket)) return
     this.#endVisit(visit)
     const shorter = bucket + 1 + ((room.bits.length - bucket - 1) >>> 1)
-    if (shorter === room.bits.length || room.hasTriedMember || !this.#config.hasPlace()) return
+    if (shorter === room.bits.length || room.hasTriedMember || !this.#config.hasCapacity()) return
     this.#visit = { bucket, room: this.#enter(room.bits.slice(0, shorter)) }
   }
 
@@ -456,7 +456,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   #connect(room: RoomView, peer: string): boolean {
-    if (this.#linked.has(peer) || this.#connecting.has(peer) || !this.#config.hasPlace()) return false
+    if (this.#linked.has(peer) || this.#connecting.has(peer) || !this.#config.hasCapacity()) return false
     room.hasTriedMember = true
     this.#connecting.set(peer, room.bits)
     this.#emit({ kind: 'connect', room: room.bits, peer })

@@ -1,6 +1,7 @@
 // Tests how mesh nodes find each other, in one room when there are few and in neighbourhoods when there are many. Each node
 // should link to its closest nodes and to one node per bucket, without exceeding a browser's link limit.
 
+import { RETRY_MS } from '../../../../protocol/connections/limits.ts'
 import { describe, expect, it } from 'vitest'
 import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
 import { isReservedName, isRoomName } from '../../../../protocol/core/base/names.ts'
@@ -71,9 +72,9 @@ describe('a few mesh nodes', () => {
     // This node does not exist, so it never answers.
     const ghost = { peer: 'ghost', node: placed(0, 1), isKeeper: false }
     world.gives(one, { kind: 'seen', room: '', member: ghost })
-    world.runs(DEFAULTS.connectTimeoutMs + DEFAULTS.retryMs)
+    world.runs(DEFAULTS.connectTimeoutMs + RETRY_MS)
     expect(asked).toEqual(['ghost'])
-    world.runs(DEFAULTS.retryMs + 5_000)
+    world.runs(RETRY_MS + 5_000)
     expect(asked).toEqual(['ghost', 'ghost'])
   })
 

@@ -1,8 +1,7 @@
 // Simulates rooms and links for many discovery machines and their pools, without an edge or a network. It records the rooms and links
 // of each node, and how often it entered a room.
 
-import { ConnectionManager } from '../../../../protocol/connections/manager/machine.ts'
-import type { ManagerEffect, ManagerInput } from '../../../../protocol/connections/manager/types.ts'
+import { ConnectionManager, type ManagerEffect, type ManagerInput } from '../../../../protocol/connections/manager/machine.ts'
 import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
 import { FEATURE_LINKS_MAX } from '../../../../protocol/core/webrtc/negotiation/limits.ts'
 import {
@@ -55,7 +54,7 @@ export class Node {
     this.meeting = new DiscoveryMachine({
       self: place,
       random,
-      hasPlace: () => this.pool.hasPlace(MESH),
+      hasCapacity: () => this.pool.hasCapacity(MESH),
       isBackingOff: (peer) => this.pool.isBackingOff(peer, nowMs()),
     })
   }

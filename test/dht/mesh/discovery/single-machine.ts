@@ -19,12 +19,12 @@ export const placed = (...first: readonly number[]) => {
 export class Alone {
   readonly meeting: DiscoveryMachine
   random = 0
-  hasPlace = true
+  hasCapacity = true
   readonly backingOff = new Set<string>()
   nowMs = 0
 
   constructor(self: Uint8Array) {
-    const pool = { hasPlace: () => this.hasPlace, isBackingOff: (peer: string) => this.backingOff.has(peer) }
+    const pool = { hasCapacity: () => this.hasCapacity, isBackingOff: (peer: string) => this.backingOff.has(peer) }
     this.meeting = new DiscoveryMachine({ self, random: () => this.random, ...pool })
     this.tell({ kind: 'begin' })
   }
@@ -67,9 +67,9 @@ export class Alone {
  * Returns a machine that has joined the root room with the given numbers of members and keepers, along with the effects of
  * joining.
  */
-export function among(self: number | readonly number[], others: number, keepers = 0, hasPlace = true) {
+export function among(self: number | readonly number[], others: number, keepers = 0, hasCapacity = true) {
   const one = new Alone(placed(...[self].flat()))
-  one.hasPlace = hasPlace
+  one.hasCapacity = hasCapacity
   return { one, came: one.comesInto('', others, keepers, (i) => placed(0x80, i)) }
 }
 

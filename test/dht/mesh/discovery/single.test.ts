@@ -128,7 +128,7 @@ describe('the discovery timer', () => {
       new DiscoveryMachine({
         self: placed(0),
         random: () => 0,
-        hasPlace: () => true,
+        hasCapacity: () => true,
         isBackingOff: () => false,
       }).wakeAtMs,
     ).toBe(undefined)
@@ -224,11 +224,11 @@ describe('an empty bucket', () => {
 
   it('is not searched for when the connection limit is reached', () => {
     const one = settled()
-    one.hasPlace = false
+    one.hasCapacity = false
     expect(one.tell(WANTED)).toEqual([])
-    one.hasPlace = true
+    one.hasCapacity = true
     expect(one.onWake(1)).toEqual([enter('100')])
-    one.hasPlace = false
+    one.hasCapacity = false
     one.tell({ kind: 'seen', room: '100', member: OTHER('far') })
     expect(one.comesInto('100')).toEqual([leave('100')])
   })

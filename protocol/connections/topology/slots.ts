@@ -1,0 +1,200 @@
+// The neighbour slots of one peer in an overlay: which slots are empty, who may fill them, and who is pruned first.
+
+import { DEGREE_MAX } from '../limits.ts'
+import type { ConnectionSettings } from '../settings.ts'
+import { lowest, type Neighbour } from './neighbour.ts'
+import type { Member, Role, Slot, Shape } from './types.ts'
+import { endpointOf } from '../frames.ts'
+import { MINUTE_MS } from '../../core/base/units.ts'
+
+/** The target number of neighbours outside a browser. */
+export const SERVER_DEGREE = 14
+/** Light neighbours are accepted in addition to `DEGREE_MAX`, because an audience can have more phones than relay peers. */
+const LIGHT_LINKS_MAX = 8
+/** A peer always chooses this many random neighbours itself, so that attackers cannot take all of its slots. */
+export const CHOSEN_LINKS = 2
+/** The most neighbours from one network, provided that the group spans at least four networks. */
+export const PER_NETWORK_MAX = 2
+export const SUPER_DEGREE_MAX = 20
+/** The oldest members of a group are supernodes, and the next oldest are hubs. */
+const SUPER_FRACTION = 0.1
+const HUB_FRACTION = 0.2
+/** A large overlay becomes a star if this fraction of a group is reachable and has been a member for `STABLE_AGE_MS`. */
+const STABLE_FRACTION = 0.05
+const STABLE_AGE_MS = 10 * MINUTE_MS
+
+/** Machines that share a roster also share its `Group`, which saves most of the sorting in large simulations. */
+const groups = new WeakMap<readonly Member[], Group>()
+
+/** Derives the roles, number of networks and stability of a group from its roster. */
+export class Group {
+  readonly members: readonly Member[]
+  readonly networks: number
+  /** The members that can serve others, oldest first. */
+  readonly #relayPeers: readonly Member[]
+  #ranking:
+    | { readonly supernodes: readonly string[]; readonly ranks: ReadonlyMap<string, number> }
+    | undefined
+
+  private constructor(members: readonly Member[]) {
+    this.members = members
+    this.networks = new Set(members.map(({ network }) => network)).size
+    this.#relayPeers = members
+      .filter(({ isRelayPeer, isReachable }) => isRelayPeer && isReachable)
+      .sort((a, b) => a.joinedAtMs - b.joinedAtMs || (a.peer < b.peer ? -1 : 1))
+  }
+
+  static of(members: readonly Member[]): Group {
+    const group = groups.get(members) ?? new Group(members)
+    groups.set(members, group)
+    return group
+  }
+
+  roleOf(peer: string, { supernodes }: ConnectionSettings): Role {
+    const fraction = (this.#ranks(supernodes).get(peer) ?? Number.POSITIVE_INFINITY) / this.members.length
+    if (fraction < SUPER_FRACTION) return 'super'
+    return fraction < SUPER_FRACTION + HUB_FRACTION ? 'hub' : 'leaf'
+  }
+
+  isStable(nowMs: number): boolean {
+    const last = this.#relayPeers[Math.max(0, Math.ceil(this.members.length * STABLE_FRACTION) - 1)]
+    return last !== undefined && nowMs - last.joinedAtMs >= STABLE_AGE_MS
+  }
+
+  #ranks(supernodes: readonly string[]): ReadonlyMap<string, number> {
+    if (this.#ranking?.supernodes !== supernodes) {
+      const listed = new Set(supernodes)
+      const order = ({ peer }: Member) => (listed.has(endpointOf(peer).id) ? 0 : 1)
+      const ranked = this.#relayPeers.toSorted((a, b) => order(a) - order(b))
+      this.#ranking = { supernodes, ranks: new Map(ranked.map(({ peer }, rank) => [peer, rank])) }
+    }
+    return this.#ranking.ranks
+  }
+}
+
+const NO_MEMBERS: readonly Member[] = []
+
+export class Slots {
+  readonly #settings: ConnectionSettings
+  /** The occupied slots, keyed by peer. This includes peers that have not accepted yet. */
+  readonly taken = new Map<string, Neighbour>()
+  self: Member
+  shape: Shape = 'complete'
+  home = Group.of(NO_MEMBERS)
+
+  constructor(self: Member, settings: ConnectionSettings) {
+    this.self = self
+    this.#settings = settings
+  }
+
+  get role(): Role {
+    return this.roleIn(this.home, this.self.peer)
+  }
+
+  roleIn(group: Group, peer: string): Role {
+    return this.shape === 'star' ? group.roleOf(peer, this.#settings) : 'leaf'
+  }
+
+  get joined(): Neighbour[] {
+    return [...this.taken.values()].filter(({ state }) => state === 'joined')
+  }
+
+  count(matches: (neighbour: Neighbour) => boolean): number {
+    let count = 0
+    for (const neighbour of this.taken.values()) if (matches(neighbour)) count++
+    return count
+  }
+
+  get isUnderconnected(): boolean {
+    const { degreeLow, linksMin, serverLinksMin } = this.#settings
+    const least = this.self.isServer ? serverLinksMin : this.self.isRelayPeer ? degreeLow : linksMin
+    return this.count(({ state, member }) => state === 'joined' && member.isRelayPeer) < least
+  }
+
+  /** Returns true if the peer should make another link of this kind. */
+  lacks(slot: Slot): boolean {
+    const { superLinks } = this.#settings
+    if (this.shape === 'complete') return slot === 'random' && this.taken.size < this.#capacity
+    const chosen = this.count((other) => other.slot === slot && other.isChosen)
+    // Incoming links never fill these slots, so a flood of grafts cannot eclipse a peer.
+    if (slot === 'random' && chosen < CHOSEN_LINKS) return true
+    if (!this.#hasCapacity(true)) return false
+    if (slot === 'super') return this.shape === 'star' && this.self.isRelayPeer && chosen < superLinks
+    // A supernode reserves its remaining slots for leaves.
+    if (this.role === 'super' && !this.self.isServer) return false
+    const half = slot === 'near' ? Math.floor(this.#degree / 2) : Math.ceil(this.#degree / 2)
+    return this.count((other) => other.slot === slot && other.member.isRelayPeer) < half
+  }
+
+  /** Returns true if a link to the member would respect the rules for light peers and the per-network limit. */
+  fits(member: Member, leaving?: Neighbour): boolean {
+    if (this.shape === 'complete') return true
+    if (!member.isRelayPeer && !this.self.isRelayPeer) return false
+    const same = this.count((other) => other !== leaving && other.member.network === member.network)
+    return same < this.#perNetworkMax
+  }
+
+  admits(member: Member, slot: Slot, isUnderconnected: boolean): boolean {
+    if (!this.fits(member) || !this.#hasCapacity(member.isRelayPeer)) return false
+    if (this.shape === 'complete' || isUnderconnected) return true
+    return slot === 'super' ? this.role === 'super' : this.count(isInMesh) < this.#high
+  }
+
+  /** Returns a neighbour to prune. There can be too many after a change of shape or role, or after accepting underconnected peers. */
+  surplus(nowMs: number): Neighbour | undefined {
+    if (this.shape === 'complete') return undefined
+    const { joined } = this
+    const misfits = joined.filter((neighbour) => !this.fits(neighbour.member, neighbour))
+    if (misfits.length > 0) return this.leastUseful(misfits, nowMs)
+    if (joined.length > this.#total) return this.leastUseful(joined, nowMs)
+    const relayPeers = joined.filter(({ member }) => member.isRelayPeer)
+    if (relayPeers.length > this.#capacity) return this.leastUseful(relayPeers, nowMs)
+    const inMesh = joined.filter(isInMesh)
+    return inMesh.length > this.#high ? this.leastUseful(inMesh, nowMs) : undefined
+  }
+
+  /** Returns the neighbour with the lowest score, preferring incoming links to those that we chose. */
+  leastUseful(neighbours: readonly Neighbour[], nowMs: number): Neighbour | undefined {
+    const inbound = neighbours.filter(({ isChosen }) => !isChosen)
+    return lowest(inbound.length > 0 ? inbound : neighbours, (other) => other.score(nowMs))
+  }
+
+  /** Light peers and relay peers have separate quotas, so that neither kind crowds out the other. */
+  #hasCapacity(isRelayPeer: boolean): boolean {
+    const most = isRelayPeer ? this.#capacity : this.#total - DEGREE_MAX
+    const alike = this.count(({ member }) => member.isRelayPeer === isRelayPeer)
+    return this.shape === 'complete'
+      ? this.taken.size < this.#capacity
+      : alike < most && this.taken.size < this.#total
+  }
+
+  get #total(): number {
+    return Math.max(this.#capacity, DEGREE_MAX + LIGHT_LINKS_MAX)
+  }
+
+  get #degree(): number {
+    const { degree, linksMin } = this.#settings
+    return this.self.isServer ? SERVER_DEGREE : this.self.isRelayPeer ? degree : linksMin
+  }
+
+  get #high(): number {
+    const { degreeHigh } = this.#settings
+    if (this.self.isServer) return this.#capacity
+    return this.role === 'hub' ? DEGREE_MAX : degreeHigh
+  }
+
+  get #capacity(): number {
+    const { serverLinksMax } = this.#settings
+    if (this.self.isServer) return serverLinksMax
+    return this.role === 'super' ? SUPER_DEGREE_MAX : DEGREE_MAX
+  }
+
+  /** The limit rises when a group spans few networks, so that a classroom on a single network can still form a mesh. */
+  get #perNetworkMax(): number {
+    const { degreeHigh } = this.#settings
+    if (this.home.networks <= 1) return Number.POSITIVE_INFINITY
+    return Math.max(PER_NETWORK_MAX, Math.ceil(degreeHigh / this.home.networks))
+  }
+}
+
+const isInMesh = ({ slot, member }: Neighbour) => slot !== 'super' && member.isRelayPeer
