@@ -1,60 +1,112 @@
-// A chart of values over time, with the newest value as text.
+// The time-series charts of the Network and Operations pages, with the same data as a table for screen readers.
 
 import uPlot from 'uplot'
-import { make, setText } from './dom.ts'
-import { clock } from './format.ts'
+import { make, panel, setText } from './dom.ts'
+import { clock, dateTime, UNKNOWN } from './format.ts'
+import { Table } from './table.ts'
 
 interface Line<Point> {
   readonly label: string
   readonly color: 'accent' | 'relay' | 'bad' | 'good'
-  /** `seconds` is the time since the previous point. Returns null for an unknown value. */
-  readonly value: (point: Point, seconds: number) => number | null
+  /** Returns null if the value was not measured. */
+  readonly value: (point: Point) => number | null
 }
 
 export interface ChartSpec<Point> {
   readonly title: string
   readonly lines: readonly Line<Point>[]
-  readonly words: (value: number) => string
+  readonly format: (value: number) => string
   readonly max?: number
-  /** Many values are unknown. Each known one gets a dot, and the text shows the newest of them. */
-  readonly hasGaps?: boolean
 }
+
+/** Describes a chart with a single line. */
+export function lineChart<Point>(
+  title: string,
+  format: ChartSpec<Point>['format'],
+  value: Line<Point>['value'],
+  color: Line<Point>['color'] = 'accent',
+): ChartSpec<Point> {
+  return { title, format, lines: [{ label: title, color, value }] }
+}
+
+export class ChartPanel<Point extends { readonly atMs: number }> {
+  readonly element: HTMLElement
+  readonly #specs: readonly ChartSpec<Point>[]
+  readonly #charts: Chart<Point>[]
+  readonly #note = make('p', { class: 'empty' })
+  readonly #table: Table
+
+  /** With `isSparse`, each measured value gets a dot, and a chart's headline is the latest value that was measured. */
+  constructor(id: string, specs: readonly ChartSpec<Point>[], isSparse = false) {
+    this.#specs = specs
+    this.#charts = specs.map((spec) => new Chart(spec, isSparse))
+    this.#table = new Table('Chart data', [
+      'Time',
+      ...specs.flatMap(({ lines }) => lines.map(({ label }) => label)),
+    ])
+    this.element = panel(
+      { id, title: 'History', class: 'charts-panel', beside: [this.#note] },
+      make('div', { class: 'charts' }, ...this.#charts.map(({ element }) => element)),
+      make('details', {}, make('summary', {}, 'Show as a table'), this.#table.element),
+    )
+  }
+
+  /** `listed` are the points to include in the table. */
+  show(points: readonly Point[], listed: readonly Point[], note: string): void {
+    setText(this.#note, note)
+    for (const chart of this.#charts) chart.show(points)
+    const cells = (point: Point) =>
+      this.#specs.flatMap(({ lines, format }) => lines.map(({ value }) => formatted(value(point), format)))
+    this.#table.show(listed.map((point) => [dateTime(point.atMs), ...cells(point)]).reverse())
+  }
+}
+
+const formatted = (value: number | null, format: (value: number) => string) =>
+  value === null ? UNKNOWN : format(value)
 
 const HEIGHT = 116
 const DAY_SECONDS = 86_400
 
 const timeLabel = (at: Date, stepSeconds: number) =>
   stepSeconds < DAY_SECONDS
-    ? clock(at).slice(0, 5)
+    ? clock(at.getTime()).slice(0, 5)
     : at.toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })
 
-export class Chart<Point extends { readonly atMs: number }> {
+class Chart<Point extends { readonly atMs: number }> {
   readonly element: HTMLElement
   readonly #spec: ChartSpec<Point>
   readonly #now = make('p', { class: 'chart-now' }, '–')
   readonly #place = make('div', { class: 'chart-place', 'aria-hidden': 'true' })
-  readonly #title: HTMLElement
+  readonly #isSparse: boolean
   #plot: uPlot | undefined
   #data: uPlot.AlignedData = [[]]
 
-  constructor(spec: ChartSpec<Point>) {
+  constructor(spec: ChartSpec<Point>, isSparse: boolean) {
     this.#spec = spec
-    this.#title = make('figcaption', {}, spec.title)
-    this.element = make('figure', { class: 'chart' }, this.#title, this.#now, this.#place)
+    this.#isSparse = isSparse
+    this.element = make(
+      'figure',
+      { class: 'chart' },
+      make('figcaption', {}, spec.title),
+      this.#now,
+      this.#place,
+    )
     new ResizeObserver(() => this.#resize()).observe(this.#place)
     matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => this.#restyle())
   }
 
-  show(history: readonly Point[], seconds: readonly number[]): void {
-    const { lines, words } = this.#spec
-    const columns = lines.map(({ value }) => history.map((point, at) => value(point, seconds[at] ?? 1)))
-    this.#data = [history.map(({ atMs }) => atMs / 1_000), ...columns]
-    const newest = lines.map(({ label }, at) => {
-      const value = columns[at]?.findLast((each) => each !== null || !this.#spec.hasGaps)
-      const said = value === null || value === undefined ? 'not known' : words(value)
-      return lines.length > 1 ? `${said} ${label}` : said
+  show(points: readonly Point[]): void {
+    const { lines, format } = this.#spec
+    const columns = lines.map(({ value }) => points.map(value))
+    this.#data = [points.map(({ atMs }) => atMs / 1_000), ...columns]
+    const latest = lines.map(({ label }, index) => {
+      const text = formatted(
+        columns[index]?.findLast((value) => value !== null || !this.#isSparse) ?? null,
+        format,
+      )
+      return lines.length > 1 ? `${text} ${label.toLowerCase()}` : text
     })
-    setText(this.#now, newest.join(', '))
+    setText(this.#now, latest.join(', '))
     this.#plot?.setData(this.#data)
     this.#resize()
   }
@@ -81,7 +133,7 @@ export class Chart<Point extends { readonly atMs: number }> {
       grid: { stroke: color('line'), width: 1 },
       ticks: { show: false },
     }
-    const { lines, words, max } = this.#spec
+    const { lines, format, max } = this.#spec
     return {
       width,
       height: HEIGHT,
@@ -96,7 +148,7 @@ export class Chart<Point extends { readonly atMs: number }> {
           size: 26,
           values: (_, times, __, ___, step) => times.map((each) => timeLabel(new Date(each * 1_000), step)),
         },
-        { ...axis, space: 32, size: 64, values: (_, values) => values.map((each) => words(each)) },
+        { ...axis, space: 32, size: 64, values: (_, values) => values.map((each) => format(each)) },
       ],
       series: [
         {},
@@ -104,9 +156,9 @@ export class Chart<Point extends { readonly atMs: number }> {
           label: line.label,
           stroke: color(line.color),
           width: 1.75,
-          // A second line differs by more than its colour.
+          // The second line is dashed, so that the lines can be told apart without colour.
           ...(at > 0 ? { dash: [5, 3] } : {}),
-          points: { show: this.#spec.hasGaps === true, size: 3, fill: color(line.color) },
+          points: { show: this.#isSparse, size: 3, fill: color(line.color) },
         })),
       ],
     }

@@ -1,4 +1,4 @@
-// The panels that features add to the page "Network", one line each.
+// The panels that features add to the Network page.
 
 export { PrivatePanel } from './private/panel.ts'
 export { TopicsPanel } from './topics/panel.ts'

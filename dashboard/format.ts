@@ -1,10 +1,10 @@
-// Numbers, times and ids as text.
+// Formats numbers, times and ids for display.
 
 const number = new Intl.NumberFormat('en')
 
-/** Shows few digits, because the clocks of browsers and edges are coarse. */
+/** Rounds to whole milliseconds, because the clocks of browsers and edges are coarse. */
 export function milliseconds(ms: number): string {
-  return ms < 0.5 ? '<1' : number.format(Math.round(ms))
+  return ms > 0 && ms < 0.5 ? '<1' : number.format(Math.round(ms))
 }
 
 export function duration(ms: number): string {
@@ -28,9 +28,18 @@ export function bytes(count: number): string {
 }
 
 export const count = (value: number): string => number.format(value)
+export const plural = (value: number, noun: string): string =>
+  `${count(value)} ${noun}${value === 1 ? '' : 's'}`
+export const rounded = (value: number): string => count(Math.round(value * 10) / 10)
 
-export function clock(at: Date): string {
-  return at.toLocaleTimeString('en-GB')
+/** Shown in place of a value that was not measured. */
+export const UNKNOWN = '–'
+export const percent = (fraction: number | null) =>
+  fraction === null ? UNKNOWN : `${count(100 * fraction)} %`
+export const latency = (ms: number | null) => (ms === null ? UNKNOWN : `${milliseconds(ms)} ms`)
+
+export function clock(atMs: number): string {
+  return new Date(atMs).toLocaleTimeString('en-GB')
 }
 
 export function dateTime(ms: number): string {

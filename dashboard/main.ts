@@ -1,8 +1,8 @@
-// The dashboard's frame: the tabs, the one page that is shown, and whether this edge answers.
+// The dashboard's shell: navigation, lazy loading of pages, and the edge's status.
 
-import { showAccess } from './access-notice.ts'
 import { announce, find, make, setPill, setText } from './dom.ts'
 import { type Health, watchHealth } from './edge/health.ts'
+import { requestJson } from './edge/request.ts'
 import { milliseconds } from './format.ts'
 import { addressOf, PAGE_NAMES, type Page, type PageName, type Route, routeOf } from './router.ts'
 
@@ -41,7 +41,7 @@ function openOnce(name: PageName): Promise<Page> {
     module.open(placeOf(name)),
   )
   opened.set(name, page)
-  // A page that could not be loaded is loaded again when it is opened next.
+  // If loading fails, try again the next time that the page is opened.
   page.catch(() => opened.delete(name))
   return page
 }
@@ -75,7 +75,7 @@ async function navigate(): Promise<void> {
   } catch (error) {
     if (shown !== route) return
     find(document, '#page-missing', HTMLElement).hidden = false
-    announce(`The page ${title} could not be loaded`)
+    announce(`The ${title} page could not be loaded`)
     reportError(error)
   }
 }
@@ -107,15 +107,32 @@ function showHealth(health: Health): void {
     case 'degraded':
       return setPill(pill, 'relay', 'Edge degraded')
     case 'quota':
-      return setPill(pill, 'bad', 'Quota used up')
+      return setPill(pill, 'bad', 'Quota exceeded')
     case 'down':
-      return setPill(pill, 'bad', 'Edge not reachable')
+      return setPill(pill, 'bad', 'Edge unreachable')
   }
+}
+
+const LOCKED_OUT = 'The Try it and Doctor pages have no token, so the edge may refuse them.'
+const ACCESS_NOTICES = {
+  open: 'This edge is open: anyone can join its rooms. Set the TOKEN_SECRET secret to require tokens.',
+  token: `This edge is closed: users need a token from your server. ${LOCKED_OUT}`,
+  hook: `This edge is closed: your authorize hook decides who may join. ${LOCKED_OUT}`,
+}
+
+async function showAccess(): Promise<void> {
+  const result = await requestJson<{ access: keyof typeof ACCESS_NOTICES }>('v1/bootstrap')
+  if ('failure' in result) return
+  const { access } = result.value
+  // On a closed edge, the notice goes first, because it explains the errors below it.
+  find(document, 'main', HTMLElement)[access === 'open' ? 'append' : 'prepend'](
+    make('p', { id: 'access' }, ACCESS_NOTICES[access]),
+  )
 }
 
 setText(find(document, '#host', HTMLElement), location.host)
 find(document, '#load-again', HTMLButtonElement).addEventListener('click', () => void navigate())
 window.addEventListener('hashchange', () => void navigate())
 watchHealth(showHealth)
-void showAccess(find(document, 'main', HTMLElement))
+void showAccess()
 void navigate()

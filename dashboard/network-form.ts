@@ -1,7 +1,7 @@
-// Which network the pages show. The address names it after the page, so a link or a reload shows the same one.
+// The form for choosing a network. The name is stored in the URL fragment, so links and reloads show the same network.
 
 import { DEFAULT_NETWORK, isNetworkName } from '../protocol/core/base/names.ts'
-import { find, make, setText } from './dom.ts'
+import { make, onSubmit, setText, VERBATIM } from './dom.ts'
 import { addressOf, type PageName } from './router.ts'
 
 export function networkIn(rest: string): string | undefined {
@@ -16,23 +16,20 @@ export class NetworkForm {
 
   constructor(onPage: PageName) {
     const id = `${onPage}-network`
-    this.#input = make('input', { id, maxlength: '128', autocomplete: 'off', autocapitalize: 'none' })
-    this.#input.spellcheck = false
-    this.#input.setAttribute('aria-describedby', `${id}-problem`)
+    this.#input = make('input', { id, maxlength: '128', ...VERBATIM, 'aria-describedby': `${id}-problem` })
     this.#problem = make('p', { class: 'problem', id: `${id}-problem`, role: 'alert' })
-    this.element = make(
+    const form = make(
       'form',
       { class: 'field network-form' },
       make('label', { for: id }, 'Network'),
       make('span', { class: 'joined-input' }, this.#input, make('button', { type: 'submit' }, 'Show')),
       this.#problem,
     )
-    this.element.addEventListener('submit', (event) => {
-      event.preventDefault()
+    this.element = onSubmit(form, () => {
       const name = this.#input.value.trim()
-      if (!isNetworkName(name)) return this.refuse()
+      if (!isNetworkName(name)) return this.showInvalid()
       const address = addressOf(onPage, name)
-      if (address === location.hash) find(document, `#${id}`, HTMLInputElement).blur()
+      if (address === location.hash) this.#input.blur()
       else location.hash = address
     })
   }
@@ -43,11 +40,8 @@ export class NetworkForm {
     setText(this.#problem, '')
   }
 
-  refuse(): void {
+  showInvalid(): void {
     this.#input.setAttribute('aria-invalid', 'true')
-    setText(
-      this.#problem,
-      'The name may have letters, digits and . _ ~ : @ - and must begin with a letter or digit.',
-    )
+    setText(this.#problem, 'A name must start with a letter or digit, and may also contain . _ ~ : @ and -.')
   }
 }

@@ -1,4 +1,4 @@
-// The names of regions of the world. The edge uses the codes to place objects.
+// Display names for Cloudflare's region codes.
 
 const NAMES: Readonly<Record<string, string>> = {
   wnam: 'Western North America',
@@ -8,14 +8,14 @@ const NAMES: Readonly<Record<string, string>> = {
   eeur: 'Eastern Europe',
   me: 'Middle East',
   afr: 'Africa',
-  apac: 'Asia and Pacific',
+  apac: 'Asia-Pacific',
   oc: 'Oceania',
   unknown: 'Unknown region',
 }
 
-/** In the order in which they are listed and coloured. */
+/** The region codes in the order that the legend uses. */
 export const REGION_ORDER: readonly string[] = Object.keys(NAMES)
 
 export function regionName(region: string): string {
-  return Object.hasOwn(NAMES, region) ? (NAMES[region] ?? region) : region.slice(0, 24)
+  return NAMES[region] ?? region
 }

@@ -1,9 +1,9 @@
-// The names of the dashboard's pages, and which page an address means.
+// Maps the URL fragment to one of the dashboard's pages.
 
 export interface Page {
   /** Called when the page is shown. `rest` is the decoded address after the page's name. */
   show(rest: string): void
-  /** Another page is shown. The page stops its work here. */
+  /** Called when the user switches to another page. The page should stop polling. */
   hide(): void
 }
 

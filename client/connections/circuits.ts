@@ -1,9 +1,9 @@
 // Circuits connect two peers while the edge is unreachable. A neighbour that both are linked to acts as their relay peer, and forwards
 // their handshake and WebRTC signals. If they find no direct path, it keeps forwarding their encrypted records.
 
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { type CircuitFrame, keyOf, endpointOf } from '../../protocol/connections/frames.ts'
+import { type CircuitFrame, endpointOf, keyOf } from '../../protocol/connections/frames.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Endpoint, FeatureHost, LinkControl } from '../core/index.ts'
 import { isRelayPeer } from './device.ts'
 import type { Traffic } from './traffic.ts'
@@ -54,7 +54,11 @@ export class Circuits {
   /** Opens a circuit to a peer, unless there is already another path to it. */
   open(peer: string, relayPeer: string): OpenCircuit | undefined {
     const send = (as: 'relay' | 'signal', bytes: Uint8Array) =>
-      void this.#traffic.send(endpointOf(relayPeer), { kind: 'forward', as, peer, bytes }, { priority: 'high' })
+      void this.#traffic.send(
+        endpointOf(relayPeer),
+        { kind: 'forward', as, peer, bytes },
+        { priority: 'high' },
+      )
     const end = this.#host.links.openCircuit(endpointOf(peer), send)
     const link = this.#host.links.of(endpointOf(peer))
     if (end === undefined || link === undefined) return undefined

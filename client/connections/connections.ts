@@ -4,20 +4,14 @@ import { keyOf, type OverlayFrame, tryDecodeFrame } from '../../protocol/connect
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { type Endpoint, type FeatureHost, type To, nowMs, setAlarm } from '../core/index.ts'
+import { type Endpoint, type FeatureHost, nowMs, setAlarm, type To } from '../core/index.ts'
 import { Circuits } from './circuits.ts'
 import { Pool } from './pool.ts'
 import { changedSettings } from './settings.ts'
 import { Traffic } from './traffic.ts'
 import type { HeldLink, OverlayStatus } from './types.ts'
 
-
-function holdLink(
-  { id, connectionId }: Endpoint,
-  host: FeatureHost,
-  pool: Pool,
-  traffic: Traffic,
-): HeldLink {
+function holdLink({ id, connectionId }: Endpoint, host: FeatureHost, pool: Pool, traffic: Traffic): HeldLink {
   const peer = { id, connectionId }
   let state: HeldLink['state'] = 'connecting'
   const release = () => {

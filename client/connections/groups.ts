@@ -4,15 +4,22 @@
 // A member's metadata consists of its origin (location, network and join time), which the edge writes, and one byte of flags, which the
 // member writes itself.
 
-import { RETRY_MS } from '../../protocol/connections/limits.ts'
 import { keyOf } from '../../protocol/connections/frames.ts'
+import { RETRY_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import type { Member, TopologyInput } from '../../protocol/connections/topology/types.ts'
-import { GROUP_PREFIX, isOwnEntry, ORIGIN_BYTES, readOrigin } from '../../protocol/core/room/origin.ts'
-import { type Alarm, type Endpoint, type FeatureHost, nowMs, setAlarm, oncePerMicrotask, type SelectiveRoom } from '../core/index.ts'
-import { isRelayPeer, isServer } from './device.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
-
+import { GROUP_PREFIX, isOwnEntry, ORIGIN_BYTES, readOrigin } from '../../protocol/core/room/origin.ts'
+import {
+  type Alarm,
+  type Endpoint,
+  type FeatureHost,
+  nowMs,
+  oncePerMicrotask,
+  type SelectiveRoom,
+  setAlarm,
+} from '../core/index.ts'
+import { isRelayPeer, isServer } from './device.ts'
 
 type Traits = Pick<Member, 'isRelayPeer' | 'isReachable' | 'isServer'>
 

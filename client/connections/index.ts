@@ -3,8 +3,8 @@
 
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import { type FeatureHost, hostOf, nowMs, type StreamShaper, type To, type Waypost } from '../core/index.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
+import { type FeatureHost, hostOf, nowMs, type StreamShaper, type To, type Waypost } from '../core/index.ts'
 import type {
   ConnectionsStatus,
   HeldLink,
@@ -131,7 +131,8 @@ class Loader {
         )
       },
       moved: (endpoint, isOurs, bytes) => {
-        if (this.#isNeeded()) this.load().then(({ traffic }) => traffic.moved(endpoint, isOurs, bytes), ignore)
+        if (this.#isNeeded())
+          this.load().then(({ traffic }) => traffic.moved(endpoint, isOurs, bytes), ignore)
       },
     }
     host.extend({ streamShaper })

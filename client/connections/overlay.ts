@@ -1,9 +1,9 @@
 // An overlay is a mesh among the peers that joined the same name. This file runs the topology machine (protocol/connections/topology), and
 // connects it to the client's rooms, connection pool and bandwidth shaping.
 
-import { SLOW_KBPS } from '../../protocol/connections/limits.ts'
 import { Datagrams } from '../../protocol/connections/datagrams.ts'
-import { keyOf, type OverlayFrame, endpointOf } from '../../protocol/connections/frames.ts'
+import { endpointOf, keyOf, type OverlayFrame } from '../../protocol/connections/frames.ts'
+import { SLOW_KBPS } from '../../protocol/connections/limits.ts'
 import type { LinkState } from '../../protocol/connections/manager/machine.ts'
 import { Topology } from '../../protocol/connections/topology/machine.ts'
 import type {
@@ -198,7 +198,11 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       case 'release':
         return this.#holder.release(endpoint)
       case 'send':
-        return void traffic.sendNow(endpoint, { kind: 'topology', overlay: this.#number, message: effect.message })
+        return void traffic.sendNow(endpoint, {
+          kind: 'topology',
+          overlay: this.#number,
+          message: effect.message,
+        })
       case 'neighbour':
         if (this.#left.signal.aborted) return
         if (effect.isNeighbour)

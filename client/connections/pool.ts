@@ -1,8 +1,13 @@
 // Runs the connection manager (protocol/connections/manager) on the links of a client.
 
+import { endpointOf, keyOf } from '../../protocol/connections/frames.ts'
 import { CONNECTING_MAX } from '../../protocol/connections/limits.ts'
-import { keyOf, endpointOf } from '../../protocol/connections/frames.ts'
-import { ConnectionManager, type LinkReport, type ManagerEffect, type ManagerInput } from '../../protocol/connections/manager/machine.ts'
+import {
+  ConnectionManager,
+  type LinkReport,
+  type ManagerEffect,
+  type ManagerInput,
+} from '../../protocol/connections/manager/machine.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { type Endpoint, type FeatureHost, MachineRunner, nowMs, oncePerMicrotask } from '../core/index.ts'
 import type { Circuits } from './circuits.ts'
@@ -18,7 +23,6 @@ interface Holding {
 
 export class Pool {
   readonly #host: FeatureHost
-  readonly #settings: ConnectionSettings
   readonly #traffic: Traffic
   readonly #circuits: Circuits
   readonly #machine: ConnectionManager
@@ -28,7 +32,6 @@ export class Pool {
 
   constructor(host: FeatureHost, settings: ConnectionSettings, traffic: Traffic, circuits: Circuits) {
     this.#host = host
-    this.#settings = settings
     this.#traffic = traffic
     this.#circuits = circuits
     this.#machine = new ConnectionManager({
@@ -49,8 +52,7 @@ export class Pool {
 
   /** Sets the core's connection limit a little above the pool's, which leaves room for attempts and incoming connections. */
   configured(): void {
-    if (this.#host.links.canConnect)
-      void this.#host.links.limit(this.#machine.linksMax + CONNECTING_MAX)
+    if (this.#host.links.canConnect) void this.#host.links.limit(this.#machine.linksMax + CONNECTING_MAX)
     this.#runner.dispatch({ kind: 'wake' })
   }
 

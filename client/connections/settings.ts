@@ -15,7 +15,10 @@ const ORDERED = [
 ] as const
 
 /** Returns the settings with the changes applied. Throws if the result is invalid. */
-export function changedSettings(settings: ConnectionSettings, changes: Partial<ConnectionSettings>): ConnectionSettings {
+export function changedSettings(
+  settings: ConnectionSettings,
+  changes: Partial<ConnectionSettings>,
+): ConnectionSettings {
   checkOptions('configure', changes, Object.keys(DEFAULTS))
   const changed = { ...settings, ...changes }
   for (const [name, value] of Object.entries(changed)) {
@@ -27,12 +30,14 @@ export function changedSettings(settings: ConnectionSettings, changes: Partial<C
   for (const [low, high] of ORDERED)
     if (changed[low] > changed[high])
       throw new RangeError(`configure: ${low} (${changed[low]}) must not exceed ${high} (${changed[high]})`)
-  if (changed.degreeHigh > DEGREE_MAX) throw new RangeError(`configure: degreeHigh must be at most ${DEGREE_MAX}`)
+  if (changed.degreeHigh > DEGREE_MAX)
+    throw new RangeError(`configure: degreeHigh must be at most ${DEGREE_MAX}`)
   return changed
 }
 
 function checkNumber(name: string, value: unknown): void {
-  if (typeof value !== 'number' || Number.isNaN(value)) throw new TypeError(`configure: ${name} must be a number`)
+  if (typeof value !== 'number' || Number.isNaN(value))
+    throw new TypeError(`configure: ${name} must be a number`)
   if (value === 0 && (name === 'superLinks' || name === 'hubLinks')) return
   if (value <= 0) throw new RangeError(`configure: ${name} must be positive, not ${value}`)
   if (name in NUMBERS && !Number.isFinite(value)) throw new RangeError(`configure: ${name} must be finite`)

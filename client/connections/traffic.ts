@@ -1,7 +1,13 @@
 // Runs the bandwidth machine (protocol/connections/bandwidth). Messages and streams wait here until it allows them to be sent.
 
-import { Bandwidth, type BandwidthEffect, type BandwidthInput, type Limit, type SendPolicy } from '../../protocol/connections/bandwidth/machine.ts'
-import { encodeFrame, type Frame, keyOf, endpointOf } from '../../protocol/connections/frames.ts'
+import {
+  Bandwidth,
+  type BandwidthEffect,
+  type BandwidthInput,
+  type Limit,
+  type SendPolicy,
+} from '../../protocol/connections/bandwidth/machine.ts'
+import { encodeFrame, endpointOf, type Frame, keyOf } from '../../protocol/connections/frames.ts'
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import type { Share } from '../../protocol/core/base/traffic.ts'

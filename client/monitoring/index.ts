@@ -1,11 +1,18 @@
 // Sends periodic reports to the edge, which the dashboard and the health API are built from. In each room, the client reports its links to
 // that room's members. One report per period also has its message counts, offline time and errors. The edge sets the period.
 
-import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
-import { encodeReport, pairRank, type ReportedLink, type ClientCountName, type ClientCounts, COUNTED_ERRORS } from '../../protocol/monitoring/client-report.ts'
-import { REPORT_LINKS_MAX, REPORT_SILENT_PERIODS } from '../../protocol/monitoring/limits.ts'
-import { type FeatureHost, hostOf, type RoomLink, type Waypost, type Endpoint } from '../core/index.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
+import {
+  type ClientCountName,
+  type ClientCounts,
+  COUNTED_ERRORS,
+  encodeReport,
+  pairRank,
+  type ReportedLink,
+} from '../../protocol/monitoring/client-report.ts'
+import { REPORT_LINKS_MAX, REPORT_SILENT_PERIODS } from '../../protocol/monitoring/limits.ts'
+import { type Endpoint, type FeatureHost, hostOf, type RoomLink, type Waypost } from '../core/index.ts'
 
 /** Reports are jittered by up to this fraction of the period, so that clients that joined together do not report together. */
 const REPORT_SPREAD = 0.25

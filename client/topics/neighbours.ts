@@ -39,7 +39,7 @@ export class Neighbours {
   #groups: (Groups & { readonly count: number }) | undefined
   #wantsGroups = true
   #regrouping: ReturnType<typeof setTimeout> | undefined
-  #isCarrier = true
+  #isRelayPeer = true
 
   constructor(ports: NeighbourPorts) {
     this.#ports = ports
@@ -144,9 +144,9 @@ export class Neighbours {
   }
 
   #updateForwarding(): void {
-    if (this.#overlay === undefined || this.#overlay.isCarrier === this.#isCarrier) return
-    this.#isCarrier = this.#overlay.isCarrier
-    this.#ports.dispatch({ kind: 'carrier', isCarrier: this.#isCarrier })
+    if (this.#overlay === undefined || this.#overlay.isRelayPeer === this.#isRelayPeer) return
+    this.#isRelayPeer = this.#overlay.isRelayPeer
+    this.#ports.dispatch({ kind: 'relayPeer', isRelayPeer: this.#isRelayPeer })
   }
 
   #regroupLater(): void {

@@ -1,91 +1,56 @@
-// The dashboard's blacklist panel, where an administrator can list, add and remove banned peers.
+// The blacklist panel, where an administrator can list, add and remove banned peers.
 
+import type { Listing } from '../../protocol/admin/blacklist/machine.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
-import { confirmButton } from '../confirm-button.ts'
-import { announce, make, setText } from '../dom.ts'
-import { listPeer, termChoice, unlistPeer } from '../edge/blacklist.ts'
-import type { Failure } from '../edge/request.ts'
-import type { BlacklistEntry } from '../edge/responses.ts'
-import { count, dateTime, shortId } from '../format.ts'
-import { columnHead, scrollRegion } from '../table.ts'
+import { announce, confirmButton, make, onSubmit, panel, setText, VERBATIM } from '../dom.ts'
+import type { Failure, Result } from '../edge/request.ts'
+import { count, dateTime, plural, shortId } from '../format.ts'
+import { Table } from '../table.ts'
 import { sanitize } from '../untrusted-text.ts'
+import { banPeer, durationSelect, unbanPeer } from './blacklist.ts'
 
-const REASONS: Readonly<Record<string, string>> = {
+const REASONS: Readonly<Record<Listing['reason'], string>> = {
   admin: 'Added by an administrator',
-  flooding: 'Floods the edge',
-  forged: 'Forges signatures',
-  malformed: 'Sends malformed messages',
-  unexpected: 'Sends unexpected messages',
-  'too-large': 'Sends messages that are too large',
+  flooding: 'Flooding',
+  forged: 'Forged signatures',
+  malformed: 'Malformed messages',
+  unexpected: 'Unexpected messages',
+  'too-large': 'Oversized messages',
 }
-
-const CODE_CHARS_MAX = 40
-
-/** Describes the reason for a ban. An edge of another version may send a reason that we do not know. */
-function reasonWords(reason: string): string {
-  return (Object.hasOwn(REASONS, reason) ? REASONS[reason] : undefined) ?? sanitize(reason, CODE_CHARS_MAX)
-}
-
-const untilWords = (untilMs: number | null) => (untilMs === null ? 'permanent' : dateTime(untilMs))
-
+const COLUMNS = ['Peer', 'Reason', 'Source', 'Since', 'Until', 'Offences', 'Note', 'Actions']
 const NOTE_CHARS_MAX = 500
 
-export interface BlacklistPanelListener {
+interface Listener {
   /** Called after the blacklist has changed, so that the page can reload it. */
   changed(): void
-  refused(failure: Failure): void
+  /** Called when the edge has rejected the admin token. */
+  unauthorized(failure: Failure): void
 }
 
 export class BlacklistPanel {
   readonly element: HTMLElement
-  readonly #listener: BlacklistPanelListener
+  readonly #listener: Listener
   readonly #id = make('input', {
     id: 'blacklist-id',
-    autocomplete: 'off',
-    autocapitalize: 'none',
+    ...VERBATIM,
     maxlength: '200',
+    'aria-describedby': 'blacklist-problem',
   })
   readonly #reason = make('select', { id: 'blacklist-reason' })
-  readonly #term = termChoice('blacklist-term')
+  readonly #duration = durationSelect('blacklist-duration')
   readonly #note = make('input', {
     id: 'blacklist-note',
     autocomplete: 'off',
-    maxlength: String(NOTE_CHARS_MAX),
+    maxlength: `${NOTE_CHARS_MAX}`,
   })
   readonly #problem = make('p', { class: 'problem', id: 'blacklist-problem', role: 'alert' })
-  readonly #status = make('p', { class: 'empty', id: 'blacklist-said', role: 'status' }, 'Loading…')
-  readonly #rows = make('tbody', { id: 'blacklist-rows' })
+  readonly #status = make('p', { class: 'empty', id: 'blacklist-status', role: 'status' }, 'Loading…')
+  readonly #table = new Table('Banned peers', COLUMNS, 'blacklist-rows')
   #network = ''
 
-  constructor(listener: BlacklistPanelListener) {
+  constructor(listener: Listener) {
     this.#listener = listener
-    this.#id.spellcheck = false
-    this.#id.setAttribute('aria-describedby', 'blacklist-problem')
-    this.#reason.append(...Object.entries(REASONS).map(([code, words]) => new Option(words, code)))
-    const heads = ['Peer', 'Reason', 'By', 'Since', 'Until', 'Offences', 'Note', 'Actions']
-    const table = make('table', {}, make('thead', {}, make('tr', {}, ...heads.map(columnHead))), this.#rows)
-    this.element = make(
-      'section',
-      { class: 'panel', 'aria-labelledby': 'blacklist-title' },
-      make('h2', { id: 'blacklist-title' }, 'Blacklist'),
-      this.#form(),
-      this.#problem,
-      this.#status,
-      scrollRegion('Peers on the blacklist', table),
-    )
-  }
-
-  show(network: string, entries: readonly BlacklistEntry[]): void {
-    this.#network = network
-    setText(this.#status, summaryOf(entries.length))
-    this.#rows.replaceChildren(...entries.map((entry) => this.#row(entry)))
-  }
-
-  failed({ words }: Failure): void {
-    setText(this.#status, `The blacklist could not be loaded: ${words}`)
-  }
-
-  #form(): HTMLFormElement {
+    this.#reason.append(...Object.entries(REASONS).map(([code, label]) => new Option(label, code)))
     const field = (label: string, input: HTMLElement) =>
       make('div', { class: 'field' }, make('label', { for: input.id }, label), input)
     const form = make(
@@ -93,77 +58,77 @@ export class BlacklistPanel {
       { class: 'blacklist-form' },
       field('Peer ID', this.#id),
       field('Reason', this.#reason),
-      field('Duration', this.#term),
+      field('Duration', this.#duration),
       field('Note for other administrators', this.#note),
       make('button', { type: 'submit', class: 'primary' }, 'Add to blacklist'),
     )
-    form.addEventListener('submit', (event) => {
-      event.preventDefault()
-      void this.#add()
-    })
-    return form
+    onSubmit(form, () => void this.#add())
+    this.element = panel(
+      { id: 'blacklist', title: 'Blacklist' },
+      form,
+      this.#problem,
+      this.#status,
+      this.#table.element,
+    )
+  }
+
+  show(network: string, result: Result<{ readonly entries: readonly Listing[] }>): void {
+    this.#network = network
+    this.#table.element.hidden = 'failure' in result || result.value.entries.length === 0
+    if ('failure' in result)
+      return setText(this.#status, `Could not load the blacklist. ${result.failure.message}`)
+    const { entries } = result.value
+    setText(
+      this.#status,
+      entries.length === 0 ? 'No peers are banned.' : `${plural(entries.length, 'peer')} banned.`,
+    )
+    this.#table.show(entries.map((entry) => this.#row(entry)))
   }
 
   async #add(): Promise<void> {
     const id = this.#id.value.trim()
+    this.#id.setAttribute('aria-invalid', `${!isPeerId(id)}`)
     if (!isPeerId(id)) {
-      this.#id.setAttribute('aria-invalid', 'true')
-      setText(this.#problem, 'This is not a peer id. To find one, select a peer on the Network page.')
+      setText(this.#problem, 'This is not a valid peer ID. To find one, select a peer on the Network page.')
       return this.#id.focus()
     }
-    this.#id.removeAttribute('aria-invalid')
-    const answer = await listPeer(this.#network, id, {
-      reason: this.#reason.value,
-      term: this.#term,
-      note: this.#note.value.trim(),
-    })
-    if ('failure' in answer) return this.#refused(answer.failure)
+    const result = await banPeer(
+      this.#network,
+      id,
+      Number(this.#duration.value),
+      this.#reason.value,
+      this.#note.value.trim(),
+    )
+    if (!this.#succeeded(result, `Added ${shortId(id)} to the blacklist`)) return
     this.#id.value = ''
     this.#note.value = ''
-    this.#done(`${shortId(id)} is on the blacklist now`)
   }
 
   async #remove(id: string): Promise<void> {
-    const answer = await unlistPeer(this.#network, id)
-    if ('failure' in answer) return this.#refused(answer.failure)
-    this.#done(`${shortId(id)} is off the blacklist now`)
-    // The focused row is about to be removed.
-    this.#id.focus()
+    const result = await unbanPeer(this.#network, id)
+    // Move the focus, because the row that has it is about to disappear.
+    if (this.#succeeded(result, `Removed ${shortId(id)} from the blacklist`)) this.#id.focus()
   }
 
-  #done(text: string): void {
-    setText(this.#problem, '')
-    announce(text)
-    this.#listener.changed()
+  #succeeded(result: Result<unknown>, announcement: string): boolean {
+    setText(this.#problem, 'failure' in result ? result.failure.message : '')
+    if ('value' in result) {
+      announce(announcement)
+      this.#listener.changed()
+    } else if (result.failure.code.startsWith('admin-')) this.#listener.unauthorized(result.failure)
+    return 'value' in result
   }
 
-  #refused(failure: Failure): void {
-    setText(this.#problem, failure.words)
-    if (failure.code.startsWith('admin-')) this.#listener.refused(failure)
+  #row({ id, reason, source, sinceMs, untilMs, offences, note = '' }: Listing) {
+    return [
+      make('span', { class: 'id', title: id }, shortId(id)),
+      REASONS[reason],
+      source === 'automatic' ? 'Automatic' : 'Administrator',
+      dateTime(sinceMs),
+      untilMs === null ? 'Permanent' : dateTime(untilMs),
+      count(Object.values(offences).reduce((sum, times) => sum + times, 0)),
+      make('bdi', {}, sanitize(note, NOTE_CHARS_MAX)),
+      confirmButton('Remove', shortId(id), () => void this.#remove(id)),
+    ]
   }
-
-  #row({ id, reason, source, sinceMs, untilMs, offences, note }: BlacklistEntry): HTMLTableRowElement {
-    const cell = (text: string) => make('td', {}, make('bdi', {}, text))
-    return make(
-      'tr',
-      {},
-      make('th', { scope: 'row', title: id }, make('span', { class: 'id' }, shortId(id))),
-      cell(reasonWords(reason)),
-      cell(source === 'automatic' ? 'the edge' : 'an administrator'),
-      cell(dateTime(sinceMs)),
-      cell(untilWords(untilMs)),
-      cell(count(offences)),
-      cell(sanitize(note, NOTE_CHARS_MAX)),
-      make(
-        'td',
-        {},
-        confirmButton('Remove', shortId(id), () => void this.#remove(id)),
-      ),
-    )
-  }
-}
-
-function summaryOf(many: number): string {
-  if (many === 0) return 'The blacklist of this network is empty.'
-  return many === 1 ? 'One peer is banned.' : `${count(many)} peers are banned.`
 }

@@ -1,82 +1,96 @@
-// The Administration page, which has the token form, a network's blacklist, and the audit log.
+// The Administration page: the token form, a network's blacklist, and the audit log of the whole deployment.
 
-import { find, make, setText } from '../dom.ts'
+import type { Listing } from '../../protocol/admin/blacklist/machine.ts'
+import type { AuditEntry } from '../../protocol/core/edge/audit.ts'
+import { button, make, panel, setText } from '../dom.ts'
 import { adminToken } from '../edge/admin-token.ts'
-import { type Failure, requestJson } from '../edge/request.ts'
-import { readAudit, readBlacklist } from '../edge/responses.ts'
+import { type Result, requestJson } from '../edge/request.ts'
+import { count, dateTime, UNKNOWN } from '../format.ts'
 import { NetworkForm, networkIn } from '../network-form.ts'
 import type { Page } from '../router.ts'
-import { AuditPanel } from './audit-panel.ts'
+import { Table } from '../table.ts'
+import { sanitize } from '../untrusted-text.ts'
 import { BlacklistPanel } from './blacklist-panel.ts'
 import { TokenForm } from './token-form.ts'
 
-export function open(place: HTMLElement): Page {
-  return new AdminPage(place)
+const AUDIT_ROWS_MAX = 100
+const CELL_CHARS_MAX = 800
+
+export function open(container: HTMLElement): Page {
+  const networkForm = new NetworkForm('admin')
+  const tokenForm = new TokenForm()
+  const hint = make('p', { class: 'empty' }, 'Sign in to manage the blacklist and read the audit log.')
+  const audit = auditPanel()
+  const blacklist = new BlacklistPanel({
+    changed: load,
+    unauthorized: ({ message }) => tokenForm.reject(message),
+  })
+  const panels = make(
+    'div',
+    { class: 'admin-panels' },
+    blacklist.element,
+    audit.element,
+    make('p', {}, button('Refresh', load)),
+  )
+  const head = make('div', { class: 'page-head' }, make('h2', {}, 'Administration'), networkForm.element)
+  container.append(head, tokenForm.element, hint, panels)
+  adminToken.onChange(load)
+  let network: string | undefined
+  let loading = new AbortController()
+
+  async function load(): Promise<void> {
+    loading.abort()
+    loading = new AbortController()
+    const { signal } = loading
+    hint.hidden = adminToken.value !== undefined
+    panels.hidden = network === undefined || !hint.hidden
+    if (network === undefined || panels.hidden) return
+    const [listings, log] = await Promise.all([
+      requestJson<{ entries: Listing[] }>(`network/blacklist?network=${encodeURIComponent(network)}`, {
+        signal,
+      }),
+      requestJson<{ entries: AuditEntry[] }>('network/audit', { signal }),
+    ])
+    if (signal.aborted) return
+    if ('failure' in listings && listings.failure.code.startsWith('admin-'))
+      return tokenForm.reject(listings.failure.message)
+    blacklist.show(network, listings)
+    audit.show(log)
+  }
+
+  return {
+    show(rest) {
+      network = networkIn(rest)
+      if (network === undefined) networkForm.showInvalid()
+      else networkForm.show(network)
+      void load()
+    },
+    hide: () => loading.abort(),
+  }
 }
 
-class AdminPage implements Page {
-  readonly #networks = new NetworkForm('admin')
-  readonly #token = new TokenForm()
-  readonly #panels = make('div', { class: 'admin-panels' })
-  readonly #why = make('p', { class: 'empty', id: 'admin-why' })
-  readonly #audit = new AuditPanel()
-  readonly #blacklist: BlacklistPanel
-  #network: string | undefined
-  #loading = new AbortController()
-
-  constructor(place: HTMLElement) {
-    this.#blacklist = new BlacklistPanel({
-      changed: () => void this.#load(),
-      refused: (failure) => this.#token.refuse(failure.words),
-    })
-    const again = make('button', { type: 'button', id: 'admin-again' }, 'Refresh')
-    again.addEventListener('click', () => void this.#load())
-    this.#panels.append(this.#blacklist.element, this.#audit.element, make('p', {}, again))
-    place.append(
-      make('div', { class: 'page-head' }, make('h2', {}, 'Administration'), this.#networks.element),
-      this.#token.element,
-      this.#why,
-      this.#panels,
+function auditPanel() {
+  const status = make('p', { class: 'empty', role: 'status' }, 'Loading…')
+  const table = new Table(
+    'Audit entries',
+    ['Time', 'Request', 'Status', 'IP address', 'Details'],
+    'audit-rows',
+  )
+  const show = (result: Result<{ entries: AuditEntry[] }>) => {
+    if ('failure' in result) return setText(status, `Could not load the audit log. ${result.failure.message}`)
+    const { entries } = result.value
+    const isCut = entries.length > AUDIT_ROWS_MAX
+    setText(
+      status,
+      isCut ? `The newest ${AUDIT_ROWS_MAX} of ${count(entries.length)} entries.` : 'Newest first.',
     )
-    adminToken.listen(() => {
-      this.#token.refresh()
-      void this.#load()
-    })
+    table.show(entries.slice(0, AUDIT_ROWS_MAX).map(auditRow))
   }
+  return { element: panel({ id: 'audit', title: 'Audit log' }, status, table.element), show }
+}
 
-  show(rest: string): void {
-    this.#network = networkIn(rest)
-    if (this.#network === undefined) this.#networks.refuse()
-    else this.#networks.show(this.#network)
-    void this.#load()
-  }
-
-  hide(): void {
-    this.#loading.abort()
-  }
-
-  async #load(): Promise<void> {
-    this.#loading.abort()
-    const asked = new AbortController()
-    this.#loading = asked
-    const network = this.#network
-    const may = network !== undefined && adminToken.value !== undefined
-    this.#panels.hidden = !may
-    setText(this.#why, may ? '' : 'Enter the token to see and change the blacklist.')
-    this.#why.hidden = may
-    if (network === undefined || !may) return
-    const query = `?network=${encodeURIComponent(network)}`
-    const [list, audit] = await Promise.all([
-      requestJson(`network/blacklist${query}`, readBlacklist, asked),
-      requestJson('network/audit', readAudit, asked),
-    ])
-    if (asked.signal.aborted) return
-    const failure: Failure | undefined = 'failure' in list ? list.failure : undefined
-    if (failure?.code.startsWith('admin-')) return this.#token.refuse(failure.words)
-    if ('failure' in list) this.#blacklist.failed(list.failure)
-    else this.#blacklist.show(network, list.value)
-    if ('failure' in audit) this.#audit.failed(audit.failure)
-    else this.#audit.show(audit.value)
-    find(document, '#page-admin', HTMLElement).dataset.asked = network
-  }
+function auditRow({ atMs, action, details, address, status }: AuditEntry) {
+  const parameters = Object.entries(details).map(([name, value]) => `${name}: ${value}`)
+  const cells = [action, `${status ?? ''}`, address ?? '', parameters.join(', ')]
+  return [dateTime(atMs), ...cells.map((text) => make('bdi', {}, sanitize(text, CELL_CHARS_MAX) || UNKNOWN))]
 }

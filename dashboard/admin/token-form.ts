@@ -1,8 +1,9 @@
-// The form for entering and forgetting the admin token.
+// The form for signing in and out with the admin token.
 
-import { announce, make, setText } from '../dom.ts'
+import { announce, button, make, onSubmit, panel, setText, VERBATIM } from '../dom.ts'
 import { adminToken, HAS_OWN_ORIGIN } from '../edge/admin-token.ts'
 
+const NOTE = 'Use the deployment’s ADMIN_TOKEN secret. It is sent only to this edge.'
 const SHARED_ORIGIN =
   'This page shares its origin with your site, so it forgets the token when you reload it. If the site loads scripts that you do not control, ' +
   'open the dashboard on another hostname of this Worker.'
@@ -12,97 +13,71 @@ export class TokenForm {
   readonly #input = make('input', {
     id: 'admin-token',
     type: 'password',
-    autocomplete: 'off',
-    autocapitalize: 'none',
+    ...VERBATIM,
     'aria-describedby': 'token-note token-problem',
   })
-  readonly #keep = make('input', { type: 'checkbox', id: 'admin-keep' })
-  readonly #form: HTMLFormElement
-  readonly #inUse = make('p', { id: 'token-in-use', tabindex: '-1' })
-  readonly #forget = make('button', { type: 'button' }, 'Forget the token')
+  readonly #remember = make('input', { type: 'checkbox', id: 'admin-keep' })
+  readonly #form = make('form', { class: 'token-form' })
+  readonly #status = make('p', { id: 'token-in-use', tabindex: '-1' })
+  readonly #signedIn = make(
+    'div',
+    { class: 'token-used' },
+    this.#status,
+    button('Sign out', () => this.#signOut()),
+  )
   readonly #problem = make('p', { class: 'problem', id: 'token-problem', role: 'alert' })
 
   constructor() {
-    this.#form = make(
-      'form',
-      { class: 'token-form' },
-      make(
-        'div',
-        { class: 'field' },
-        make('label', { for: 'admin-token' }, 'Admin token'),
-        make(
-          'span',
-          { class: 'joined-input' },
-          this.#input,
-          make('button', { type: 'submit', class: 'primary' }, 'Sign in'),
-        ),
-      ),
+    const submit = make('button', { type: 'submit', class: 'primary' }, 'Sign in')
+    const label = make('label', { for: 'admin-token' }, 'Admin token')
+    onSubmit(this.#form, () => this.#signIn()).append(
+      make('div', { class: 'field' }, label, make('span', { class: 'joined-input' }, this.#input, submit)),
       HAS_OWN_ORIGIN
-        ? make(
-            'label',
-            { class: 'check' },
-            this.#keep,
-            make(
-              'span',
-              {},
-              'Keep it in this tab ',
-              make('small', {}, 'until the tab is closed; otherwise until it is reloaded'),
-            ),
-          )
+        ? make('label', { class: 'check' }, this.#remember, 'Stay signed in until this tab is closed')
         : make('p', { class: 'empty' }, SHARED_ORIGIN),
     )
-    this.#form.addEventListener('submit', (event) => {
-      event.preventDefault()
-      this.#use()
-    })
-    this.#forget.addEventListener('click', () => {
-      adminToken.forget()
-      this.#input.focus()
-      announce('The token has been cleared')
-    })
-    this.element = make(
-      'section',
-      { class: 'panel', 'aria-labelledby': 'token-title' },
-      make('h2', { id: 'token-title' }, 'Authentication'),
-      make(
-        'p',
-        { class: 'empty', id: 'token-note' },
-        'The deployment’s secret ADMIN_TOKEN. The page sends it only to this edge.',
-      ),
+    const note = make('p', { class: 'empty', id: 'token-note' }, NOTE)
+    this.element = panel(
+      { id: 'token', title: 'Authentication' },
+      note,
       this.#form,
       this.#problem,
-      make('div', { class: 'token-used' }, this.#inUse, this.#forget),
+      this.#signedIn,
     )
-    this.refresh()
+    adminToken.onChange(() => this.#refresh())
+    this.#refresh()
   }
 
-  refresh(): void {
-    const has = adminToken.value !== undefined
-    this.#form.hidden = has
-    this.#inUse.hidden = !has
-    this.#forget.hidden = !has
-    setText(this.#problem, '')
-    const kept = adminToken.isKept
-      ? 'kept in this tab until it is closed'
-      : 'kept until this page is reloaded'
-    setText(this.#inUse, `A token is in use, ${kept}.`)
-  }
-
-  /** Shows the problem beside the field. */
-  refuse(words: string): void {
-    adminToken.forget()
-    setText(this.#problem, words)
+  /** Clears the token, and shows why it was rejected. */
+  reject(message: string): void {
+    adminToken.set(undefined)
+    setText(this.#problem, message)
     this.#input.focus()
   }
 
-  #use(): void {
+  #refresh(): void {
+    this.#form.hidden = adminToken.value !== undefined
+    this.#signedIn.hidden = adminToken.value === undefined
+    setText(this.#problem, '')
+    setText(
+      this.#status,
+      `Signed in until ${adminToken.isStored ? 'this tab is closed' : 'this page is reloaded'}.`,
+    )
+  }
+
+  #signIn(): void {
     const token = this.#input.value.trim()
-    if (!/^[\x21-\x7e]+$/.test(token)) {
-      setText(this.#problem, 'A token has only letters, digits, - and _.')
-      return this.#input.focus()
-    }
+    // `fetch` would throw on other characters in a header.
+    if (!/^[\x21-\x7e]+$/.test(token))
+      return this.reject('A token consists of ASCII characters without spaces.')
     this.#input.value = ''
-    adminToken.use(token, this.#keep.checked)
-    this.#inUse.focus()
+    adminToken.set(token, this.#remember.checked)
+    this.#status.focus()
+  }
+
+  #signOut(): void {
+    adminToken.set(undefined)
+    this.#input.focus()
+    announce('Signed out')
   }
 }

@@ -1,171 +1,194 @@
-// The first page: a room in which any two tabs find each other and talk. It uses the public API, as any application would.
+// The Try it page: a small chat that shows how each peer is connected. It uses only the public API, as any application would. The markup is
+// in index.html. Other applications can join the same room, so names and messages from peers are treated as untrusted.
 
-import { connect, type Room, type RoomState, type Waypost } from '../../client/index.ts'
-import { announce, find, setPill, setText, type Tone } from '../dom.ts'
+import { connect, type Peer, type Room, type RoomState, type Status } from '../../client/index.ts'
+import { announce, find, make, onSubmit, setChildren, setPill, setText, type Tone } from '../dom.ts'
 import { checkHealth } from '../edge/health.ts'
+import { clock, count, latency } from '../format.ts'
 import { addressOf, type Page } from '../router.ts'
 import { sanitize } from '../untrusted-text.ts'
-import { addNote, openChat } from './chat.ts'
-import { sharePointer, showPointers } from './cursors.ts'
-import { showPeople } from './people.ts'
-import { loadProfile, nameOf, type Profile, saveProfile } from './profile.ts'
 
-/** The edge that serves this page. It may be below a path. */
+/** The edge that serves this page. It may be mounted below a path. */
 const EDGE = new URL('.', location.href).href.replace(/\/$/, '')
-/** Round trips change without an event. */
+/** The peer list is polled, because round-trip times change without an event. */
 const REFRESH_MS = 1_000
-/** New names are shown after this time. */
-const UPDATE_MS = 100
-const ERROR_CHARS_MAX = 120
-const ROOM_CHARS_MAX = 48
+const PEERS_SHOWN_MAX = 50
+const LINES_MAX = 200
 
 const STATES: Readonly<Record<RoomState, readonly [Tone, string, string]>> = {
-  joined: [
-    'good',
-    'Joined',
-    'Tabs and devices in this room find each other, and talk directly, end-to-end encrypted.',
-  ],
-  reconnecting: ['relay', 'Reconnecting…', 'The edge is out of reach. Direct connections stay open.'],
-  closed: ['bad', 'Not in the room', 'The room was closed.'],
+  joined: ['good', 'Joined', 'Tabs and devices in this room connect directly, with end-to-end encryption.'],
+  reconnecting: ['relay', 'Reconnecting…', 'The edge is unreachable. Direct connections stay open.'],
+  closed: ['bad', 'Disconnected', 'The room was closed.'],
 }
 
-const name = find(document, '#name', HTMLInputElement)
-const color = find(document, '#color', HTMLInputElement)
-const relayOnly = find(document, '#relay-only', HTMLInputElement)
+const NOT_DIRECT: Readonly<Record<string, string>> = {
+  'relay-only': 'one side has chosen relay only',
+  'no-webrtc': 'one side has no WebRTC',
+  'too-many': 'one side has reached its connection limit',
+  'no-answer': 'the peer did not respond',
+  'no-path': 'the connection attempt timed out',
+  'ice-failed': 'a firewall or NAT blocks the connection',
+  'not-supported': 'the browsers are incompatible',
+}
+
+const element = (id: string) => find(document, `#${id}`, HTMLElement)
+const input = (id: string) => find(document, `#${id}`, HTMLInputElement)
+const form = (id: string) => find(document, `#${id}`, HTMLFormElement)
+const nameOf = ({ presence: { name } }: Peer) => (typeof name === 'string' && sanitize(name, 32)) || 'Unnamed'
 
 let roomName = ''
-let profile = loadProfile()
-let room: Room<Profile> | undefined
-let send: ((text: string) => Promise<void>) | undefined
-/** Aborted when we leave. */
+let room: Room | undefined
+/** Aborted when we leave the current room. */
 let visit = new AbortController()
 
-async function enter(): Promise<void> {
-  visit.abort()
-  visit = new AbortController()
-  const { signal } = visit
-  showState('quiet', 'Connecting…', '')
-  try {
-    const waypost = await connect(EDGE, { relayOnly: relayOnly.checked, signal })
-    signal.addEventListener('abort', () => void waypost.close())
-    const joined = await waypost.join<Profile>(roomName, { presence: profile, signal })
-    showRoom(waypost, joined, signal)
-  } catch (error) {
-    if (!signal.aborted) showState('bad', 'Not in the room', (error as Error).message)
-  }
-}
-
-function showRoom(waypost: Waypost, joined: Room<Profile>, signal: AbortSignal): void {
-  room = joined
-  joined.updatePresence(profile) // It may have changed while we joined.
-  send = openChat(joined)
-  find(document, '#send', HTMLButtonElement).disabled = false
-  const refresh = () => showPeople(waypost, joined)
-  const timer = setInterval(refresh, REFRESH_MS)
-  // Pointers move all the time.
-  let isDue = false
-  const refreshSoon = () => {
-    if (isDue) return
-    isDue = true
-    setTimeout(() => {
-      isDue = false
-      refresh()
-    }, UPDATE_MS)
-  }
-  signal.addEventListener('abort', () => clearInterval(timer))
-  waypost.on('status', refresh)
-  sharePointer(joined, signal)
-  joined.on('update', () => {
-    showPointers(joined)
-    refreshSoon()
-  })
-  joined.on('join', (peer) => {
-    refresh()
-    addNote(`${nameOf(peer)} joined`)
-  })
-  joined.on('leave', (peer) => {
-    refresh()
-    showPointers(joined)
-    addNote(`${nameOf(peer)} left`)
-  })
-  joined.on('state', (state, error) => {
-    refresh()
-    if (signal.aborted) return
-    const [tone, word, why] = STATES[state]
-    showState(tone, word, error?.message ?? why)
-    checkHealth()
-  })
-  refresh()
-  showState(...STATES[joined.state])
-}
-
-function showState(tone: Tone, word: string, why: string): void {
-  setPill(find(document, '#room-pill', HTMLElement), tone, word)
-  setText(find(document, '#room-why', HTMLElement), sanitize(why, ERROR_CHARS_MAX))
-  find(document, '#join-again', HTMLElement).hidden = tone !== 'bad'
-  announce(word)
-}
-
-function changeProfile(): void {
-  profile = { name: name.value.trim() || profile.name, color: color.value }
-  saveProfile(profile)
-  if (room?.state !== 'closed') room?.updatePresence(profile)
-}
-
-/** An application does the same with `import { connect } from 'waypost'`. */
-function snippetFor(room: string): string {
-  return `const edge = '${EDGE}'
-const { connect } =
-  await import(edge + '/waypost.js')
-
-const waypost = await connect(edge)
-const room = await waypost.join(${JSON.stringify(room)}, {
-  presence: { name: 'Console' },
-})
-
-const chat = room.channel('chat')
-chat.on('message', (text, { from }) => {
-  console.log(from.presence.name, 'says', text)
-})
-await chat.send('Hello, everyone')`
-}
-
-/** Its markup is in index.html, because most visitors see it first. */
 export function open(): Page {
-  name.value = profile.name
-  color.value = profile.color
-  name.addEventListener('change', changeProfile)
-  // Fires with every move in the colour picker. The others see each of them.
-  color.addEventListener('input', changeProfile)
-  relayOnly.addEventListener('change', () => void enter())
-  find(document, '#join-again', HTMLElement).addEventListener('click', () => void enter())
-  onSubmit('#room-form', '#room', (room) => {
-    location.hash = addressOf('try', room)
-  })
-  onSubmit('#composer', '#text', (text) => void send?.(text))
+  input('name').value = `Guest ${Math.floor(Math.random() * 10_000)}`
+  input('name').addEventListener('change', publishName)
+  input('relay-only').addEventListener('change', join)
+  element('join-again').addEventListener('click', join)
+  onSubmit(form('room-form'), () => location.assign(addressOf('try', input('room').value.trim())))
+  onSubmit(form('composer'), send)
   return {
     show(wanted) {
       const next = wanted || roomName || 'lobby'
       if (next === roomName) return
       roomName = next
-      // A link may come from anyone, and so may the name in it.
-      setText(find(document, '#room-name', HTMLElement), sanitize(roomName, ROOM_CHARS_MAX))
-      find(document, '#another-tab', HTMLAnchorElement).href = addressOf('try', roomName)
-      setText(find(document, '#snippet', HTMLElement), snippetFor(roomName))
-      void enter()
+      setText(element('room-name'), sanitize(roomName, 48))
+      setText(element('snippet-edge'), EDGE)
+      setText(element('snippet-room'), JSON.stringify(roomName))
+      element('another-tab').setAttribute('href', addressOf('try', roomName))
+      void join()
     },
-    // We stay in the room, so that the page of the network shows us there.
+    // We stay in the room, so that we appear on the Network page.
     hide() {},
   }
 }
 
-/** Calls `act` with the text that was entered, and empties the field. */
-function onSubmit(form: string, field: string, act: (text: string) => void): void {
-  const input = find(document, field, HTMLInputElement)
-  find(document, form, HTMLFormElement).addEventListener('submit', (event) => {
-    event.preventDefault()
-    const text = input.value.trim()
-    input.value = ''
-    if (text !== '') act(text)
+async function join(): Promise<void> {
+  visit.abort()
+  visit = new AbortController()
+  const { signal } = visit
+  showState('quiet', 'Connecting…', '')
+  try {
+    const waypost = await connect(EDGE, { relayOnly: input('relay-only').checked, signal })
+    signal.addEventListener('abort', () => void waypost.close())
+    const joined = await waypost.join(roomName, { presence: { name: input('name').value }, signal })
+    room = joined
+    publishName() // The name may have changed while we were joining.
+    const refresh = () => showPeers(joined.peers, waypost.status().links)
+    const timer = setInterval(refresh, REFRESH_MS)
+    signal.addEventListener('abort', () => clearInterval(timer))
+    waypost.on('status', refresh)
+    for (const event of ['join', 'leave', 'update'] as const) joined.on(event, refresh)
+    joined.on('join', (peer) => addNote(`${nameOf(peer)} joined`))
+    joined.on('leave', (peer) => addNote(`${nameOf(peer)} left`))
+    joined.on('state', (state, error) => {
+      if (signal.aborted) return
+      const [tone, label, detail] = STATES[state]
+      showState(tone, label, error?.message ?? detail)
+      checkHealth()
+    })
+    joined.channel('chat').on('message', (text, { from, via }) => {
+      if (typeof text !== 'string') return
+      addMessage(nameOf(from), text, via)
+      announce(`${nameOf(from)}: ${sanitize(text, 200)}`)
+    })
+    element('send').removeAttribute('disabled')
+    refresh()
+    showState(...STATES[joined.state])
+  } catch (error) {
+    if (!signal.aborted) showState('bad', 'Disconnected', (error as Error).message)
+  }
+}
+
+function publishName(): void {
+  if (room?.state !== 'closed') room?.updatePresence({ name: input('name').value })
+}
+
+async function send(): Promise<void> {
+  const text = input('text').value.trim()
+  if (room === undefined || text === '') return
+  form('composer').reset()
+  const receipt = addMessage('You', text, 'sending…')
+  const [receivers, startMs] = [room.peers.length, performance.now()]
+  try {
+    const { via } = await room.channel('chat').send(text)
+    if (receivers === 0) return setPill(receipt, 'quiet', 'nobody else is here')
+    // With several receivers, `send()` resolves as soon as one of them has the message.
+    setPill(
+      receipt,
+      'good',
+      `${receivers === 1 ? 'delivered' : 'sent'} · ${via} · ${latency(performance.now() - startMs)}`,
+    )
+  } catch (error) {
+    setPill(receipt, 'bad', `not delivered: ${(error as Error).message}`)
+    announce('Your message was not delivered')
+  }
+}
+
+function showState(tone: Tone, label: string, detail: string): void {
+  setPill(element('room-pill'), tone, label)
+  setText(element('room-why'), sanitize(detail, 120))
+  element('join-again').hidden = tone !== 'bad'
+  announce(label)
+}
+
+function showPeers(peers: readonly Peer[], links: Status['links']): void {
+  const rows = peers.slice(0, PEERS_SHOWN_MAX).map((peer) => {
+    const { via, roundTripMs = null } = peer
+    const notDirect = links.find((link) => link.peer === peer.id)?.notDirect
+    return make(
+      'li',
+      { class: 'person' },
+      make('bdi', { class: 'name' }, nameOf(peer)),
+      make('span', { class: 'trip' }, latency(roundTripMs)),
+      make(
+        'span',
+        { class: 'badge', 'data-tone': via === 'direct' ? 'good' : via ? 'relay' : 'bad' },
+        via ?? 'offline',
+      ),
+      make('span', { class: 'way' }, describePath(via, notDirect)),
+    )
   })
+  if (peers.length > rows.length)
+    rows.push(make('li', { class: 'empty' }, `and ${count(peers.length - rows.length)} more`))
+  setText(element('people-count'), count(peers.length))
+  element('people-empty').hidden = peers.length > 0
+  setChildren(element('people'), rows)
+}
+
+function describePath(via: Peer['via'], notDirect: string | undefined): string {
+  if (via === 'direct') return 'Connected directly'
+  if (notDirect !== undefined) return `Not direct: ${NOT_DIRECT[notDirect] ?? notDirect}`
+  return via === undefined ? 'Currently unreachable' : 'Relayed by the edge until a direct connection opens'
+}
+
+/** Returns the element that shows the delivery state. */
+function addMessage(name: string, text: string, state: string): HTMLElement {
+  const receipt = make('span', { class: 'receipt' }, state)
+  const who = make(
+    'p',
+    { class: 'who' },
+    make('bdi', { class: 'name' }, name),
+    receipt,
+    make('time', {}, clock(Date.now())),
+  )
+  addLine(
+    make('li', { class: 'message' }, who, make('p', { class: 'text', dir: 'auto' }, sanitize(text, 1_000))),
+  )
+  return receipt
+}
+
+function addNote(text: string): void {
+  addLine(make('li', { class: 'note' }, text))
+  announce(text)
+}
+
+/** Appends a line to the chat and scrolls to it, unless the user has scrolled up. */
+function addLine(line: HTMLElement): void {
+  const chat = element('chat')
+  const wasAtEnd = chat.scrollHeight - chat.scrollTop - chat.clientHeight < 40
+  chat.append(line)
+  if (chat.childElementCount > LINES_MAX) chat.firstElementChild?.remove()
+  if (wasAtEnd) chat.scrollTop = chat.scrollHeight
 }

@@ -1,62 +1,39 @@
-// The doctor's checks of the browser: WebRTC, cryptography, storage, and the page's permissions.
+// The doctor's checks of the browser: cryptography, storage, and the page's permissions.
 
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import type { Finding } from './finding.ts'
-
-export function webrtcFinding(): Finding {
-  const [id, title] = ['webrtc', 'WebRTC'] as const
-  const advice =
-    'A setting, an extension or a policy turns it off. Until it is on, messages go through the relay.'
-  if (typeof RTCPeerConnection !== 'function')
-    return {
-      id,
-      title,
-      state: 'bad',
-      what: 'This browser does not support it, so no connection can be direct.',
-      advice,
-    }
-  try {
-    new RTCPeerConnection().close()
-    return { id, title, state: 'ok', what: 'Is there.' }
-  } catch {
-    const what = 'The browser refuses to open a connection, so no connection can be direct.'
-    return { id, title, state: 'bad', what, advice }
-  }
-}
+import { check, type Finding } from './finding.ts'
 
 export function cryptoFinding(status: Suite['status']): Finding {
-  const [id, title] = ['crypto', 'Post-quantum cryptography'] as const
-  const own = Object.entries(status).filter(([, backend]) => backend !== 'native')
-  if (own.length === 0) return { id, title, state: 'ok', what: 'The browser supports all of it.' }
-  const names = own.map(([name]) => name).join(', ')
-  const what = `Works. The browser does not support ${names}, so the page uses JavaScript for it. Connecting takes some tens of milliseconds longer.`
-  const advice = globalThis.isSecureContext
-    ? 'A newer browser may support it.'
-    : 'Browsers offer cryptography only to https pages.'
-  return { id, title, state: 'warn', what, advice }
+  const { ok, warn } = check('crypto', 'Post-quantum cryptography')
+  const missing = Object.entries(status).flatMap(([name, backend]) => (backend === 'native' ? [] : name))
+  if (missing.length === 0) return ok('Supported natively.')
+  return warn(
+    `Works, using JavaScript implementations of ${missing.join(', ')}. Connecting takes a few tens of milliseconds longer.`,
+    globalThis.isSecureContext
+      ? 'A newer browser may support these natively.'
+      : 'Browsers offer native cryptography only over HTTPS.',
+  )
 }
 
 export async function storageFinding(): Promise<Finding> {
-  const [id, title] = ['storage', 'Storage'] as const
+  const { ok, warn } = check('storage', 'Storage')
   try {
-    await writeAndForget()
+    await testIndexedDb()
   } catch {
-    return {
-      id,
-      title,
-      state: 'warn',
-      what: 'The browser stores nothing for this page. Identities and mail are lost when the tab closes.',
-      advice: 'The reason may be a private window, or a setting that forbids storage.',
-    }
+    return warn(
+      'Unavailable. Identities and mail are lost when the tab closes.',
+      'This can be caused by a private window, or by a setting that blocks storage.',
+    )
   }
-  const kept = await navigator.storage?.persisted?.().catch(() => false)
-  const what = kept
-    ? 'Works, and the browser does not clear it.'
-    : 'Works. The browser may clear it when the device runs out of space.'
-  return { id, title, state: 'ok', what }
+  const isPersistent = await navigator.storage?.persisted?.().catch(() => false)
+  return ok(
+    isPersistent
+      ? 'Available and persistent.'
+      : 'Available. The browser may clear it when the device runs out of space.',
+  )
 }
 
-function writeAndForget(): Promise<void> {
+function testIndexedDb(): Promise<void> {
   const name = 'waypost-doctor'
   return new Promise((resolve, reject) => {
     const opening = indexedDB.open(name)
@@ -75,34 +52,26 @@ function writeAndForget(): Promise<void> {
   })
 }
 
-/** Counts requests that the page's policy or the browser refused since this was made. */
-export class Refusals {
-  readonly #seen = new Set<string>()
+/** The requests that the content security policy has blocked since this module was loaded. */
+const violations = new Set<string>()
+document.addEventListener('securitypolicyviolation', ({ effectiveDirective, blockedURI }) => {
+  violations.add(`${effectiveDirective} (${blockedURI.split('?')[0]})`)
+})
 
-  constructor() {
-    document.addEventListener('securitypolicyviolation', ({ effectiveDirective, blockedURI }) => {
-      this.#seen.add(`${effectiveDirective} (${blockedURI.split('?')[0]})`)
-    })
-  }
-
-  async finding(): Promise<Finding> {
-    const [id, title] = ['policy', 'Policies'] as const
-    const hints: string[] = []
-    if (!globalThis.isSecureContext)
-      hints.push('The page was not loaded over https, so it cannot use cryptography and storage.')
-    if (this.#seen.size > 0) hints.push(`The page’s content policy refused: ${[...this.#seen].join(', ')}.`)
-    if (!(await workersWork()))
-      hints.push('Web Workers do not start. Joining takes longer, and a hidden tab may lose its connection.')
-    if (hints.length === 0)
-      return { id, title, state: 'ok', what: 'The page has all permissions that it needs.' }
-    return {
-      id,
-      title,
-      state: 'warn',
-      what: hints.join(' '),
-      advice: 'The page’s server or an extension sets this.',
-    }
-  }
+export async function policyFinding(): Promise<Finding> {
+  const { ok, warn } = check('policy', 'Permissions')
+  const problems = [
+    !globalThis.isSecureContext &&
+      'The page was not loaded over HTTPS, so it cannot use cryptography and storage.',
+    violations.size > 0 && `The content security policy blocked: ${[...violations].join(', ')}.`,
+    !(await workersWork()) &&
+      'Web Workers are blocked. Joining takes longer, and a hidden tab may lose its connection.',
+  ].filter(Boolean)
+  if (problems.length === 0) return ok('The page has all the permissions that it needs.')
+  return warn(
+    problems.join(' '),
+    'These restrictions come from the page’s server or from a browser extension.',
+  )
 }
 
 const WORKER_MS = 3_000

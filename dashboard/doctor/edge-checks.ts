@@ -1,23 +1,16 @@
-// The doctor's checks of the edge: its answer, its clock, a WebSocket with a message, and a pass.
+// The doctor's checks of the edge: whether it responds, whether our clocks agree, whether WebSockets work, and whether it grants access.
 
 import type { Edge } from '../../client/core/edge/edge.ts'
 import type { Identity } from '../../client/core/identity/identity.ts'
 import { readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
-import { type IceServer, parseIceServers } from '../../protocol/core/edge/bootstrap.ts'
+import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
-import {
-  CLOSE_CODE_BASE,
-  KEEP_ALIVE_PING,
-  KEEP_ALIVE_PONG,
-  SUBPROTOCOL,
-  WIRE_VERSION,
-} from '../../protocol/core/wire/frame-registry.ts'
-import { isRecord, textOr } from '../edge/json.ts'
-import { type Answer, requestJson } from '../edge/request.ts'
-import { duration, milliseconds } from '../format.ts'
-import type { Finding } from './finding.ts'
+import { CLOSE_CODE_BASE, KEEP_ALIVE_PING, KEEP_ALIVE_PONG, SUBPROTOCOL, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
+import { requestJson, type Result } from '../edge/request.ts'
+import { duration, count, latency } from '../format.ts'
+import { type Finding, check } from './finding.ts'
 
 const SOCKET_MS = 8_000
 /** A small clock error shows in displayed times. A large one makes peers refuse our records. */
@@ -25,58 +18,58 @@ const CLOCK_WARN_MS = 60_000
 const CLOCK_BAD_MS = 600_000
 const PROOF_OF_WORK_WARN_MS = 8_000
 
-export interface EdgeAnswer {
-  readonly version: string
+interface Bootstrap {
+  readonly version: { readonly software: string }
   readonly challenge: string
   readonly iceServers: readonly IceServer[]
-  readonly turn: boolean
+  readonly turn?: boolean
+}
+
+export interface EdgeInfo extends Bootstrap {
   readonly roundTripMs: number
   /** How far our clock is ahead of the edge's. Undefined if the edge sent no time. */
   readonly aheadMs: number | undefined
 }
 
-export async function askEdge(network: string): Promise<Answer<EdgeAnswer>> {
+const decodeChallenge = (challenge: string) => readChallenge(fromBase64url(challenge) ?? new Uint8Array())
+
+export async function fetchEdgeInfo(network: string): Promise<Result<EdgeInfo>> {
   const startedAtMs = performance.now()
-  return requestJson(`v1/bootstrap?network=${encodeURIComponent(network)}`, (body) => {
-    const roundTripMs = performance.now() - startedAtMs
-    if (!isRecord(body.version)) return undefined
-    const challenge = textOr(body.challenge, '')
-    const read = readChallenge(fromBase64url(challenge) ?? new Uint8Array())
-    return {
-      version: textOr(body.version.software, 'unknown'),
-      challenge,
-      iceServers: parseIceServers(body.iceServers) ?? [],
-      turn: body.turn === true,
+  const result = await requestJson<Bootstrap>(`v1/bootstrap?network=${encodeURIComponent(network)}`)
+  if ('failure' in result) return result
+  const roundTripMs = performance.now() - startedAtMs
+  const challenge = decodeChallenge(result.value.challenge)
+  return {
+    value: {
+      ...result.value,
       roundTripMs,
-      aheadMs: read && Date.now() - roundTripMs / 2 - read.timeMs,
-    }
-  })
+      aheadMs: challenge && Date.now() - roundTripMs / 2 - challenge.timeMs,
+    },
+  }
 }
 
-export function edgeFinding(answer: Answer<EdgeAnswer>): Finding {
-  const [id, title] = ['edge', 'Edge'] as const
-  if ('value' in answer)
-    return { id, title, state: 'ok', what: `Answers in ${milliseconds(answer.value.roundTripMs)} ms.` }
-  const { code, words } = answer.failure
-  if (code !== 'no-answer') {
-    const advice = 'The problem is not in this browser. If it lasts, tell the operator of the edge.'
-    return { id, title, state: 'bad', what: words, advice }
-  }
-  const what = navigator.onLine ? 'Does not answer.' : 'Does not answer. The browser is offline.'
-  return { id, title, state: 'bad', what, advice: 'Check whether other pages load, and try again.' }
+export function edgeFinding(result: Result<EdgeInfo>): Finding {
+  const { ok, bad } = check('edge', 'Edge')
+  if ('value' in result) return ok(`Responded in ${latency(result.value.roundTripMs)}.`)
+  const { code, message } = result.failure
+  if (code !== 'no-answer')
+    return bad(message, 'The problem is not in this browser. If it persists, tell the operator of the edge.')
+  return bad(
+    navigator.onLine ? message : `${message} The browser is offline.`,
+    'Check whether other sites load, and try again.',
+  )
 }
 
 export function clockFinding(aheadMs: number | undefined): Finding {
-  const [id, title] = ['clock', 'Clock'] as const
-  if (aheadMs === undefined)
-    return { id, title, state: 'warn', what: 'Cannot be checked, because the edge did not send its time.' }
-  const off = Math.abs(aheadMs)
-  if (off < CLOCK_WARN_MS) return { id, title, state: 'ok', what: 'Agrees with the edge’s.' }
-  const what = `Is ${duration(off)} ${aheadMs > 0 ? 'ahead of' : 'behind'} the edge’s.`
-  const advice = 'Let the device set its clock by itself.'
-  if (off < CLOCK_BAD_MS) return { id, title, state: 'warn', what, advice }
-  const meaning = 'Links work, but the DHT refuses records from this browser.'
-  return { id, title, state: 'bad', what: `${what} ${meaning}`, advice }
+  const { ok, warn, bad } = check('clock', 'Clock')
+  if (aheadMs === undefined) return warn('Cannot be checked, because the edge did not send its time.')
+  const skewMs = Math.abs(aheadMs)
+  if (skewMs < CLOCK_WARN_MS) return ok('In sync with the edge.')
+  const skew = `This device is ${duration(skewMs)} ${aheadMs > 0 ? 'ahead of' : 'behind'} the edge.`
+  const advice = 'Turn on automatic date and time in the device’s settings.'
+  return skewMs < CLOCK_BAD_MS
+    ? warn(skew, advice)
+    : bad(`${skew} Links work, but the DHT rejects records from this browser.`, advice)
 }
 
 interface SocketTimes {
@@ -85,38 +78,34 @@ interface SocketTimes {
   readonly roundTripMs?: number
 }
 
-/** Opens a socket to a room of our own. A closed edge refuses it, but a refusal on the socket also shows that WebSockets work. */
+/** Opens a socket to a room that only we use. A closed edge will refuse it, but even that refusal shows that WebSockets work. */
 export async function socketFinding(network: string, identity: Identity, pass = ''): Promise<Finding> {
   const path = `v1/rooms/doctor-${identity.id}?network=${encodeURIComponent(network)}`
   const empty = new Uint8Array()
   const { bytes: peer, sessionSecret: session } = identity
   const join = { kind: 'join', version: WIRE_VERSION, peer, session, hello: empty, metadata: empty } as const
   const subprotocols = pass === '' ? [SUBPROTOCOL] : joinSubprotocols(join, pass)
-  const carried = await pingThrough(path, subprotocols)
-  const title = 'WebSocket'
-  if (carried === undefined && (await hasTunnel(path, subprotocols)))
-    return {
-      id: 'socket',
-      title,
-      state: 'warn',
-      what: 'Does not open. Rooms, mail and the relay use HTTP instead, which is slower.',
-      advice: 'A proxy or firewall blocks WebSockets. Its administrator can allow them for this address.',
-    }
-  if (carried === undefined)
-    return {
-      id: 'socket',
-      title,
-      state: 'bad',
-      what: 'Does not open, or transfers no data. Sockets over HTTP fail too, so rooms and mail do not work.',
-      advice: 'A proxy or firewall may block WebSockets. Try without VPN, or in another network.',
-    }
-  const { openMs, roundTripMs } = carried
-  const roundTrip = roundTripMs === undefined ? '' : `; a round trip takes ${milliseconds(roundTripMs)} ms`
-  const what = `Opens in ${milliseconds(openMs)} ms${roundTrip}.`
-  return { id: 'socket', title, state: 'ok', what }
+  const { ok, warn, bad } = check('socket', 'WebSocket')
+  const times = await pingThrough(path, subprotocols)
+  if (times !== undefined) {
+    const roundTrip =
+      times.roundTripMs === undefined ? '' : `, with a round trip of ${latency(times.roundTripMs)}`
+    return ok(`Opened in ${latency(times.openMs)}${roundTrip}.`)
+  }
+  if (await hasTunnel(path, subprotocols))
+    return warn(
+      'Blocked. Rooms, mail and the relay use HTTP instead, which is slower.',
+      'A proxy or firewall blocks WebSockets. Its administrator can allow them for this address.',
+    )
+  return bad(
+    'Blocked, and the HTTP fallback fails too, so rooms and mail do not work.',
+    'A proxy or firewall may be the cause. Try without a VPN, or on another network.',
+  )
 }
 
-/** Resolves to true if the first event arrives while the tunnel is open. Some proxies wait for the end of an answer. */
+/**
+ * Tests the HTTP fallback. It works if the first event arrives while the tunnel is open, which fails behind proxies that buffer responses.
+ */
 async function hasTunnel(path: string, subprotocols: string[]): Promise<boolean> {
   const body = JSON.stringify({ path, subprotocols })
   try {
@@ -148,9 +137,9 @@ function pingThrough(path: string, subprotocols: string[]): Promise<SocketTimes 
     let openMs = 0
     let pingedAtMs = 0
     let pongs = 0
-    const end = (carried?: SocketTimes) => {
+    const end = (times?: SocketTimes) => {
       clearTimeout(timer)
-      resolve(carried)
+      resolve(times)
       socket.close()
     }
     const timer = setTimeout(end, SOCKET_MS)
@@ -172,29 +161,28 @@ function pingThrough(path: string, subprotocols: string[]): Promise<SocketTimes 
   })
 }
 
-/** Resolves to the finding, and to the pass if the edge gave one. */
+/** Solves the edge's challenge. Resolves to the finding, and to the pass if the edge issued one. */
 export async function passFinding(
   edge: Edge,
   challenge: string,
-): Promise<{ readonly finding: Finding; readonly pass: string | undefined }> {
-  const [id, title] = ['pass', 'Access'] as const
+): Promise<{ finding: Finding; pass?: string }> {
+  const { ok, warn, bad } = check('pass', 'Access')
   edge.answer(challenge)
   const startedAtMs = performance.now()
   try {
     const pass = await edge.pass()
     const ms = performance.now() - startedAtMs
-    const bits = readChallenge(fromBase64url(challenge) ?? new Uint8Array())?.bits ?? 0
-    const perSecond = (PROOF_OF_WORK_PUZZLES * 2 ** bits) / (ms / 1_000)
-    const speed = bits < 10 ? '' : `, about ${Math.round(perSecond / 1_000)} thousand hashes a second`
-    const what = `The edge gave access after ${milliseconds(ms)} ms${speed}.`
-    if (ms < PROOF_OF_WORK_WARN_MS) return { finding: { id, title, state: 'ok', what }, pass }
+    const bits = decodeChallenge(challenge)?.bits ?? 0
+    const speed =
+      bits < 10
+        ? ''
+        : `, at about ${count(Math.round((PROOF_OF_WORK_PUZZLES * 2 ** bits) / ms) * 1_000)} hashes per second`
+    const what = `Granted after ${latency(ms)}${speed}.`
     const advice =
-      'Slow devices need longer, and so do all devices while the edge is busy. It happens at most once an hour.'
-    return { finding: { id, title, state: 'warn', what, advice }, pass }
-  } catch (problem) {
-    const why = problem instanceof Error ? problem.message : String(problem)
-    const what = `The edge refuses access, so this browser cannot join rooms: ${why}.`
-    const advice = 'Try again. If the problem lasts, tell the operator of the edge.'
-    return { finding: { id, title, state: 'bad', what, advice }, pass: undefined }
+      'The proof of work takes longer on slow devices, and while the edge is busy. It is needed at most once an hour.'
+    return { finding: ms < PROOF_OF_WORK_WARN_MS ? ok(what) : warn(what, advice), pass }
+  } catch (error) {
+    const what = `Could not get access, so this browser cannot join rooms: ${(error as Error).message}.`
+    return { finding: bad(what, 'Try again. If the problem persists, tell the operator of the edge.') }
   }
 }

@@ -1,5 +1,4 @@
-// The doctor's findings in words: one for each question, and all of them as a text for a bug report. They contain no secrets and no
-// complete addresses.
+// The results of the doctor's checks, and their text form for bug reports. A report contains no secrets and no complete IP addresses.
 
 export type State = 'ok' | 'warn' | 'bad'
 
@@ -8,26 +7,27 @@ export interface Finding {
   readonly title: string
   readonly state: State
   readonly what: string
-  readonly advice?: string
+  readonly advice?: string | undefined
 }
 
-/** Each state has a label, so that readers do not depend on colour. */
-export const STATE_WORDS: Readonly<Record<State, string>> = {
-  ok: 'Fine',
-  warn: 'Worth knowing',
-  bad: 'Trouble',
+/** Returns a function for each state that a check can end in. */
+export function check(id: string, title: string) {
+  const as =
+    (state: State) =>
+    (what: string, advice?: string): Finding => ({ id, title, state, what, advice })
+  return { ok: as('ok'), warn: as('warn'), bad: as('bad') }
 }
 
 export function verdictOf(findings: readonly Finding[]): string {
   const bad = findings.filter(({ state }) => state === 'bad')
   const warned = findings.filter(({ state }) => state === 'warn').length
-  const isSocketWell = findings.some(({ id, state }) => id === 'socket' && state !== 'bad')
-  if (isSocketWell && bad.some(({ id }) => id === 'edge'))
+  const doesSocketWork = findings.some(({ id, state }) => id === 'socket' && state !== 'bad')
+  if (doesSocketWork && bad.some(({ id }) => id === 'edge'))
     return 'This browser cannot connect, because the edge refuses it.'
   if (bad.some(({ id }) => id === 'edge' || id === 'socket' || id === 'pass'))
-    return 'This browser cannot connect, because it does not reach the edge.'
-  if (bad.length > 0) return 'This browser connects, but has problems. The list below shows them.'
-  if (warned > 0) return 'This browser connects. The list below shows what could be better.'
+    return 'This browser cannot connect, because it cannot reach the edge.'
+  if (bad.length > 0) return 'This browser connects, but has problems. See the details below.'
+  if (warned > 0) return 'This browser connects. See the warnings below.'
   return 'This browser connects, and everything works.'
 }
 

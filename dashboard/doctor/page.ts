@@ -1,84 +1,63 @@
-// The page "Doctor" says in plain words why this browser can or cannot connect. It checks when it opens, and again on request.
+// The Doctor page, which explains why this browser can or cannot connect. It runs its checks when it opens, and again on request.
 
 import { openParts } from '../../client/core/client-parts.ts'
 import { gather } from '../../client/core/webrtc/local-network.ts'
 import { DEFAULT_NETWORK as NETWORK } from '../../protocol/core/base/names.ts'
 import { type NatType, natOf } from '../../protocol/core/webrtc/paths/nat.ts'
-import { announce, make, setPill, setText, type Tone } from '../dom.ts'
+import { announce, button, make, panel, setText, type Tone } from '../dom.ts'
 import type { Page } from '../router.ts'
-import { cryptoFinding, Refusals, storageFinding, webrtcFinding } from './device-checks.ts'
-import { askEdge, clockFinding, edgeFinding, passFinding, socketFinding } from './edge-checks.ts'
-import { type About, type Finding, reportOf, STATE_WORDS, type State, verdictOf } from './finding.ts'
-import { natFinding, UDP_UNKNOWN, udpFinding } from './nat.ts'
-import { turnFinding } from './turn-check.ts'
+import { cryptoFinding, policyFinding, storageFinding } from './device-checks.ts'
+import { clockFinding, edgeFinding, fetchEdgeInfo, passFinding, socketFinding } from './edge-checks.ts'
+import { type Finding, reportOf, type State, verdictOf } from './finding.ts'
+import { natFinding, turnFinding, UDP_UNKNOWN, udpFinding, webrtcFinding } from './webrtc-checks.ts'
 
-const TONES: Readonly<Record<State, Tone>> = { ok: 'good', warn: 'relay', bad: 'bad' }
+const BADGES: Readonly<Record<State, readonly [Tone, string]>> = {
+  ok: ['good', 'OK'],
+  warn: ['relay', 'Warning'],
+  bad: ['bad', 'Failed'],
+}
 const COPIED_FOR_MS = 2_000
 
-interface Parts {
-  readonly list: HTMLElement
-  readonly verdict: HTMLElement
-  readonly again: HTMLButtonElement
-  readonly copy: HTMLButtonElement
-  readonly report: HTMLElement
-  readonly details: HTMLDetailsElement
-}
+const verdict = make('p', { class: 'doctor-verdict', id: 'verdict' })
+const rerun = button('Run again', runChecks, { class: 'primary' })
+const copy = button('Copy report', copyReport)
+const list = make('ul', { class: 'findings', id: 'findings', 'aria-label': 'Results' })
+const report = make('pre', { id: 'report' })
+const details = make(
+  'details',
+  { id: 'report-details' },
+  make('summary', {}, 'Text report (no secrets or full IP addresses)'),
+  report,
+)
 
-const refusals = new Refusals()
-
-export function open(place: HTMLElement): Page {
-  const parts = fill(place)
-  parts.again.addEventListener('click', () => void examine(parts))
-  parts.copy.addEventListener('click', () => void copyReport(parts))
-  void examine(parts)
+export function open(container: HTMLElement): Page {
+  const actions = make('div', { class: 'doctor-actions' }, rerun, copy)
+  container.append(
+    panel({ id: 'doctor-panel', title: 'Doctor', class: 'doctor' }, verdict, actions, list, details),
+  )
+  void runChecks()
   return { show() {}, hide() {} }
 }
 
-function fill(place: HTMLElement): Parts {
-  const verdict = make('p', { class: 'doctor-verdict', id: 'verdict' }, 'Looking…')
-  const again = make('button', { type: 'button', class: 'primary', id: 'again' }, 'Look again')
-  const copy = make('button', { type: 'button', id: 'copy' }, 'Copy report')
-  const list = make('ul', { class: 'findings', id: 'findings', 'aria-label': 'Findings' })
-  const report = make('pre', { id: 'report' })
-  const summary = make('summary', {}, 'Report as text, without secrets or whole addresses')
-  const details = make('details', { id: 'report-details' }, summary, report)
-  place.append(
-    make(
-      'section',
-      { class: 'panel doctor', 'aria-labelledby': 'doctor-title' },
-      make('h2', { id: 'doctor-title' }, 'Doctor'),
-      verdict,
-      make('div', { class: 'doctor-actions' }, again, copy),
-      list,
-      details,
-    ),
-  )
-  return { list, verdict, again, copy, report, details }
-}
-
 function rowOf({ id, state, title, what, advice }: Finding): HTMLElement {
-  const badge = make('p', { class: 'badge' })
-  setPill(badge, TONES[state], STATE_WORDS[state])
-  const row = make(
+  const [tone, label] = BADGES[state]
+  return make(
     'li',
-    { class: 'finding' },
+    { class: 'finding', 'data-id': id, 'data-state': state },
     make('h3', { class: 'title' }, title),
-    badge,
+    make('p', { class: 'badge', 'data-tone': tone }, label),
     make('p', { class: 'what' }, what),
     ...(advice === undefined ? [] : [make('p', { class: 'advice' }, advice)]),
   )
-  row.dataset.id = id
-  row.dataset.state = state
-  return row
 }
 
-/** Runs the checks in dependency order, and shows each finding at once. */
-async function* look(about: { version: string }): AsyncGenerator<Finding> {
-  const asked = await askEdge(NETWORK)
-  const answer = 'value' in asked ? asked.value : undefined
-  about.version = answer?.version ?? 'unknown'
-  yield edgeFinding(asked)
-  const keys = await openParts([new URL('.', location.href)], undefined, {
+/** Runs the checks in dependency order, and yields each result as soon as it is known. */
+async function* checks(about: { version: string }): AsyncGenerator<Finding> {
+  const result = await fetchEdgeInfo(NETWORK)
+  const info = 'value' in result ? result.value : undefined
+  about.version = info?.version.software ?? 'unknown'
+  yield edgeFinding(result)
+  const parts = await openParts([new URL('.', location.href)], undefined, {
     network: NETWORK,
     notDirect: 'relay-only',
     iceServers: undefined,
@@ -86,56 +65,55 @@ async function* look(about: { version: string }): AsyncGenerator<Finding> {
     traceparent: undefined,
   })
   try {
-    const { finding, pass } = await passFinding(keys.edges.current, answer?.challenge ?? '')
-    yield await socketFinding(NETWORK, keys.identity, pass)
+    const { finding, pass } = await passFinding(parts.edges.current, info?.challenge ?? '')
+    yield await socketFinding(NETWORK, parts.identity, pass)
     yield finding
     const webrtc = webrtcFinding()
     yield webrtc
     let nat: NatType | undefined
     // These checks need the edge's list of ICE servers.
-    if (webrtc.state === 'ok' && answer === undefined) yield UDP_UNKNOWN
-    if (webrtc.state === 'ok' && answer !== undefined) {
-      const gathered = await gather(answer.iceServers).catch(() => undefined)
+    if (webrtc.state === 'ok' && info === undefined) yield UDP_UNKNOWN
+    if (webrtc.state === 'ok' && info !== undefined) {
+      const gathered = await gather(info.iceServers).catch(() => undefined)
       if (gathered !== undefined) {
         nat = natOf(gathered)
         yield udpFinding(nat, gathered)
         yield natFinding(nat, gathered)
       }
-      yield await turnFinding(NETWORK, answer.turn, pass, nat)
+      yield await turnFinding(NETWORK, info.turn === true, pass, nat)
     }
-    yield clockFinding(answer?.aheadMs)
-    yield cryptoFinding(keys.suite.status)
+    yield clockFinding(info?.aheadMs)
+    yield cryptoFinding(parts.suite.status)
   } finally {
-    keys.edges.close()
-    await keys.release()
+    parts.edges.close()
+    await parts.release()
   }
   yield await storageFinding()
-  yield await refusals.finding()
+  yield await policyFinding()
 }
 
-async function examine({ list, verdict, again, copy, report }: Parts): Promise<void> {
-  again.disabled = true
-  copy.disabled = true
+async function runChecks(): Promise<void> {
+  const setBusy = (isBusy: boolean) => {
+    rerun.disabled = isBusy
+    copy.disabled = isBusy
+    list.setAttribute('aria-busy', `${isBusy}`)
+  }
+  setBusy(true)
   list.replaceChildren()
-  setText(verdict, 'Looking…')
-  list.setAttribute('aria-busy', 'true')
-  const about = { version: 'unknown' }
+  setText(verdict, 'Running checks…')
+  const about = { edge: location.host, version: 'unknown', browser: navigator.userAgent, at: new Date() }
   const findings: Finding[] = []
-  for await (const finding of look(about)) {
+  for await (const finding of checks(about)) {
     findings.push(finding)
     list.append(rowOf(finding))
   }
-  const said = verdictOf(findings)
-  setText(verdict, said)
-  announce(said)
-  const facts: About = { edge: location.host, browser: navigator.userAgent, at: new Date(), ...about }
-  setText(report, reportOf(facts, findings))
-  list.setAttribute('aria-busy', 'false')
-  again.disabled = false
-  copy.disabled = false
+  setText(verdict, verdictOf(findings))
+  announce(verdictOf(findings))
+  setText(report, reportOf(about, findings))
+  setBusy(false)
 }
 
-async function copyReport({ copy, report, details }: Parts): Promise<void> {
+async function copyReport(): Promise<void> {
   try {
     await navigator.clipboard.writeText(report.textContent ?? '')
   } catch {

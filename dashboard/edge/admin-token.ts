@@ -1,12 +1,12 @@
 // Keeps the admin token in memory, and in sessionStorage if the visitor asks for that.
 // The token travels only in a header, never in a URL.
 
-const KEPT_AS = 'waypost-admin-token'
+const STORAGE_KEY = 'waypost-admin-token'
 
 /** Below a path such as /edge/, the dashboard shares its origin with a site, and every script of that site can read sessionStorage. */
 export const HAS_OWN_ORIGIN = new URL('.', location.href).pathname === '/'
 
-let current: string | undefined = kept()
+let current = stored()
 const listeners: (() => void)[] = []
 
 export const adminToken = {
@@ -14,47 +14,31 @@ export const adminToken = {
     return current
   },
 
-  get isKept(): boolean {
-    return kept() !== undefined
+  get isStored(): boolean {
+    return stored() !== undefined
   },
 
-  /** All later requests send this token. With `keep`, it survives a reload of this tab. */
-  use(token: string, keep: boolean): void {
+  /** Sets or clears the token for all later requests. With `remember`, it survives a reload of this tab. */
+  set(token: string | undefined, remember = false): void {
     current = token
-    forgetKept()
-    if (keep && HAS_OWN_ORIGIN) keepInTab(token)
+    try {
+      if (token !== undefined && remember && HAS_OWN_ORIGIN) sessionStorage.setItem(STORAGE_KEY, token)
+      else sessionStorage.removeItem(STORAGE_KEY)
+    } catch {
+      // The browser blocks storage, so the token stays in memory only.
+    }
     for (const listener of listeners) listener()
   },
 
-  forget(): void {
-    current = undefined
-    forgetKept()
-    for (const listener of listeners) listener()
-  },
-
-  listen(changed: () => void): void {
-    listeners.push(changed)
+  onChange(listener: () => void): void {
+    listeners.push(listener)
   },
 }
 
-// A browser that forbids storage throws. The token then stays in memory only.
-
-function kept(): string | undefined {
+function stored(): string | undefined {
   try {
-    return (HAS_OWN_ORIGIN && sessionStorage.getItem(KEPT_AS)) || undefined
+    return (HAS_OWN_ORIGIN && sessionStorage.getItem(STORAGE_KEY)) || undefined
   } catch {
     return undefined
   }
-}
-
-function keepInTab(token: string): void {
-  try {
-    sessionStorage.setItem(KEPT_AS, token)
-  } catch {}
-}
-
-function forgetKept(): void {
-  try {
-    sessionStorage.removeItem(KEPT_AS)
-  } catch {}
 }

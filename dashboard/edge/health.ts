@@ -1,21 +1,21 @@
-// Whether the edge answers. Asks /health again and again while the page is visible.
+// Polls /health while the page is visible, to show whether the edge is up.
 
 import { quotaProblemOfResponse } from '../../protocol/core/edge/budget/quota.ts'
 
-/** `degraded`: the edge answers, but does not reach all of its objects. `quota`: a budget or a limit of its plan is used up. */
+/** `degraded` means that the edge responds but cannot reach all of its objects. `quota` means that a budget or plan limit is exhausted. */
 export type Health =
   | { readonly kind: 'up'; readonly roundTripMs: number }
   | { readonly kind: 'quota'; readonly reason: string }
   | { readonly kind: 'degraded' | 'down' }
 
-/** A check that reaches the edge may cost an object request. */
+/** A healthy edge is polled rarely, because each check may cost a Durable Object request. */
 const EVERY_MS = 60_000
 const EVERY_WHILE_NOT_UP_MS = 2_000
 const TIMEOUT_MS = 6_000
 
 let listener: (health: Health) => void = () => {}
 let timer: ReturnType<typeof setTimeout> | undefined
-let isAsking = false
+let isPolling = false
 
 export function watchHealth(changed: (health: Health) => void): void {
   listener = changed
@@ -25,23 +25,23 @@ export function watchHealth(changed: (health: Health) => void): void {
   checkHealth()
 }
 
-/** Asks at once. Call it when something suggests that the edge went away or came back. */
+/** Checks immediately. Call this when there is a sign that the edge has gone down or come back. */
 export function checkHealth(): void {
-  plan(0)
+  schedule(0)
 }
 
-function plan(inMs: number): void {
+function schedule(inMs: number): void {
   clearTimeout(timer)
-  if (!document.hidden) timer = setTimeout(() => void ask(), inMs)
+  if (!document.hidden) timer = setTimeout(() => void poll(), inMs)
 }
 
-async function ask(): Promise<void> {
-  if (isAsking) return
-  isAsking = true
+async function poll(): Promise<void> {
+  if (isPolling) return
+  isPolling = true
   const health = await readHealth()
-  isAsking = false
+  isPolling = false
   listener(health)
-  plan(health.kind === 'up' || health.kind === 'quota' ? EVERY_MS : EVERY_WHILE_NOT_UP_MS)
+  schedule(health.kind === 'up' || health.kind === 'quota' ? EVERY_MS : EVERY_WHILE_NOT_UP_MS)
 }
 
 async function readHealth(): Promise<Health> {

@@ -1,125 +1,85 @@
-// Bar charts of waiting mail by priority, and of the most frequent refusals.
+// Bar charts of the messages queued in mailboxes, and of the most frequent refusals.
 
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
-import { make, setText } from '../dom.ts'
-import type { Failure } from '../edge/request.ts'
+import { make, panel, setChildren, setText } from '../dom.ts'
+import type { Result } from '../edge/request.ts'
 import { bytes, count, duration } from '../format.ts'
 import type { QueueStats } from './responses.ts'
 
-export interface Bar {
-  readonly key: string
-  readonly name: string
-  readonly value: number
-}
-
-/** The longest bar fills the width. */
-class Bars {
-  readonly element = make('ul', { class: 'bars' })
-
-  show(bars: readonly Bar[]): void {
-    const most = Math.max(1, ...bars.map(({ value }) => value))
-    for (const [at, { key, name, value }] of bars.entries()) {
-      const row = this.element.children[at] ?? this.element.appendChild(newRow())
-      const [label, number, track] = row.children
-      if (label !== undefined) setText(label, name)
-      if (number !== undefined) setText(number, count(value))
-      const fill = track?.firstElementChild
-      if (fill instanceof HTMLElement) {
-        fill.dataset.key = key
-        fill.style.width = `${(100 * value) / most}%`
-      }
-    }
-    while (this.element.childElementCount > bars.length) this.element.lastElementChild?.remove()
-  }
-}
-
-function newRow(): HTMLElement {
-  const track = make('span', { class: 'track', 'aria-hidden': 'true' }, make('span', { class: 'fill' }))
-  return make('li', {}, make('span', { class: 'bar-name' }), make('span', { class: 'bar-value' }), track)
+/** Draws bars that are scaled to the largest value. `key` selects a bar's colour. */
+function showBars(list: HTMLElement, bars: readonly { key: string; name: string; value: number }[]): void {
+  const max = Math.max(1, ...bars.map(({ value }) => value))
+  const rows = bars.map(({ key, name, value }) => {
+    const fill = make('span', { class: 'fill', 'data-key': key })
+    fill.style.width = `${(100 * value) / max}%`
+    const track = make('span', { class: 'track', 'aria-hidden': 'true' }, fill)
+    return make(
+      'li',
+      {},
+      make('span', { class: 'bar-name' }, name),
+      make('span', { class: 'bar-value' }, count(value)),
+      track,
+    )
+  })
+  setChildren(list, rows)
 }
 
 const PRIORITY_NAMES = { critical: 'Critical', high: 'High', normal: 'Normal', low: 'Low' } as const
 
 export class QueuePanel {
-  readonly element: HTMLElement
-  readonly #bars = new Bars()
+  readonly #bars = make('ul', { class: 'bars' })
   readonly #note = make('p', { class: 'empty', role: 'status' }, 'Loading…')
+  readonly element = panel({ id: 'queues', title: 'Queued messages' }, this.#note, this.#bars)
 
-  constructor() {
-    this.element = make(
-      'section',
-      { class: 'panel', 'aria-labelledby': 'queues-title' },
-      make('h2', { id: 'queues-title' }, 'Waiting messages'),
-      this.#note,
-      this.#bars.element,
-    )
-  }
-
-  show({ mailboxes, priorities, total: { depth: total, bytes: size, oldestAgeMs } }: QueueStats): void {
-    const boxes = `${count(mailboxes)} ${mailboxes === 1 ? 'mailbox' : 'mailboxes'}`
-    const oldest = oldestAgeMs === null ? '' : `, the oldest for ${duration(oldestAgeMs)}`
-    const text =
-      total === 0 ? `No messages wait in ${boxes}.` : `${count(total)} in ${boxes}, ${bytes(size)}${oldest}.`
-    setText(this.#note, text)
-    this.#bars.show(
+  show(result: Result<QueueStats>): void {
+    if ('failure' in result) return setText(this.#note, result.failure.message)
+    const { mailboxes, priorities, total } = result.value
+    const where = `in ${count(mailboxes)} ${mailboxes === 1 ? 'mailbox' : 'mailboxes'}`
+    const oldest = total.oldestAgeMs === null ? '' : ` The oldest has waited ${duration(total.oldestAgeMs)}.`
+    setText(this.#note, `${count(total.depth)} ${where}, ${bytes(total.bytes)}.${oldest}`)
+    showBars(
+      this.#bars,
       PRIORITIES.map((key) => ({ key, name: PRIORITY_NAMES[key], value: priorities[key].depth })),
     )
-  }
-
-  failed({ words }: Failure): void {
-    setText(this.#note, `The waiting messages cannot be shown: ${words}`)
   }
 }
 
 const REFUSALS: Readonly<Record<string, string>> = {
   'rate-limited': 'Too many requests',
-  'too-large': 'Larger than allowed',
-  'over-quota': 'A mailbox was full',
+  'too-large': 'Too large',
+  'over-quota': 'Mailbox full',
   'bad-access': 'No permission to write to a mailbox',
-  'bad-proof-of-work': 'Wrong proof of work',
+  'bad-proof-of-work': 'Invalid proof of work',
   'stale-proof-of-work': 'Expired proof of work',
-  'pass-missing': 'Without a pass',
+  'pass-missing': 'Missing pass',
   'pass-malformed': 'Malformed pass',
   'pass-expired': 'Expired pass',
   'pass-forged': 'Forged pass',
   'pass-foreign': 'Pass for another network or edge',
-  blacklisted: 'On the blacklist',
-  blocked: 'Blocked by the owner of a mailbox',
-  'room-full': 'The room was full',
-  busy: 'The edge was overloaded',
+  blacklisted: 'Banned peer',
+  blocked: 'Blocked by the mailbox owner',
+  'room-full': 'Room full',
+  busy: 'Edge overloaded',
   'bad-name': 'Invalid name',
   malformed: 'Malformed request',
-  shed: 'Postponed because of overload',
+  shed: 'Load shedding',
 }
 
 const REFUSALS_SHOWN_MAX = 8
-const CODE_CHARS_MAX = 40
 
 export class RefusalsPanel {
-  readonly element: HTMLElement
-  readonly #bars = new Bars()
+  readonly #bars = make('ul', { class: 'bars' })
   readonly #note = make('p', { class: 'empty' }, 'Loading…')
+  readonly element = panel({ id: 'refusals', title: 'Top refusals' }, this.#note, this.#bars)
 
-  constructor() {
-    this.element = make(
-      'section',
-      { class: 'panel', 'aria-labelledby': 'refusals-title' },
-      make('h2', { id: 'refusals-title' }, 'Most frequent refusals'),
-      this.#note,
-      this.#bars.element,
-    )
-  }
-
-  show(refusals: readonly (readonly [code: string, count: number])[], windowMs: number): void {
-    const total = refusals.reduce((sum, [, many]) => sum + many, 0)
-    const within = `in the last ${duration(windowMs)}`
-    setText(this.#note, total === 0 ? `Nothing was refused ${within}.` : `${count(total)} ${within}.`)
-    this.#bars.show(
-      refusals.slice(0, REFUSALS_SHOWN_MAX).map(([code, value]) => ({
-        key: 'refused',
-        name: Object.hasOwn(REFUSALS, code) ? `${REFUSALS[code]} (${code})` : code.slice(0, CODE_CHARS_MAX),
-        value,
-      })),
+  show(refusals: Readonly<Record<string, number>>, windowMs: number): void {
+    const total = Object.values(refusals).reduce((sum, times) => sum + times, 0)
+    setText(this.#note, `${total === 0 ? 'None' : count(total)} in the last ${duration(windowMs)}.`)
+    const top = Object.entries(refusals).slice(0, REFUSALS_SHOWN_MAX)
+    const nameOf = (code: string) => (code in REFUSALS ? `${REFUSALS[code]} (${code})` : code)
+    showBars(
+      this.#bars,
+      top.map(([code, value]) => ({ key: 'refused', name: nameOf(code), value })),
     )
   }
 }

@@ -1,42 +1,49 @@
-// The graph with its legend, peer list and details. All of them share one selected peer.
+// The Topology panel: the graph, its legend, the peer list and the peer details. They all share one selected peer.
 
-import { make, setText } from '../dom.ts'
-import type { Failure } from '../edge/request.ts'
-import { count } from '../format.ts'
+import { button, make, panel, setText } from '../dom.ts'
+import type { Result } from '../edge/request.ts'
+import { count, plural } from '../format.ts'
 import { REGION_ORDER, regionName } from '../regions.ts'
 import { FAST_MS, SLOW_MS } from './graph/canvas-renderer.ts'
 import { GraphView } from './graph/graph-view.ts'
-import { PeerDetails } from './peer-details.ts'
-import { NetworkPeerList } from './peer-list.ts'
+import { describePaths, PeerDetails } from './peer-details.ts'
+import { PeerList } from './peer-list.ts'
 import type { Topology } from './responses.ts'
 
-const NO_PEERS = 'There are no peers in this network. Open the page “Try it” in another tab to add one.'
-const RESTRICTED = 'Peers and their links need the admin token. Enter it on the Administration page.'
+const NO_PEERS = 'There are no peers in this network. Open the Try it page in another tab to add one.'
+const RESTRICTED = 'Viewing peers and links requires the admin token. Enter it on the Administration page.'
+
+const HELP =
+  'Drag to pan (with two fingers on a touch screen), and scroll or pinch to zoom. Keyboard: arrows pan, + and − zoom, and 0 fits the graph.'
 
 export class GraphPanel {
   readonly element: HTMLElement
   readonly #view: GraphView
-  readonly #list: NetworkPeerList
-  readonly #details = new PeerDetails()
+  readonly #list: PeerList
+  readonly #details: PeerDetails
   readonly #legend = make('ul', { class: 'legend', 'aria-label': 'Regions' })
-  readonly #summary = make('p', { class: 'graph-summary', id: 'graph-summary' }, 'Asking who is here…')
+  readonly #summary = make('p', { class: 'graph-summary', id: 'graph-summary' }, 'Loading…')
   readonly #problem = make('p', { class: 'problem', role: 'status' })
-  readonly #empty = make('p', { class: 'graph-empty empty' })
+  readonly #empty = make('p', { class: 'graph-empty empty', hidden: '' })
 
-  constructor() {
-    const listener = {
-      chosen: (peer: string | undefined) => this.#choose(peer),
-      pointed: (peer: string | undefined) => this.#view.pointTo(peer),
+  constructor(network: string) {
+    const select = (peer: string | undefined) => {
+      for (const part of [this.#view, this.#list, this.#details]) part.select(peer)
     }
-    this.#list = new NetworkPeerList(listener)
-    this.#view = new GraphView({ ...listener, pointed: (peer) => this.#hint(peer) })
+    this.#view = new GraphView(select)
+    this.#list = new PeerList(select, (peer) => this.#view.hover(peer))
+    this.#details = new PeerDetails(network)
     this.#view.canvas.setAttribute('aria-labelledby', 'graph-title')
     this.#view.canvas.setAttribute('aria-describedby', 'graph-summary graph-keys')
-    this.#empty.hidden = true
-    this.element = make(
-      'section',
-      { class: 'panel graph-panel', 'aria-labelledby': 'graph-title' },
-      this.#head(),
+    const buttons = make(
+      'div',
+      { class: 'graph-buttons' },
+      button('+', () => this.#view.zoomBy(1.5), { 'aria-label': 'Zoom in' }),
+      button('−', () => this.#view.zoomBy(1 / 1.5), { 'aria-label': 'Zoom out' }),
+      button('Fit', () => this.#view.fit()),
+    )
+    this.element = panel(
+      { id: 'graph', title: 'Topology', class: 'graph-panel', beside: [this.#summary, buttons] },
       this.#problem,
       make(
         'div',
@@ -45,70 +52,25 @@ export class GraphPanel {
         make('div', { class: 'graph-side' }, this.#list.element, this.#details.element),
       ),
       make('div', { class: 'legends' }, this.#legend, linkLegend()),
-      make(
-        'p',
-        { class: 'graph-keys', id: 'graph-keys' },
-        'Drag to move (two fingers on a touch screen). Scroll or pinch to zoom. Keys: arrows move, + and − zoom, 0 shows all. The list has the same peers.',
-      ),
+      make('p', { class: 'graph-keys', id: 'graph-keys' }, HELP),
     )
   }
 
-  update(network: string, topology: Topology): void {
-    const { peers, rooms, links, truncated, restricted } = topology
-    setText(this.#problem, truncated ? 'There are more peers than are shown here.' : '')
+  show(result: Result<Topology>): void {
+    if ('failure' in result)
+      return setText(this.#problem, `Could not load the topology. ${result.failure.message}`)
+    const { peers, rooms, links, truncated, restricted } = result.value
+    setText(this.#problem, truncated ? 'The network is too large to show completely. This is a sample.' : '')
     setText(this.#empty, restricted ? RESTRICTED : NO_PEERS)
     this.#empty.hidden = peers.length > 0
-    const direct = links.filter(({ path }) => path === 'direct').length
-    setText(
-      this.#summary,
-      restricted
-        ? ''
-        : `${counted(peers.length, 'peer')} in ${counted(rooms.length, 'room')}, ${counted(links.length, 'link')}: ` +
-            `${count(direct)} direct, ${count(links.length - direct)} by the relay.`,
-    )
-    this.#showLegend(topology)
-    this.#view.show(topology)
-    this.#list.show(topology)
-    this.#details.update(network, topology)
+    const summary = `${plural(peers.length, 'peer')} in ${plural(rooms.length, 'room')}, ${plural(links.length, 'link')}`
+    setText(this.#summary, restricted ? '' : `${summary}: ${describePaths(links)}.`)
+    this.#showLegend(result.value)
+    for (const part of [this.#view, this.#list, this.#details]) part.show(result.value)
   }
 
-  end(): void {
-    this.#view.end()
-  }
-
-  failed({ words }: Failure): void {
-    setText(this.#problem, `The connections cannot be shown: ${words}`)
-  }
-
-  #head(): HTMLElement {
-    const button = (text: string, act: () => void, label = text) => {
-      const made = make('button', { type: 'button', 'aria-label': label }, text)
-      made.addEventListener('click', act)
-      return made
-    }
-    return make(
-      'div',
-      { class: 'panel-head' },
-      make('h2', { id: 'graph-title' }, 'Connections'),
-      this.#summary,
-      make(
-        'div',
-        { class: 'graph-buttons' },
-        button('+', () => this.#view.zoomBy(1.5), 'Zoom in'),
-        button('−', () => this.#view.zoomBy(1 / 1.5), 'Zoom out'),
-        button('Show all', () => this.#view.fit()),
-      ),
-    )
-  }
-
-  #choose(peer: string | undefined): void {
-    this.#view.choose(peer)
-    this.#list.choose(peer)
-    this.#details.choose(peer)
-  }
-
-  #hint(peer: string | undefined): void {
-    this.#view.canvas.title = peer ?? ''
+  dispose(): void {
+    this.#view.dispose()
   }
 
   #showLegend({ peers }: Topology): void {
@@ -118,26 +80,23 @@ export class GraphPanel {
     const present = [...counts].sort(([one], [other]) => rank(one) - rank(other))
     for (const [at, [region, many]] of present.entries()) {
       const item = this.#legend.children[at] ?? this.#legend.appendChild(this.#legendItem())
-      const [button] = item.children
-      if (!(button instanceof HTMLButtonElement)) continue
-      button.dataset.region = region
-      setText(button, `${regionName(region)} ${count(many)}`)
+      const label = item.firstElementChild as HTMLElement
+      label.dataset.region = region
+      setText(label, `${regionName(region)} ${count(many)}`)
     }
     while (this.#legend.childElementCount > present.length) this.#legend.lastElementChild?.remove()
   }
 
   /** Highlights the region's peers on hover or focus. */
   #legendItem(): HTMLLIElement {
-    const button = make('button', { type: 'button', class: 'region' })
+    const label = make('button', { type: 'button', class: 'region' })
     for (const event of ['pointerenter', 'focus'])
-      button.addEventListener(event, () => this.#view.emphasizeRegion(button.dataset.region))
+      label.addEventListener(event, () => this.#view.emphasizeRegion(label.dataset.region))
     for (const event of ['pointerleave', 'blur'])
-      button.addEventListener(event, () => this.#view.emphasizeRegion(undefined))
-    return make('li', {}, button)
+      label.addEventListener(event, () => this.#view.emphasizeRegion(undefined))
+    return make('li', {}, label)
   }
 }
-
-const counted = (many: number, one: string): string => `${count(many)} ${many === 1 ? one : `${one}s`}`
 
 function linkLegend(): HTMLElement {
   const entry = (path: string, speed: string, text: string) =>
@@ -146,7 +105,7 @@ function linkLegend(): HTMLElement {
     'ul',
     { class: 'legend', 'aria-label': 'Links' },
     entry('direct', 'fast', 'direct'),
-    entry('relay', 'fast', 'by the relay'),
+    entry('relay', 'fast', 'relayed'),
     entry('direct', 'fast', `up to ${FAST_MS} ms`),
     entry('direct', 'middle', `up to ${SLOW_MS} ms`),
     entry('direct', 'slow', 'slower, or not measured'),

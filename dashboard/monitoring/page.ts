@@ -1,124 +1,148 @@
-// The page "Network": a network's health, history, peers and links.
+// The Network page: a network's status, topology and history. It polls while it is visible, and sends no requests while it is hidden.
+//
+// Every request wakes a Durable Object, so only the health is polled often: every 30 s by default. The topology is reloaded when the health
+// shows a change, and everything else on every fourth poll. That makes at most 330 requests an hour.
 
-import { find, make } from '../dom.ts'
+import { ChartPanel, type ChartSpec, lineChart } from '../chart.ts'
+import { make } from '../dom.ts'
 import { adminToken } from '../edge/admin-token.ts'
+import { requestJson } from '../edge/request.ts'
 import * as featurePanels from '../features.ts'
+import { bytes, clock, count, duration, latency, rounded } from '../format.ts'
 import { NetworkForm, networkIn } from '../network-form.ts'
 import type { Page } from '../router.ts'
 import { QueuePanel, RefusalsPanel } from './bar-charts.ts'
-import { Charts } from './charts.ts'
 import { GraphPanel } from './graph-panel.ts'
-import { type FeaturePanel, type FeedListener, pollNetwork } from './live-data.ts'
+import type { HistoryPoint, NetworkHealth, QueueStats, Topology } from './responses.ts'
 import { StatusPanel } from './status-panel.ts'
 
-export function open(place: HTMLElement): Page {
-  return new NetworkPage(place)
-}
+const POLL_MS_MIN = 1_000
+/** The polling interval until the edge has told us how often its data changes. */
+const INITIAL_POLL_MS = 10_000
+const FULL_REFRESH_POLLS = 4
+const PEERS_MAX = 2_000
+const TABLE_ROWS = 12
 
-class NetworkPage implements Page {
-  readonly #place: HTMLElement
-  readonly #form = new NetworkForm('network')
-  #status = new StatusPanel()
-  #listener: FeedListener | undefined
-  #graph: GraphPanel | undefined
-  #feed: AbortController | undefined
-  /** The name of the shown network. It is kept while the page is hidden. */
-  #network: string | undefined
-  #isShown = false
+const perSecond = (value: number) => `${rounded(value)}/s`
+const directPercent = ({ direct, relay }: HistoryPoint) =>
+  direct + relay === 0 ? null : (100 * direct) / (direct + relay)
 
-  constructor(place: HTMLElement) {
-    this.#place = place
-    place.append(make('div', { class: 'page-head' }, make('h2', {}, 'The network'), this.#form.element))
-    place.append(make('div', { class: 'network-panels', id: 'network-panels' }))
-    document.addEventListener('visibilitychange', () => this.#watch())
-    adminToken.listen(() => this.#again())
+/** Each point of the history covers one minute. */
+const CHARTS: readonly ChartSpec<HistoryPoint>[] = [
+  {
+    title: 'Peers and rooms',
+    format: count,
+    lines: [
+      { label: 'Peers', color: 'accent', value: ({ peers }) => peers },
+      { label: 'Rooms', color: 'relay', value: ({ rooms }) => rooms },
+    ],
+  },
+  lineChart('Messages', perSecond, ({ messages }) => messages / 60),
+  lineChart(
+    'Throughput',
+    (value) => `${bytes(value)}/s`,
+    (point) => point.bytes / 60,
+  ),
+  lineChart('Refusals', perSecond, ({ refused }) => refused / 60, 'bad'),
+  lineChart('Median latency', latency, ({ medianRttMs }) => medianRttMs),
+  { ...lineChart('Direct links', (value) => `${Math.round(value)} %`, directPercent, 'good'), max: 100 },
+]
+
+export function open(container: HTMLElement): Page {
+  const form = new NetworkForm('network')
+  const content = make('div', { class: 'network-panels' })
+  container.append(make('div', { class: 'page-head' }, make('h2', {}, 'Network'), form.element), content)
+  let view: NetworkView | undefined
+  let polling = new AbortController()
+  const restart = () => {
+    polling.abort()
+    polling = new AbortController()
+    if (!container.hidden && !document.hidden) void view?.poll(polling.signal)
   }
-
-  show(rest: string): void {
-    this.#isShown = true
-    const network = networkIn(rest)
-    if (network === undefined) {
-      this.#leave()
-      this.#network = undefined
-      find(this.#place, '#network-panels', HTMLElement).replaceChildren()
-      return this.#form.refuse()
-    }
-    this.#form.show(network)
-    if (network === this.#network) return this.#watch()
-    this.#leave()
-    this.#network = network
-    this.#build()
-  }
-
-  hide(): void {
-    this.#isShown = false
-    this.#watch()
-  }
-
-  /** Replaces all panels, so that no data of the previous network remains. */
-  #build(): void {
-    this.#graph?.end()
-    const panels = {
-      graph: new GraphPanel(),
-      charts: new Charts(),
-      features: Object.values<new () => FeaturePanel>(featurePanels).map((Panel) => new Panel()),
-      queues: new QueuePanel(),
-      refusals: new RefusalsPanel(),
-    }
-    this.#graph = panels.graph
-    this.#status = new StatusPanel()
-    this.#listener = this.#listenerOf(panels)
-    find(this.#place, '#network-panels', HTMLElement).replaceChildren(
-      this.#status.element,
-      panels.graph.element,
-      panels.charts.element,
-      ...panels.features.map(({ element }) => element),
-      panels.queues.element,
-      panels.refusals.element,
-    )
-    this.#watch()
-  }
-
-  #listenerOf({ graph, charts, features, queues, refusals }: Panels): FeedListener {
-    const network = this.#network ?? ''
-    return {
-      freshness: (freshness) => this.#status.freshness(freshness),
-      health: (health) => {
-        this.#status.show(health)
-        refusals.show(Object.entries(health.refusals), health.traffic.windowMs)
-        charts.show(health.history)
-      },
-      topology: (topology) => graph.update(network, topology),
-      topologyFailed: (failure) => graph.failed(failure),
-      featurePanels: features,
-      queues: (answer) => ('failure' in answer ? queues.failed(answer.failure) : queues.show(answer.value)),
-    }
-  }
-
-  #watch(): void {
-    const isWatched = this.#isShown && !document.hidden
-    if (!isWatched) return this.#leave()
-    if (this.#feed !== undefined || this.#network === undefined || this.#listener === undefined) return
-    this.#feed = new AbortController()
-    void pollNetwork(this.#network, this.#listener, this.#feed.signal)
-  }
-
-  #leave(): void {
-    this.#feed?.abort()
-    this.#feed = undefined
-  }
-
-  /** Another token may see more. */
-  #again(): void {
-    this.#leave()
-    this.#watch()
+  document.addEventListener('visibilitychange', restart)
+  adminToken.onChange(restart)
+  return {
+    show(rest) {
+      const network = networkIn(rest)
+      if (network === undefined) form.showInvalid()
+      else form.show(network)
+      if (network !== view?.network) {
+        // Replace all panels, so that no data from the previous network remains.
+        view?.graph.dispose()
+        view = network === undefined ? undefined : new NetworkView(network)
+        content.replaceChildren(...(view?.elements ?? []))
+      }
+      restart()
+    },
+    hide: () => polling.abort(),
   }
 }
 
-interface Panels {
+/** A panel that a feature adds to this page. It loads its own data. */
+interface FeaturePanel {
+  readonly element: HTMLElement
+  refresh(network: string, signal: AbortSignal): Promise<void>
+}
+
+class NetworkView {
+  readonly network: string
   readonly graph: GraphPanel
-  readonly charts: Charts
-  readonly features: readonly FeaturePanel[]
-  readonly queues: QueuePanel
-  readonly refusals: RefusalsPanel
+  readonly #status = new StatusPanel()
+  readonly #charts = new ChartPanel('network-history', CHARTS)
+  readonly #features = Object.values<new () => FeaturePanel>(featurePanels).map((Panel) => new Panel())
+  readonly #queues = new QueuePanel()
+  readonly #refusals = new RefusalsPanel()
+
+  constructor(network: string) {
+    this.network = network
+    this.graph = new GraphPanel(network)
+  }
+
+  get elements(): HTMLElement[] {
+    return [this.#status, this.graph, this.#charts, ...this.#features, this.#queues, this.#refusals].map(
+      ({ element }) => element,
+    )
+  }
+
+  /** Polls until the signal is aborted. */
+  async poll(signal: AbortSignal): Promise<void> {
+    const request = <T>(route: string, query = '') =>
+      requestJson<T>(`network/${route}?network=${encodeURIComponent(this.network)}${query}`, { signal })
+    let everyMs = INITIAL_POLL_MS
+    /** Changes whenever the topology has probably changed. */
+    let fingerprint: string | undefined
+    for (let round = 0; !signal.aborted; round++) {
+      const health = await request<NetworkHealth>('health')
+      if (signal.aborted) return
+      const previous = fingerprint
+      if ('value' in health) {
+        const { refreshMs, peers, rooms, links } = health.value
+        everyMs = Math.max(POLL_MS_MIN, 2 * refreshMs)
+        fingerprint = [peers, rooms, links.direct, links.relay, links.oneSided].join()
+        this.#showHealth(health.value, everyMs)
+      } else this.#status.showFailure(health.failure)
+      const isFullRefresh = round % FULL_REFRESH_POLLS === 0
+      if (isFullRefresh || fingerprint !== previous)
+        void request<Topology>('topology', `&limit=${PEERS_MAX}`).then(
+          (result) => signal.aborted || this.graph.show(result),
+        )
+      if (isFullRefresh) {
+        void request<QueueStats>('queue/stats').then((result) => signal.aborted || this.#queues.show(result))
+        for (const feature of this.#features) void feature.refresh(this.network, signal)
+      }
+      await new Promise((resolve) => setTimeout(resolve, everyMs))
+    }
+  }
+
+  #showHealth(health: NetworkHealth, everyMs: number): void {
+    const { history, refusals, traffic } = health
+    const [firstMs = 0, lastMs = 0] = [history[0]?.atMs, history.at(-1)?.atMs]
+    const note =
+      firstMs === lastMs
+        ? 'No history yet. It is recorded while the network has peers.'
+        : `The last ${duration(lastMs - firstMs)}, until ${clock(lastMs)}.`
+    this.#status.show(health, everyMs)
+    this.#charts.show(history, history.slice(-TABLE_ROWS), note)
+    this.#refusals.show(refusals, traffic.windowMs)
+  }
 }

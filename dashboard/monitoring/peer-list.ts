@@ -1,28 +1,22 @@
-// A searchable list of the graph's peers, also for keyboards and screen readers.
+// A searchable list of the graph's peers, which also makes them accessible by keyboard and screen reader.
 
-import { make, setText } from '../dom.ts'
-import { count, shortId } from '../format.ts'
+import { button, make, setChildren, setText, VERBATIM } from '../dom.ts'
+import { count, plural, shortId } from '../format.ts'
 import { regionName } from '../regions.ts'
 import { sanitize } from '../untrusted-text.ts'
 import type { Topology, TopologyPeer } from './responses.ts'
 
-export interface PeerListListener {
-  chosen(peer: string | undefined): void
-  pointed(peer: string | undefined): void
-}
+type OnPeer = (peer: string | undefined) => void
 
-/** The rest follows after "Show more". */
-const SHOWN_AT_ONCE = 100
+const PAGE_SIZE = 100
 const ROOM_CHARS_MAX = 40
 
-export class NetworkPeerList {
-  readonly element: HTMLElement
-  readonly #listener: PeerListListener
+export class PeerList {
   readonly #search = make('input', {
     id: 'peer-search',
     type: 'search',
-    autocomplete: 'off',
-    placeholder: 'id, region or room',
+    ...VERBATIM,
+    placeholder: 'ID, region or room',
   })
   readonly #list = make('ul', {
     class: 'peer-options',
@@ -31,105 +25,98 @@ export class NetworkPeerList {
     'aria-label': 'Peers',
   })
   readonly #note = make('p', { class: 'empty', role: 'status' })
-  readonly #more = make('button', { type: 'button' }, 'Show more')
-  #topology: Topology | undefined
-  #found: readonly TopologyPeer[] = []
-  #shownMax = SHOWN_AT_ONCE
-  #chosen: string | undefined
-
-  constructor(listener: PeerListListener) {
-    this.#listener = listener
-    this.#search.spellcheck = false
-    this.#search.addEventListener('input', () => {
-      this.#shownMax = SHOWN_AT_ONCE
-      this.#refresh()
-    })
-    this.#search.addEventListener('keydown', (event) => {
-      if (event.key !== 'Enter' && event.key !== 'ArrowDown') return
-      event.preventDefault()
-      this.#list.focus()
-      const [first] = this.#found
-      if (first !== undefined) listener.chosen(first.id)
-    })
-    this.#more.addEventListener('click', () => {
-      this.#shownMax += SHOWN_AT_ONCE
-      this.#refresh()
-    })
-    this.#list.addEventListener('click', ({ target }) => {
-      const id = target instanceof Element ? target.closest('li')?.dataset.id : undefined
-      if (id !== undefined) listener.chosen(id)
-    })
-    this.#list.addEventListener('pointerover', ({ target }) => {
-      listener.pointed(target instanceof Element ? target.closest('li')?.dataset.id : undefined)
-    })
-    this.#list.addEventListener('pointerleave', () => listener.pointed(undefined))
-    this.#list.addEventListener('keydown', (event) => this.#key(event))
-    this.element = make(
-      'div',
-      { class: 'peer-finder' },
+  readonly #more = button('Show more', () => this.#render(this.#shownMax + PAGE_SIZE), { hidden: '' })
+  readonly element = make(
+    'div',
+    { class: 'peer-finder' },
+    ...[
       make('label', { for: 'peer-search' }, 'Find a peer'),
       this.#search,
       this.#note,
       this.#list,
       this.#more,
-    )
-    this.#more.hidden = true
+    ],
+  )
+  readonly #onSelect: OnPeer
+  #topology: Pick<Topology, 'peers' | 'rooms'> = { peers: [], rooms: [] }
+  #found: readonly TopologyPeer[] = []
+  #shownMax = PAGE_SIZE
+  #selected: string | undefined
+
+  constructor(onSelect: OnPeer, onHover: OnPeer) {
+    this.#onSelect = onSelect
+    const peerOf = ({ target }: Event) => (target as Element).closest('li')?.dataset.id
+    this.#search.addEventListener('input', () => this.#render(PAGE_SIZE))
+    this.#search.addEventListener('keydown', (event) => {
+      if (event.key !== 'Enter' && event.key !== 'ArrowDown') return
+      event.preventDefault()
+      this.#list.focus()
+      onSelect(this.#found[0]?.id ?? this.#selected)
+    })
+    this.#list.addEventListener('click', (event) => onSelect(peerOf(event) ?? this.#selected))
+    this.#list.addEventListener('pointerover', (event) => onHover(peerOf(event)))
+    this.#list.addEventListener('pointerleave', () => onHover(undefined))
+    this.#list.addEventListener('keydown', (event) => this.#key(event))
   }
 
   show(topology: Topology): void {
     this.#topology = topology
-    this.#refresh()
+    this.#render()
   }
 
-  choose(peer: string | undefined): void {
-    this.#chosen = peer
-    this.#mark()
+  select(peer: string | undefined): void {
+    this.#selected = peer
+    this.#render()
   }
 
-  #refresh(): void {
-    const { peers, rooms } = this.#topology ?? { peers: [], rooms: [] }
-    const wanted = this.#search.value.trim().toLowerCase()
-    const roomNames = rooms.map(({ name }) => (name ?? '').toLowerCase())
-    const fits = ({ id, region, rooms: within }: TopologyPeer) =>
-      id.toLowerCase().includes(wanted) ||
-      region.includes(wanted) ||
-      regionName(region).toLowerCase().includes(wanted) ||
-      within.some((room) => roomNames[room]?.includes(wanted) === true)
-    this.#found = wanted === '' ? peers : peers.filter(fits)
-    const shown = this.#found.slice(0, this.#shownMax)
-    setText(this.#note, noteOf(peers.length, this.#found.length, shown.length, wanted !== ''))
+  #render(shownMax = this.#shownMax): void {
+    const { peers } = this.#topology
+    const query = this.#search.value.trim().toLowerCase()
+    const matches = (peer: TopologyPeer) =>
+      [peer.id, peer.region, regionName(peer.region), ...this.#roomsOf(peer)].some((text) =>
+        text.toLowerCase().includes(query),
+      )
+    this.#shownMax = shownMax
+    this.#found = peers.filter(matches)
+    const shown = this.#found.slice(0, shownMax)
+    const total = `${query === '' ? '' : `${count(this.#found.length)} of `}${plural(peers.length, 'peer')}`
     this.#more.hidden = shown.length === this.#found.length
-    for (const [at, peer] of shown.entries()) this.#fill(at, peer)
-    while (this.#list.childElementCount > shown.length) this.#list.lastElementChild?.remove()
-    this.#mark()
+    setText(
+      this.#note,
+      this.#more.hidden ? `${total}.` : `${total}, showing the first ${count(shown.length)}.`,
+    )
+    setChildren(
+      this.#list,
+      shown.map((peer, index) => this.#option(peer, index)),
+    )
+    const active = this.#list.querySelector('[aria-selected="true"]')
+    if (active === null) this.#list.removeAttribute('aria-activedescendant')
+    else this.#list.setAttribute('aria-activedescendant', active.id)
   }
 
-  #fill(at: number, { id, region, rooms }: TopologyPeer): void {
-    const option = this.#list.children[at] ?? this.#list.appendChild(newOption(at))
-    if (!(option instanceof HTMLLIElement)) return
-    option.dataset.id = id
-    option.dataset.region = region
-    const [name, where] = option.children
-    const names = rooms.map((room) => sanitize(this.#topology?.rooms[room]?.name ?? '', ROOM_CHARS_MAX))
-    const said = names.filter((each) => each !== '').join(', ')
-    if (name !== undefined) setText(name, shortId(id))
-    if (where !== undefined)
-      setText(where, said === '' ? regionName(region) : `${regionName(region)} · ${said}`)
+  #roomsOf({ rooms }: TopologyPeer): string[] {
+    return rooms.map((room) => this.#topology.rooms[room]?.name ?? '')
   }
 
-  #mark(): void {
-    this.#list.removeAttribute('aria-activedescendant')
-    for (const option of this.#list.children) {
-      const isChosen = option instanceof HTMLElement && option.dataset.id === this.#chosen
-      option.setAttribute('aria-selected', String(isChosen))
-      if (isChosen) this.#list.setAttribute('aria-activedescendant', option.id)
-    }
+  #option(peer: TopologyPeer, index: number): HTMLElement {
+    const rooms = this.#roomsOf(peer).map((name) => sanitize(name, ROOM_CHARS_MAX))
+    return make(
+      'li',
+      {
+        role: 'option',
+        id: `peer-option-${index}`,
+        'data-id': peer.id,
+        'aria-selected': `${peer.id === this.#selected}`,
+      },
+      make('span', { class: 'id' }, shortId(peer.id)),
+      make('bdi', { class: 'where' }, `${regionName(peer.region)} · ${rooms.join(', ')}`),
+    )
   }
 
   #key(event: KeyboardEvent): void {
     const last = Math.min(this.#found.length, this.#shownMax) - 1
-    const at = this.#found.findIndex(({ id }) => id === this.#chosen)
-    const goals: Readonly<Record<string, number>> = {
+    const at = this.#found.findIndex(({ id }) => id === this.#selected)
+    const targets: Readonly<Record<string, number>> = {
       ArrowDown: at + 1,
       ArrowUp: at < 0 ? last : at - 1,
       PageDown: at + 10,
@@ -137,30 +124,12 @@ export class NetworkPeerList {
       Home: 0,
       End: last,
     }
-    if (event.key === 'Escape') return this.#listener.chosen(undefined)
-    const goal = goals[event.key]
-    if (goal === undefined || last < 0) return
+    if (event.key === 'Escape') return this.#onSelect(undefined)
+    const target = targets[event.key]
+    if (target === undefined || last < 0) return
     event.preventDefault()
-    const place = Math.max(0, Math.min(last, goal))
-    this.#listener.chosen(this.#found[place]?.id)
+    const place = Math.max(0, Math.min(last, target))
+    this.#onSelect(this.#found[place]?.id)
     this.#list.children[place]?.scrollIntoView({ block: 'nearest' })
   }
-}
-
-function newOption(at: number): HTMLLIElement {
-  return make(
-    'li',
-    { role: 'option', id: `peer-option-${at}` },
-    make('span', { class: 'id' }),
-    make('bdi', { class: 'where' }),
-  )
-}
-
-function noteOf(all: number, found: number, shown: number, isSearch: boolean): string {
-  if (all === 0) return 'No peers at the moment.'
-  if (found === 0) return 'No peer is called so.'
-  const of = isSearch
-    ? `${count(found)} of ${count(all)} peers`
-    : `${count(all)} ${all === 1 ? 'peer' : 'peers'}`
-  return shown < found ? `${of}, the first ${count(shown)} shown.` : `${of}.`
 }

@@ -1,5 +1,6 @@
-// The types of the answers below /network/. The edge serves this dashboard itself, so both have the same version.
+// The response types of the /network/ routes. The edge serves this dashboard itself, so both always have the same version.
 
+import type { Listing } from '../../protocol/admin/blacklist/machine.ts'
 import type { NetworkHealth as Health } from '../../protocol/monitoring/health.ts'
 import type { Topology as Graph } from '../../protocol/monitoring/topology.ts'
 
@@ -7,7 +8,8 @@ export type { HealthStatus, HistoryPoint, QueueStats } from '../../protocol/moni
 export type { DeploymentView } from '../../protocol/monitoring/view.ts'
 
 export type NetworkHealth = Health & { readonly refreshMs: number }
-/** It is `restricted` if the edge shows its peers only with the admin token. */
+/** `restricted` is set if the edge withheld the peers because the request had no admin token. */
 export type Topology = Graph & { readonly atMs: number; readonly restricted?: true }
 export type TopologyPeer = Graph['peers'][number]
 export type TopologyLink = Graph['links'][number]
+export type PeerInfo = { readonly seenAtMs: number | null; readonly blacklisted: Listing | null }

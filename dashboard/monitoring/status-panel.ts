@@ -1,119 +1,83 @@
-// A network's health: its status, the reasons for it, and the main metrics.
+// Shows a network's health status, the reasons for it, and its key metrics.
 
-import { announce, make, setPill, setText, type Tone } from '../dom.ts'
-import { bytes, clock, count, duration, milliseconds } from '../format.ts'
-import { sanitize } from '../untrusted-text.ts'
-import type { Freshness } from './live-data.ts'
+import { announce, make, panel, setChildren, setPill, setText, type Tone } from '../dom.ts'
+import type { Failure } from '../edge/request.ts'
+import { bytes, clock, count, duration, latency, plural, UNKNOWN } from '../format.ts'
 import type { HealthStatus, NetworkHealth } from './responses.ts'
 
-const SAID: Readonly<Record<HealthStatus, readonly [Tone, string]>> = {
+const LABELS: Readonly<Record<HealthStatus, readonly [Tone, string]>> = {
   healthy: ['good', 'Healthy'],
   degraded: ['relay', 'Degraded'],
   unhealthy: ['bad', 'Unhealthy'],
   unknown: ['quiet', 'Unknown'],
 }
 
-const REASONS_MAX = 8
-const REASON_CHARS_MAX = 240
-
 export class StatusPanel {
-  readonly element: HTMLElement
   readonly #pill = make('p', { class: 'pill', id: 'network-pill', 'data-tone': 'quiet' }, 'Loading…')
-  readonly #fresh = make('p', { class: 'freshness', id: 'network-freshness' }, 'Loading…')
+  readonly #freshness = make('p', { class: 'freshness', id: 'network-freshness' })
   readonly #reasons = make('ul', { class: 'reasons' })
   readonly #tiles = make('dl', { class: 'tiles' })
-  #status: HealthStatus | undefined
-  #isStale = false
+  readonly element = panel(
+    { id: 'status', title: 'Status', class: 'status-panel', beside: [this.#pill, this.#freshness] },
+    this.#reasons,
+    this.#tiles,
+  )
+  #last: { readonly status: HealthStatus; readonly atMs: number } | undefined
 
-  constructor() {
-    this.element = make(
-      'section',
-      { class: 'panel status-panel', 'aria-labelledby': 'status-title' },
-      make(
-        'div',
-        { class: 'panel-head' },
-        make('h2', { id: 'status-title' }, 'Status'),
-        this.#pill,
-        this.#fresh,
-      ),
+  show(health: NetworkHealth, everyMs: number): void {
+    const { status, reasons } = health
+    if (this.#last !== undefined && this.#last.status !== status) announce(`The network is now ${status}`)
+    this.#last = { status, atMs: Date.now() }
+    this.element.dataset.freshness = 'fresh'
+    setPill(this.#pill, ...LABELS[status])
+    setText(this.#freshness, `Updated every ${duration(everyMs)}`)
+    setChildren(
       this.#reasons,
-      this.#tiles,
+      reasons.map((reason) => make('li', {}, reason)),
+    )
+    setChildren(this.#tiles, tilesOf(health))
+  }
+
+  /** Keeps showing the last data, if there is any, and says how old it is. */
+  showFailure({ message }: Failure): void {
+    if (this.element.dataset.freshness === 'fresh')
+      announce('The edge stopped responding, so this page is out of date')
+    this.element.dataset.freshness = this.#last === undefined ? 'failed' : 'stale'
+    if (this.#last === undefined) {
+      setPill(this.#pill, 'bad', 'Unavailable')
+      return setText(this.#freshness, message)
+    }
+    const { atMs } = this.#last
+    setText(
+      this.#freshness,
+      `No update for ${duration(Date.now() - atMs)}. This data is from ${clock(atMs)}. ${message}`,
     )
   }
-
-  show(health: NetworkHealth): void {
-    const [tone, word] = SAID[health.status]
-    setPill(this.#pill, tone, word)
-    if (this.#status !== undefined && this.#status !== health.status)
-      announce(`The network is ${word.toLowerCase()} now`)
-    this.#status = health.status
-    const reasons = health.reasons.slice(0, REASONS_MAX).map((each) => sanitize(each, REASON_CHARS_MAX))
-    if (this.#reasons.textContent !== reasons.join(''))
-      this.#reasons.replaceChildren(...reasons.map((each) => make('li', {}, each)))
-    this.#reasons.hidden = reasons.length === 0
-    this.#showTiles(health)
-  }
-
-  freshness(freshness: Freshness): void {
-    this.element.dataset.freshness = freshness.kind
-    setText(this.#fresh, freshWords(freshness))
-    const isStale = freshness.kind === 'stale'
-    if (isStale && !this.#isStale) announce('The edge no longer answers. The page shows old data')
-    this.#isStale = isStale
-    if (freshness.kind === 'failed') setPill(this.#pill, 'bad', 'Not known')
-  }
-
-  #showTiles({ peers, rooms, links, traffic, dht }: NetworkHealth): void {
-    const all = links.direct + links.relay
-    const window = duration(traffic.windowMs)
-    const tiles: readonly (readonly [name: string, value: string, more: string])[] = [
-      ['Peers', count(peers), `in ${count(rooms)} ${rooms === 1 ? 'room' : 'rooms'}`],
-      [
-        'Direct links',
-        all === 0 ? '–' : `${Math.round((100 * links.direct) / all)} %`,
-        all === 0 ? 'no links reported' : `${count(links.direct)} of ${count(all)}`,
-      ],
-      [
-        'Median round trip',
-        links.medianRttMs === null ? '–' : `${milliseconds(links.medianRttMs)} ms`,
-        links.p95RttMs === null ? 'not measured' : `p95 ${milliseconds(links.p95RttMs)} ms`,
-      ],
-      ['Messages', count(traffic.messages), `${bytes(traffic.bytes)} in ${window}`],
-      [
-        'Delivered',
-        traffic.successRate === null ? '–' : `${Math.floor(traffic.successRate * 1_000) / 10} %`,
-        `${count(traffic.refused)} refused, ${count(traffic.dropped)} dropped`,
-      ],
-      ['In the DHT', count(dht.records), dhtWords(dht)],
-    ]
-    for (const [at, tile] of tiles.entries()) {
-      const place = this.#tiles.children[at] ?? this.#tiles.appendChild(newTile())
-      for (const [part, text] of tile.entries()) {
-        const element = place.children[part]
-        if (element !== undefined) setText(element, text)
-      }
-    }
-  }
 }
 
-function dhtWords({ gets, found, puts, shards }: NetworkHealth['dht']): string {
-  if (shards === 0 && gets === 0) return 'nothing is stored'
-  return `${count(gets)} gets, ${count(found)} found; ${count(puts)} puts`
-}
-
-function newTile(): HTMLElement {
-  return make('div', {}, make('dt'), make('dd', { class: 'figure' }), make('dd', { class: 'more' }))
-}
-
-function freshWords(freshness: Freshness): string {
-  switch (freshness.kind) {
-    case 'loading':
-      return 'Loading…'
-    case 'fresh':
-      return `Updated every ${duration(freshness.everyMs)}`
-    case 'stale':
-      return `No answer for ${duration(freshness.forMs)}. This data is from ${clock(new Date(freshness.heardAtMs))}.`
-    case 'failed':
-      return freshness.failure.words
-  }
+function tilesOf({ peers, rooms, links, traffic, dht }: NetworkHealth): HTMLElement[] {
+  const tile = (name: string, value: string, detail: string) =>
+    make(
+      'div',
+      {},
+      make('dt', {}, name),
+      make('dd', { class: 'figure' }, value),
+      make('dd', { class: 'more' }, detail),
+    )
+  const all = links.direct + links.relay
+  const direct = all === 0 ? UNKNOWN : `${Math.round((100 * links.direct) / all)} %`
+  const delivered =
+    traffic.successRate === null ? UNKNOWN : `${Math.floor(traffic.successRate * 1_000) / 10} %`
+  return [
+    tile('Peers', count(peers), `in ${plural(rooms, 'room')}`),
+    tile('Direct links', direct, `${count(links.direct)} of ${count(all)}`),
+    tile('Median latency', latency(links.medianRttMs), `p95 ${latency(links.p95RttMs)}`),
+    tile('Messages', count(traffic.messages), `${bytes(traffic.bytes)} in ${duration(traffic.windowMs)}`),
+    tile('Delivered', delivered, `${count(traffic.refused)} refused, ${count(traffic.dropped)} dropped`),
+    tile(
+      'DHT records',
+      count(dht.records),
+      `${count(dht.gets)} gets, ${count(dht.found)} found; ${count(dht.puts)} puts`,
+    ),
+  ]
 }

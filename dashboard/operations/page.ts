@@ -1,17 +1,17 @@
-// The page "Operations": alerts, goals and metrics of the whole deployment, for an hour, a day, a month or a year.
+// The Operations page: alerts, goals and metrics for the whole deployment, over an hour, a day, a month or a year.
 
 import { make, setText } from '../dom.ts'
-import { requestTrusted } from '../edge/request.ts'
+import { requestJson } from '../edge/request.ts'
 import { clock } from '../format.ts'
+import type { DeploymentView } from '../monitoring/responses.ts'
 import { addressOf, type Page } from '../router.ts'
 import { panels } from './panels.ts'
-import type { Metrics } from './values.ts'
 
 const RANGES = ['hour', 'day', 'month', 'year']
-/** Each point of the charts is at least a minute, and each request wakes the metrics service. */
+/** Refreshing more often is pointless, because each point covers at least a minute and each request wakes the metrics service. */
 const REFRESH_MS = 60_000
 
-export function open(place: HTMLElement): Page {
+export function open(container: HTMLElement): Page {
   const links = RANGES.map((range) =>
     make('a', { class: 'button', href: addressOf('operations', range) }, `Last ${range}`),
   )
@@ -20,23 +20,23 @@ export function open(place: HTMLElement): Page {
   const all = panels()
   const content = make('div', { class: 'page', hidden: '' }, ...all.map(({ element }) => element))
   const ranges = make('div', { class: 'ranges', role: 'group', 'aria-label': 'Time range' }, ...links)
-  place.append(
+  container.append(
     make('div', { class: 'page-head' }, make('h2', {}, 'Operations'), state, ranges),
     problem,
     content,
   )
-  let asking = new AbortController()
+  let loading = new AbortController()
 
   async function load(range: string, signal: AbortSignal): Promise<void> {
-    const answer = await requestTrusted<Metrics>(`network/metrics?range=${range}`, signal)
+    const result = await requestJson<DeploymentView>(`network/metrics?range=${range}`, { signal })
     if (signal.aborted) return
-    const isLocked = 'failure' in answer && answer.failure.code.startsWith('admin-')
-    setText(problem, 'failure' in answer ? answer.failure.words : '')
+    const isLocked = 'failure' in result && result.failure.code.startsWith('admin-')
+    setText(problem, 'failure' in result ? result.failure.message : '')
     if (isLocked) problem.append(' ', make('a', { href: '#admin' }, 'Go to Administration'))
-    if ('value' in answer) {
+    if ('value' in result) {
       content.hidden = false
-      for (const { show } of all) show(answer.value)
-      setText(state, `The last ${range}, as of ${clock(new Date())}`)
+      for (const { show } of all) show(result.value)
+      setText(state, `The last ${range}, as of ${clock(Date.now())}`)
     } else if (isLocked || content.hidden || state.dataset.range !== range) {
       content.hidden = true
       setText(state, '')
@@ -57,10 +57,10 @@ export function open(place: HTMLElement): Page {
         link.setAttribute('aria-current', `${RANGES[at] === range}`)
       }
       setText(state, 'Loading…')
-      asking.abort()
-      asking = new AbortController()
-      void load(range, asking.signal)
+      loading.abort()
+      loading = new AbortController()
+      void load(range, loading.signal)
     },
-    hide: () => asking.abort(),
+    hide: () => loading.abort(),
   }
 }

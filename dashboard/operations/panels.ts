@@ -1,27 +1,22 @@
-// The panels of the page "Operations", in the order of a search for a fault: alerts, goals, causes, times and places.
+// The panels of the Operations page, in the order that you would use to investigate an incident: alerts, goals, causes, history, regions.
 
-import { Chart, type ChartSpec } from '../chart.ts'
-import { make } from '../dom.ts'
-import { count, dateTime, duration } from '../format.ts'
+import { HOUR_MS } from '../../protocol/core/base/units.ts'
+import { ChartPanel, lineChart } from '../chart.ts'
+import { make, panel } from '../dom.ts'
+import { count, dateTime, duration, latency, percent, rounded, UNKNOWN } from '../format.ts'
+import type { DeploymentView } from '../monitoring/responses.ts'
 import { regionName } from '../regions.ts'
-import { columnHead, scrollRegion } from '../table.ts'
-import {
-  type Alert,
-  type Causes,
-  delay,
-  type Goal,
-  type Metrics,
-  type Point,
-  percent,
-  UNKNOWN,
-} from './values.ts'
+import { Table } from '../table.ts'
 
 const ENDED_ALERTS_SHOWN = 5
 const CAUSES_SHOWN = 6
 
-type Show = (metrics: Metrics) => void
+type Point = DeploymentView['points'][number]
+type Goal = DeploymentView['goals'][number]
+type Alert = DeploymentView['alerts'][number]
+type Show = (metrics: DeploymentView) => void
 
-export interface Panel {
+interface Panel {
   readonly element: HTMLElement
   readonly show: Show
 }
@@ -30,28 +25,10 @@ export function panels(): Panel[] {
   return [alertPanel(), goalPanel(), causePanel(), chartPanel(), regionPanel(), linkPanel()]
 }
 
-function section(id: string, title: string, ...content: HTMLElement[]): HTMLElement {
-  const attributes = { class: 'panel', id: `operations-${id}`, 'aria-labelledby': `operations-${id}-title` }
-  return make('section', attributes, make('h2', { id: `operations-${id}-title` }, title), ...content)
-}
+const section = (id: string, title: string, ...content: Node[]) =>
+  panel({ id: `operations-${id}`, title }, ...content)
 
-/** Only its rows are replaced, so that it keeps the focus and its place while it scrolls. */
-function table(label: string, head: readonly string[]) {
-  const body = make('tbody')
-  const row = ([first = '', ...others]: readonly string[]) =>
-    make('tr', {}, make('th', { scope: 'row' }, first), ...others.map((cell) => make('td', {}, cell)))
-  const none = () => make('tr', {}, make('td', { colspan: `${head.length}`, class: 'empty' }, 'None'))
-  return {
-    element: scrollRegion(
-      label,
-      make('table', {}, make('thead', {}, make('tr', {}, ...head.map(columnHead))), body),
-    ),
-    fill: (rows: readonly (readonly string[])[]) =>
-      body.replaceChildren(...(rows.length === 0 ? [none()] : rows.map(row))),
-  }
-}
-
-/** Text between backticks is code. */
+/** Renders text between backticks as code. */
 const withCode = (text: string) =>
   text.split('`').map((part, at) => (at % 2 === 0 ? part : make('code', {}, part)))
 
@@ -76,8 +53,8 @@ function alertPanel(): Panel {
     const ended = alerts.filter((alert) => !active.includes(alert)).slice(0, ENDED_ALERTS_SHOWN)
     list.replaceChildren(...[...active, ...ended].map((alert) => alertItem(alert, hasWebhook)))
     const sentences = [
-      active.length === 0 && 'No alert is active.',
-      !hasWebhook && 'To get alerts in your chat, set the secret ALERT_URL.',
+      active.length === 0 && 'No active alerts.',
+      !hasWebhook && 'To receive alerts through a webhook, set the ALERT_URL secret.',
     ]
     note.textContent = sentences.filter(Boolean).join(' ')
   }
@@ -89,7 +66,7 @@ function alertItem({ name, text, sinceMs, endedAtMs, isSent }: Alert, hasWebhook
     endedAtMs === null
       ? `Since ${dateTime(sinceMs)}.`
       : `From ${dateTime(sinceMs)}, for ${duration(endedAtMs - sinceMs)}.`
-  const unsent = hasWebhook && !isSent ? ' The webhook has not accepted it.' : ''
+  const unsent = hasWebhook && !isSent ? ' Not yet delivered to the webhook.' : ''
   const [tone, state] = endedAtMs === null ? ['bad', 'Active'] : ['quiet', 'Ended']
   return item(name, tone, state, text, time + unsent)
 }
@@ -104,123 +81,91 @@ function goalPanel(): Panel {
 
 function goalItem({ name, goal, value, state, advice, isAlarming }: Goal): HTMLElement {
   if (state === 'unknown')
-    return item(name, 'quiet', 'No data', 'Not measured in this time.', `Goal: ${goal}.`)
+    return item(name, 'quiet', 'No data', 'No samples in this time range.', `Goal: ${goal}.`)
   if (state === 'met') return item(name, 'good', 'Met', `${value}.`, `Goal: ${goal}.`)
   return item(name, isAlarming ? 'bad' : 'relay', 'Missed', `${value}.`, `Goal: ${goal}. ${advice}`)
 }
 
 function causePanel(): Panel {
-  const causes = (title: string, of: (metrics: Metrics) => Causes) => {
-    const { element, fill } = table(title, [title, 'Count'])
-    const show: Show = (metrics) =>
-      fill(
-        of(metrics)
-          .slice(0, CAUSES_SHOWN)
-          .map((cause) => [cause.name, count(cause.count)]),
-      )
-    return { element, show }
-  }
   const tables = [
-    causes('Routes that failed', ({ failedRoutes }) => failedRoutes),
-    causes('Object classes that failed', ({ failedClasses }) => failedClasses),
-    causes('Refusals', ({ refusals }) => refusals),
-    causes('Errors of clients', ({ clientErrors }) => clientErrors),
-  ]
-  const grid = make('div', { class: 'causes' }, ...tables.map(({ element }) => element))
+    ['failedRoutes', new Table('Failed routes', ['Failed routes', 'Count'])],
+    ['failedClasses', new Table('Failed object classes', ['Failed object classes', 'Count'])],
+    ['refusals', new Table('Refusals', ['Refusals', 'Count'])],
+    ['clientErrors', new Table('Client errors', ['Client errors', 'Count'])],
+  ] as const
+  const show: Show = (metrics) => {
+    for (const [kind, table] of tables)
+      table.show(metrics[kind].slice(0, CAUSES_SHOWN).map((cause) => [cause.name, count(cause.count)]))
+  }
   return {
-    element: section('causes', 'Causes', grid),
-    show: (metrics) => tables.map(({ show }) => show(metrics)),
+    element: section(
+      'causes',
+      'Causes',
+      make('div', { class: 'causes' }, ...tables.map(([, { element }]) => element)),
+    ),
+    show,
   }
 }
 
-const rounded = (value: number) => count(Math.round(value * 10) / 10)
-const inPercent = (share: number | null) => (share === null ? null : 100 * share)
+const inPercent = (fraction: number | null) => (fraction === null ? null : 100 * fraction)
+const percentage = (value: number) => `${count(Math.round(value * 100) / 100)} %`
 
-function chart(
-  title: string,
-  words: (value: number) => string,
-  value: (point: Point, seconds: number) => number | null,
-  color: 'accent' | 'bad' = 'accent',
-): ChartSpec<Point> {
-  return { title, words, hasGaps: true, lines: [{ label: title, color, value }] }
-}
+const CHARTS = [
+  lineChart<Point>('Requests', rounded, ({ requests }) => requests),
+  lineChart<Point>('Error rate', percentage, ({ errors }) => inPercent(errors), 'bad'),
+  lineChart<Point>('Refusals', rounded, ({ refused }) => refused, 'bad'),
+  lineChart<Point>('Clients in rooms', rounded, ({ clients }) => clients),
+  lineChart<Point>('New sockets', rounded, ({ joins }) => joins),
+  lineChart<Point>(
+    'Downtime',
+    percentage,
+    ({ availability: up }) => inPercent(up === null ? null : 1 - up),
+    'bad',
+  ),
+  lineChart<Point>('Edge latency (p95)', latency, ({ edgeRttMs }) => edgeRttMs),
+  lineChart<Point>('Link latency (p95)', latency, ({ linkRttMs }) => linkRttMs),
+  lineChart<Point>('Message loss', percentage, ({ loss }) => inPercent(loss), 'bad'),
+]
 
 function chartPanel(): Panel {
-  const share = (value: number) => `${count(Math.round(value * 100) / 100)} %`
-  const specs = [
-    chart('Requests', rounded, ({ requests }) => requests),
-    chart('Failed requests', share, ({ errors }) => inPercent(errors), 'bad'),
-    chart('Refusals', rounded, ({ refused }) => refused, 'bad'),
-    chart('Clients in rooms', rounded, ({ clients }) => clients),
-    chart('New sockets', rounded, ({ joins }) => joins),
-    chart(
-      'Time without an edge',
-      share,
-      ({ availability }) => (availability === null ? null : 100 - 100 * availability),
-      'bad',
-    ),
-    chart('Edge latency, p95', delay, ({ edgeRttMs }) => edgeRttMs),
-    chart('Link latency, p95', delay, ({ linkRttMs }) => linkRttMs),
-    chart('Undelivered messages', share, ({ loss }) => inPercent(loss), 'bad'),
-  ]
-  const charts = specs.map((spec) => new Chart(spec))
-  const note = make('p', { class: 'empty' })
-  const values = table('The charts as a table', ['Time', ...specs.map(({ title }) => title)])
+  const charts = new ChartPanel('operations-history', CHARTS, true)
   const show: Show = ({ points, stepMs }) => {
-    note.textContent = `Each point is ${stepMs < 3_600_000 ? 'a minute' : stepMs === 3_600_000 ? 'an hour' : 'a day, in UTC'}. The last one is not complete yet.`
-    for (const each of charts) each.show(points, [])
-    const cells = (point: Point) =>
-      specs.map(({ lines, words }) => {
-        const value = lines[0]?.value(point, 1) ?? null
-        return value === null ? UNKNOWN : words(value)
-      })
-    values.fill(
-      points
-        .filter(({ requests, clients }) => requests + clients > 0)
-        .map((point) => [dateTime(point.atMs), ...cells(point)])
-        .reverse(),
-    )
+    const step = stepMs < HOUR_MS ? 'minute' : stepMs === HOUR_MS ? 'hour' : 'day (UTC)'
+    const active = points.filter(({ requests, clients }) => requests + clients > 0)
+    charts.show(points, active, `One point per ${step}. The last point is incomplete.`)
   }
-  const grid = make('div', { class: 'charts' }, ...charts.map(({ element }) => element))
-  const details = make('details', {}, make('summary', {}, 'The same as a table'), values.element)
-  return { element: section('time', 'Over time', note, grid, details), show }
+  return { element: charts.element, show }
 }
 
 function regionPanel(): Panel {
-  const { element, fill } = table('Metrics by region', [
-    'Region',
-    'Requests',
-    'Failed',
-    'Edge latency, p95',
-    'Availability',
-    'Undelivered',
-  ])
+  const columns = ['Region', 'Requests', 'Error rate', 'Edge latency (p95)', 'Availability', 'Message loss']
+  const table = new Table('Metrics by region', columns)
   const show: Show = ({ regions }) =>
-    fill(
+    table.show(
       regions.map(({ region, requests, errors, edgeRttMs, availability, loss }) => [
         region === 'unknown' ? regionName(region) : `${regionName(region)} (${region})`,
         count(requests),
         percent(errors),
-        delay(edgeRttMs),
+        latency(edgeRttMs),
         percent(availability),
         percent(loss),
       ]),
     )
-  return { element: section('regions', 'Regions', element), show }
+  return { element: section('regions', 'Regions', table.element), show }
 }
 
 function linkPanel(): Panel {
-  const between = table('Links between regions', ['Between', 'Latency, p95', 'Samples'])
-  const byPath = table('Links by path', ['Path', 'Share', 'Mean duration'])
+  const between = new Table('Links between regions', ['Between', 'Latency (p95)', 'Samples'])
+  const byPath = new Table('Links by path', ['Path', 'Share', 'Mean duration'])
   const show: Show = ({ pairs, paths }) => {
-    between.fill(
+    between.show(
       pairs.map(({ regions, rttMs, samples }) => [
         [...new Set(regions)].map(regionName).join(' and '),
-        delay(rttMs),
+        latency(rttMs),
         count(samples),
       ]),
     )
-    byPath.fill(
+    byPath.show(
       paths.map(({ path, share, meanSeconds }) => [
         path,
         percent(share),

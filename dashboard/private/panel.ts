@@ -1,37 +1,24 @@
-// Shows how many hops and users a network's private routes have. To protect users, the panel must show nothing
-// more.
+// Shows how many hops and users a network's private routes have. Showing anything more could weaken their anonymity.
 
-import { make, setText } from '../dom.ts'
-import { numberOr } from '../edge/json.ts'
+import { make, panel, setText } from '../dom.ts'
 import { requestJson } from '../edge/request.ts'
-import { count } from '../format.ts'
-
-function counted(value: unknown, noun: string): string {
-  return `${count(numberOr(value, 0))} ${noun}${value === 1 ? '' : 's'}`
-}
+import { plural } from '../format.ts'
 
 export class PrivatePanel {
   readonly #status = make('p', { class: 'empty', role: 'status' }, 'Loading…')
-  readonly element = make(
-    'section',
-    { class: 'panel wide-panel', id: 'private-panel', 'aria-labelledby': 'private-title' },
-    make('h2', { id: 'private-title' }, 'Private routes'),
+  readonly element = panel(
+    { id: 'private-panel', title: 'Private routes', class: 'wide-panel' },
     this.#status,
   )
 
   async refresh(network: string, signal: AbortSignal): Promise<void> {
     if (this.element.hidden) return
-    const read = ({ hops, users }: Record<string, unknown>) =>
-      `${counted(hops, 'hop')} and ${counted(users, 'user')}.`
-    const answer = await requestJson(`network/private?network=${encodeURIComponent(network)}`, read, {
-      signal,
-    })
+    const path = `network/private?network=${encodeURIComponent(network)}`
+    const result = await requestJson<{ hops: number; users: number }>(path, { signal })
     if (signal.aborted) return
     // Most edges do not enable private routes. In that case, hide the panel and stop polling.
-    this.element.hidden = 'failure' in answer && answer.failure.code === 'disabled'
-    setText(
-      this.#status,
-      'failure' in answer ? `Could not load private routes: ${answer.failure.words}` : answer.value,
-    )
+    this.element.hidden = 'failure' in result && result.failure.code === 'disabled'
+    if ('failure' in result) return setText(this.#status, result.failure.message)
+    setText(this.#status, `${plural(result.value.hops, 'hop')} and ${plural(result.value.users, 'user')}.`)
   }
 }

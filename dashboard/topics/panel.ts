@@ -1,10 +1,10 @@
-// Lists a network's topics, largest first.
+// Lists the largest topics of a network.
 
 import type { TopicSummary } from '../../protocol/topics/summary.ts'
-import { make, setText } from '../dom.ts'
-import { type Failure, requestTrusted } from '../edge/request.ts'
-import { count, duration } from '../format.ts'
-import { columnHead, scrollRegion } from '../table.ts'
+import { make, panel, setText } from '../dom.ts'
+import { requestJson } from '../edge/request.ts'
+import { count, duration, rounded } from '../format.ts'
+import { Table } from '../table.ts'
 import { sanitize } from '../untrusted-text.ts'
 
 const SHOWN_MAX = 20
@@ -17,67 +17,44 @@ interface TopicList {
 }
 
 export class TopicsPanel {
-  readonly element: HTMLElement
   readonly #status = make('p', { class: 'empty', role: 'status' }, 'Loading…')
-  readonly #rows = make('tbody', { id: 'topic-rows' })
-  readonly #table: HTMLElement
-
-  constructor() {
-    const heads = ['Name', 'Subscribers', 'Messages/s', 'Topology', 'Last report'].map(columnHead)
-    this.#table = scrollRegion(
-      'List of topics',
-      make('table', {}, make('thead', {}, make('tr', {}, ...heads)), this.#rows),
-    )
-    this.#table.hidden = true
-    this.element = make(
-      'section',
-      { class: 'panel wide-panel', id: 'topics-panel', 'aria-labelledby': 'topics-title' },
-      make('h2', { id: 'topics-title' }, 'Topics'),
-      this.#status,
-      this.#table,
-    )
-  }
+  readonly #table = new Table(
+    'Largest topics',
+    ['Name', 'Subscribers', 'Messages/s', 'Shape', 'Reported'],
+    'topic-rows',
+  )
+  readonly element = panel(
+    { id: 'topics-panel', title: 'Topics', class: 'wide-panel' },
+    this.#status,
+    this.#table.element,
+  )
 
   async refresh(network: string, signal: AbortSignal): Promise<void> {
-    const path = `network/topics?network=${encodeURIComponent(network)}`
-    const answer = await requestTrusted<TopicList>(path, signal)
+    const result = await requestJson<TopicList>(`network/topics?network=${encodeURIComponent(network)}`, {
+      signal,
+    })
     if (signal.aborted) return
-    if ('failure' in answer) this.#failed(answer.failure)
-    else this.#show(answer.value)
-  }
-
-  #show({ atMs, topics, total }: TopicList): void {
-    const shown = topics.slice(0, SHOWN_MAX)
-    const which =
-      total > shown.length
-        ? `Showing the largest ${count(shown.length)} of ${count(total)}.`
-        : 'Sorted by size.'
+    this.#table.element.hidden = 'failure' in result || result.value.total === 0
+    if ('failure' in result) return setText(this.#status, result.failure.message)
+    const { atMs, topics, total } = result.value
+    const order = total > SHOWN_MAX ? `The largest ${SHOWN_MAX} of ${count(total)}.` : 'Largest first.'
     setText(
       this.#status,
-      total === 0
-        ? 'No topic has subscribers.'
-        : `${which} Rates include only messages that the edge relays.`,
+      total === 0 ? 'No topic has subscribers.' : `${order} Rates count only messages relayed by the edge.`,
     )
-    this.#table.hidden = total === 0
-    this.#rows.replaceChildren(...shown.map((topic) => row(topic, atMs)))
-  }
-
-  #failed({ words }: Failure): void {
-    setText(this.#status, `Could not load topics: ${words}`)
-    this.#table.hidden = true
+    this.#table.show(topics.slice(0, SHOWN_MAX).map((topic) => row(topic, atMs)))
   }
 }
 
-function row(topic: TopicSummary, nowMs: number): HTMLTableRowElement {
-  const name = make('bdi', {}, sanitize(topic.name, NAME_CHARS_MAX))
-  const rate = count(Math.round(topic.messagesPerSecond * 10) / 10)
-  const cells = [count(topic.size), rate, shapeOf(topic), `${duration(nowMs - topic.reportedAtMs)} ago`]
-  return make(
-    'tr',
-    {},
-    make('th', { scope: 'row' }, name, topic.hasPassword ? ' (password)' : ''),
-    ...cells.map((text) => make('td', {}, text)),
-  )
+function row(topic: TopicSummary, nowMs: number) {
+  const name = make('bdi', {}, sanitize(topic.name, NAME_CHARS_MAX), topic.hasPassword ? ' (password)' : '')
+  return [
+    name,
+    count(topic.size),
+    rounded(topic.messagesPerSecond),
+    shapeOf(topic),
+    `${duration(nowMs - topic.reportedAtMs)} ago`,
+  ]
 }
 
 function shapeOf({ objects, regions }: TopicSummary): string {

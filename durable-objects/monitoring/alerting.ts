@@ -1,10 +1,10 @@
 // Checks the recent metrics against their thresholds, keeps the alerts in the backlog's row, and sends them to the webhook ALERT_URL.
 
 import { type Rate, take } from '../../protocol/core/base/token-bucket.ts'
+import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { sumMetrics } from '../../protocol/core/edge/metrics.ts'
 import { Alerts, type Notice, type Raised } from '../../protocol/monitoring/alerts.ts'
 import { isOutage, thresholdAlerts } from '../../protocol/monitoring/goals.ts'
-import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Backlog } from './backlog.ts'
 import type { HistoryTable } from './history-table.ts'

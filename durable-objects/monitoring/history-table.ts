@@ -2,8 +2,8 @@
 // rows for their hour and their day, and deletes old rows. So the history needs no alarm, and an idle deployment costs nothing.
 
 import { and, eq, gte, lt, max } from 'drizzle-orm'
-import { addMetrics, type Metrics } from '../../protocol/core/edge/metrics.ts'
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
+import { addMetrics, type Metrics } from '../../protocol/core/edge/metrics.ts'
 import { KEPT_MS, type StepMs } from '../../protocol/monitoring/limits.ts'
 import type { Tables } from '../core/tables.ts'
 import { history } from './schema.ts'

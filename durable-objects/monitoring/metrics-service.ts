@@ -3,6 +3,7 @@
 // hibernation loses nothing. The service never calls another object.
 // protocol/monitoring/README.md has the costs, and the scale at which one object is no longer enough.
 
+import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { BUDGET_SCALE } from '../../protocol/core/edge/budget/limits.ts'
 import {
@@ -18,7 +19,6 @@ import type { Raised } from '../../protocol/monitoring/alerts.ts'
 import type { Attempt } from '../../protocol/monitoring/attempts.ts'
 import { healthOf, queueStatsOf } from '../../protocol/monitoring/health.ts'
 import { RANGES, type RangeName } from '../../protocol/monitoring/limits.ts'
-import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import type { MetricsApi } from '../../protocol/monitoring/service.ts'
 import { findPeer, type ReportedRoom, topologyOf } from '../../protocol/monitoring/topology.ts'
 import { rangeView } from '../../protocol/monitoring/view.ts'

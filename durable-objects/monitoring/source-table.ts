@@ -2,6 +2,7 @@
 // in the backlog (backlog.ts), where it hides the source's row.
 
 import { and, eq, gt, inArray, lte } from 'drizzle-orm'
+import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import {
   addMetrics,
   type Metrics,
@@ -9,7 +10,6 @@ import {
   type SourceKind,
   type SourceState,
 } from '../../protocol/core/edge/metrics.ts'
-import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import type { Tables } from '../core/tables.ts'
 import type { Backlog, SourceRow } from './backlog.ts'
 import { sources } from './schema.ts'

@@ -1,9 +1,9 @@
 // Remembers which peers failed or misbehaved, and when they may be tried again.
 
-import { RETRY_MS } from './limits.ts'
 import { backoffMs } from '../core/base/backoff.ts'
 import { BoundedMap } from '../core/base/bounded-map.ts'
 import { MINUTE_MS } from '../core/base/units.ts'
+import { RETRY_MS } from './limits.ts'
 
 /** How many peers' failures are remembered. Beyond this, the oldest entry is forgotten. */
 const BACKOFF_PEERS_MAX = 256

@@ -47,7 +47,11 @@ export function endpointOf(key: string): { readonly id: PeerId; readonly connect
   return { id, connectionId }
 }
 
-const peer = t.mapped(t.record({ id: peerIdCodec, connectionId: t.base64url(SESSION_BYTES) }), keyOf, endpointOf)
+const peer = t.mapped(
+  t.record({ id: peerIdCodec, connectionId: t.base64url(SESSION_BYTES) }),
+  keyOf,
+  endpointOf,
+)
 const circuit = { as: t.oneOf('relay', 'signal', 'closed'), peer, bytes: t.rest }
 /** The largest value means unlimited. Zero is invalid, because it would stall a stream forever. */
 const kbps = t.mapped(

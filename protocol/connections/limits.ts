@@ -1,7 +1,5 @@
 // Constants of the connection pool, overlays and bandwidth shaping that several files share. settings.ts has the configurable values.
 
-import { MINUTE_MS, HOUR_MS } from '../core/base/units.ts'
-
 /** How long to wait for the reply to a graft, or for the roster of a group. */
 export const ANSWER_WAIT_MS = 5_000
 /** The most peers that an `introduce` message may list. A longer list is malformed. */

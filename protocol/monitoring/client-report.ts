@@ -82,14 +82,27 @@ const roundTripMs = t.mapped(
   (raw) => (raw === UNKNOWN_RTT ? undefined : raw),
   (ms) => (ms === undefined ? UNKNOWN_RTT : Math.min(Math.max(0, Math.round(ms)), REPORT_RTT_MAX_MS)),
 )
-const headCodec = t.record({ flags: t.atMost(t.u8, NATIVE | HAS_COUNTS), delivered: counter, failed: counter })
-const linksCodec = t.list(t.record({ address: t.u32, direct: t.flag, roundTripMs }), { max: REPORT_LINKS_MAX })
+const headCodec = t.record({
+  flags: t.atMost(t.u8, NATIVE | HAS_COUNTS),
+  delivered: counter,
+  failed: counter,
+})
+const linksCodec = t.list(t.record({ address: t.u32, direct: t.flag, roundTripMs }), {
+  max: REPORT_LINKS_MAX,
+})
 /** Unknown counters come from newer clients, and are skipped. */
 const countsCodec = t.mapped(
   t.list(t.record({ index: t.u8, count: counter }), { count: t.u8 }),
   (all): ClientCounts =>
-    Object.fromEntries(all.filter(({ index }) => index in CLIENT_COUNTS).map(({ index, count }) => [CLIENT_COUNTS[index], count])),
-  (counts) => CLIENT_COUNTS.flatMap((name, index) => (counts[name] === undefined ? [] : { index, count: counts[name] })),
+    Object.fromEntries(
+      all
+        .filter(({ index }) => index in CLIENT_COUNTS)
+        .map(({ index, count }) => [CLIENT_COUNTS[index], count]),
+    ),
+  (counts) =>
+    CLIENT_COUNTS.flatMap((name, index) =>
+      counts[name] === undefined ? [] : { index, count: counts[name] },
+    ),
 )
 
 const reportCodec: t.Codec<ClientReport> = {
@@ -106,11 +119,13 @@ const reportCodec: t.Codec<ClientReport> = {
 }
 
 export function encodeReport(report: ClientReport): Uint8Array<ArrayBuffer> {
-  if (report.links.length > REPORT_LINKS_MAX) throw new RangeError(`a report has at most ${REPORT_LINKS_MAX} links`)
+  if (report.links.length > REPORT_LINKS_MAX)
+    throw new RangeError(`a report has at most ${REPORT_LINKS_MAX} links`)
   return t.encode(reportCodec, report)
 }
 
-export const tryDecodeReport = (bytes: Uint8Array): ClientReport | undefined => t.tryDecode(reportCodec, bytes)
+export const tryDecodeReport = (bytes: Uint8Array): ClientReport | undefined =>
+  t.tryDecode(reportCodec, bytes)
 
 /**
  * Ranks a link in a way that both ends agree on. A report includes only the lowest-ranked links, so both ends tend to report the same

@@ -40,8 +40,7 @@ const percent = (share: number) => `${Number((100 * share).toFixed(3))} %`
 const CHECKS: Readonly<Record<string, Check>> = {
   errors: {
     goal: `below ${percent(GOALS.errors)} of requests`,
-    advice:
-      'Check /health and the Worker\'s logs. If this began with a deploy, run `npx wrangler rollback`.',
+    advice: "Check /health and the Worker's logs. If this began with a deploy, run `npx wrangler rollback`.",
     find: errors,
   },
   'edge latency': {
@@ -57,7 +56,8 @@ const CHECKS: Readonly<Record<string, Check>> = {
   },
   'link latency': {
     goal: `p95 below ${GOALS.linkRttMs} ms inside each region`,
-    advice: 'Relayed links take a detour through their room. Set up TURN, and check that ROOM_REGION is near your users.',
+    advice:
+      'Relayed links take a detour through their room. Set up TURN, and check that ROOM_REGION is near your users.',
     find: linkLatency,
   },
   loss: {

@@ -1,9 +1,9 @@
 // Computes the responses of /network/health and /network/queue/stats from a network's metrics, including its health status.
 
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
+import { HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
 import { addMetric, type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { MAIL_REFUSALS } from '../mail/frames.ts'
-import { HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
 import { roomLifetimeMs, spanOfReportsMs } from './limits.ts'
 import { countOf, countsOf, labelsOf, percentileOf } from './metrics.ts'
 import { distinctPeers, type ReportedRoom } from './topology.ts'

@@ -13,10 +13,8 @@ export const roomLifetimeMs = (everyMs: number) =>
 /** The reporting period in whole minutes. Rooms send their counts this far apart, so per-minute charts average over this time. */
 export const spanOfReportsMs = (everyMs: number) => Math.max(1, Math.round(everyMs / MINUTE_MS)) * MINUTE_MS
 
-
 /** An event stream ends after this time and the client reconnects, so a closed page cannot hold a stream open for longer. */
 export const WATCH_FOR_MS = 300_000
-
 
 /** How long the history is retained at each resolution. */
 export const KEPT_MS = { [MINUTE_MS]: DAY_MS, [HOUR_MS]: 90 * DAY_MS, [DAY_MS]: 1_826 * DAY_MS } as const
@@ -29,6 +27,3 @@ export const RANGES = {
   year: { stepMs: DAY_MS, points: 365 },
 } as const
 export type RangeName = keyof typeof RANGES
-
-
-

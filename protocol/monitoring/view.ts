@@ -1,8 +1,8 @@
 // Turns raw counts into the rates and percentiles that operators see, in total and broken down by region and by cause.
 
+import { MINUTE_MS } from '../core/base/units.ts'
 import { type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { goalsOf } from './goals.ts'
-import { MINUTE_MS } from '../core/base/units.ts'
 import { RANGES, type RangeName, spanOfReportsMs } from './limits.ts'
 import { countOf, countsOf, labelsOf, percentileOf, ratesOf, regionsOf, shareOf } from './metrics.ts'
 

@@ -21,7 +21,7 @@ const copied = <Value extends { readonly bytes: Uint8Array }>(parse: (bytes: Uin
 
 const message = copied(parseMessage)
 const ids = t.list(t.hex(ID_BYTES), { max: IDS_MAX })
-const mode = { wantsBodies: t.flag, isCarrier: t.flag }
+const mode = { wantsBodies: t.flag, isRelayPeer: t.flag }
 /** A reason that a later version has added is read as `not-allowed`. */
 const reason = t.mapped(
   t.u8,

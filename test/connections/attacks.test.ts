@@ -1,11 +1,10 @@
-// Sybils, eclipses, droppers and forgers against the topology of honest peers.
+// Attacks on the topology of honest peers: Sybil attacks, eclipse attacks, dropped messages and forged messages.
 
+import { describe, expect, it } from 'vitest'
 import { AVOID_MS } from '../../protocol/connections/backoff.ts'
 import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
-import { CHOSEN_LINKS, PER_NETWORK_MAX } from '../../protocol/connections/topology/slots.ts'
 import { FAILING_MS_MAX } from '../../protocol/connections/topology/machine.ts'
-import { describe, expect, it } from 'vitest'
-import { DEFAULTS } from '../../protocol/connections/settings.ts'
+import { CHOSEN_LINKS, PER_NETWORK_MAX } from '../../protocol/connections/topology/slots.ts'
 import { OverlayWorld } from './overlay-world.ts'
 
 const MINUTE_MS = 60_000
@@ -16,7 +15,7 @@ function flood(world: OverlayWorld, hostile: readonly string[], victims: readonl
   for (const victim of victims) for (const peer of hostile) world.send(peer, victim, GRAFT)
 }
 
-/** Hostile neighbours break their promises, and honest ones keep them. */
+/** Reports that hostile neighbours fail to deliver the messages that they advertise, and that honest ones deliver them. */
 function probe(world: OverlayWorld): void {
   for (const [peer, { neighbours }] of world.machines)
     for (const other of neighbours)
@@ -24,7 +23,7 @@ function probe(world: OverlayWorld): void {
 }
 
 describe('sybils', () => {
-  it('sybils: ten to each honest peer, from one network, get two slots at each, and split nothing', () => {
+  it('limits attackers from one network to two slots per peer, even when they outnumber honest peers ten to one', () => {
     const world = new OverlayWorld()
     const honest = world.add(60)
     const hostile = world.add(600, () => ({ network: 666, joinedAtMs: -MINUTE_MS * 90 }), true)
@@ -38,7 +37,7 @@ describe('sybils', () => {
     expect(world.reach()).toBe(1)
   })
 
-  it('sybils: one to ten honest peers, each from its own network, flood everyone and split nothing', () => {
+  it('stays connected when a few attackers from different networks flood everyone with grafts', () => {
     const world = new OverlayWorld()
     const honest = world.add(200)
     const hostile = world.add(20, undefined, true)
@@ -48,7 +47,7 @@ describe('sybils', () => {
     expect(world.reach()).toBe(1)
   })
 
-  it('sybils: ten to each honest peer, each from its own network, lose their slots when they drop messages', () => {
+  it('evicts a large majority of attackers from different networks once they drop messages', () => {
     const world = new OverlayWorld()
     world.add(20)
     world.add(200, undefined, true)
@@ -60,10 +59,10 @@ describe('sybils', () => {
 })
 
 describe('eclipse', () => {
-  it('eclipse: a victim whose slots were all taken first still chooses two neighbours itself', () => {
+  it('lets a victim choose two neighbours itself even if attackers took all its slots first', () => {
     const world = new OverlayWorld()
     const [victim = ''] = world.add(90)
-    // They only visit the victim's group, so it never chooses them.
+    // The attackers only visit the victim's group, so the victim never picks them itself.
     const hostile = world.add(50, undefined, true)
     const members = [...world.members.values()].filter(({ peer }) => !isHostile(peer))
     flood(world, hostile, [victim])
@@ -77,7 +76,7 @@ describe('eclipse', () => {
     expect(honest()).toEqual(expect.arrayContaining(chosen))
   })
 
-  it('eclipse: a victim whose whole group is hostile finds honest neighbours in the group that it visits', () => {
+  it('a victim whose whole group is hostile finds honest neighbours in the group that it visits', () => {
     const world = new OverlayWorld()
     const [victim = '', ...honest] = world.add(100)
     world.announce()
@@ -90,7 +89,7 @@ describe('eclipse', () => {
     ).toBeGreaterThanOrEqual(CHOSEN_LINKS)
   })
 
-  it('eclipse: without the edge, one neighbour fills at most two slots with itself and those it introduces', () => {
+  it('limits one neighbour and the peers that it introduces to two slots while the edge is down', () => {
     const world = new OverlayWorld()
     const [victim = ''] = world.add(1)
     const [liar = '', ...others] = world.add(3, undefined, true)
@@ -106,7 +105,7 @@ describe('eclipse', () => {
     ])
   })
 
-  it('eclipse: a peer that no group shows and no neighbour introduces is refused', () => {
+  it('refuses a peer that is in no group and that no neighbour has introduced', () => {
     const world = new OverlayWorld()
     const [victim = ''] = world.add(2)
     world.announce()
@@ -134,7 +133,7 @@ describe('misconduct', () => {
     }
   }
 
-  it('dropper: is replaced after 30 s of broken promises, and refused for ten minutes', () => {
+  it('replaces a neighbour that fails to deliver for 30 s, and refuses it for ten minutes', () => {
     const { world, report, graft, degree } = pair()
     report('broken', 'broken')
     world.run(FAILING_MS_MAX - 1_000)
@@ -145,7 +144,7 @@ describe('misconduct', () => {
     expect(degree()).toBe(1)
   })
 
-  it('dropper: a neighbour that breaks one promise, or keeps half, stays', () => {
+  it('keeps a neighbour that misses one message, or that delivers at least half', () => {
     const { world, report, degree } = pair()
     report('broken')
     world.run(40_000)
@@ -154,7 +153,7 @@ describe('misconduct', () => {
     expect([degree(), world.holds]).toEqual([1, 1])
   })
 
-  it('forger: is dropped at its third forged message', () => {
+  it('drops a neighbour after its third forged message', () => {
     const { report, degree } = pair()
     report('forged', 'forged')
     expect(degree()).toBe(1)

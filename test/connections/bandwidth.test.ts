@@ -1,7 +1,12 @@
-// Token buckets, shares, priorities, the table of slow lines, and bulk streams that yield.
+// The bandwidth machine: token buckets, shares, priorities, policies for slow links, and bulk streams that yield to live traffic.
 
 import { describe, expect, it } from 'vitest'
-import { Bandwidth, type BandwidthInput, type Request, WAITING_MESSAGES_MAX } from '../../protocol/connections/bandwidth/machine.ts'
+import {
+  Bandwidth,
+  type BandwidthInput,
+  type Request,
+  WAITING_MESSAGES_MAX,
+} from '../../protocol/connections/bandwidth/machine.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { SHARES } from '../../protocol/core/base/traffic.ts'
 import { sendThrough } from './bottleneck.ts'
@@ -66,31 +71,28 @@ class Sender {
 }
 
 describe('bandwidth: token buckets', () => {
-  it('bandwidth: sends own messages at once by default', () => {
+  it('sends the client’s own messages immediately by default', () => {
     const sender = new Sender()
     sender.send(5_000)
     expect(sender.granted).toHaveLength(5_000)
   })
 
-  it.each(['uploadKbps', 'peerUploadKbps'])(
-    'bandwidth: %s allows a burst of one second, then the rate',
-    (name) => {
-      const sender = new Sender({ [name]: 8_000 })
-      sender.send(5_000)
-      expect(sender.granted.length).toBeCloseTo(1_000, -1)
-      sender.run(2_000)
-      expect(sender.granted.length).toBeCloseTo(3_000, -1)
-    },
-  )
+  it.each(['uploadKbps', 'peerUploadKbps'])('%s allows a burst of one second, then the rate', (name) => {
+    const sender = new Sender({ [name]: 8_000 })
+    sender.send(5_000)
+    expect(sender.granted.length).toBeCloseTo(1_000, -1)
+    sender.run(2_000)
+    expect(sender.granted.length).toBeCloseTo(3_000, -1)
+  })
 
-  it("bandwidth: messages that one peer's bucket refuses leave the tokens for other peers", () => {
+  it("messages that one peer's bucket refuses leave the tokens for other peers", () => {
     const sender = new Sender()
     for (const peer of 'abc') sender.send(2_000, { peer, forOthers: true })
     const granted = [...'abc'].map((peer) => sender.granted.filter((each) => each.peer === peer).length)
     expect(granted).toEqual([625, 625, 0])
   })
 
-  it('bandwidth: the limit of each peer shrinks while the client is busy, and grows back', () => {
+  it('shrinks the per-peer forwarding limit under load, and restores it afterwards', () => {
     const sender = new Sender({ forwardKbps: 800, peerForwardKbps: 800 })
     const carriedIn = (seconds: number) => {
       for (let step = 0; step < seconds * 10; step++) {
@@ -105,7 +107,7 @@ describe('bandwidth: token buckets', () => {
     expect(carriedIn(4)).toBeGreaterThan(100)
   })
 
-  it('bandwidth: refuses messages above the limit of its queue', () => {
+  it('refuses messages when its queue is full', () => {
     const sender = new Sender({ uploadKbps: 1_000 })
     sender.send(WAITING_MESSAGES_MAX + 200)
     expect(sender.refused).toBeGreaterThan(0)
@@ -113,7 +115,7 @@ describe('bandwidth: token buckets', () => {
 })
 
 describe('bandwidth: shares and priorities', () => {
-  it('shares: divide a full line 40/40/10/5/5, and lend what is unused', () => {
+  it('divides a saturated upload 40/40/10/5/5, and lends out unused capacity', () => {
     const sender = new Sender({ uploadKbps: 8_000, burstMs: 10 })
     for (const share of SHARES) sender.send(1_900, { share })
     sender.granted.length = 0
@@ -125,7 +127,7 @@ describe('bandwidth: shares and priorities', () => {
     expect(alone.granted.length).toBeGreaterThan(990)
   })
 
-  it('shares: get their minimum against a far heavier share, and never more than their maximum', () => {
+  it('gives each share its minimum rate, and never more than its maximum', () => {
     // By weight alone, bulk would get 40 % of this upload. Its minimum of 1,000 kbit/s is 45 %.
     const sender = new Sender({ uploadKbps: 2_200, burstMs: 10 })
     for (const share of SHARES) sender.send(1_900, { share })
@@ -137,7 +139,7 @@ describe('bandwidth: shares and priorities', () => {
     expect(free.granted.length).toBeCloseTo(250, -1)
   })
 
-  it('priorities: take turns 4 : 2 : 1 : 0.5 within a share', () => {
+  it('serves priorities in the ratio 4 : 2 : 1 : 0.5 within a share', () => {
     const priorities = ['critical', 'high', 'normal', 'low'] as const
     const sender = new Sender({ uploadKbps: 8_000, burstMs: 10 })
     for (const priority of priorities) sender.send(2_000, { priority })
@@ -147,8 +149,8 @@ describe('bandwidth: shares and priorities', () => {
   })
 })
 
-describe('bandwidth: the table of lines', () => {
-  it('slow line: gathers for 100 ms, and carries only high and critical messages for others', () => {
+describe('bandwidth: policies by link quality', () => {
+  it('batches for 100 ms on a slow link, and forwards only high and critical messages', () => {
     const sender = new Sender({ uploadKbps: 900 })
     for (const priority of ['normal', 'high', 'critical'] as const) {
       sender.send(1, { priority, forOthers: true })
@@ -163,14 +165,14 @@ describe('bandwidth: the table of lines', () => {
     ])
   })
 
-  it('far line: gathers for 20 ms and repeats, and a good line does neither', () => {
+  it('batches for 20 ms and repeats datagrams on a high-latency link, but not on a good one', () => {
     expect(new Sender({}, 201).machine.policy('a', 0)).toEqual({ batchMs: 20, repeats: true, isSlow: false })
     expect(new Sender({}, 200).machine.policy('a', 0)).toEqual({ batchMs: 0, repeats: false, isSlow: false })
   })
 })
 
 describe('bandwidth: streams', () => {
-  it('streams: are limited only while one end is live, and only if they are bulk', () => {
+  it('limits only bulk streams, and only while one end has live traffic', () => {
     const sender = new Sender()
     const limits = () =>
       (['bulk', 'live'] as const).map((share) => sender.machine.limitsStream('a', share, sender.nowMs))
@@ -184,7 +186,7 @@ describe('bandwidth: streams', () => {
     expect(limits()).toEqual([true, false])
   })
 
-  it('streams: a receiver divides its download limit between its senders', () => {
+  it('a receiver divides its download limit between its senders', () => {
     const receiver = new Sender({ downloadKbps: 1_000 })
     const moved = (peer: string) => receiver.give({ kind: 'moved', peer, isOurs: false, bytes: 1 })
     expect([...moved('a'), ...moved('a'), ...moved('b')]).toMatchObject([
@@ -199,7 +201,7 @@ describe('bandwidth: streams', () => {
     { kbps: 2_000, roundTripMs: 200, noiseMs: 5, peers: 1 },
     { kbps: 2_000, roundTripMs: 30, noiseMs: 5, peers: 3 },
     { kbps: 20_000, roundTripMs: 30, noiseMs: 5, peers: 1 },
-  ])('bulk: fills $kbps kbit/s at $roundTripMs ms to $peers peers, and keeps the queue short', (line) => {
+  ])('fills $kbps kbit/s at $roundTripMs ms to $peers peers, and keeps the queue short', (line) => {
     const { use, p95Ms } = sendThrough({ ...line, kbps: () => line.kbps })
     expect(use).toBeGreaterThan(0.8)
     expect(p95Ms).toBeLessThan(75)

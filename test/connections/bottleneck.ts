@@ -1,21 +1,21 @@
-// Bulk streams and one bandwidth machine behind a simulated line with an endless buffer.
+// Simulates bulk streams and one bandwidth machine behind a bottleneck link with an unlimited buffer.
 
 import { Bandwidth, type BandwidthInput } from '../../protocol/connections/bandwidth/machine.ts'
 import { DEFAULTS } from '../../protocol/connections/settings.ts'
 import { Random } from '../sim/random.ts'
 
 export interface Bottleneck {
-  /** The part of the line that the call leaves, at each time. */
+  /** The fraction of the link's capacity that the call leaves free at a given time. */
   readonly kbps: (nowMs: number) => number
   readonly roundTripMs: number
-  /** The mean of a random delay that is no queue, as a busy page or a radio adds it. */
+  /** The mean of a random delay that is not caused by queueing, such as that of a busy page or a radio link. */
   readonly noiseMs: number
   readonly peers?: number
 }
 
 const RUN_MS = 60_000
 
-/** Returns the part of the line that the streams used, and the delay in its queue. */
+/** Returns the fraction of the link's capacity that the streams used, and the queueing delay. */
 export function sendThrough({ kbps, roundTripMs, noiseMs, peers = 1 }: Bottleneck) {
   const random = new Random('bottleneck')
   const machine = new Bandwidth({ settings: DEFAULTS, isLive: () => true, roundTripOf: () => roundTripMs })

@@ -1,4 +1,4 @@
-// The frames of the feature, repeated datagrams, and the checks of `configure()`.
+// The wire format of connection frames, redundant datagrams, and the validation in `configure()`.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -34,16 +34,16 @@ describe('frames', () => {
     introduce(INTRODUCTIONS_MAX),
     { kind: 'data', overlay: 0xffff_ffff, bytes },
     { kind: 'datagram', overlay: 7, number: 9, previous: bytes, bytes },
-  ])('frames: $kind is decoded as it was encoded', (frame) => {
+  ])('$kind is decoded as it was encoded', (frame) => {
     expect(tryDecodeFrame(encodeFrame(frame))).toEqual(frame)
   })
 
-  it('frames: refuses too many introductions, and a limit that would stop a stream for ever', () => {
+  it('rejects too many introductions, and a rate limit of zero', () => {
     expect(tryDecodeFrame(encodeFrame(introduce(INTRODUCTIONS_MAX + 1)))).toBeUndefined()
     expect(tryDecodeFrame(encodeFrame({ kind: 'limit', isLive: false, kbps: 0 }))).toBeUndefined()
   })
 
-  it('frames: any bytes are refused, or have exactly one encoding', () => {
+  it('decodes only bytes that re-encode to the same bytes', () => {
     fc.assert(
       fc.property(fc.nat(8), fc.uint8Array({ max: 5, maxLength: 60, size: 'max' }), (type, rest) => {
         const given = Uint8Array.of(type, ...rest)
@@ -55,7 +55,7 @@ describe('frames', () => {
   })
 })
 
-it('datagrams: repeats turn 2 % loss into less than 0.1 %, and deliver no message twice', () => {
+it('redundant datagrams reduce 2 % loss to less than 0.1 %, without delivering duplicates', () => {
   const random = new Random('loss')
   const [sender, receiver] = [new Datagrams(), new Datagrams()]
   const heard = Array.from({ length: 20_000 }, (_, i) => sender.pack(Uint8Array.of(i >> 8, i), true))
@@ -76,11 +76,11 @@ describe('configure', () => {
     [{ degree: 10 }, 'degree (10) must not exceed degreeHigh (8)'],
     [{ supernodes: ['bob'] }, 'must be an array of peer ids'],
     [{ mode: 'ligt' }, "Did you mean 'light'?"],
-  ])('configure: refuses %j', (changes, message) => {
+  ])('refuses %j', (changes, message) => {
     expect(() => changedSettings(DEFAULTS, changes as Partial<ConnectionSettings>)).toThrow(message)
   })
 
-  it('configure: keeps the settings that are not named', () => {
+  it('keeps the settings that are left out', () => {
     const changes = { degreeHigh: 12, superLinks: 0, forwardKbps: Number.POSITIVE_INFINITY }
     expect(changedSettings(DEFAULTS, changes)).toEqual({ ...DEFAULTS, ...changes })
   })

@@ -1,4 +1,4 @@
-// A file beside a game or a call on a slow line. docs/guides/bandwidth.md has the results.
+// Measures a file transfer during a game or a call on a slow link. docs/guides/bandwidth.md has the results.
 
 import { behind } from '../nat/long-runs.ts'
 import type { LongRuns } from '../support/long-run.ts'

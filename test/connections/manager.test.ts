@@ -1,10 +1,14 @@
 // The pool of links: holds, retries, fault detection, idle links and eviction.
 
 import { describe, expect, it } from 'vitest'
-import { ConnectionManager, type LinkReport, type ManagerInput } from '../../protocol/connections/manager/machine.ts'
+import {
+  ConnectionManager,
+  type LinkReport,
+  type ManagerInput,
+} from '../../protocol/connections/manager/machine.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 
-/** A manager with links that the test opens. Its effects are logged as text, with their second. */
+/** A connection manager whose links the test controls. Its effects are logged as text, with the time in seconds. */
 class Pool {
   readonly links = new Map<string, LinkReport>()
   readonly silent = new Set<string>()
@@ -63,7 +67,7 @@ class Pool {
 }
 
 describe('pool: holds', () => {
-  it('pool: two holders share one link, which closes a minute after the last release', () => {
+  it('two holders share one link, which closes a minute after the last release', () => {
     const pool = new Pool()
     pool.hold('mesh', 'a')
     pool.open('a')
@@ -74,7 +78,7 @@ describe('pool: holds', () => {
     expect(pool.run(100)).toEqual(['160 close a'])
   })
 
-  it('pool: keeps a link that the peer holds or the application uses', () => {
+  it('keeps a link that the peer holds or the application uses', () => {
     const pool = new Pool()
     pool.open('held')
     pool.open('used', undefined, true)
@@ -85,7 +89,7 @@ describe('pool: holds', () => {
     expect(pool.run(100)).toEqual(['160 close held'])
   })
 
-  it('pool: makes four links at a time', () => {
+  it('opens at most four links at a time', () => {
     const pool = new Pool()
     pool.hold('mesh', ...'abcde')
     expect(pool.run(1)).toHaveLength(4)
@@ -93,7 +97,7 @@ describe('pool: holds', () => {
     expect(pool.run()).toEqual(['1 mesh up b', '1 connect e'])
   })
 
-  it('pool: retries a failed peer after 15 s, doubled up to five minutes', () => {
+  it('retries a failed peer after 15 s, doubling the delay up to five minutes', () => {
     const pool = new Pool({ connectTimeoutMs: 1_000 })
     const log: string[] = []
     for (let second = 0; second < 1_100; second++) {
@@ -108,7 +112,7 @@ describe('pool: holds', () => {
 })
 
 describe('pool: faults', () => {
-  it('pool: suspects a peer after 5 s of silence, and gives it up after 15 s', () => {
+  it('suspects a peer after 5 s of silence, and fails its link after 15 s', () => {
     const pool = new Pool()
     for (const peer of 'ab') {
       pool.open(peer, 'mesh')
@@ -119,7 +123,7 @@ describe('pool: faults', () => {
     expect(pool.run(60)).toEqual(['8 mesh up b', '15 close a', '15 mesh failed a'])
   })
 
-  it('pool: after a sleep, reports each silent link in use once, although its holder holds it again', () => {
+  it('reports each silent link only once after the device wakes, even if its holder holds it again', () => {
     const pool = new Pool()
     for (const peer of 'ab') {
       pool.open(peer, 'document', true)
@@ -135,7 +139,7 @@ describe('pool: faults', () => {
     expect(pool.run(2)).toEqual(['23 document up a', '23 document up b'])
   })
 
-  it('pool: fails a link in use that stays silent again after the timeout of an attempt', () => {
+  it('fails a link that stays silent a second time, after the connect timeout', () => {
     const pool = new Pool({ connectTimeoutMs: 10_000 })
     pool.open('a', 'document', true)
     pool.silent.add('a')
@@ -144,7 +148,7 @@ describe('pool: faults', () => {
     expect(pool.run(12)).toEqual(['25 document failed a'])
   })
 
-  it('pool: reports a closed link at once', () => {
+  it('reports a closed link at once', () => {
     const pool = new Pool()
     pool.open('a', 'mesh')
     pool.links.delete('a')
@@ -157,7 +161,7 @@ describe('pool: at its limit', () => {
   const closed = (log: readonly string[]) =>
     log.filter((line) => line.includes('close')).map((line) => line.split(' ')[2])
 
-  it('pool: evicts an unheld link first, then one of the holder that has most', () => {
+  it('evicts an unheld link first, and then a link of the holder that has the most', () => {
     const pool = new Pool({ linksMax: 6, linksMin: 1 })
     pool.open('t1', 'topic')
     for (const peer of ['m1', 'm2', 'm3']) pool.open(peer, 'mesh')
@@ -168,7 +172,7 @@ describe('pool: at its limit', () => {
     expect(closed(pool.run())).toEqual(['unheld', 'm1'])
   })
 
-  it('pool: a new link waits for a place, unless its holder has too few', () => {
+  it('makes a new link wait, unless its holder has fewer than the minimum', () => {
     const pool = new Pool({ linksMax: 2, linksMin: 1 })
     for (const peer of 'ab') pool.open(peer, 'mesh')
     pool.run()
@@ -179,7 +183,7 @@ describe('pool: at its limit', () => {
     expect(pool.run()).toEqual(['1 connect c', '1 connect d'])
   })
 
-  it('pool: a flood of links that no feature wants evicts no held link', () => {
+  it('evicts no held link during a flood of unwanted connections', () => {
     const pool = new Pool({ linksMax: 4, linksMin: 1 })
     for (const peer of 'abcd') pool.open(peer, 'mesh')
     for (let i = 0; i < 10; i++) {

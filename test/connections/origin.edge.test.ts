@@ -17,7 +17,7 @@ async function joinFrom(room: string, cf: object, join = joinOf(newPeer(), { met
   return { socket, join, ...(await socket.welcomed()) }
 }
 
-it('group: shows each member its own place, network and time, and those of the others', async () => {
+it('a group shows the location, network and join time of every member', async () => {
   const room = 'waypost/group/places'
   await joinFrom(room, BERLIN)
   await joinFrom(room, TOKYO)
@@ -33,7 +33,7 @@ it('group: shows each member its own place, network and time, and those of the o
   expect(own?.joinedAtSeconds).toBeCloseTo(Date.now() / 1_000, -2)
 })
 
-it('group: keeps the origin of a member that changes its metadata or comes back from elsewhere', async () => {
+it('a group keeps the origin of a member that changes its metadata or reconnects from elsewhere', async () => {
   const room = 'waypost/group/forgery'
   const { socket, join, roster } = await joinFrom(room, BERLIN)
   const origin = [...(roster[0]?.metadata.subarray(0, ORIGIN_BYTES) ?? [])]

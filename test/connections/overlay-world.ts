@@ -1,5 +1,5 @@
-// Many topology machines in one overlay, with links that open at once. Hostile peers have no machine:
-// they accept every graft, and send grafts themselves.
+// Simulates an overlay of many topology machines, with links that open instantly. Hostile peers have no machine: they accept every graft,
+// and tests send grafts on their behalf.
 
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { Topology } from '../../protocol/connections/topology/machine.ts'
@@ -55,7 +55,7 @@ export class OverlayWorld {
     })
   }
 
-  /** Deals the members into groups, and gives each machine its roster and the size. */
+  /** Assigns the members to groups, and sends each machine its roster and the overlay's size. */
   announce(): void {
     const all = [...this.members.values()]
     const count = Math.ceil(all.length / GROUP_SIZE)
@@ -105,7 +105,7 @@ export class OverlayWorld {
     return this.machine(peer).neighbours.map((other) => this.members.get(other) as Member)
   }
 
-  /** Returns the part of the honest peers that a message of the first reaches over honest carriers. */
+  /** Returns the fraction of honest peers that a message from the first peer reaches through honest relay peers. */
   reach(): number {
     const reached = new Set([...this.machines.keys()].slice(0, 1))
     for (const peer of reached)

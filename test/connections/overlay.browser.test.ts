@@ -1,4 +1,4 @@
-// Overlays between real browsers: with the edge, and after it was killed.
+// Overlays between real browsers, both with the edge running and after it has been killed.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'
@@ -74,7 +74,7 @@ it('overlay: without the edge, two browsers connect directly through a shared ne
   await carol.logs(`hello from ${alice.id}`)
 })
 
-it('overlay: without the edge and a direct path, a shared neighbour carries the messages', SLOW, async () => {
+it('a shared neighbour relays messages when there is neither an edge nor a direct path', SLOW, async () => {
   await edge.up()
   const [alice, bob, carol] = await chain('circuit')
   await alice.page.evaluate(() => {
@@ -94,7 +94,7 @@ it('overlay: without the edge and a direct path, a shared neighbour carries the 
 })
 
 it(
-  'overlay: drops the flood of a neighbour, and suspects and then replaces one that crashed',
+  'an overlay rate-limits a flooding neighbour, and suspects and then replaces one that has crashed',
   SLOW,
   async () => {
     await edge.kill()

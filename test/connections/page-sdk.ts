@@ -1,4 +1,4 @@
-// What test pages get of `waypost/connections`, in their global `sdk`.
+// The exports of `waypost/connections` that test pages can use through their global `sdk`.
 
 import type * as Connections from '../../client/connections/index.ts'
 

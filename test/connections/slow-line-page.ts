@@ -1,4 +1,4 @@
-// The functions of slow-line.ts that run in pages. Each is sent there alone, so they share only `player`.
+// The functions that slow-line.ts runs in pages. Each one is serialized separately, so they can only share the global `player`.
 
 import type { ConnectionSettings } from '../../client/connections/index.ts'
 import type { Peer, Room } from '../../client/index.ts'
@@ -8,7 +8,7 @@ declare global {
     readonly room: Room
     readonly connections: readonly RTCPeerConnection[]
     peer(name: string): Peer
-    /** Of the game, by the time at which the message left. */
+    /** The game's round-trip times, keyed by the time at which each message was sent. */
     readonly roundTrips: Map<number, number | undefined>
     bytes: number
   }

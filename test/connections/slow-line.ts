@@ -1,5 +1,5 @@
-// A file shares a slow line with a game or a call, between real Chromiums. Ada's line has 2 Mbit/s
-// each way and a buffer of 500 ms, like a poor home router. The kernel's token bucket filter makes it.
+// Measures a file transfer that shares a slow link with a game or a call, between real Chromium browsers. The kernel's token bucket filter
+// limits Ada's link to 2 Mbit/s each way with a 500 ms buffer, like a poor home router.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
@@ -18,10 +18,10 @@ import {
 
 const LINE_KBPS = 2_000
 const SHAPE = ['root', 'tbf', 'rate', `${LINE_KBPS}kbit`, 'burst', '3000', 'latency', '500ms']
-/** The call finds its rate in this time. The file then begins with the measurement, so its start counts. */
+/** Time for the call's bitrate to settle. The file then starts together with the measurement, so its ramp-up is included. */
 const SETTLE_MS = 6_000
 const MEASURE_MS = 12_000
-/** A file may add this much to the slowest twentieth of round trips, and must get this part of the line. */
+/** A file may add this much to the p95 round-trip time, and must get at least this fraction of the link. */
 const ADDED_MS_MAX = 75
 const FILE_PART_MIN = { game: 0.6, call: 0.25 }
 

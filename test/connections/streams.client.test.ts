@@ -1,4 +1,4 @@
-// Limits for the streams of real clients, and when a client loads the feature.
+// Bandwidth limits for the streams of real clients, and the conditions under which a client loads the feature.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { configure, hold, joinOverlay } from '../../client/connections/index.ts'
@@ -34,7 +34,7 @@ async function pair() {
 
 const statusOf = (waypost: Waypost) => (waypost.status().report as Report).connections
 
-it('connections: is not loaded by clients that chat and send files', async () => {
+it('clients that only chat and send files do not load the connection manager', async () => {
   const { ada, bob, from, sendFile } = await pair()
   await from.channel('chat').send('hello')
   await sendFile(100_000)
@@ -75,7 +75,7 @@ it('uploadKbps: a file that waits for its turn fails when it is aborted', async 
   expect(await codeOf(sending)).toBe('aborted')
 })
 
-it('connections: refuses misuse with an error that names it', async () => {
+it('misuse of hold() and joinOverlay() fails with a descriptive error', async () => {
   const [ada, stranger] = [await openClient(edge.url), await openClient(edge.url)]
   expect(await codeOf(hold(ada, stranger.id))).toBe('peer-unreachable')
   const join = () => joinOverlay(ada, 'news', { neighbour() {}, message() {} })

@@ -1,10 +1,10 @@
-// The shapes that topology machines form together, and how they keep them.
+// The overlay shapes that topology machines form together, and how they maintain them.
 
-import { SERVER_DEGREE, SUPER_DEGREE_MAX } from '../../protocol/connections/topology/slots.ts'
 import { describe, expect, it } from 'vitest'
 import { DEFAULTS } from '../../protocol/connections/settings.ts'
-import { scoreOf } from '../../protocol/connections/topology/neighbour.ts'
 import { ShapeChoice } from '../../protocol/connections/topology/machine.ts'
+import { scoreOf } from '../../protocol/connections/topology/neighbour.ts'
+import { SERVER_DEGREE, SUPER_DEGREE_MAX } from '../../protocol/connections/topology/slots.ts'
 import { OverlayWorld, PLACES } from './overlay-world.ts'
 
 const MINUTE_MS = 60_000
@@ -21,11 +21,11 @@ function settled(count: number, traits?: Parameters<OverlayWorld['add']>[1]) {
 const mean = (values: readonly number[]) => values.reduce((a, b) => a + b, 0) / values.length
 
 describe('topology: shapes', () => {
-  it('topology: nine peers link everyone with everyone, also light ones on one network', () => {
+  it('connects nine peers in a full mesh, even if they are light peers on one network', () => {
     expect(settled(9, () => ({ network: 1, isRelayPeer: false })).degrees).toEqual(Array(9).fill(8))
   })
 
-  it('topology: sixty peers have four to eight neighbours each, who agree, and many are near', () => {
+  it('gives each of sixty peers four to eight mutual neighbours, many of them nearby', () => {
     const { world, peers, degrees } = settled(60)
     expect([Math.min(...degrees) >= 4, Math.max(...degrees) <= 8, world.reach()]).toEqual([true, true, 1])
     const links = peers.flatMap((peer) => world.neighboursOf(peer).map((other) => ({ peer, other })))
@@ -36,12 +36,12 @@ describe('topology: shapes', () => {
     ).toBeGreaterThan(0.45)
   })
 
-  it('topology: a class on one network forms a connected mesh', () => {
+  it('forms a connected mesh when all peers are on one network', () => {
     const { world, degrees } = settled(30, () => ({ network: 7 }))
     expect([Math.min(...degrees) >= 4, world.reach()]).toEqual([true, 1])
   })
 
-  it('topology: with old reachable peers, the oldest tenth are supernodes and serve the leaves', () => {
+  it('makes the oldest tenth of long-lived, reachable peers supernodes for the leaves', () => {
     const { world, peers } = settled(400, (i) => ({ joinedAtMs: i - HOUR_MS, isReachable: i % 2 === 0 }))
     const supers = peers.filter((peer) => world.machine(peer).role === 'super')
     expect(world.machine(peers[0] as string).shape).toBe('star')
@@ -58,7 +58,7 @@ describe('topology: shapes', () => {
     expect([mean(superLinks) > 1.5, world.reach()]).toEqual([true, 1])
   })
 
-  it('topology: listed peers become supernodes before older ones, and are still at most a tenth', () => {
+  it('prefers configured supernodes to older peers, but still limits them to a tenth', () => {
     const supernodes: string[] = []
     const world = new OverlayWorld({ supernodes })
     const peers = world.add(400, (i) => ({ joinedAtMs: i - HOUR_MS }))
@@ -70,7 +70,7 @@ describe('topology: shapes', () => {
     expect([supers.every((peer) => supernodes.includes(peer)), world.reach()]).toEqual([true, 1])
   })
 
-  it('topology: young peers in several groups form one mesh without supernodes', () => {
+  it('forms one mesh without supernodes from recently joined peers in several groups', () => {
     const { world, peers } = settled(400)
     expect(new Set(peers.map((peer) => `${world.machine(peer).shape} ${world.machine(peer).role}`))).toEqual(
       new Set(['random leaf']),
@@ -78,15 +78,17 @@ describe('topology: shapes', () => {
     expect(world.reach()).toBe(1)
   })
 
-  it('topology: light peers link only to carriers, and servers make more links', () => {
+  it('links light peers only to relay peers, and gives servers more links', () => {
     const { world, peers } = settled(80, (i) => ({ isRelayPeer: i < 40, isServer: i === 0 }))
     for (const light of peers.slice(40))
-      expect(new Set(world.neighboursOf(light).map(({ isRelayPeer }) => isRelayPeer))).toEqual(new Set([true]))
+      expect(new Set(world.neighboursOf(light).map(({ isRelayPeer }) => isRelayPeer))).toEqual(
+        new Set([true]),
+      )
     expect(world.neighboursOf(peers[0] as string).length).toBeGreaterThanOrEqual(SERVER_DEGREE)
     expect(world.reach()).toBe(1)
   })
 
-  it('shape: changes at 10 and 100 upwards, at 8 and 80 downwards, and only after a minute', () => {
+  it('changes shape at 10 and 100 peers when growing, and at 8 and 80 when shrinking, after a delay of a minute', () => {
     const choice = new ShapeChoice()
     let nowMs = 0
     const shapeAt = (size: number, ms = MINUTE_MS) => {
@@ -102,8 +104,8 @@ describe('topology: shapes', () => {
   })
 })
 
-describe('topology: upkeep', () => {
-  it('topology: replaces neighbours that leave', () => {
+describe('topology: maintenance', () => {
+  it('replaces neighbours that leave', () => {
     const { world, peers } = settled(90)
     for (const peer of peers.slice(45)) world.remove(peer)
     world.announce()
@@ -112,7 +114,7 @@ describe('topology: upkeep', () => {
     expect(world.reach()).toBe(1)
   })
 
-  it('topology: a settled mesh makes few links, until rotation replaces old random ones', () => {
+  it('opens few links once the mesh has settled, until old random links are rotated', () => {
     const { world, peers } = settled(60)
     const holdsIn = (ms: number) => {
       const before = world.holds
@@ -131,7 +133,7 @@ describe('topology: upkeep', () => {
     expect(world.reach()).toBe(1)
   })
 
-  it('topology: replaces a far near-neighbour in the second round that finds a nearer peer', () => {
+  it('replaces a distant neighbour after two rounds have found a nearer peer', () => {
     const world = new OverlayWorld({ degree: 2, degreeLow: 1 })
     const [peer = ''] = world.add(1, () => ({ place: PLACES[0] }))
     world.add(10, () => ({ place: PLACES[3] }), true)
@@ -144,11 +146,9 @@ describe('topology: upkeep', () => {
     expect(world.machine(peer).neighbours).toEqual([expect.anything(), expect.anything(), near])
   })
 
-  it('score: gives 50 points for the round trip, 30 for age and 20 for kept promises', () => {
-    expect([
-      scoreOf(0, 2 * HOUR_MS, 1),
-      scoreOf(200, HOUR_MS / 2, 0.5),
-      scoreOf(900, 0, 0),
-    ]).toEqual([100, 50, 0])
+  it('scores up to 50 points for latency, 30 for age and 20 for delivery ratio', () => {
+    expect([scoreOf(0, 2 * HOUR_MS, 1), scoreOf(200, HOUR_MS / 2, 0.5), scoreOf(900, 0, 0)]).toEqual([
+      100, 50, 0,
+    ])
   })
 })

@@ -7,15 +7,15 @@ import type { LocalEdge } from '../support/local-edge.ts'
 export class DashboardPage {
   readonly page: Page
   /** Errors in the console of the browser, and uncaught exceptions. */
-  readonly complaints: string[] = []
+  readonly errors: string[] = []
 
   private constructor(page: Page) {
     this.page = page
-    page.on('pageerror', (error) => this.complaints.push(error.message))
+    page.on('pageerror', (error) => this.errors.push(error.message))
     page.on('console', (message) => {
       // Ignores connection errors, since some tests stop the edge.
       if (message.type() === 'error' && !/ERR_CONNECTION|WebSocket connection/.test(message.text()))
-        this.complaints.push(message.text())
+        this.errors.push(message.text())
     })
   }
 

@@ -18,7 +18,7 @@ const opened: DashboardPage[] = []
 beforeAll(async () => {
   ;[edge, browser] = await Promise.all([startEdgeWithDashboard(), TestBrowser.launch()])
 })
-afterEach(() => expect(opened.flatMap((tab) => tab.complaints.splice(0))).toEqual([]))
+afterEach(() => expect(opened.flatMap((tab) => tab.errors.splice(0))).toEqual([]))
 afterAll(async () => {
   await browser?.close()
   await edge?.stop()
@@ -49,7 +49,7 @@ function sharedPair() {
 describe('dashboard: two tabs in one room', () => {
   const tabs = sharedPair()
 
-  it('dashboard: the button for a second tab opens one in the same room, and the two find each other', async () => {
+  it('the button for a second tab opens one in the same room, and the two find each other', async () => {
     const first = await open(`dashboard ${++rooms}`)
     await first.find('#people-empty').waitFor()
     const [page] = await Promise.all([
@@ -58,12 +58,12 @@ describe('dashboard: two tabs in one room', () => {
     ])
     const second = await DashboardPage.of(page)
     await Promise.all([first.sees(await second.name()), second.sees(await first.name())])
-    expect(await first.name()).toMatch(/^\p{Lu}\p{L}+ \p{Lu}\p{L}+$/u)
+    expect(await first.name()).toMatch(/^Guest \d+$/)
     expect(await first.find('#people-count').textContent()).toBe('1')
     expect(second.page.url()).toBe(first.page.url())
   })
 
-  it('dashboard: a peer is shown with its direct connection and the round trip', async () => {
+  it('a peer is shown with its direct connection and the round trip', async () => {
     const { a, b } = tabs
     await Promise.all([a.reaches('Bob', 'direct'), b.reaches('Alice', 'direct')])
     await a
@@ -72,7 +72,7 @@ describe('dashboard: two tabs in one room', () => {
       .waitFor()
   })
 
-  it('dashboard: a message arrives, and its sender sees that it was delivered', async () => {
+  it('a message arrives, and its sender sees that it was delivered', async () => {
     const { a, b } = tabs
     await Promise.all([a.reaches('Bob', 'direct'), b.reaches('Alice', 'direct')])
     const sent = await a.says('hello')
@@ -81,28 +81,15 @@ describe('dashboard: two tabs in one room', () => {
     expect(await heard.locator('.who').textContent()).toMatch(/^Alicedirect/)
   })
 
-  it('dashboard: the page shows the pointer of the other tab', async () => {
-    const { a, b } = tabs
-    await a.page.mouse.move(300, 300)
-    await b.find('.pointer').getByText('Alice').waitFor()
-  })
-
-  it('dashboard: a new name and a new colour are shown at once', async () => {
+  it('shows a changed name immediately', async () => {
     const { a, b } = tabs
     await b.renames('Robert')
     await a.sees('Robert')
-    await b.find('#color').fill('#123456')
-    const dot = a.row('Robert').locator('.dot[style*="rgb(18, 52, 86)"]')
-    await dot.waitFor()
-    await b.page.reload()
-    await b.joined()
-    expect(await b.name()).toBe('Robert')
-    await dot.waitFor()
     await b.renames('Bob')
     await a.sees('Bob')
   })
 
-  it('dashboard: names and messages of others are shown as text, never as markup', async () => {
+  it('names and messages of others are shown as text, never as markup', async () => {
     const { a, b } = tabs
     const markup = '<img src=x onerror=alert(1)>'
     await b.renames(`  ${markup}\u202e `)
@@ -115,7 +102,7 @@ describe('dashboard: two tabs in one room', () => {
     await a.sees('Bob')
   })
 
-  it('dashboard: the code on the page joins the room from the console', async () => {
+  it('the code on the page joins the room from the console', async () => {
     const { a, b } = tabs
     const code = await a.find('#snippet').textContent()
     await a.page.evaluate(`(async () => { ${code} })()`)
@@ -123,7 +110,7 @@ describe('dashboard: two tabs in one room', () => {
     expect(await line.locator('.name').textContent()).toBe('Console')
   })
 
-  it('dashboard: a closed tab leaves the room', async () => {
+  it('a closed tab leaves the room', async () => {
     const { a, b } = tabs
     await b.page.close()
     await a.seesNo('Bob')
@@ -132,18 +119,18 @@ describe('dashboard: two tabs in one room', () => {
 })
 
 describe('dashboard: the room', () => {
-  it('dashboard: a tab with "relay only" has no direct connection, and both sides see why', async () => {
+  it('a tab with "relay only" has no direct connection, and both sides see why', async () => {
     const { a, b } = await pair()
     await a.find('#relay-only').check()
     await a.joined()
     await Promise.all([a.sees('Bob'), b.reaches('Alice', 'relay')])
     for (const row of [a.row('Bob'), b.row('Alice')])
-      await row.getByText('Not direct: one of you uses the relay only').waitFor()
+      await row.getByText('Not direct: one side has chosen relay only').waitFor()
     const sent = await b.says('by the relay')
     await sent.getByText(/^delivered · relay · [<\d]+ ms$/).waitFor()
   })
 
-  it('dashboard: a tab that goes to another room leaves the first', async () => {
+  it('a tab that goes to another room leaves the first', async () => {
     const { a, b } = await pair()
     await b.find('#room').fill('somewhere / else')
     await b.find('#room').press('Enter')
@@ -153,28 +140,28 @@ describe('dashboard: the room', () => {
     expect(await b.find('.person').count()).toBe(0)
   })
 
-  it('dashboard: a room with an invalid name is refused with a reason, and another one can be joined', async () => {
+  it('a room with an invalid name is refused with a reason, and another one can be joined', async () => {
     const tab = await open(`dashboard ${++rooms}`)
     await tab.page.evaluate(() => {
       location.hash = `\u202e${'x'.repeat(200)}`
     })
-    await tab.find('#room-pill').getByText('Not in the room').waitFor()
+    await tab.find('#room-pill').getByText('Disconnected').waitFor()
     expect(await tab.find('#room-why').textContent()).toMatch(/^join: .{1,115}…$/)
     expect(await tab.find('#room-name').textContent()).toBe(`${'x'.repeat(47)}…`)
     await tab.page.setViewportSize({ width: 360, height: 740 })
     expect(await tab.page.evaluate(() => document.documentElement.scrollWidth)).toBe(360)
     await tab.find('#join-again').click()
-    await tab.find('#room-pill').getByText('Not in the room').waitFor()
+    await tab.find('#room-pill').getByText('Disconnected').waitFor()
     await tab.find('#room').fill(`dashboard ${++rooms}`)
     await tab.find('#room').press('Enter')
     await tab.joined()
   })
 
-  it('dashboard: while the edge is down, the page says so and direct messages arrive; then the room is joined again', async () => {
+  it('while the edge is down, the page says so and direct messages arrive; then the room is joined again', async () => {
     const { a, b } = await pair()
     await Promise.all([a.reaches('Bob', 'direct'), b.reaches('Alice', 'direct')])
     await edge.kill()
-    await a.find('#edge-pill').getByText('Edge not reachable').waitFor({ timeout: 3_000 })
+    await a.find('#edge-pill').getByText('Edge unreachable').waitFor({ timeout: 3_000 })
     await a.find('#room-pill').getByText('Reconnecting…').waitFor()
     const sent = await a.says('without an edge')
     await sent.getByText(/^delivered · direct/).waitFor()
@@ -191,7 +178,7 @@ describe('dashboard: the first page', () => {
   it.each([
     [1366, 768],
     [390, 664],
-  ])('dashboard: shows the chat without scrolling at %i × %i', async (width, height) => {
+  ])('shows the chat without scrolling at %i × %i', async (width, height) => {
     const page = await browser.emptyPage()
     await page.setViewportSize({ width, height })
     await page.goto(edge.url)
@@ -200,7 +187,7 @@ describe('dashboard: the first page', () => {
     expect((box?.y ?? height) + (box?.height ?? 0)).toBeLessThan(height)
   })
 
-  it('dashboard: fits a phone, also with long names and messages', async () => {
+  it('fits a phone, also with long names and messages', async () => {
     const { a, b } = tabs
     await a.page.setViewportSize({ width: 360, height: 740 })
     await b.renames('WWWWWWWWWWWWWWWWWWWWWWWWWWWWWWWW')
@@ -213,7 +200,7 @@ describe('dashboard: the first page', () => {
     await a.sees('Bob')
   })
 
-  it('dashboard: does not shift its layout when people and messages arrive', async () => {
+  it('does not shift its layout when people and messages arrive', async () => {
     const room = `dashboard ${++rooms}`
     const a = await open(room)
     await a.edgeIs(/^Edge up/)
@@ -233,7 +220,7 @@ describe('dashboard: the first page', () => {
     expect(moved.reduce((sum, value) => sum + value, 0)).toBeLessThan(0.01)
   })
 
-  it('dashboard: names every control, and Tab reaches them in reading order with a visible focus', async () => {
+  it('names every control, and Tab reaches them in reading order with a visible focus', async () => {
     const { a } = tabs
     const controls = await controlsOf(a.page)
     expect(controls.length).toBeGreaterThan(12)
@@ -244,7 +231,7 @@ describe('dashboard: the first page', () => {
     expect(unmarked).toEqual([])
   })
 
-  it.each(['light', 'dark'] as const)('dashboard: is legible in the %s scheme', async (colorScheme) => {
+  it.each(['light', 'dark'] as const)('is legible in the %s scheme', async (colorScheme) => {
     const { a, b } = tabs
     await a.page.emulateMedia({ colorScheme })
     await b.says(`from them, ${colorScheme}`)
@@ -259,7 +246,7 @@ describe('dashboard: the first page', () => {
     }
   })
 
-  it('dashboard: announces arrivals and messages to screen readers', async () => {
+  it('announces arrivals and messages to screen readers', async () => {
     const { a, b } = tabs
     const announced = a.find('#announcer[aria-live="polite"]')
     await b.says('can you hear me')

@@ -40,7 +40,7 @@ afterAll(async () => {
   await Promise.all([edge?.stop(), turn?.stop()])
 })
 
-interface Patient {
+interface Scenario {
   /** The address that each STUN server reports. A `silent` server does not answer. */
   readonly servers?: readonly (Mapping | 'silent' | undefined)[]
   /** Whether the edge announces a TURN server. */
@@ -50,7 +50,7 @@ interface Patient {
 }
 
 /** Opens the doctor's page, and waits for its findings. */
-async function examine({ servers = [], turn: withTurn = false, before }: Patient): Promise<Page> {
+async function examine({ servers = [], turn: withTurn = false, before }: Scenario): Promise<Page> {
   const page = await newPage(before)
   stun = await Promise.all(servers.map((mapping) => StunServer.start(mapping)))
   const iceServers = stun.map(({ url }) => ({ urls: url }))
@@ -87,7 +87,7 @@ const ids = (page: Page) =>
   page.locator('.finding').evaluateAll((rows) => rows.map((row) => row.getAttribute('data-id')))
 
 describe('doctor', () => {
-  it('doctor: reports no problem in a browser without restrictions', async () => {
+  it('reports no problem in a browser without restrictions', async () => {
     const same = { address: '203.0.113.7', port: 40_000 }
     const page = await examine({ servers: [same, same] })
     const seen = 'edge socket pass webrtc udp nat turn clock crypto storage policy'.split(' ')
@@ -99,14 +99,16 @@ describe('doctor', () => {
       if (state !== 'ok' && id !== 'crypto') trouble.push(`${id} ${text}`)
     }
     expect(trouble).toEqual([])
-    expect((await finding(page, 'edge')).text).toMatch(/Fine.*Answers in [<\d,]+ ms/)
-    expect((await finding(page, 'socket')).text).toMatch(/Opens in [<\d,]+ ms; a round trip takes [<\d,]+ ms/)
+    expect((await finding(page, 'edge')).text).toMatch(/OK.*Responded in [<\d,]+ ms/)
+    expect((await finding(page, 'socket')).text).toMatch(
+      /Opened in [<\d,]+ ms, with a round trip of [<\d,]+ ms/,
+    )
     expect((await finding(page, 'nat')).text).toContain('the same port for all servers')
     expect((await finding(page, 'turn')).text).toContain('This edge has no TURN server')
     expect(await page.locator('#verdict').textContent()).toMatch(/^This browser connects/)
   })
 
-  it('doctor: detects a NAT that uses another port for each server', async () => {
+  it('detects a NAT that uses another port for each server', async () => {
     const servers = [40_000, 40_001].map((port) => ({ address: '203.0.113.7', port }))
     const page = await examine({ servers })
     expect(await finding(page, 'udp')).toMatchObject({ state: 'ok' })
@@ -115,12 +117,12 @@ describe('doctor', () => {
     expect(await finding(page, 'turn')).toMatchObject({ state: 'warn' })
   })
 
-  it('doctor: does not guess the type of a NAT from one answer', async () => {
+  it('does not guess the type of a NAT from one answer', async () => {
     const one = await examine({ servers: [{ address: '203.0.113.7', port: 40_000 }] })
-    expect((await finding(one, 'nat')).text).toContain('only two STUN servers')
+    expect((await finding(one, 'nat')).text).toContain('takes two STUN servers')
   })
 
-  it('doctor: reports blocked UDP if no STUN server answers', async () => {
+  it('reports blocked UDP if no STUN server answers', async () => {
     const page = await examine({ servers: ['silent', 'silent'] })
     expect(stun.map(({ asked }) => asked > 0)).toEqual([true, true])
     const { state, text } = await finding(page, 'udp')
@@ -130,7 +132,7 @@ describe('doctor', () => {
     expect(await page.locator('#verdict').textContent()).toContain('has problems')
   })
 
-  it('doctor: reports that WebRTC is disabled, and does not test UDP then', async () => {
+  it('reports that WebRTC is disabled, and does not test UDP then', async () => {
     const page = await examine({
       servers: [undefined],
       before: () => {
@@ -144,7 +146,7 @@ describe('doctor', () => {
     expect(stun[0]?.asked).toBe(0)
   })
 
-  it('doctor: reports blocked WebSockets, a wrong clock and missing storage', async () => {
+  it('reports blocked WebSockets, a wrong clock and missing storage', async () => {
     const page = await examine({
       before: () => {
         globalThis.WebSocket = class extends WebSocket {
@@ -166,31 +168,31 @@ describe('doctor', () => {
     expect(await finding(page, 'storage')).toMatchObject({ state: 'warn' })
 
     await page.route('**/v1/tunnels', (route) => route.abort())
-    await page.getByRole('button', { name: 'Look again' }).click()
+    await page.getByRole('button', { name: 'Run again' }).click()
     await expect.poll(async () => (await finding(page, 'socket')).state).toBe('bad')
     await done(page)
     expect(await page.locator('#verdict').textContent()).toContain('cannot connect')
   })
 
-  it('doctor: reports an edge that does not answer', async () => {
+  it('reports an edge that does not answer', async () => {
     const page = await examine({})
     await page.route('**/v1/**', (route) => route.abort())
-    await page.getByRole('button', { name: 'Look again' }).click()
+    await page.getByRole('button', { name: 'Run again' }).click()
     await page.locator('#findings[aria-busy="true"]').waitFor()
     await done(page)
     const { state, text } = await finding(page, 'edge')
-    expect([state, text]).toEqual(['bad', expect.stringContaining('Does not answer.')])
+    expect([state, text]).toEqual(['bad', expect.stringContaining('did not respond.')])
     expect(await finding(page, 'pass')).toMatchObject({ state: 'bad' })
     // The tests of UDP and TURN need the list of servers from the edge.
     expect((await finding(page, 'udp')).text).toContain('Cannot be checked')
     expect(await ids(page)).not.toContain('turn')
   })
 
-  it('doctor: shows the error message of an edge that refuses', async () => {
+  it('shows the error message of an edge that refuses', async () => {
     const page = await examine({})
     const error = { code: 'misconfigured', message: 'TURN_URLS is set, and TURN_SECRET is not' }
     await page.route('**/v1/bootstrap*', (route) => route.fulfill({ status: 500, json: { error } }))
-    await page.getByRole('button', { name: 'Look again' }).click()
+    await page.getByRole('button', { name: 'Run again' }).click()
     await page.locator('#findings[aria-busy="true"]').waitFor()
     await done(page)
     const { state, text } = await finding(page, 'edge')
@@ -199,7 +201,7 @@ describe('doctor', () => {
     expect(await page.locator('#verdict').textContent()).toContain('the edge refuses it')
   })
 
-  it('doctor: copies a report without secrets and full addresses', async () => {
+  it('copies a report without secrets and full addresses', async () => {
     const servers = [{ address: '203.0.113.7', port: 40_000 }]
     const page = await examine({ servers })
     await page.context().grantPermissions(['clipboard-read', 'clipboard-write'])
@@ -214,14 +216,14 @@ describe('doctor', () => {
     expect(all).not.toMatch(/[\w-]{60,}/) // a pass or a key
   })
 
-  it.skipIf(lacking !== '')(`doctor: sends itself a message through TURN${lacking}`, async () => {
+  it.skipIf(lacking !== '')(`sends itself a message through TURN${lacking}`, async () => {
     const page = await examine({ turn: true })
     const { state, text } = await finding(page, 'turn')
     expect([state, text]).toEqual(['ok', expect.stringMatching(/A message through it took \d+ ms/)])
     expect(await page.locator('body').textContent()).not.toContain(TURN_SECRET)
   })
 
-  it('doctor: reports refused TURN credentials', async () => {
+  it('reports refused TURN credentials', async () => {
     const page = await newPage()
     await page.route('**/v1/bootstrap*', async (route) => {
       const response = await route.fetch()
@@ -237,14 +239,14 @@ describe('doctor', () => {
 })
 
 describe('doctor: accessibility', () => {
-  it.each(['light', 'dark'] as const)('doctor: is legible in the %s scheme', async (colorScheme) => {
+  it.each(['light', 'dark'] as const)('is legible in the %s scheme', async (colorScheme) => {
     const page = await examine({ servers: ['silent'] })
     await page.emulateMedia({ colorScheme })
     await page.locator('#report-details summary').click()
     expect(await faintTexts(page, 4.5)).toEqual([])
   })
 
-  it('doctor: works by keyboard, and all its controls have names', async () => {
+  it('works by keyboard, and all its controls have names', async () => {
     const page = await examine({})
     expect((await controlsOf(page)).filter(({ name }) => name === '')).toEqual([])
     const { present, reached, unmarked } = await tabOrder(page)
@@ -252,7 +254,7 @@ describe('doctor: accessibility', () => {
     expect([reached, unmarked]).toEqual([present, []])
   })
 
-  it('doctor: is linked with the dashboard in both directions, and fits a phone', async () => {
+  it('is linked with the dashboard in both directions, and fits a phone', async () => {
     const page = await examine({})
     await page.setViewportSize({ width: 360, height: 740 })
     const overflow = () => page.evaluate(() => document.documentElement.scrollWidth - innerWidth)

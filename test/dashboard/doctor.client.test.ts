@@ -1,11 +1,11 @@
-// The STUN servers that the doctor asks, and how it writes its report.
+// Which STUN servers the doctor queries, and how it formats its report.
 
 import { describe, expect, it } from 'vitest'
 import { stunUrls } from '../../client/core/webrtc/local-network.ts'
 import { reportOf, shortAddress, verdictOf } from '../../dashboard/doctor/finding.ts'
 
 describe('doctor: STUN servers', () => {
-  it('doctor: uses each STUN and TURN server over UDP once', () => {
+  it('uses each STUN and TURN server over UDP once', () => {
     const servers = [
       { urls: 'stun:stun.example' },
       { urls: ['stun:stun.example:3478', 'turn:turn.example:80?transport=udp', 'turn:[2001:db8::1]:3478'] },
@@ -20,7 +20,7 @@ describe('doctor: STUN servers', () => {
 })
 
 describe('doctor: report', () => {
-  it('doctor: shortens every IP address in the report', () => {
+  it('shortens every IP address in the report', () => {
     expect(shortAddress('203.0.113.7')).toBe('203.0.x.x')
     expect(shortAddress('2001:db8:1:2::7')).toBe('2001:db8:…')
     expect(shortAddress('0c1b.local')).toBe('hidden')
@@ -34,13 +34,13 @@ describe('doctor: report', () => {
     expect(report).toContain('1970-01-01T00:00:00.000Z')
   })
 
-  it('doctor: the verdict follows the worst finding', () => {
+  it('the verdict follows the worst finding', () => {
     const of = (id: string, state: 'ok' | 'warn' | 'bad') => ({ id, title: id, state, what: 'x' })
     expect(verdictOf([of('edge', 'ok')])).toContain('everything')
-    expect(verdictOf([of('edge', 'ok'), of('nat', 'warn')])).toContain('could be better')
+    expect(verdictOf([of('edge', 'ok'), of('nat', 'warn')])).toContain('warnings')
     expect(verdictOf([of('nat', 'warn'), of('udp', 'bad')])).toContain('has problems')
     expect(verdictOf([of('udp', 'bad'), of('socket', 'bad')])).toContain('cannot connect')
-    expect(verdictOf([of('edge', 'bad'), of('socket', 'bad')])).toContain('does not reach the edge')
+    expect(verdictOf([of('edge', 'bad'), of('socket', 'bad')])).toContain('cannot reach the edge')
     expect(verdictOf([of('edge', 'bad'), of('socket', 'ok')])).toContain('the edge refuses it')
   })
 })

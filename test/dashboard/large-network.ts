@@ -1,5 +1,5 @@
-// A fake edge with a network too large for real peers. It generates the peers from a seed, and serves them like the
-// edge (GET /network/…), together with the built dashboard. Use it only for tests of size. All others use a real edge.
+// A fake edge with a network that is too large to build from real peers. It generates the peers from a seed, and serves the /network/
+// routes and the built dashboard. Use it for large graphs and screenshots, and use a real edge for everything else.
 
 import { createServer, type Server, type ServerResponse } from 'node:http'
 import { extname } from 'node:path'
@@ -55,11 +55,11 @@ export class LargeNetwork {
   }
 
   /** Stops answering. Requests stay open. */
-  fallSilent(): void {
+  pause(): void {
     this.#waiting = []
   }
 
-  speakAgain(): void {
+  resume(): void {
     const waiting = this.#waiting ?? []
     this.#waiting = undefined
     for (const response of waiting) response.destroy()
@@ -234,19 +234,19 @@ const ROOM_NAMES = [
 
 function historyOf(atMs: number, peers: number, rooms: number, direct: number, relay: number) {
   const below = belowOf(11)
-  return Array.from({ length: 120 }, (_, at) => {
-    const wave = 0.72 + 0.2 * Math.sin(at / 19) + 0.08 * (at / 120)
+  return Array.from({ length: 60 }, (_, at) => {
+    const wave = 0.72 + 0.2 * Math.sin(at / 10) + 0.08 * (at / 60)
     const share = wave + below(100) / 4_000
     return {
-      atMs: atMs - (119 - at) * 30_000,
-      peers: at === 119 ? peers : Math.round(peers * share),
-      rooms: at === 119 ? rooms : Math.round(rooms * Math.min(1, share + 0.1)),
-      messages: Math.round(4_800 * share + below(300)),
-      bytes: Math.round(6_100_000 * share + below(400_000)),
-      refused: at > 70 && at < 82 ? 160 + below(60) : 18 + below(14),
+      atMs: atMs - (59 - at) * MINUTE_MS,
+      peers: at === 59 ? peers : Math.round(peers * share),
+      rooms: at === 59 ? rooms : Math.round(rooms * Math.min(1, share + 0.1)),
+      messages: Math.round(9_600 * share + below(300)),
+      bytes: Math.round(12_200_000 * share + below(400_000)),
+      refused: at > 35 && at < 41 ? 160 + below(60) : 18 + below(14),
       direct: Math.round(direct * share),
       relay: Math.round(relay * share * (1.1 - below(20) / 100)),
-      medianRttMs: Math.round(58 + below(12) + (at > 70 && at < 82 ? 60 : 0)),
+      medianRttMs: Math.round(58 + below(12) + (at > 35 && at < 41 ? 60 : 0)),
     }
   })
 }

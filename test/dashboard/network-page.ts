@@ -7,21 +7,21 @@ import type { TestBrowser } from '../support/browser.ts'
 const EXPECTED =
   /the server responded with a status of (401|403|404|501)|ERR_CONNECTION|ERR_EMPTY|ERR_ABORTED/
 
-export class WatchingPage {
+export class OperatorPage {
   readonly page: Page
   /** Other errors in the browser's console, and uncaught exceptions. */
-  readonly complaints: string[] = []
+  readonly errors: string[] = []
 
   private constructor(page: Page) {
     this.page = page
-    page.on('pageerror', (error) => this.complaints.push(error.message))
+    page.on('pageerror', (error) => this.errors.push(error.message))
     page.on('console', (message) => {
-      if (message.type() === 'error' && !EXPECTED.test(message.text())) this.complaints.push(message.text())
+      if (message.type() === 'error' && !EXPECTED.test(message.text())) this.errors.push(message.text())
     })
   }
 
-  static async open(browser: TestBrowser, edge: string, address: string): Promise<WatchingPage> {
-    const tab = new WatchingPage(await browser.emptyPage())
+  static async open(browser: TestBrowser, edge: string, address: string): Promise<OperatorPage> {
+    const tab = new OperatorPage(await browser.emptyPage())
     await tab.page.setViewportSize({ width: 1280, height: 900 })
     await tab.page.goto(edge === '' ? address : `${edge}/${address}`)
     return tab
@@ -35,11 +35,11 @@ export class WatchingPage {
     await this.find('canvas.graph[data-settled="true"]').waitFor({ timeout: 60_000 })
   }
 
-  async says(selector: string, words: string | RegExp): Promise<void> {
+  async shows(selector: string, words: string | RegExp): Promise<void> {
     await this.find(selector).filter({ hasText: words }).waitFor({ timeout: 30_000 })
   }
 
-  async givesToken(token: string): Promise<void> {
+  async signIn(token: string): Promise<void> {
     await this.find('#admin-token').fill(token)
     await this.find('#admin-token').press('Enter')
   }

@@ -16,7 +16,7 @@ import { tabOrder } from './accessibility.ts'
 import { seriousFindings } from './axe.ts'
 import { startEdgeWithDashboard } from './edge-with-dashboard.ts'
 import { LargeNetwork } from './large-network.ts'
-import { WatchingPage } from './network-page.ts'
+import { OperatorPage } from './network-page.ts'
 import { PICTURES, takePictures } from './screenshots.ts'
 
 const ADMIN_TOKEN = 'a-token-of-tests-and-of-nothing-else-0123456789a'
@@ -30,7 +30,7 @@ let edge: LocalEdge
 let browser: TestBrowser
 let large: LargeNetwork
 let small: LargeNetwork
-let opened: WatchingPage[] = []
+let opened: OperatorPage[] = []
 let peers: Waypost[] = []
 
 beforeAll(async () => {
@@ -42,11 +42,11 @@ beforeAll(async () => {
   ])
 })
 afterEach(async () => {
-  const complaints = opened.flatMap((tab) => tab.complaints)
+  const errors = opened.flatMap((tab) => tab.errors)
   await Promise.all([...opened.map((tab) => tab.close()), ...peers.map((peer) => peer.close())])
   opened = []
   peers = []
-  expect(complaints).toEqual([])
+  expect(errors).toEqual([])
 })
 afterAll(async () => {
   await browser?.close()
@@ -54,8 +54,8 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-async function open(address: string, url = edge.url): Promise<WatchingPage> {
-  const tab = await WatchingPage.open(browser, url, address)
+async function open(address: string, url = edge.url): Promise<OperatorPage> {
+  const tab = await OperatorPage.open(browser, url, address)
   opened.push(tab)
   return tab
 }
@@ -68,53 +68,53 @@ async function peerIn(network: string, room: string): Promise<Waypost> {
 }
 
 describe('network page', () => {
-  it('network page: shows peers as they join and leave', async () => {
+  it('shows peers as they join and leave', async () => {
     const tab = await open('#network/watched')
-    await tab.says('.graph-summary', /^0 peers in 0 rooms/)
+    await tab.shows('.graph-summary', /^0 peers in 0 rooms/)
     await tab.find('.graph-empty').waitFor()
-    await tab.says('#network-freshness', 'Updated every 1 s')
+    await tab.shows('#network-freshness', 'Updated every 1 s')
     await peerIn('watched', MARKUP)
     const other = await peerIn('watched', MARKUP)
-    await tab.says('.graph-summary', /^2 peers in 1 room,/)
+    await tab.shows('.graph-summary', /^2 peers in 1 room,/)
     await tab.find('#peer-search').fill(other.id)
     await tab.find('#peer-search').press('Enter')
-    await tab.says('.details', other.id)
+    await tab.shows('.details', other.id)
     // The page shows the room's name as text, never as markup.
-    await tab.says('.details', MARKUP)
+    await tab.shows('.details', MARKUP)
     expect(await tab.find('main img, main script').count()).toBe(0)
     await other.close()
-    await tab.says('.graph-summary', /^1 peer in 1 room,/)
-    await tab.says('.details', 'This peer has left')
+    await tab.shows('.graph-summary', /^1 peer in 1 room,/)
+    await tab.shows('.details', 'This peer has left')
   })
 
-  it('network page: asks for the admin token if the edge shows only totals, and then shows the peers', async () => {
+  it('asks for the admin token if the edge shows only totals, and then shows the peers', async () => {
     const closed = await startEdgeWithDashboard({ ...VARS, NETWORK_VIEW: 'admin' })
     onTestFinished(() => closed.stop())
     const tab = await open('#network', closed.url)
-    await tab.says('.graph-empty', 'need the admin token')
+    await tab.shows('.graph-empty', 'requires the admin token')
     await tab.page.goto(`${closed.url}/#admin`)
-    await tab.givesToken(ADMIN_TOKEN)
+    await tab.signIn(ADMIN_TOKEN)
     await tab.find('#admin-token').waitFor({ state: 'hidden' })
     await tab.page.goto(`${closed.url}/#network`)
-    await tab.says('.graph-summary', /^\d+ peers? in/)
+    await tab.shows('.graph-summary', /^\d+ peers? in/)
   })
 
-  it('network page: refuses an invalid network name, and opens another network', async () => {
+  it('refuses an invalid network name, and opens another network', async () => {
     const tab = await open(`#network/${encodeURIComponent(MARKUP)}`)
-    await tab.says('.problem', 'The name may have letters')
+    await tab.shows('.problem', 'A name must start with')
     await tab.find('#network-network').fill('somewhere-else')
     await tab.find('#network-network').press('Enter')
-    await tab.says('.graph-summary', /^0 peers/)
+    await tab.shows('.graph-summary', /^0 peers/)
     expect(new URL(tab.page.url()).hash).toBe('#network/somewhere-else')
   })
 
-  it('network page: works by keyboard alone, with a visible focus', async () => {
+  it('works by keyboard alone, with a visible focus', async () => {
     const tab = await open('#network', small.url)
     await tab.settled()
-    await tab.says('.tiles', '1,204912 gets, 847 found; 61 puts')
+    await tab.shows('.tiles', '1,204912 gets, 847 found; 61 puts')
     await tab.find('#peer-search').focus()
     await tab.page.keyboard.type('chess')
-    await tab.says('.peer-finder .empty', /^\d+ of 60 peers/)
+    await tab.shows('.peer-finder .empty', /^\d+ of 60 peers/)
     await tab.page.keyboard.press('ArrowDown')
     const first = await tab.find('.details h3').textContent()
     expect(first).toMatch(/^Peer …/)
@@ -123,26 +123,29 @@ describe('network page', () => {
     const active = await tab.find('.peer-options').getAttribute('aria-activedescendant')
     expect(await tab.find(`#${active}`).getAttribute('aria-selected')).toBe('true')
     await tab.page.keyboard.press('Escape')
-    await tab.says('.details h3', 'No peer chosen')
+    await tab.shows('.details h3', 'No peer selected')
     const { present, reached, unmarked } = await tabOrder(tab.page)
     expect(reached).toEqual(present)
     expect(unmarked).toEqual([])
   })
 
-  it('network page: shows since when the edge is silent, and when it answers again', async () => {
+  it('shows how long the edge has been unresponsive, and recovers when it responds again', async () => {
     const network = await LargeNetwork.start({ peers: 3, rooms: 1, links: 2 })
     try {
       const tab = await open('about:blank', '')
       // A fake clock, so that the test does not wait.
       await tab.page.clock.install()
       await tab.page.goto(`${network.url}/#network`)
-      await tab.says('#network-freshness', 'Updated every 30 s')
-      network.fallSilent()
+      await tab.shows('#network-freshness', 'Updated every 30 s')
+      network.pause()
       await tab.page.clock.runFor(41_000)
-      await tab.says('#network-freshness', /^No answer for 4\d s\. This data is from \d\d:\d\d:\d\d\.$/)
-      network.speakAgain()
+      await tab.shows(
+        '#network-freshness',
+        /^No update for 4\d s\. This data is from \d\d:\d\d:\d\d\. The edge did not respond\.$/,
+      )
+      network.resume()
       await tab.page.clock.runFor(31_000)
-      await tab.says('#network-freshness', 'Updated every 30 s')
+      await tab.shows('#network-freshness', 'Updated every 30 s')
     } finally {
       await network.stop()
     }
@@ -150,7 +153,7 @@ describe('network page', () => {
 })
 
 describe('network page: a thousand peers with six thousand links', () => {
-  it('network page: a large graph settles soon, and moves and zooms smoothly', async () => {
+  it('a large graph settles soon, and moves and zooms smoothly', async () => {
     const tab = await open('about:blank', '')
     const drawn = await countDrawing(tab.page)
     await tab.page.goto(`${large.url}/#network`)
@@ -186,7 +189,7 @@ describe('network page: a thousand peers with six thousand links', () => {
 })
 
 /** Returns the peer's blacklist entry, as the edge reports it to an administrator. */
-async function edgeSaysOf(id: string): Promise<unknown> {
+async function listingOf(id: string): Promise<unknown> {
   const answer = await fetch(`${edge.url}/network/peer/${id}?network=administered`, {
     headers: { Authorization: `Bearer ${ADMIN_TOKEN}` },
   })
@@ -194,89 +197,89 @@ async function edgeSaysOf(id: string): Promise<unknown> {
 }
 
 describe('administration', () => {
-  it('administration page: accepts the token, blacklists a peer, logs that, and removes the peer again', async () => {
-    const outlaw = await peerIn('administered', 'lobby')
+  it('accepts the token, blacklists a peer, logs that, and removes the peer again', async () => {
+    const banned = await peerIn('administered', 'lobby')
     const tab = await open('#admin/administered')
-    await tab.givesToken('not-the-token-of-this-deployment-at-all')
-    await tab.says('#token-problem', 'The admin token is wrong')
-    await tab.givesToken(ADMIN_TOKEN)
-    await tab.says('#blacklist-said', 'The blacklist of this network is empty.')
+    await tab.signIn('not-the-token-of-this-deployment-at-all')
+    await tab.shows('#token-problem', 'The admin token is wrong')
+    await tab.signIn(ADMIN_TOKEN)
+    await tab.shows('#blacklist-status', 'No peers are banned.')
     await tab.find('#blacklist-id').fill('nobody')
     await tab.find('#blacklist-id').press('Enter')
-    await tab.says('#blacklist-problem', 'This is not a peer id')
-    await tab.find('#blacklist-id').fill(outlaw.id)
+    await tab.shows('#blacklist-problem', 'This is not a valid peer ID')
+    await tab.find('#blacklist-id').fill(banned.id)
     await tab.find('#blacklist-note').fill(MARKUP)
     await tab.find('#blacklist-note').press('Enter')
-    await tab.says('#blacklist-said', 'One peer is banned.')
-    await tab.says('#blacklist-rows', MARKUP)
-    await tab.says('#audit-rows', /POST \/network\/blacklist.*201.*reason: admin/s)
+    await tab.shows('#blacklist-status', '1 peer banned.')
+    await tab.shows('#blacklist-rows', MARKUP)
+    await tab.shows('#audit-rows', /POST \/network\/blacklist.*201.*reason: admin/s)
     expect(await tab.find('main img, main script').count()).toBe(0)
-    expect(await edgeSaysOf(outlaw.id)).toMatchObject({
+    expect(await listingOf(banned.id)).toMatchObject({
       reason: 'admin',
       untilMs: expect.any(Number),
       note: MARKUP,
     })
     const removal = tab.find('#blacklist-rows button')
     await removal.click()
-    await tab.says('#blacklist-rows button', 'Really?')
+    await tab.shows('#blacklist-rows button', 'Confirm')
     await removal.click()
-    await tab.says('#blacklist-said', 'The blacklist of this network is empty.')
-    await tab.says('#audit-rows', 'DELETE /network/blacklist/:id')
+    await tab.shows('#blacklist-status', 'No peers are banned.')
+    await tab.shows('#audit-rows', 'DELETE /network/blacklist/:id')
     // The ban has removed the peer from its room, so without its listing the edge no longer knows it.
-    await expect.poll(() => edgeSaysOf(outlaw.id)).toBeUndefined()
+    await expect.poll(() => listingOf(banned.id)).toBeUndefined()
   })
 
-  it('network page: an administrator blacklists the chosen peer and removes it again, after a confirmation', async () => {
-    const [good, outlaw] = [await peerIn('administered', 'square'), await peerIn('administered', 'square')]
+  it('an administrator blacklists the chosen peer and removes it again, after a confirmation', async () => {
+    const [good, banned] = [await peerIn('administered', 'square'), await peerIn('administered', 'square')]
     // The page asks about a peer once, so the edge must know both first.
-    for (const { id } of [good, outlaw]) await expect.poll(() => edgeSaysOf(id)).toBeNull()
+    for (const { id } of [good, banned]) await expect.poll(() => listingOf(id)).toBeNull()
     const tab = await open('#network/administered')
-    await tab.says('.peer-finder .empty', /^2 peers/)
+    await tab.shows('.peer-finder .empty', /^2 peers/)
     const chooses = async (id: string) => {
       await tab.find('#peer-search').fill(id)
       await tab.find('#peer-search').press('Enter')
     }
-    await chooses(outlaw.id)
-    await tab.says('.details', 'It is not on the blacklist.')
+    await chooses(banned.id)
+    await tab.shows('.details', 'Not banned.')
     // Without the admin token the page has no button for it.
     expect(await tab.find('.peer-listing button').count()).toBe(0)
     await tab.page.goto(`${edge.url}/#admin/administered`)
-    await tab.givesToken(ADMIN_TOKEN)
-    await tab.says('#token-in-use', 'kept until this page is reloaded')
+    await tab.signIn(ADMIN_TOKEN)
+    await tab.shows('#token-in-use', 'until this page is reloaded')
     await tab.find('nav a[href^="#network"]').click()
     await chooses(good.id)
-    await chooses(outlaw.id)
-    await tab.says('.details', outlaw.id)
+    await chooses(banned.id)
+    await tab.shows('.details', banned.id)
     const button = tab.find('.peer-listing button')
     await button.click()
-    await tab.says('.peer-listing button', 'Really?')
-    await findNothing(tab, 'a chosen peer')
-    expect(await edgeSaysOf(outlaw.id)).toBeNull()
+    await tab.shows('.peer-listing button', 'Confirm')
+    await expectAccessible(tab, 'a chosen peer')
+    expect(await listingOf(banned.id)).toBeNull()
     await button.click()
-    await tab.says('.details', 'It is on the blacklist until')
-    expect(await edgeSaysOf(outlaw.id)).toMatchObject({ reason: 'admin', untilMs: expect.any(Number) })
-    await tab.says('.peer-listing button', 'Take off the blacklist')
-    await findNothing(tab, 'a listed peer')
+    await tab.shows('.details', 'Banned until')
+    expect(await listingOf(banned.id)).toMatchObject({ reason: 'admin', untilMs: expect.any(Number) })
+    await tab.shows('.peer-listing button', 'Remove from blacklist')
+    await expectAccessible(tab, 'a listed peer')
     await button.click()
     await button.click()
-    await expect.poll(() => edgeSaysOf(outlaw.id)).toBeFalsy()
-    await tab.says('.peer-listing button', 'Add to blacklist')
-    expect(await edgeSaysOf(good.id)).toBeNull()
+    await expect.poll(() => listingOf(banned.id)).toBeFalsy()
+    await tab.shows('.peer-listing button', 'Add to blacklist')
+    expect(await listingOf(good.id)).toBeNull()
   })
 
-  it('administration page: keeps the token in the tab only if asked to, and never puts it in a URL', async () => {
+  it('keeps the token in the tab only if asked to, and never puts it in a URL', async () => {
     const tab = await open('#admin')
     const addresses: string[] = []
     tab.page.on('request', (request) => addresses.push(request.url()))
-    await tab.givesToken(ADMIN_TOKEN)
-    await tab.says('#token-in-use', 'kept until this page is reloaded')
+    await tab.signIn(ADMIN_TOKEN)
+    await tab.shows('#token-in-use', 'until this page is reloaded')
     await tab.page.reload()
     await tab.find('#admin-keep').check()
-    await tab.givesToken(ADMIN_TOKEN)
-    await tab.says('#token-in-use', 'kept in this tab until it is closed')
+    await tab.signIn(ADMIN_TOKEN)
+    await tab.shows('#token-in-use', 'until this tab is closed')
     await tab.page.reload()
-    await tab.says('#token-in-use', 'kept in this tab until it is closed')
-    await tab.page.getByRole('button', { name: 'Forget the token' }).click()
+    await tab.shows('#token-in-use', 'until this tab is closed')
+    await tab.page.getByRole('button', { name: 'Sign out' }).click()
     await tab.page.reload()
     await tab.find('#admin-token').waitFor()
     expect(addresses.filter((address) => address.includes(ADMIN_TOKEN))).toEqual([])
@@ -285,25 +288,25 @@ describe('administration', () => {
 })
 
 describe('dashboard: every page', () => {
-  it('dashboard: axe finds no serious problem on any page, in either colour scheme', async () => {
+  it('axe finds no serious problem on any page, in either colour scheme', async () => {
     const tab = await open('#network', small.url)
     await tab.page.emulateMedia({ reducedMotion: 'reduce' })
     await tab.settled()
     await tab.find('.peer-options li').first().click()
-    await tab.find('summary').getByText('The latest metrics').click()
-    await findNothing(tab, '#network')
+    await tab.find('summary').getByText('Show as a table').click()
+    await expectAccessible(tab, '#network')
     for (const address of ['#admin', '#doctor', '#try/axe']) {
       await tab.page.goto(`${edge.url}/${address}`)
       await tab
         .find(`#page-${address.slice(1).split('/')[0]} h2`)
         .first()
         .waitFor()
-      if (address === '#admin') await tab.givesToken(ADMIN_TOKEN)
-      await findNothing(tab, address)
+      if (address === '#admin') await tab.signIn(ADMIN_TOKEN)
+      await expectAccessible(tab, address)
     }
   })
 
-  it('dashboard: the network and administration pages fit a phone', async () => {
+  it('the network and administration pages fit a phone', async () => {
     const tab = await open('#network', small.url)
     await tab.page.setViewportSize({ width: 360, height: 740 })
     await tab.settled()
@@ -318,7 +321,7 @@ describe('dashboard: every page', () => {
   })
 })
 
-async function findNothing({ page }: WatchingPage, address: string): Promise<void> {
+async function expectAccessible({ page }: OperatorPage, address: string): Promise<void> {
   for (const colorScheme of ['light', 'dark'] as const) {
     await page.emulateMedia({ colorScheme })
     expect(await seriousFindings(page), `${address} ${colorScheme}`).toEqual([])
@@ -326,7 +329,7 @@ async function findNothing({ page }: WatchingPage, address: string): Promise<voi
 }
 
 describe('README pictures', () => {
-  it('README pictures: exist, are small, and can be taken again', async () => {
+  it('are present and small, and can be regenerated', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'waypost-pictures-'))
     try {
       await takePictures(folder)

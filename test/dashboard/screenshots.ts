@@ -5,7 +5,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { TestBrowser } from '../support/browser.ts'
 import { LargeNetwork } from './large-network.ts'
-import { WatchingPage } from './network-page.ts'
+import { OperatorPage } from './network-page.ts'
 
 export const PICTURES = ['network.png', 'history.png', 'administration.png'] as const
 
@@ -13,15 +13,15 @@ const AT_MS = Date.UTC(2026, 10, 22, 9, 30)
 const SIZE = { width: 1_030, height: 840 }
 
 /** The steps that prepare the page for each picture. */
-const TAKEN: Readonly<Record<(typeof PICTURES)[number], (tab: WatchingPage, url: string) => Promise<void>>> =
+const STEPS: Readonly<Record<(typeof PICTURES)[number], (tab: OperatorPage, url: string) => Promise<void>>> =
   {
     'network.png': async (tab, url) => {
       await tab.page.goto(`${url}/#network`)
       await tab.settled()
-      await tab.says('#network-freshness', 'Updated every')
+      await tab.shows('#network-freshness', 'Updated every')
       await tab.find('#peer-search').fill('chess')
       await tab.find('#peer-search').press('Enter')
-      await tab.says('.details', 'Links')
+      await tab.shows('.details', 'Links')
     },
     'history.png': async (tab, url) => {
       await tab.page.goto(`${url}/#network`)
@@ -31,8 +31,8 @@ const TAKEN: Readonly<Record<(typeof PICTURES)[number], (tab: WatchingPage, url:
     'administration.png': async (tab, url) => {
       await tab.page.setViewportSize({ ...SIZE, height: 800 })
       await tab.page.goto(`${url}/#admin`)
-      await tab.givesToken('shown-to-nobody')
-      await tab.says('#audit-rows', 'POST /network/blacklist')
+      await tab.signIn('shown-to-nobody')
+      await tab.shows('#audit-rows', 'POST /network/blacklist')
     },
   }
 
@@ -44,15 +44,15 @@ export async function takePictures(folder: string): Promise<void> {
   ])
   try {
     for (const name of PICTURES) {
-      const tab = await WatchingPage.open(browser, '', 'about:blank')
-      await asOnThatDay(tab)
-      await TAKEN[name](tab, network.url)
+      const tab = await OperatorPage.open(browser, '', 'about:blank')
+      await freezeEnvironment(tab)
+      await STEPS[name](tab, network.url)
       // Removes the focus and the scroll position, so that every run takes the same picture.
       await tab.page.evaluate(() => {
         ;(document.activeElement as HTMLElement | null)?.blur()
         window.scrollTo(0, 0)
       })
-      await unvarying(tab)
+      await replaceVaryingText(tab)
       const part = name === 'history.png' ? tab.find('.charts-panel') : tab.page
       await part.screenshot({ path: join(folder, name), animations: 'disabled', caret: 'hide' })
       await tab.close()
@@ -63,7 +63,7 @@ export async function takePictures(folder: string): Promise<void> {
 }
 
 /** Replaces the server's port and the response time, which differ in each run. */
-async function unvarying({ page }: WatchingPage): Promise<void> {
+async function replaceVaryingText({ page }: OperatorPage): Promise<void> {
   await page.locator('#edge-pill').filter({ hasText: 'Edge up' }).waitFor()
   await page.evaluate(() => {
     for (const [id, text] of [
@@ -76,7 +76,7 @@ async function unvarying({ page }: WatchingPage): Promise<void> {
   })
 }
 
-async function asOnThatDay({ page }: WatchingPage): Promise<void> {
+async function freezeEnvironment({ page }: OperatorPage): Promise<void> {
   await page.setViewportSize(SIZE)
   await page.emulateMedia({ colorScheme: 'light', reducedMotion: 'reduce' })
   const session = await page.context().newCDPSession(page)

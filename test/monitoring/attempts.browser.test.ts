@@ -36,7 +36,7 @@ async function reportFailure(i: number): Promise<void> {
   expect((await fetch(new URL('/v1/attempts', edge.url), { method: 'POST', headers, body })).status).toBe(204)
 }
 
-/** `chance`: below 1/20, a link makes an attempt that it could skip. */
+/** `chance` replaces the page's random numbers. Below 1/20, the page makes an attempt that it would otherwise skip. */
 async function meet(chance: number, reports: unknown[] = []): Promise<readonly [PageClient, PageClient]> {
   const room = newRoom()
   const peers = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
@@ -50,7 +50,7 @@ async function meet(chance: number, reports: unknown[] = []): Promise<readonly [
     await peer.page.evaluate((chance) => {
       const { random } = Math
       Math.random = () => chance + random() / 100
-      // Candidates are late, so that the profiles arrive before the connection opens.
+      // ICE candidates are delayed, so that the peers' profiles arrive before the connection opens.
       const { addIceCandidate } = RTCPeerConnection.prototype
       RTCPeerConnection.prototype.addIceCandidate = async function (
         this: RTCPeerConnection,

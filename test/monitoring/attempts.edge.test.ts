@@ -1,4 +1,4 @@
-// Reports of direct attempts in workerd: from the route to the metrics service, and back in the bootstrap.
+// Follows reports of direct attempts in workerd, from the route to the metrics service and back out in the bootstrap response.
 
 import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
@@ -42,7 +42,7 @@ let askers = 0
 const hopelessFor = async (asn: number) => (await bootstrap(caller(asn, 250, ++askers))).attempts?.hopeless
 
 describe('attempts', () => {
-  it('attempts: failures of many networks make a pair hopeless, those of one do not, and successes end that', async () => {
+  it('marks a pair as hopeless after failures from many networks but not from one, until attempts succeed again', async () => {
     for (let i = 0; i < 24; i++) await attempt(caller(3, 0, i), caller(2, i))
     for (let i = 0; i < 24; i++) await attempt(caller(1, i), caller(2, i))
     await expect.poll(() => hopelessFor(1)).toEqual(['cone 2 symmetric'])
@@ -56,7 +56,7 @@ describe('attempts', () => {
     await expect.poll(() => hopelessFor(1)).toEqual([])
   })
 
-  it('attempts: a report needs an unchanged ticket of the tab that it names', async () => {
+  it('rejects a report whose ticket was altered or belongs to another endpoint', async () => {
     const ticket = (await bootstrap(caller(5, 1))).attempts?.ticket ?? ''
     const invalid = [
       {},
@@ -68,7 +68,7 @@ describe('attempts', () => {
     expect(await report(caller(4, 1), { ticket })).toBe(204)
   })
 
-  it('attempts: an edge without reports gives no ticket, but still names the site', async () => {
+  it('issues no ticket when reports are disabled, but still names the site', async () => {
     const off = { REPORT_EVERY_MS: 0 }
     const [one, same, other] = await Promise.all([1, 1, 2].map((host) => bootstrap(caller(7, 1, host), off)))
     expect(one?.attempts).toBeUndefined()

@@ -1,7 +1,14 @@
-// When reported attempts make a pair of providers hopeless, and what a liar can do about it.
+// The rules that mark a pair of providers as hopeless, and how much a dishonest client can influence them.
 
 import { describe, expect, it } from 'vitest'
-import { type Attempt, hopelessUntilMs, type Vote, withVote, ATTEMPT_HALF_LIFE_MS, ATTEMPT_VOTES_MAX } from '../../protocol/monitoring/attempts.ts'
+import {
+  ATTEMPT_HALF_LIFE_MS,
+  ATTEMPT_VOTES_MAX,
+  type Attempt,
+  hopelessUntilMs,
+  type Vote,
+  withVote,
+} from '../../protocol/monitoring/attempts.ts'
 
 const NOW_MS = 1_700_000_000_000
 
@@ -20,29 +27,29 @@ const votesOf = (attempts: readonly Attempt[]) =>
 const isHopeless = (...attempts: Attempt[][]) => hopelessUntilMs(votesOf(attempts.flat()), NOW_MS) > 0
 
 describe('attempts', () => {
-  it('attempts: a pair is hopeless if fewer than 5 % of at least 20 succeeded', () => {
+  it('a pair is hopeless if fewer than 5 % of at least 20 succeeded', () => {
     expect([isHopeless(failures(19)), isHopeless(failures(20))]).toEqual([false, true])
     expect(isHopeless(failures(39), successes(2))).toBe(true)
     expect(isHopeless(failures(38), successes(2))).toBe(false)
   })
 
-  it('attempts: lose half their weight each hour', () => {
+  it('halves the weight of a vote each hour', () => {
     expect(hopelessUntilMs(votesOf(failures(80)), NOW_MS)).toBe(NOW_MS + 2 * ATTEMPT_HALF_LIFE_MS)
     expect(hopelessUntilMs(votesOf(failures(39)), NOW_MS + ATTEMPT_HALF_LIFE_MS)).toBe(0)
   })
 
-  it('attempts: a prefix has one vote, as the reporter and as the peer that spoils attempts', () => {
+  it('gives each prefix one vote, whether it is the reporter or the reported peer', () => {
     expect(votesOf(many(500, (i) => attempt('liar', `b${i}`)))).toHaveLength(1)
     expect(votesOf(many(500, (i) => attempt(`a${i}`, 'liar')))).toHaveLength(1)
     expect(isHopeless(many(500, (i) => attempt(`liar${i % 19}`, `b${i}`)))).toBe(false)
   })
 
-  it('attempts: a failure does not replace a recent success', () => {
+  it('a failure does not replace a recent success', () => {
     const lies = many(2, (i) => attempt(`liar${i}`, `d${i}`))
     expect(isHopeless(successes(2), failures(30), lies)).toBe(false)
   })
 
-  it('attempts: a pair keeps a limited number of votes', () => {
+  it('a pair keeps a limited number of votes', () => {
     expect(votesOf(failures(300))).toHaveLength(ATTEMPT_VOTES_MAX)
   })
 })

@@ -3,7 +3,12 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { encodeReport, pairRank, tryDecodeReport, REPORT_RTT_MAX_MS } from '../../protocol/monitoring/client-report.ts'
+import {
+  encodeReport,
+  pairRank,
+  REPORT_RTT_MAX_MS,
+  tryDecodeReport,
+} from '../../protocol/monitoring/client-report.ts'
 import { REPORT_LINKS_MAX } from '../../protocol/monitoring/limits.ts'
 import { idOf } from './summaries.ts'
 
@@ -21,7 +26,7 @@ const report = fc.record({
 })
 
 describe('client report', () => {
-  it('client report: is the same after encoding and decoding', () => {
+  it('survives a round trip through encoding and decoding', () => {
     fc.assert(
       fc.property(report, (said) => {
         expect(tryDecodeReport(encodeReport(said))).toEqual(said)
@@ -29,14 +34,14 @@ describe('client report', () => {
     )
   })
 
-  it('client report: has at most 177 bytes without its own counts', () => {
+  it('takes at most 177 bytes without the client’s counters', () => {
     const full = { address: 1, direct: true, roundTripMs: 1 }
     const said = { native: true, delivered: 1, failed: 1, links: Array(REPORT_LINKS_MAX).fill(full) }
     expect(encodeReport(said)).toHaveLength(177)
     expect(() => encodeReport({ ...said, links: [...said.links, full] })).toThrow(RangeError)
   })
 
-  it('client report: is malformed if it is cut short, has too many links, or an unknown flag', () => {
+  it('is rejected if it is truncated, has too many links, or has an unknown flag', () => {
     const bytes = encodeReport({
       native: true,
       delivered: 1,
@@ -51,7 +56,7 @@ describe('client report', () => {
     expect(tryDecodeReport(Uint8Array.of(4, ...bytes.subarray(1)))).toBe(undefined)
   })
 
-  it('client report: never throws when random bytes are decoded', () => {
+  it('never throws when random bytes are decoded', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 300 }), (rest) => {
         tryDecodeReport(rest)
@@ -59,7 +64,7 @@ describe('client report', () => {
     )
   })
 
-  it('client report: reduces too large numbers to the maximum', () => {
+  it('clamps numbers that are too large', () => {
     const said = {
       native: false,
       delivered: 2 ** 40,
@@ -74,7 +79,7 @@ describe('client report', () => {
 })
 
 describe('too many links', () => {
-  it('pairRank(): makes both ends choose mostly the same links', () => {
+  it('makes both ends choose mostly the same links', () => {
     const peers = Array.from({ length: 100 }, (_, number) => idOf(number))
     const chosen = peers.map((own, self) => {
       const others = peers.map((_, at) => at).filter((at) => at !== self)

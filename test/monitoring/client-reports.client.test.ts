@@ -29,13 +29,13 @@ async function ask(path: string): Promise<Shown> {
 const eventually = (look: () => Promise<void>) => vi.waitFor(look, { timeout: 30_000, interval: 300 })
 
 describe('clients that send reports', () => {
-  it('network topology: shows clients with their rooms, and one link for two shared rooms', {
+  it('shows clients with their rooms, and one link for two shared rooms', {
     tags: ['slow'],
   }, async () => {
     const network = 'reported'
     const one = await openClient(edge.url, { network })
     const other = await openClient(edge.url, { network })
-    // One room after the other. Peers that meet in both at once start two handshakes, and count the rest of the spare one as dropped.
+    // Join the rooms one at a time. Peers that meet in both at once start two handshakes, and the redundant one counts as dropped frames.
     for (const name of ['lobby', 'annex']) {
       const [room] = [await one.join(name), await other.join(name)]
       await expect.poll(() => room.peers.length).toBe(1)
@@ -62,7 +62,7 @@ describe('clients that send reports', () => {
     expect(reportOf(one).drops).toEqual({})
   })
 
-  it('network topology: omits clients that have left', { tags: ['slow'] }, async () => {
+  it('omits clients that have left', { tags: ['slow'] }, async () => {
     const network = 'left'
     const one = await openClient(edge.url, { network })
     const other = await openClient(edge.url, { network })

@@ -3,7 +3,7 @@
 import { extname } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { dashboardFiles } from '../../scripts/build-dashboard.ts'
-import { WatchingPage } from '../dashboard/network-page.ts'
+import { OperatorPage } from '../dashboard/network-page.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
 
@@ -22,7 +22,7 @@ it("an administrator's tab on a changing network costs at most 500 object reques
   await using edge = await startCloudEdge({ vars: { FEATURES: '*' } })
   const browser = await TestBrowser.launch()
   onTestFinished(() => browser.close())
-  const tab = await WatchingPage.open(browser, '', 'about:blank')
+  const tab = await OperatorPage.open(browser, '', 'about:blank')
   const { page } = tab
   // The Worker's source has no assets, so the test serves the dashboard's files.
   const files = await dashboardFiles()
@@ -44,7 +44,7 @@ it("an administrator's tab on a changing network costs at most 500 object reques
   })
   await page.clock.install()
   await page.goto(`${edge.url}/#admin`)
-  await tab.givesToken(ADMIN_TOKEN)
+  await tab.signIn(ADMIN_TOKEN)
   const topologyLoaded = () => page.waitForResponse('**/network/topology?*')
   await Promise.all([topologyLoaded(), tab.find('nav a[href^="#network"]').click()])
   await edge.resetMeters()

@@ -1,4 +1,4 @@
-// The reports of real clients in the metrics of a deployment.
+// Checks that reports from real clients appear in the deployment's metrics.
 
 import { expect, it } from 'vitest'
 import { codeOf, openRoom } from '../support/clients.ts'
@@ -6,7 +6,7 @@ import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED } from '../support/tokens.ts'
 
-it('metrics: show the links, errors and time without an edge of real clients', {
+it('the deployment metrics show the links, errors and offline time of real clients', {
   tags: ['slow'],
 }, async () => {
   const edge = await LocalEdge.start({ vars: { REPORT_EVERY_MS: 400, NETWORK_VIEW: 'open' } })

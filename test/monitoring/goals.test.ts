@@ -1,4 +1,4 @@
-// The metrics of a deployment: what clients report, the shape of rooms, thresholds, and the life of alerts.
+// The metrics of a deployment: client counters, room partitions, alert thresholds, and the lifecycle of alerts.
 
 import { describe, expect, it } from 'vitest'
 import type { Metrics } from '../../protocol/core/edge/metrics.ts'
@@ -19,7 +19,7 @@ function reported(times: number, report: object, metrics: Metrics = {}): Metrics
 }
 
 describe('metrics', () => {
-  it('client report: carries its own counts', () => {
+  it('includes the client’s counters in its report', () => {
     const report = {
       ...REPORT,
       counts: { watchedMs: 60_000, timeout: 2 },
@@ -28,7 +28,7 @@ describe('metrics', () => {
     expect(tryDecodeReport(encodeReport(report))).toEqual(report)
   })
 
-  it('metrics: one lying report raises no alert, and its counts are limited', () => {
+  it('caps the counts of a dishonest report, so that it raises no alert', () => {
     const lie = {
       failed: 2 ** 32 - 1,
       counts: { watchedMs: 2 ** 32 - 1, offlineMs: 2 ** 32 - 1, timeout: 2 ** 32 - 1 },
@@ -42,7 +42,7 @@ describe('metrics', () => {
     expect(alertsOf(metrics)).toEqual([])
   })
 
-  it('thresholds: each raises its alert', () => {
+  it('raises an alert for each threshold that is crossed', () => {
     expect(alertsOf({ 'requests oc': 1_000, 'errors oc': 9 })).toEqual([])
     expect(alertsOf({ 'requests oc': 1_001, 'errors oc': 10 })).toEqual([])
     expect(alertsOf({ 'requests oc': 1_000, 'errors oc': 10 })).toEqual(['errors'])
@@ -53,7 +53,7 @@ describe('metrics', () => {
     expect(alertsOf({ 'rooms split': 10, 'rooms whole': 90 })).toEqual(['partitions'])
   })
 
-  it('edge latency: names a slow region that the total would hide', () => {
+  it('names a slow region that the total would hide', () => {
     const metrics: Metrics = {}
     for (let sample = 0; sample < 10_000; sample++) addRoundTrip(metrics, 'edgeRtt', 'weur', 20)
     for (let sample = 0; sample < 100; sample++) addRoundTrip(metrics, 'edgeRtt', 'sam', 200)
@@ -65,7 +65,7 @@ describe('metrics', () => {
     })
   })
 
-  it('links: are counted by pair of regions, and a room in two parts counts as split', () => {
+  it('counts links by pair of regions, and detects a partitioned room', () => {
     const metrics = linkMetrics(
       summaryOf({
         members: [1, 2, 3, 4],
@@ -88,7 +88,7 @@ describe('metrics', () => {
     ])
   })
 
-  it('diameter: is found from the middle of a line', () => {
+  it('finds the diameter of a chain when the search starts in its middle', () => {
     expect(diameterOf([[1, 2], [0, 3], [0, 4], [1], [2]])).toBe(4)
   })
 })
@@ -101,7 +101,7 @@ describe('alerts', () => {
       return notice.state
     })
 
-  it('alert: is sent when it starts, each hour, and when it ends', () => {
+  it('notifies when an alert starts, once an hour while it lasts, and when it ends', () => {
     const alerts = new Alerts()
     const sent: string[] = []
     for (let minute = 1; minute < 200; minute++) {
@@ -112,7 +112,7 @@ describe('alerts', () => {
     expect(alerts.wakeAtMs(200 * 60_000)).toBe(Number.POSITIVE_INFINITY)
   })
 
-  it('alert: another subject is sent at once, up to eight at a time', () => {
+  it('notifies separately for each subject, up to eight at a time', () => {
     const alerts = new Alerts()
     const sent = Array.from({ length: 10 }, (_, at) => {
       alerts.raise({ ...RAISED, subject: `${at}` }, 1 + at)
@@ -121,7 +121,7 @@ describe('alerts', () => {
     expect(sent).toEqual([1, 1, 1, 1, 1, 1, 1, 1, 0, 0])
   })
 
-  it('alert: is sent again until the webhook accepts it, but not for ever', () => {
+  it('retries until the webhook accepts the notice, but not forever', () => {
     const alerts = new Alerts()
     alerts.raise(RAISED, 1)
     expect([send(alerts, 1, false), send(alerts, 2), alerts.wakeAtMs(2)]).toEqual([['started'], [], 20_001])

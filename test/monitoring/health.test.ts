@@ -29,14 +29,14 @@ describe('health of a network', () => {
     expect(judged.reasons.length).toBeGreaterThan(0)
   })
 
-  it('network health: does not round 99.99 % up to 100 %', () => {
+  it('does not round 99.99 % up to 100 %', () => {
     expect(judge({ ...GOOD, delivered: 9_999, failed: 1 }).reasons[0]).toBe(
       '99.9 % of the 10000 messages that peers reported were delivered.',
     )
   })
 })
 
-it('round-trip histogram: is accurate within 20 %', () => {
+it('estimates round-trip percentiles to within 20 %', () => {
   fc.assert(
     fc.property(fc.integer({ min: 3, max: 4_000 }), (ms) => {
       const metrics = {}
@@ -59,7 +59,7 @@ it('network health: counts a peer in several rooms once, with the region that is
   expect([peers, regions]).toEqual([4, { wnam: 1, enam: 1, weur: 1, unknown: 1 }])
 })
 
-it('network history: spreads counts over the period, and carries gauges on until their rooms would have expired', () => {
+it('averages counts over the period, and carries gauges forward until their rooms would have expired', () => {
   const minutes = [0, 3].map((minute) => {
     return { atMs: minute * MINUTE_MS, counts: { messages: 30 }, gauges: { size: 2, sources: 1 } }
   })

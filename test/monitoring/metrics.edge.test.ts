@@ -12,12 +12,12 @@ import { service, tell } from './network.edge.ts'
 import { summaryOf } from './summaries.ts'
 
 describe('GET /metrics', () => {
-  it('GET /metrics: reports unknown health for a class of objects that was never called', async () => {
+  it('reports unknown health for a class of objects that was never called', async () => {
     const health = { class: 'TunnelInbox', health: 'unknown' }
     expect((await Metrics.read()).value('waypost_dependency_health', health)).toBe(1)
   })
 
-  it('GET /metrics: has the mailboxes of the requested networks, and limits their number', async () => {
+  it('has the mailboxes of the requested networks, and limits their number', async () => {
     const owner = await newOwner('figures')
     await allows(owner)
     await put(owner, await contactPut(owner, { priority: 'high' }))
@@ -35,7 +35,7 @@ describe('GET /metrics', () => {
     })
   })
 
-  it('GET /metrics: has the peers, links and DHT records of a network, and asks the metrics service once for all readers', async () => {
+  it('has the peers, links and DHT records of a network, and asks the metrics service once for all readers', async () => {
     const network = 'gauged'
     await tell(network, summaryOf({ room: 'lobby', members: [1, 2, 3], links: [[0, 1]] }))
     await tell(network, summaryOf({ room: 'annex', members: [3] }))

@@ -1,4 +1,4 @@
-// From the reports of room members through rooms and the metrics service to the answers about a network.
+// Follows the reports of room members through the room and the metrics service to the /network/ routes.
 
 import { evictDurableObject } from 'cloudflare:test'
 import { exports } from 'cloudflare:workers'
@@ -42,7 +42,7 @@ async function pair(network: string, room = 'lobby') {
 }
 
 describe('a network with reports', () => {
-  it('network view: shows peers, links, traffic and health', async () => {
+  it('shows peers, links, traffic and health', async () => {
     await watched(async () => {
       const network = 'watched'
       const { say, one, other, a, second } = await pair(network)
@@ -78,7 +78,7 @@ describe('a network with reports', () => {
     })
   })
 
-  it('network view: is unknown if clients send no reports, and stores nothing', async () => {
+  it('reports an unknown status and stores nothing if reports are disabled', async () => {
     await watched(
       async () => {
         const network = 'off'
@@ -92,7 +92,7 @@ describe('a network with reports', () => {
     )
   })
 
-  it('network view: shows a room from its first member to its last', async () => {
+  it('shows a room from its first member to its last', async () => {
     await watched(async () => {
       const network = 'short'
       const member = await RoomSocket.join('lobby', newPeer(), { network })
@@ -109,7 +109,7 @@ describe('a network with reports', () => {
     })
   })
 
-  it('network view: shows the region of each peer, also after the room was evicted', async () => {
+  it('shows the region of each peer, also after the room was evicted', async () => {
     await watched(async () => {
       const network = 'placed'
       const peer = newPeer()
@@ -144,7 +144,7 @@ describe('hibernation, with the default period', () => {
     onTestFinished(() => clock.mockRestore())
   }
 
-  it('network health: follows joins and leaves without any report of a client, while everything hibernates', async () => {
+  it('follows joins and leaves without any report of a client, while everything hibernates', async () => {
     const network = 'followed'
     const { a, b } = await pair(network)
     for (const [peers, leaver] of [
@@ -161,7 +161,7 @@ describe('hibernation, with the default period', () => {
     }
   })
 
-  it('room: keeps the links and counts that it has not reported yet while it hibernates', async () => {
+  it('keeps the links and counts that it has not reported yet while it hibernates', async () => {
     const network = 'slept'
     const { a, b, first, second } = await pair(network)
     const sleep = () => evictDurableObject(roomObject('lobby', network))
@@ -182,7 +182,7 @@ describe('hibernation, with the default period', () => {
     await expect.poll(() => status(network)).toMatchObject({ traffic: { messages: 4, successRate: 0.75 } })
   })
 
-  it('network health: keeps a quiet room that reports, and drops one that has stopped after 21 minutes', async () => {
+  it('keeps a quiet room that reports, and drops one that has stopped after 21 minutes', async () => {
     const network = 'crashed'
     const quiet = await RoomSocket.join('quiet', newPeer(), { network })
     await quiet.welcomed()
@@ -198,7 +198,7 @@ describe('hibernation, with the default period', () => {
     expect(await status(network)).toMatchObject({ peers: 1, rooms: 1 })
   })
 
-  it('room: coalesces a burst of joins into a few reports', async () => {
+  it('coalesces a burst of joins into a few reports', async () => {
     const network = 'burst'
     await tell('another', summaryOf({ members: [1] }))
     const rows = await meterOf(metricsObject())
@@ -212,7 +212,7 @@ describe('hibernation, with the default period', () => {
 })
 
 describe('a hostile member', () => {
-  it('room: drops and counts reports that are malformed or too frequent', async () => {
+  it('drops and counts reports that are malformed or too frequent', async () => {
     await watched(async () => {
       const network = 'hurry'
       const { a } = await pair(network)
@@ -229,7 +229,7 @@ describe('a hostile member', () => {
     })
   })
 
-  it('network view: shows a link that only one end reports as one-sided, and ignores invented links', async () => {
+  it('shows a link that only one end reports as one-sided, and ignores invented links', async () => {
     await watched(async () => {
       const network = 'liar'
       const { a, b, second } = await pair(network)
@@ -246,7 +246,7 @@ describe('a hostile member', () => {
     })
   })
 
-  it('room: disconnects a member that floods it with reports', async () => {
+  it('disconnects a member that floods it with reports', async () => {
     await watched(
       async () => {
         const network = 'flood'

@@ -26,7 +26,7 @@ afterAll(async () => {
   await Promise.all([browser?.close(), edge?.stop()])
 })
 
-it('page Operations: names the route, the class and the region of a planted fault, as the webhook does', {
+it('the Operations page and the webhook name the route, object class and region of an injected fault', {
   tags: ['slow'],
 }, async () => {
   for (let user = 0; user < 12; user++) {

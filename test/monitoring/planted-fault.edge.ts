@@ -1,4 +1,4 @@
-// An edge with its dashboard, and with a fault: its mailboxes fail when a sender asks for their devices.
+// An edge with a dashboard and an injected fault: its mailboxes fail when a sender requests their devices.
 
 import { RelayMailbox as Working } from '../../workers/index.ts'
 

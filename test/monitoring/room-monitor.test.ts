@@ -44,7 +44,7 @@ function room(count: number) {
 }
 
 describe('reports to the metrics service', () => {
-  it('room monitor: is due a period after its last report, and once when all members have reported', () => {
+  it('reports once per period, and as soon as all members have reported', () => {
     const { watch, members, says } = room(2)
     watch.report(members, EVERY_MS)
     says(0, [link(1, true)])
@@ -54,7 +54,7 @@ describe('reports to the metrics service', () => {
     expect([watch.takeDue(2, 2 * EVERY_MS + 2), watch.takeDue(0, 9 * EVERY_MS)]).toEqual([true, false])
   })
 
-  it('room monitor: attaches its counts once per period, and when the room is empty', () => {
+  it('attaches its counts once per period, and when the room is empty', () => {
     const { watch, members } = room(3)
     const countsAt = (nowMs: number, present = members) => {
       watch.receive(nowMs, 'weur', { ...SILENT, delivered: 1 }, nowMs)
@@ -65,7 +65,7 @@ describe('reports to the metrics service', () => {
     expect(watch.report([], 3 * EVERY_MS).gauges).toBeUndefined()
   })
 
-  it('room monitor: reports the size of a very large room, but lists only some of its members', () => {
+  it('reports the size of a very large room, but lists only some of its members', () => {
     const { watch, members } = room(LISTED_MEMBERS_MAX + 5)
     const { gauges, detail } = watch.report(members, 1)
     expect(gauges).toEqual({ size: LISTED_MEMBERS_MAX + 5 })
@@ -74,33 +74,33 @@ describe('reports to the metrics service', () => {
 })
 
 describe('links', () => {
-  it('reported link: is direct if both ends say so, with the shorter round trip', () => {
+  it('treats a link as direct if both ends say so, and uses the shorter round trip', () => {
     const { says, links } = room(2)
     says(0, [link(1, true, 900)])
     says(1, [link(0, true, 30)])
     expect(links()).toEqual([{ a: 0, b: 1, path: 'direct', rttMs: 30, oneSided: false }])
   })
 
-  it('reported link: is relayed if only one end calls it direct', () => {
+  it('treats a link as relayed if only one end calls it direct', () => {
     const { says, links } = room(2)
     says(0, [link(1, true, 3)])
     says(1, [link(0, false)])
     expect(links()).toEqual([{ a: 0, b: 1, path: 'relay', rttMs: 3, oneSided: false }])
   })
 
-  it('reported link: is one-sided if only one end reports it', () => {
+  it('marks a link as one-sided if only one end reports it', () => {
     const { says, links } = room(3)
     says(2, [link(1, true, 3), link(1, true, 3), link(1, true, 3)])
     expect(links()).toEqual([{ a: 1, b: 2, path: 'direct', rttMs: 3, oneSided: true }])
   })
 
-  it('reported link: is ignored if it leads to its sender or to an unknown address', () => {
+  it('ignores a link to the reporter itself or to an unknown address', () => {
     const { says, links } = room(2)
     says(0, [link(0, true, 3), link(77, true, 3)])
     expect(links()).toEqual([])
   })
 
-  it('reported link: expires with its member, or after three periods', () => {
+  it('drops a link when its member leaves, or after three periods', () => {
     const { watch, says, links } = room(2)
     says(0, [link(1, true)])
     says(1, [link(0, true)])
@@ -113,7 +113,7 @@ describe('links', () => {
 })
 
 describe('reports of a member', () => {
-  it('room monitor: ignores reports that come too often', () => {
+  it('ignores reports that come too often', () => {
     const { says } = room(2)
     expect(says(0, [], 1_000)).toBe(true)
     expect(says(0, [], 1_000 + EVERY_MS / 2 - 1)).toBe(false)
@@ -121,7 +121,7 @@ describe('reports of a member', () => {
     expect(says(0, [], 1_000 + EVERY_MS / 2)).toBe(true)
   })
 
-  it('room monitor: limits the number of messages that one member can report', () => {
+  it('limits the number of messages that one member can report', () => {
     const { watch, members } = room(2)
     watch.receive(100, 'weur', { ...SILENT, delivered: 0, failed: 0xffff_ffff }, 1)
     watch.receive(

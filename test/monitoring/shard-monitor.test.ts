@@ -16,7 +16,7 @@ const refused = (reason: 'busy' | 'stale'): ShardAnswer => ({ kind: 'refused', r
 const moved: ShardAnswer = { kind: 'moved', prefix: '0101', version: 1, leaves: ['01010', '01011'] }
 
 describe('a shard', () => {
-  it('shard monitor: reports each change of its contents once', () => {
+  it('reports each change of its contents once', () => {
     const watch = new ShardMonitor(EVERY_MS, { records: 5, isSplit: false }, 0)
     expect(watch.takeDue({ records: 5, isSplit: false }, 0)).toBe(false)
     expect(watch.takeDue({ records: 6, isSplit: false }, 1)).toBe(true)
@@ -24,7 +24,7 @@ describe('a shard', () => {
     expect(watch.takeDue({ records: 6, isSplit: true }, 3)).toBe(true)
   })
 
-  it('shard monitor: reports reads after it has been awake for a while', () => {
+  it('reports reads after it has been awake for a while', () => {
     const watch = new ShardMonitor(EVERY_MS, { records: 0, isSplit: false }, 0)
     watch.answered([get], [nothing])
     const asItWas = { records: 0, isSplit: false }
@@ -32,7 +32,7 @@ describe('a shard', () => {
     expect(watch.takeDue(asItWas, READS_REPORTED_AFTER_MS)).toBe(true)
   })
 
-  it('shard monitor: counts the requests that it answered, and not those it passed to another shard', () => {
+  it('counts the requests that it answered, and not those it passed to another shard', () => {
     const watch = new ShardMonitor(EVERY_MS, { records: 0, isSplit: false }, 0)
     const providers: ShardRequest = { kind: 'providers', key, limit: 1, near: '' }
     const closest: ShardRequest = { kind: 'closest', target: key, limit: 1 }

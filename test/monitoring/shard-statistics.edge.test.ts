@@ -22,7 +22,7 @@ const put = (at: number, prefix: string, owner = peerOf(1)) =>
 const eventually = (look: () => Promise<void>) => vi.waitFor(look, { timeout: 20_000 })
 
 describe('DHT statistics', () => {
-  it('GET /network/health: has the records, requests and refusals of the DHT', async () => {
+  it('has the records, requests and refusals of the DHT', async () => {
     const network = 'dht-health'
     await askShard(network, '0101', put(1, '0101'), put(2, '0101'))
     await eventually(async () =>
@@ -52,7 +52,7 @@ describe('DHT statistics', () => {
     }
   })
 
-  it('GET /network/health: counts records that peers store over HTTP', async () => {
+  it('counts records that peers store over HTTP', async () => {
     const peer = await newPeer()
     expect((await putValue(peer, randomBytes(100))).status).toBe(201)
     await eventually(async () =>
@@ -60,7 +60,7 @@ describe('DHT statistics', () => {
     )
   })
 
-  it('DHT metrics: stay right when the shard and the metrics service are evicted', async () => {
+  it('keeps correct counts when the shard and the metrics service are evicted', async () => {
     const [network, prefix] = ['dht-moved', '1100']
     await askShard(network, prefix, put(1, prefix))
     await eventually(async () => expect((await health(network)).dht.records).toBe(1))
@@ -71,7 +71,7 @@ describe('DHT statistics', () => {
     await eventually(async () => expect((await health(network)).dht).toMatchObject({ records: 2 }))
   })
 
-  it('DHT metrics: count reads, but no shard, in a network that is only read', async () => {
+  it('counts reads but no shards in a network that has never been written to', async () => {
     const [network, prefix] = ['dht-looked-at', '0011']
     const get = { kind: 'get', key: keyOf(1, prefix) } as const
     await askShard(network, prefix, get)
@@ -96,7 +96,7 @@ describe('a peer that keeps writing to a shard above its quota', () => {
     return peer
   }
 
-  it('blacklist: lists a peer after thousands of refused writes, and not before', () =>
+  it('is blacklisted after thousands of refused writes, and not before', () =>
     deployedWith({ DHT_PEER_RECORDS: 1 }, async () => {
       const spared = await floods('dht-nearly', REFUSALS - 1)
       const listed = await floods('dht-flooded', 2 * REFUSALS)
@@ -109,7 +109,7 @@ describe('a peer that keeps writing to a shard above its quota', () => {
       expect(await listingOf(spared, 'dht-nearly')).toBeUndefined()
     }))
 
-  it('blacklist: lists the peer that stored the records, not the one that signed them', () =>
+  it('is blacklisted itself, and not the peer that signed the records', () =>
     deployedWith({ DHT_PEER_RECORDS: 1 }, async () => {
       const [network, prefix] = ['dht-replayed', '0110']
       const [victim, attacker] = [peerOf('who signed'), peerOf('who puts what others signed')]

@@ -1,4 +1,4 @@
-// Reports of rooms for tests: members with given ids, and links between them.
+// Builds room reports for tests, with given members and links.
 
 import type { Metrics } from '../../protocol/core/edge/metrics.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'

@@ -1,9 +1,9 @@
-// The topology of a network has each peer and link once, and a limited size.
+// Checks that a network's topology lists each peer and link once, and stays within its size limits.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { TOPOLOGY_LINKS_MAX, findPeer, topologyOf } from '../../protocol/monitoring/topology.ts'
+import { findPeer, TOPOLOGY_LINKS_MAX, topologyOf } from '../../protocol/monitoring/topology.ts'
 import { idOf, summaryOf, type TestLink, type TestRoom } from './summaries.ts'
 
 const id = (number: number) => peerIdText(idOf(number))
@@ -23,7 +23,7 @@ const ROOMS: readonly TestRoom[] = [
 ]
 
 describe('topology', () => {
-  it('topology: has each peer and link once, and prefers a link that both ends report', () => {
+  it('lists each peer and link once, and prefers a link that both ends report', () => {
     const { peers, rooms, links, truncated } = topology(ROOMS, 10)
     expect(peers.map((peer) => peer.id)).toEqual([1, 2, 3].map(id).sort())
     expect(rooms.map(({ name, members }) => `${name}${members}`)).toEqual(['a2', 'b3', 'c2'])
@@ -39,7 +39,7 @@ describe('topology', () => {
     expect(truncated).toBe(false)
   })
 
-  it('topology: has a limited number of peers, always the same ones, and only links between them', () => {
+  it('limits the number of peers, always samples the same ones, and lists only links between them', () => {
     const numbers = fc.uniqueArray(fc.nat(500), { minLength: 1, maxLength: 60 })
     fc.assert(
       fc.property(numbers, fc.integer({ min: 1, max: 40 }), (members, limit) => {
@@ -52,14 +52,14 @@ describe('topology', () => {
     )
   })
 
-  it('topology: has a limited number of links', () => {
+  it('limits the number of links', () => {
     const members = Array.from({ length: 300 }, (_, number) => number)
     const links = members.flatMap((a) => members.filter((b) => b > a).map((b): TestLink => [a, b]))
     const shown = topology([{ members, links }], 2_000)
     expect([shown.links.length, shown.truncated]).toEqual([TOPOLOGY_LINKS_MAX, true])
   })
 
-  it('topology: gives a room the region of most of its members, if it is known', () => {
+  it('assigns a room the most common known region of its members', () => {
     const { rooms } = topology(
       [{ members: [1, 2, 3, 4, 5, 6, 7], regions: ['oc', 'weur', 'weur'] }, { members: [8] }],
       10,
@@ -67,7 +67,7 @@ describe('topology', () => {
     expect(rooms.map(({ region }) => region)).toEqual(['weur', 'unknown'])
   })
 
-  it('topology: finds the rooms and links of one peer', () => {
+  it('finds the rooms and links of one peer', () => {
     const found = findPeer(ROOMS.map(summaryOf), id(3))
     expect(found).toMatchObject({
       seenAtMs: 9,

@@ -1,11 +1,11 @@
-// The routes that show a network: what a reader may see, how long an answer gets, and the event stream.
+// The /network/ routes: access control, response sizes, caching, and the event stream.
 
 import { env } from 'cloudflare:workers'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { TOPOLOGY_LINKS_MAX } from '../../protocol/monitoring/topology.ts'
 import { WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
+import { TOPOLOGY_LINKS_MAX } from '../../protocol/monitoring/topology.ts'
 import { askWith } from '../core/signaling-room/rooms.edge.ts'
 import { fetchDescribed } from '../support/edge/openapi-response.ts'
 import { ask, ORIGIN } from '../support/edge/request.ts'
@@ -27,7 +27,7 @@ function edgeWith(before: () => void) {
 }
 
 describe('without the admin token', () => {
-  it('network view: shows totals, and no peer, room or link', async () => {
+  it('shows totals, and no peer, room or link', async () => {
     await watched(async () => {
       const network = 'private'
       await tell(network, summaryOf({ room: 'our secret room', members: [1, 2], links: [[0, 1]] }))
@@ -47,7 +47,7 @@ describe('without the admin token', () => {
     })
   })
 
-  it('network view: shows ids and room names if the network is open', async () => {
+  it('shows ids and room names if the network is open', async () => {
     await watched(
       async () => {
         await tell('open', summaryOf({ room: 'lobby', members: [1] }))
@@ -63,7 +63,7 @@ describe('without the admin token', () => {
 })
 
 describe('a large network', () => {
-  it('network topology: limits its size, and answers for 1,000 peers within 10 s', async () => {
+  it('limits its size, and answers for 1,000 peers within 10 s', async () => {
     await watched(async () => {
       const network = 'large'
       // A thousand peers in ten rooms, each with links to the 12 that follow it. One more room has
@@ -101,13 +101,13 @@ describe('a large network', () => {
     })
   })
 
-  it.each(['0', '2001', '1.5', 'all', ''])('network topology: rejects a limit of %s', async (limit) => {
+  it.each(['0', '2001', '1.5', 'all', ''])('rejects a limit of %s', async (limit) => {
     expect((await ask(`/network/topology?limit=${limit}`)).status).toBe(400)
   })
 })
 
 describe('shared answers', () => {
-  it('network health: fails if the metrics service does, and asks it once for all callers', async () => {
+  it('fails if the metrics service fails, and calls it only once for all callers', async () => {
     let asked = 0
     const broken = edgeWith(() => {
       asked++
@@ -119,7 +119,7 @@ describe('shared answers', () => {
     expect([new Set(answers.map(({ status }) => status)), asked]).toEqual([new Set([500]), 1])
   })
 
-  it('network health: is loaded again after 15 s', async () => {
+  it('reloads the health after 15 s', async () => {
     const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
     onTestFinished(() => clock.mockRestore())
     const peersAfter = async (ms: number) => {
@@ -162,7 +162,7 @@ class Events {
 }
 
 describe('GET /network/events', () => {
-  it('network events: begin with the health, and then report each change', { tags: ['slow'] }, async () => {
+  it('starts with the health, and then reports each change', { tags: ['slow'] }, async () => {
     await watched(
       async () => {
         const network = 'events'
@@ -197,7 +197,7 @@ describe('GET /network/events', () => {
     )
   })
 
-  it('network events: have only totals without the admin token', async () => {
+  it('sends only totals without the admin token', async () => {
     await watched(
       async () => {
         const network = 'quiet-events'
@@ -216,7 +216,7 @@ describe('GET /network/events', () => {
     )
   })
 
-  it('network events: count as sockets of their address, while they are new and while they are open', async () => {
+  it('counts streams against both socket limits of their address', async () => {
     const open = (from: string) =>
       askWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, `${ORIGIN}/network/events`, {
         headers: { 'CF-Connecting-IP': from },
@@ -236,7 +236,7 @@ describe('GET /network/events', () => {
     expect((await attack()).status).toBe(200)
   })
 
-  it('network events: do not ask the metrics service before the client reads, or after it disconnects', async () => {
+  it('does not call the metrics service before the client reads, or after it disconnects', async () => {
     let asked = 0
     const counting = edgeWith(() => void asked++)
     const { body } = await counting('/network/events?network=gone')
@@ -261,7 +261,7 @@ describe('GET /network/events', () => {
   })
 })
 
-it('admin token: is compared as a whole', async () => {
+it('rejects anything but the exact admin token', async () => {
   await watched(async () => {
     const path = `/network/peer/${peerIdText(idOf(1))}`
     for (const token of [ADMIN_TOKEN.slice(1), `${ADMIN_TOKEN}A`, ''])

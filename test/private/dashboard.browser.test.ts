@@ -4,7 +4,7 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { seriousFindings } from '../dashboard/axe.ts'
 import { startEdgeWithDashboard } from '../dashboard/edge-with-dashboard.ts'
-import { WatchingPage } from '../dashboard/network-page.ts'
+import { OperatorPage } from '../dashboard/network-page.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { openPeer } from './peers.ts'
 
@@ -16,9 +16,9 @@ it('shows how many hops and users private routes have, and nothing else', async 
     const { waypost } = await openPeer(edge.url, { hop })
     onTestFinished(() => waypost.close())
   }
-  const tab = await WatchingPage.open(browser, edge.url, '#network')
+  const tab = await OperatorPage.open(browser, edge.url, '#network')
   await expect
     .poll(() => tab.find('#private-panel > *').allTextContents(), { timeout: 90_000 })
     .toEqual(['Private routes', '2 hops and 2 users.'])
-  expect([await seriousFindings(tab.page), tab.complaints]).toEqual([[], []])
+  expect([await seriousFindings(tab.page), tab.errors]).toEqual([[], []])
 })

@@ -4,7 +4,7 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { seriousFindings } from '../dashboard/axe.ts'
 import { startEdgeWithDashboard } from '../dashboard/edge-with-dashboard.ts'
-import { WatchingPage } from '../dashboard/network-page.ts'
+import { OperatorPage } from '../dashboard/network-page.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { subscribe } from './subscribers.ts'
 
@@ -17,9 +17,9 @@ it('lists a topic with its size, rate and topology, and renders its name as plai
   for (let i = 0; i < 2; i++) await subscribe(edge.url, name)
   const talking = setInterval(() => topic.send('news').catch(() => {}), 100)
   onTestFinished(() => clearInterval(talking))
-  const tab = await WatchingPage.open(browser, edge.url, '#network')
+  const tab = await OperatorPage.open(browser, edge.url, '#network')
   await expect
     .poll(() => tab.find('#topic-rows tr > *').allTextContents(), { timeout: 60_000 })
     .toEqual([name, '3', expect.stringMatching(/[1-9]/), 'Tree of 2 relays', expect.stringMatching(/ago$/)])
-  expect([await seriousFindings(tab.page), tab.complaints]).toEqual([[], []])
+  expect([await seriousFindings(tab.page), tab.errors]).toEqual([[], []])
 })

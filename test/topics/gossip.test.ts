@@ -51,7 +51,7 @@ function subscriber(verdict: Verdict = 'valid') {
   )
   for (const [i, neighbour] of ['a', 'b', 'c'].entries()) {
     dispatch({ kind: 'linked', neighbour, peer: toyPeer(i + 1) })
-    receive(neighbour, { kind: 'bodies', wantsBodies: neighbour === 'b', isCarrier: true })
+    receive(neighbour, { kind: 'bodies', wantsBodies: neighbour === 'b', isRelayPeer: true })
   }
   effects.length = 0
   return {
@@ -137,7 +137,7 @@ it("verifies and answers no more of a flooding neighbour's frames than its rate 
 
 it('delivers messages as a light peer, but forwards neither messages nor ids', () => {
   const { dispatch, receive, wait, next, of, sent } = subscriber()
-  dispatch({ kind: 'carrier', isCarrier: false })
+  dispatch({ kind: 'relayPeer', isRelayPeer: false })
   receive('a', { ...next(), kind: 'unrelayed' })
   wait(5_000)
   expect([of('deliver').length, sent()]).toEqual([1, ['bodies a', 'bodies b', 'bodies c']])

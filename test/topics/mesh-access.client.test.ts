@@ -39,7 +39,7 @@ it('does not let a user who shares a room with a subscriber, but may not open th
   // Eve knows only the topic's name. Frames identify an overlay by the FNV-1a hash of its name.
   const overlay =
     utf8('topics//plans').reduce((hash, byte) => Math.imul(hash ^ byte, 0x0100_0193), 0x811c_9dc5) >>> 0
-  const message = { kind: 'graft', seat: 'random', isNeedy: true } as const
+  const message = { kind: 'graft', slot: 'random', isUnderconnected: true } as const
   await host.send(hostOf(ada, 'connections').self.id, encodeFrame({ kind: 'topology', overlay, message }))
   await expect.poll(() => answers[0]).toBeDefined()
   expect(answers[0]).toBe('prune')

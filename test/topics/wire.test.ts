@@ -28,7 +28,7 @@ it('decodes frames to what was encoded', () => {
     { kind: 'publisherKey', publisherKey },
     { kind: 'wantPublisherKey', session: publisherKey.session },
     { kind: 'have', ids: [message.id, message.id] },
-    { kind: 'hello', wantsBodies: true, isCarrier: false },
+    { kind: 'hello', wantsBodies: true, isRelayPeer: false },
     { kind: 'size', size: 300_000 },
     { kind: 'refused', id: message.id, reason: 'stale', retryAfterMs: 7 },
     { kind: 'resume', sinceMs: BEGAN_AT_MS },

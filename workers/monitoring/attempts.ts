@@ -4,11 +4,17 @@
 // The edge gives each endpoint a signed ticket that names its provider and address prefix. A client passes its ticket to the peer, which
 // includes it when it reports their attempt. So neither end can claim a different provider, or vote on behalf of many networks.
 
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { HOUR_MS } from '../../protocol/core/base/units.ts'
+import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import type { AttemptInfo } from '../../protocol/core/edge/bootstrap.ts'
 import { ATTEMPT_REPORTS_MAX } from '../../protocol/core/webrtc/paths/limits.ts'
 import { NAT_TYPES } from '../../protocol/core/webrtc/paths/nat.ts'
+import type { AttemptEnd } from '../../protocol/monitoring/attempts.ts'
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
+import { addressOf, keyedHash } from '../core/middleware/client-address.ts'
 import { refuse } from '../core/refusal.ts'
 import {
   described,
@@ -23,12 +29,6 @@ import {
   text,
 } from '../core/schema.ts'
 import { directAttempts, reportPeriodMs } from './isolate-report.ts'
-import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
-import { HOUR_MS } from '../../protocol/core/base/units.ts'
-import type { AttemptEnd } from '../../protocol/monitoring/attempts.ts'
-import { addressOf, keyedHash } from '../core/middleware/client-address.ts'
 
 /** The most attempts that an isolate buffers until its next report. Further ones are dropped. */
 const ATTEMPTS_WAITING_MAX = 256
@@ -82,7 +82,9 @@ export const attemptRoutes: Routes = {
     query: { network: networkName },
     body: json("The caller's NAT, the peer, and whether the connection opened", Report),
     bytesMax: ATTEMPT_REPORT_BYTES_MAX,
-    answers: { 204: { description: 'The report was received. It may be ignored if the caller has sent too many' } },
+    answers: {
+      204: { description: 'The report was received. It may be ignored if the caller has sent too many' },
+    },
     errors: { 400: ['malformed'] },
     handler: report,
   },
@@ -90,9 +92,12 @@ export const attemptRoutes: Routes = {
 
 export const attemptsField = optional(
   described(
-    'Present if the request has `tab` and the edge knows the caller\'s provider',
+    "Present if the request has `tab` and the edge knows the caller's provider",
     object({
-      ticket: described("A signed statement of the caller's provider, which peers include in their reports", text()),
+      ticket: described(
+        "A signed statement of the caller's provider, which peers include in their reports",
+        text(),
+      ),
       hopeless: described(
         "Kinds of attempts to skip: the caller's NAT, and the peer's provider and NAT",
         list(text()),
@@ -113,7 +118,7 @@ async function report(c: EdgeContext): Promise<Response> {
   const { nat, opened, peer: other } = c.get('body') as TypeOf<typeof Report>
   const peer = await readTicket(c, other.ticket, other.tab)
   if (!peer)
-    return refuse(c, 400, 'malformed', "the ticket is invalid, has expired, or belongs to another peer")
+    return refuse(c, 400, 'malformed', 'the ticket is invalid, has expired, or belongs to another peer')
   const own = await originOf(c)
   if (own !== undefined && reportPeriodMs(c.env) > 0) {
     const payer = await payerOf(c)

@@ -6,13 +6,12 @@ import type { NetworkHealth } from '../../protocol/monitoring/health.ts'
 import { WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
 import { blacklistOf } from '../admin/blacklist/index.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
+import { limitedAddress } from '../core/middleware/client-address.ts'
+import { connectionWaitMs } from '../core/middleware/rate-limit.ts'
 import { refuse } from '../core/refusal.ts'
 import { networkName, text } from '../core/schema.ts'
 import { ADMIN_ERRORS, maySeePeers, SHARED_FOR_MS, sharedForMs, statusOf, WHO_SEES } from './shared-reads.ts'
 import { sharedTopology } from './topology.ts'
-import { limitedAddress } from '../core/middleware/client-address.ts'
-import { connectionWaitMs } from '../core/middleware/rate-limit.ts'
-
 
 interface OpenStream {
   readonly address: string

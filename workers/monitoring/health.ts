@@ -43,7 +43,10 @@ const Health = object(
     links: object({
       direct: count,
       relay: count,
-      oneSided: described('Links that only one end has reported. They count as neither direct nor relayed', count),
+      oneSided: described(
+        'Links that only one end has reported. They count as neither direct nor relayed',
+        count,
+      ),
       medianRttMs: rttMs,
       p95RttMs: rttMs,
     }),

@@ -24,7 +24,7 @@ import { flushMetrics } from './isolate-report.ts'
 const TEST_ALERT = { name: 'test', text: 'An administrator is testing the webhook.', forMs: 10_000 }
 
 export const ALERT_URL = secret(
-  'A webhook, such as Slack\'s, that receives each alert as JSON with a `text` field. Without it, alerts appear only in the dashboard',
+  "A webhook, such as Slack's, that receives each alert as JSON with a `text` field. Without it, alerts appear only in the dashboard",
   (name, given) => {
     const url = URL.canParse(given) ? new URL(given) : undefined
     if (given === '' || (/^https?:$/.test(url?.protocol ?? '') && url?.username === '')) return given
@@ -69,8 +69,20 @@ const DeploymentMetrics = object(
       }),
     ),
     regions: list(object({ region: text(), ...rates })),
-    pairs: list(object({ regions: list(text()), rttMs: described('p95 round-trip time of links', rate), samples: count })),
-    paths: list(object({ path: text(), share: rate, meanSeconds: described('Mean time that a link stays on this path', rate) })),
+    pairs: list(
+      object({
+        regions: list(text()),
+        rttMs: described('p95 round-trip time of links', rate),
+        samples: count,
+      }),
+    ),
+    paths: list(
+      object({
+        path: text(),
+        share: rate,
+        meanSeconds: described('Mean time that a link stays on this path', rate),
+      }),
+    ),
     failedRoutes: causes,
     failedClasses: causes,
     refusals: causes,

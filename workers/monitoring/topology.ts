@@ -31,14 +31,16 @@ const TOPOLOGY_PEERS_MAX = 2_000
 const TOPOLOGY_PEERS = 500
 
 const linkPath = oneOf(['direct', 'relay'])
-const native = 'True if all of the peer\'s cryptography uses native implementations'
+const native = "True if all of the peer's cryptography uses native implementations"
 
 const Topology = object(
   {
     network: networkName,
     atMs: ms,
     truncated: described('True if some peers or links were omitted', flag),
-    restricted: optional(described('Set if the lists are empty because they require the ADMIN_TOKEN', only(true))),
+    restricted: optional(
+      described('Set if the lists are empty because they require the ADMIN_TOKEN', only(true)),
+    ),
     peers: list(
       object({
         id: peerId,

@@ -2,6 +2,7 @@
 // a thousand peers with six thousand links fit into one frame.
 
 import { polygonHull } from 'd3-polygon'
+import { shortId } from '../../format.ts'
 import { sanitize } from '../../untrusted-text.ts'
 import type { Topology, TopologyLink } from '../responses.ts'
 import type { Palette } from './palette.ts'
@@ -56,35 +57,32 @@ const CIRCLE = Array.from({ length: 16 }, (_, at) => {
   const angle = (at * Math.PI) / 8
   return [Math.cos(angle) * HULL_PADDING, Math.sin(angle) * HULL_PADDING] as const
 })
-/** A path of very many lines costs more than as many lines in several paths. */
+/** Lines are drawn in batches, because one huge path is slower than several smaller ones. */
 const LINES_AT_ONCE = 128
 /** The opacity of links that are not highlighted. */
 const FADED = 0.3
 const LABELS_MAX = 60
 const LABEL_SCALE_MIN = 1.6
 const ROOM_LABEL_CHARS = 28
-/** About half the width of a letter. */
+/** About half the width of a character, in pixels. */
 const LABEL_CHAR_HALF = 3.4
 
+const LINK_STYLES = [
+  { aboveMs: SLOW_MS, width: 0.7, alpha: 0.3 },
+  { aboveMs: FAST_MS, width: 1, alpha: 0.45 },
+  { aboveMs: -1, width: 1.6, alpha: 0.65 },
+]
+
+/** Groups links by style, in drawing order. A link without a measurement is drawn as a slow one. */
 export function linkGroups(links: readonly TopologyLink[]): LinkGroup[] {
-  const kinds = (['relay', 'direct'] as const).flatMap((path) => [
-    { path, fits: (ms: number | null) => ms === null || ms > SLOW_MS, width: 0.7, alpha: 0.3 },
-    {
-      path,
-      fits: (ms: number | null) => ms !== null && ms > FAST_MS && ms <= SLOW_MS,
-      width: 1,
-      alpha: 0.45,
-    },
-    { path, fits: (ms: number | null) => ms !== null && ms <= FAST_MS, width: 1.6, alpha: 0.65 },
-  ])
-  return kinds.map(({ path, fits, width, alpha }) => ({
-    path,
-    width,
-    alpha,
-    ends: links.flatMap((link) =>
-      link.path === path && fits(link.rttMs) ? [[link.a, link.b] as const] : [],
-    ),
-  }))
+  const styleOf = ({ rttMs }: TopologyLink) =>
+    LINK_STYLES.find(({ aboveMs }) => (rttMs ?? Infinity) > aboveMs)
+  return (['relay', 'direct'] as const).flatMap((path) =>
+    LINK_STYLES.map((style) => {
+      const matching = links.filter((link) => link.path === path && styleOf(link) === style)
+      return { path, ...style, ends: matching.map(({ a, b }) => [a, b] as const) }
+    }),
+  )
 }
 
 /** Returns the convex hull of each room's members, largest first. */
@@ -123,7 +121,7 @@ export function draw(
   emphasis: Emphasis,
   palette: Palette,
 ): void {
-  context.fillStyle = palette.ground
+  context.fillStyle = palette.background
   context.fillRect(0, 0, view.width, view.height)
   context.save()
   context.translate(view.x, view.y)
@@ -172,7 +170,7 @@ function drawLinks(
       for (const [a, b] of ends.slice(from, from + LINES_AT_ONCE)) {
         const [fromX, fromY] = [positions[a * 2] ?? 0, positions[a * 2 + 1] ?? 0]
         const [toX, toY] = [positions[b * 2] ?? 0, positions[b * 2 + 1] ?? 0]
-        // Lines outside the screen cost as much as visible ones.
+        // Skip lines that are off screen, because they cost as much to draw as visible ones.
         if ((fromX < left && toX < left) || (fromX > right && toX > right)) continue
         if ((fromY < top && toY < top) || (fromY > bottom && toY > bottom)) continue
         context.moveTo(fromX, fromY)
@@ -194,8 +192,9 @@ function drawPeers(
 ): void {
   const radius = radiusAt(scale)
   for (const [region, peers] of regions) {
-    const stands = emphasis.region === undefined ? emphasis.peer === undefined : emphasis.region === region
-    context.globalAlpha = stands ? 1 : 0.35
+    const isHighlighted =
+      emphasis.region === undefined ? emphasis.peer === undefined : emphasis.region === region
+    context.globalAlpha = isHighlighted ? 1 : 0.35
     context.fillStyle = palette.region(region)
     context.beginPath()
     for (const peer of peers) {
@@ -254,7 +253,7 @@ function drawLabels(
   context.textAlign = 'center'
   context.lineJoin = 'round'
   context.lineWidth = 3
-  context.strokeStyle = palette.ground
+  context.strokeStyle = palette.background
   const write = (text: string, x: number, y: number, color: string) => {
     context.strokeText(text, x, y)
     context.fillStyle = color
@@ -280,12 +279,7 @@ function drawLabels(
       (positions[at * 2 + 1] ?? 0) * view.scale + view.y,
     ]
     if (!onScreen(x, y)) return false
-    write(
-      shortLabel(topology.peers[at]?.id ?? ''),
-      x,
-      y + radiusAt(view.scale) * view.scale + 14,
-      palette.ink,
-    )
+    write(shortId(topology.peers[at]?.id ?? ''), x, y + radiusAt(view.scale) * view.scale + 14, palette.ink)
     return true
   }
   if (view.scale >= LABEL_SCALE_MIN)
@@ -293,8 +287,6 @@ function drawLabels(
       if (at !== emphasis.peer && named(at)) drawn++
   if (emphasis.peer !== undefined) named(emphasis.peer)
 }
-
-const shortLabel = (id: string) => `…${id.slice(-6)}`
 
 /** Returns a radius in graph units that keeps a peer clickable at every zoom level. */
 export function radiusAt(scale: number): number {

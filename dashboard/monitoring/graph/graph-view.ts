@@ -1,5 +1,5 @@
-// The graph on the page: a canvas that is drawn when something changed, moved and zoomed by mouse, fingers and keys. A worker
-// computes the places, so that the page stays fast with a thousand peers.
+// The interactive graph: a canvas that is redrawn on changes, and can be panned and zoomed by mouse, touch or keyboard. A Web Worker
+// computes the layout, so that the page stays responsive with a thousand peers.
 
 import { select } from 'd3-selection'
 import { type ZoomBehavior, type ZoomTransform, zoom, zoomIdentity } from 'd3-zoom'
@@ -9,11 +9,7 @@ import { draw, type Emphasis, hullsOf, linkGroups, radiusAt, type Scene } from '
 import { type Palette, paletteOf } from './palette.ts'
 import type { LayoutTask, LayoutUpdate } from './worker-messages.ts'
 
-export interface GraphListener {
-  /** The pointer entered or left a peer. */
-  pointed(peer: string | undefined): void
-  chosen(peer: string | undefined): void
-}
+type OnSelect = (peer: string | undefined) => void
 
 const SCALE_MIN = 0.05
 const SCALE_MAX = 8
@@ -25,17 +21,17 @@ const KEY_ZOOM = 1.3
 
 export class GraphView {
   readonly canvas = make('canvas', { class: 'graph', tabindex: '0', role: 'img' })
-  readonly #listener: GraphListener
+  readonly #onSelect: OnSelect
   readonly #context: CanvasRenderingContext2D
   readonly #worker = new Worker(new URL('./layout-worker.js', import.meta.url), { type: 'module' })
   readonly #zoom: ZoomBehavior<HTMLCanvasElement, unknown>
-  readonly #calm = matchMedia('(prefers-reduced-motion: reduce)')
+  readonly #reducedMotion = matchMedia('(prefers-reduced-motion: reduce)')
   #transform: ZoomTransform = zoomIdentity
   #palette: Palette | undefined
   #scene: Scene | undefined
   #topology: Topology | undefined
-  #chosen: string | undefined
-  #pointed: string | undefined
+  #selected: string | undefined
+  #hovered: string | undefined
   #region: string | undefined
   #tasks = 0
   #frame: number | undefined
@@ -43,14 +39,14 @@ export class GraphView {
   /** The view fits the whole graph until the visitor pans or zooms. */
   #isFitted = true
 
-  constructor(listener: GraphListener) {
-    this.#listener = listener
+  constructor(onSelect: OnSelect) {
+    this.#onSelect = onSelect
     const context = this.canvas.getContext('2d')
-    if (context === null) throw new Error('this browser draws no canvas')
+    if (context === null) throw new Error('this browser does not support canvas')
     this.#context = context
     this.#zoom = zoom<HTMLCanvasElement, unknown>()
       .scaleExtent([SCALE_MIN, SCALE_MAX])
-      .filter(isOurs)
+      .filter(isGraphGesture)
       .on('zoom', ({ transform, sourceEvent }: { transform: ZoomTransform; sourceEvent: unknown }) => {
         this.#transform = transform
         if (sourceEvent) this.#isFitted = false
@@ -58,9 +54,9 @@ export class GraphView {
       })
     select(this.canvas).call(this.#zoom)
     this.#worker.addEventListener('message', ({ data }: MessageEvent<LayoutUpdate>) => this.#moved(data))
-    this.canvas.addEventListener('pointermove', (event) => this.#point(this.#at(event)))
-    this.canvas.addEventListener('pointerleave', () => this.#point(undefined))
-    this.canvas.addEventListener('click', (event) => listener.chosen(this.#at(event)))
+    this.canvas.addEventListener('pointermove', (event) => this.#onPointer(this.#peerAt(event)))
+    this.canvas.addEventListener('pointerleave', () => this.#onPointer(undefined))
+    this.canvas.addEventListener('click', (event) => onSelect(this.#peerAt(event)))
     this.canvas.addEventListener('keydown', (event) => this.#key(event))
     new ResizeObserver(() => this.#resize()).observe(this.canvas)
     matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => {
@@ -84,22 +80,22 @@ export class GraphView {
       rooms: peers.map((peer) => peer.rooms),
       roomIds: rooms.map(({ name }) => name),
       links: Uint32Array.from(links.flatMap(({ a, b }) => [a, b])),
-      still: this.#calm.matches,
+      skipAnimation: this.#reducedMotion.matches,
     }
     this.#worker.postMessage(task)
   }
 
-  end(): void {
+  dispose(): void {
     this.#worker.terminate()
   }
 
-  choose(peer: string | undefined): void {
-    this.#chosen = peer
+  select(peer: string | undefined): void {
+    this.#selected = peer
     this.#drawSoon()
   }
 
-  pointTo(peer: string | undefined): void {
-    this.#pointed = peer
+  hover(peer: string | undefined): void {
+    this.#hovered = peer
     this.#drawSoon()
   }
 
@@ -144,7 +140,7 @@ export class GraphView {
     const before = this.#scene
     const isNew = before?.topology !== topology
     const nowMs = performance.now()
-    // While peers move, the outlines of rooms may follow later.
+    // Room outlines are expensive, so they are updated less often while peers are moving.
     const redoHulls = isNew || settled || nowMs - this.#hullsAtMs > 100
     if (redoHulls) this.#hullsAtMs = nowMs
     const hulls = redoHulls ? hullsOf(topology, positions) : before.hulls
@@ -156,9 +152,9 @@ export class GraphView {
 
   #resize(): void {
     const { clientWidth, clientHeight } = this.canvas
-    const dots = Math.min(2, devicePixelRatio)
-    this.canvas.width = Math.round(clientWidth * dots)
-    this.canvas.height = Math.round(clientHeight * dots)
+    const pixelRatio = Math.min(2, devicePixelRatio)
+    this.canvas.width = Math.round(clientWidth * pixelRatio)
+    this.canvas.height = Math.round(clientHeight * pixelRatio)
     if (this.#isFitted) this.fit()
     // Draw at once, or the canvas would be blank for a frame.
     this.#draw()
@@ -172,22 +168,22 @@ export class GraphView {
   }
 
   #draw(): void {
-    const { width: dots, clientWidth: width, clientHeight: height } = this.canvas
+    const { width: pixels, clientWidth: width, clientHeight: height } = this.canvas
     if (this.#scene === undefined || width === 0) return
     this.#palette ??= paletteOf(this.canvas)
     const { x, y, k: scale } = this.#transform
-    this.#context.setTransform(dots / width, 0, 0, dots / width, 0, 0)
+    this.#context.setTransform(pixels / width, 0, 0, pixels / width, 0, 0)
     draw(this.#context, this.#scene, { width, height, x, y, scale }, this.#emphasis(), this.#palette)
   }
 
   #emphasis(): Emphasis {
-    const named = this.#pointed ?? this.#chosen
+    const named = this.#hovered ?? this.#selected
     const peer =
       named === undefined ? -1 : (this.#scene?.topology.peers.findIndex(({ id }) => id === named) ?? -1)
     return { peer: peer < 0 ? undefined : peer, region: this.#region }
   }
 
-  #at(event: MouseEvent): string | undefined {
+  #peerAt(event: MouseEvent): string | undefined {
     if (this.#scene === undefined) return undefined
     const { topology, positions } = this.#scene
     const [x, y] = this.#transform.invert([event.offsetX, event.offsetY])
@@ -202,11 +198,11 @@ export class GraphView {
     return nearest
   }
 
-  #point(peer: string | undefined): void {
-    if (peer === this.#pointed) return
+  #onPointer(peer: string | undefined): void {
+    if (peer === this.#hovered) return
     this.canvas.style.cursor = peer === undefined ? '' : 'pointer'
-    this.pointTo(peer)
-    this.#listener.pointed(peer)
+    this.hover(peer)
+    this.canvas.title = peer ?? ''
   }
 
   #key(event: KeyboardEvent): void {
@@ -219,7 +215,7 @@ export class GraphView {
       '=': () => this.zoomBy(KEY_ZOOM),
       '-': () => this.zoomBy(1 / KEY_ZOOM),
       '0': () => this.fit(),
-      Escape: () => this.#listener.chosen(undefined),
+      Escape: () => this.#onSelect(undefined),
     }
     const step = steps[event.key]
     if (step === undefined || event.ctrlKey || event.metaKey || event.altKey) return
@@ -234,20 +230,15 @@ export class GraphView {
   }
 }
 
-/** A double click chooses; one finger scrolls the page, and two move the graph. */
-function isOurs(event: MouseEvent | TouchEvent): boolean {
+/** Ignores double clicks and single-finger touches, which scroll the page. Two fingers pan and zoom the graph. */
+function isGraphGesture(event: MouseEvent | TouchEvent): boolean {
   if ('touches' in event) return event.touches.length > 1
   return event.type !== 'dblclick' && event.button === 0
 }
 
 function sceneOf(topology: Topology, positions: Float32Array): Scene {
-  const regions = new Map<string, number[]>()
+  const regions = Map.groupBy(topology.peers.keys(), (index) => topology.peers[index]?.region ?? 'unknown')
   const neighbours: TopologyLink[][] = topology.peers.map(() => [])
-  for (const [at, { region }] of topology.peers.entries()) {
-    const some = regions.get(region)
-    if (some === undefined) regions.set(region, [at])
-    else some.push(at)
-  }
   for (const link of topology.links) {
     neighbours[link.a]?.push(link)
     neighbours[link.b]?.push(link)
@@ -255,7 +246,7 @@ function sceneOf(topology: Topology, positions: Float32Array): Scene {
   return { topology, positions, hulls: [], links: linkGroups(topology.links), regions, neighbours }
 }
 
-/** Returns the facts that the layout depends on. Latencies change all the time, and are not among them. */
+/** Returns a fingerprint of everything that affects the layout. Latencies change constantly, and are left out. */
 function shapeOf({ peers, rooms, links }: Topology): string {
   const who = peers.map(({ id, rooms }) => `${id} ${rooms.join(' ')}`)
   const pairs = links.map(({ a, b }) => `${a} ${b}`)

@@ -26,7 +26,7 @@ const LINK_LENGTH = 46
 const ROOM_RADIUS = 30
 /** Limits updates to the frame rate of a screen. */
 const SHOW_EVERY_MS = 16
-/** An existing layout restarts with weaker forces. */
+/** The simulation's alpha when an existing layout is updated (`WARM`), and the alpha at which it has settled (`COLD`). */
 const WARM = 0.35
 const COLD = 0.012
 
@@ -49,7 +49,7 @@ function begin(graph: LayoutTask): void {
   known = new Map(bodies.map((body) => [body.key, body]))
   simulation = forcesOn(bodies, pullsOf(graph, rooms))
   if (!isNew) simulation.alpha(WARM)
-  if (graph.still) return settleAtOnce(simulation)
+  if (graph.skipAnimation) return settleAtOnce(simulation)
   step(simulation)
 }
 
@@ -128,7 +128,7 @@ function postPositions(settled: boolean): void {
     positions[at * 2] = x
     positions[at * 2 + 1] = y
   }
-  const news: LayoutUpdate = { task, positions, settled }
-  // The page's own `postMessage` wants an origin; a worker's does not.
-  self.postMessage(news, { transfer: [positions.buffer] })
+  const update: LayoutUpdate = { task, positions, settled }
+  // This file is type-checked as part of the page, so it uses the form of `postMessage` that windows and workers share.
+  self.postMessage(update, { transfer: [positions.buffer] })
 }

@@ -3,10 +3,9 @@
 import { REGION_ORDER } from '../../regions.ts'
 
 export interface Palette {
-  readonly ground: string
+  readonly background: string
   readonly ink: string
   readonly muted: string
-  readonly accent: string
   readonly direct: string
   readonly relay: string
   readonly hull: string
@@ -21,10 +20,9 @@ export function paletteOf(element: Element): Palette {
   const regions = new Map(REGION_ORDER.map((name) => [name, of(`region-${name}`)]))
   const unknown = of('region-unknown')
   return {
-    ground: of('panel'),
+    background: of('panel'),
     ink: of('ink'),
     muted: of('muted'),
-    accent: of('accent'),
     direct: of('link-direct'),
     relay: of('link-relay'),
     hull: of('hull'),

@@ -2,7 +2,7 @@
 
 /** Refers to peers by index. The resulting positions have the same order. */
 export interface LayoutTask {
-  /** Known peers keep their positions. */
+  /** The peer ids. Peers from the previous task keep their positions. */
   readonly ids: readonly string[]
   /** The indexes of each peer's rooms. */
   readonly rooms: readonly (readonly number[])[]
@@ -10,14 +10,14 @@ export interface LayoutTask {
   /** A flat list of pairs of peer indexes. */
   readonly links: Uint32Array
   /** Skips the animation, and sends only the final positions. */
-  readonly still: boolean
+  readonly skipAnimation: boolean
 }
 
 export interface LayoutUpdate {
   /** Identifies the task, so that the page can ignore results of older ones. */
   readonly task: number
-  /** x and y of each peer, one after another. */
+  /** The x and y coordinates of each peer, interleaved. */
   readonly positions: Float32Array
-  /** The layout is final. */
+  /** True once the layout has stopped changing. */
   readonly settled: boolean
 }

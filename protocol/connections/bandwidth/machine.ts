@@ -6,13 +6,13 @@
 // 1. Each request gets exactly one grant.
 // 2. A message is refused only if it is forwarded for another peer or the queue is full. A refusal costs no tokens.
 
-import { SLOW_KBPS, LIVE_MS } from '../limits.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
+import { type Priority, PriorityQueue } from '../../core/base/priority-queue.ts'
+import { SHARES, type Share } from '../../core/base/shares.ts'
+import { LIVE_MS, SLOW_KBPS } from '../limits.ts'
+import type { ConnectionSettings } from '../settings.ts'
 import { Bucket } from './bucket.ts'
 import { Pacer } from './pacer.ts'
-import { PriorityQueue, type Priority } from '../../core/base/priority-queue.ts'
-import { SHARES, type Share } from '../../core/base/shares.ts'
-import type { ConnectionSettings } from '../settings.ts'
 
 /** The most messages that may wait for bandwidth. Further ones are refused. */
 export const WAITING_MESSAGES_MAX = 10_000
@@ -245,7 +245,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   policy(peer: string, nowMs: number): SendPolicy {
     const { uploadKbps, peerUploadKbps } = this.#config.settings
     const congested = this.#states.get(peer)?.pacer?.congested
-    const bottleneckKbps = congested !== undefined && nowMs < congested.atMs + SLOW_MS ? congested.kbps : UNLIMITED
+    const bottleneckKbps =
+      congested !== undefined && nowMs < congested.atMs + SLOW_MS ? congested.kbps : UNLIMITED
     if (Math.min(uploadKbps, peerUploadKbps, bottleneckKbps) < SLOW_KBPS)
       return { batchMs: SLOW_BATCH_MS, repeats: false, isSlow: true }
     const isFar = (this.#config.roundTripOf(peer) ?? 0) > FAR_MS

@@ -112,7 +112,10 @@ export class Pacer {
   #slowDown(bottleneckKbps: number, queueMs: number, nowMs: number): void {
     this.#latest = []
     this.congested = { kbps: bottleneckKbps, atMs: nowMs }
-    this.kbps = Math.max(FLOOR_KBPS, Math.min(this.kbps, bottleneckKbps * (1 - Math.min(0.5, queueMs / DRAIN_MS))))
+    this.kbps = Math.max(
+      FLOOR_KBPS,
+      Math.min(this.kbps, bottleneckKbps * (1 - Math.min(0.5, queueMs / DRAIN_MS))),
+    )
   }
 
   get #baseMs(): number {

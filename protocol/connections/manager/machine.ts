@@ -7,12 +7,11 @@
 // 3. A peer is not reconnected before its backoff has passed.
 // 4. One period of silence fails a link only once, so a holder can respond to `failed` with a new hold without causing a loop.
 
-import { NEVER } from '../../core/base/units.ts'
-import { CONNECTING_MAX, ANSWER_WAIT_MS } from '../limits.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
+import { NEVER } from '../../core/base/units.ts'
 import { Backoff } from '../backoff.ts'
+import { ANSWER_WAIT_MS, CONNECTING_MAX } from '../limits.ts'
 import type { ConnectionSettings } from '../settings.ts'
-
 
 export type LinkState = 'up' | 'suspected' | 'failed'
 

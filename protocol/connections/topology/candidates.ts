@@ -1,11 +1,11 @@
 // Picks the peers that could become neighbours. They come from the home group and the visited group or, while the edge is unreachable,
 // from the introductions of existing neighbours.
 
-import { SCORE_ROUND_TRIP_MS } from '../limits.ts'
 import { distanceKm } from '../../core/room/origin.ts'
 import { Backoff } from '../backoff.ts'
-import type { Group, Slots } from './slots.ts'
+import { SCORE_ROUND_TRIP_MS } from '../limits.ts'
 import { type Candidate, lowest, type Neighbour, scoreOf } from './neighbour.ts'
+import type { Group, Slots } from './slots.ts'
 import type { Member, Slot, TopologyConfig } from './types.ts'
 
 /** A near neighbour is replaced by a peer whose score is higher by this fraction in two consecutive rounds. */

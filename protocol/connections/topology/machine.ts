@@ -7,14 +7,23 @@
 // 2. Each `hold` is followed by exactly one `release`.
 // 3. A replacement joins before the neighbour that it replaces is pruned.
 
-import { NEVER, MINUTE_MS, HOUR_MS } from '../../core/base/units.ts'
-import { RETRY_MS, DELIVERY_RATIO_MIN, ANSWER_WAIT_MS, INTRODUCTIONS_MAX } from '../limits.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
+import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
+import { ANSWER_WAIT_MS, DELIVERY_RATIO_MIN, INTRODUCTIONS_MAX, RETRY_MS } from '../limits.ts'
 import { Candidates } from './candidates.ts'
-import { Group, Slots } from './slots.ts'
 import { type Candidate, lowest, Neighbour } from './neighbour.ts'
-import type { Conduct, Member, Role, Slot, Shape, TopologyConfig, TopologyEffect, TopologyInput, TopologyMessage } from './types.ts'
-import type { ConnectionSettings } from '../settings.ts'
+import { Group, Slots } from './slots.ts'
+import type {
+  Conduct,
+  Member,
+  Role,
+  Shape,
+  Slot,
+  TopologyConfig,
+  TopologyEffect,
+  TopologyInput,
+  TopologyMessage,
+} from './types.ts'
 
 /** A peer that has enough neighbours stops sending grafts after this many refusals, until its next round. */
 const REFUSALS_MAX = 3
@@ -220,7 +229,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     const hasMisbehaved = neighbour.forged > 0 || neighbour.deliveryRatio < DELIVERY_RATIO_MIN
     const isBrief = neighbour.state === 'joined' && this.#nowMs - neighbour.sinceMs < RETRY_MS
     this.#drop(neighbour, hasMisbehaved ? 'avoid' : 'retry', false)
-    if (isBrief && !hasMisbehaved) this.#candidates.backoff.avoid(neighbour.member.peer, this.#nowMs, RETRY_MS)
+    if (isBrief && !hasMisbehaved)
+      this.#candidates.backoff.avoid(neighbour.member.peer, this.#nowMs, RETRY_MS)
   }
 
   #admit(member: Member, slot: Slot, isUnderconnected: boolean): Neighbour | undefined {
@@ -321,7 +331,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     if (this.#nowMs < this.#rotateAtMs || this.#slots.shape === 'complete') return
     this.#rotateAtMs = this.#nowMs + ROTATE_MS
     this.#rotating = this.#slots.joined.find(
-      ({ slot, isChosen, sinceMs }) => slot === 'random' && isChosen && this.#nowMs - sinceMs >= ROTATE_AGE_MS,
+      ({ slot, isChosen, sinceMs }) =>
+        slot === 'random' && isChosen && this.#nowMs - sinceMs >= ROTATE_AGE_MS,
     )
   }
 

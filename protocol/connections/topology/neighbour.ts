@@ -1,9 +1,8 @@
 // Tracks the state, behaviour and score of a neighbour, or of a peer that is about to become one.
 
-import { SCORE_ROUND_TRIP_MS, DELIVERY_RATIO_MIN } from '../limits.ts'
-import type { ConnectionSettings } from '../settings.ts'
-import type { Member, Role, Slot } from './types.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
+import { DELIVERY_RATIO_MIN, SCORE_ROUND_TRIP_MS } from '../limits.ts'
+import type { Member, Role, Slot } from './types.ts'
 
 /** The weights of latency, age and delivery ratio in a neighbour's score. */
 const ROUND_TRIP_POINTS = 50
@@ -69,11 +68,7 @@ export class Neighbour {
   }
 }
 
-export function scoreOf(
-  roundTripMs: number,
-  ageMs: number,
-  deliveryRatio: number,
-): number {
+export function scoreOf(roundTripMs: number, ageMs: number, deliveryRatio: number): number {
   return (
     ROUND_TRIP_POINTS * (1 - Math.min(1, roundTripMs / SCORE_ROUND_TRIP_MS)) +
     AGE_POINTS * Math.min(1, Math.max(0, ageMs) / SCORE_AGE_MS) +

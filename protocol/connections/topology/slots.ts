@@ -1,11 +1,11 @@
 // The neighbour slots of one peer in an overlay: which slots are empty, who may fill them, and who is pruned first.
 
+import { MINUTE_MS } from '../../core/base/units.ts'
+import { endpointOf } from '../frames.ts'
 import { DEGREE_MAX } from '../limits.ts'
 import type { ConnectionSettings } from '../settings.ts'
 import { lowest, type Neighbour } from './neighbour.ts'
-import type { Member, Role, Slot, Shape } from './types.ts'
-import { endpointOf } from '../frames.ts'
-import { MINUTE_MS } from '../../core/base/units.ts'
+import type { Member, Role, Shape, Slot } from './types.ts'
 
 /** The target number of neighbours outside a browser. */
 export const SERVER_DEGREE = 14

@@ -74,7 +74,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   #nextProbeAtMs = NEVER
   #wantsBodies = false
   #calmAtMs = NEVER
-  #isCarrier = true
+  #isRelayPeer = true
   /** The edge's clock minus ours. */
   #offsetMs = 0
   /** The edge's time at the first welcome and at the latest one. */
@@ -140,7 +140,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'checked':
         return this.#checked(input, nowMs)
       case 'linked': {
-        const unknown = { isReady: false, wantsBodies: false, isCarrier: false }
+        const unknown = { isReady: false, wantsBodies: false, isRelayPeer: false }
         this.#neighbours.set(input.neighbour, {
           peer: input.peer,
           linkedAtMs: nowMs,
@@ -153,15 +153,15 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return void this.#neighbours.delete(input.neighbour)
       case 'relayLost':
         this.#calmAtMs = NEVER
-        this.#setMode(true, this.#isCarrier)
+        this.#setMode(true, this.#isRelayPeer)
         this.#continuity.interrupted()
         return this.#outbox.disconnected()
       case 'pong':
         return this.#continuity.pinged(this.edgeTime(input.pingedAtMs))
       case 'moved':
         return this.#continuity.moved()
-      case 'carrier':
-        return this.#setMode(this.#wantsBodies, input.isCarrier)
+      case 'relayPeer':
+        return this.#setMode(this.#wantsBodies, input.isRelayPeer)
       case 'publish':
         if (this.#publisherKeys.get(input.publisherKey.session) === undefined)
           this.#publisherKeys.add(input.publisherKey)
@@ -259,7 +259,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         Object.assign(neighbour, {
           isReady: true,
           wantsBodies: frame.wantsBodies,
-          isCarrier: frame.isCarrier,
+          isRelayPeer: frame.isRelayPeer,
         })
         if (!isNew || !this.#charge(neighbour, MESH_RATE.burst / 10, nowMs)) return
         const ids = idFrames('have', this.#store.recentIds())
@@ -360,7 +360,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (isRepair && this.#outbox.isConnected && timeMs > this.#connectedAtMs)
       this.#gaps.set(id, nowMs + this.#settings.gapMs)
     if (isUnrelayed && isFromPublisher) this.#submitForNeighbour(publisherKey, message, nowMs)
-    if (this.#isCarrier) this.#forward(from, message, isUnrelayed, isRepair, nowMs)
+    if (this.#isRelayPeer) this.#forward(from, message, isUnrelayed, isRepair, nowMs)
     if (nowMs >= this.#nextProbeAtMs) this.#planProbe(message, nowMs)
   }
 
@@ -422,8 +422,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#continuity.wake(nowMs)
     if (nowMs >= this.#heartbeatAtMs) this.#announce()
     if (this.#probe !== undefined && nowMs >= this.#probe.atMs) {
-      for (const [neighbour, { isCarrier, linkedAtMs }] of this.#neighbours)
-        if (isCarrier && linkedAtMs + 2 * PROBE.afterMs < nowMs)
+      for (const [neighbour, { isRelayPeer, linkedAtMs }] of this.#neighbours)
+        if (isRelayPeer && linkedAtMs + 2 * PROBE.afterMs < nowMs)
           this.#wants.ask(neighbour, [this.#probe.id], nowMs)
       this.#probe = undefined
     }
@@ -431,11 +431,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       if (atMs > nowMs) break
       this.#gaps.delete(id)
       if (this.#outbox.isConnected) this.#calmAtMs = nowMs + this.#settings.calmMs
-      this.#setMode(true, this.#isCarrier)
+      this.#setMode(true, this.#isRelayPeer)
     }
     if (nowMs < this.#calmAtMs) return
     this.#calmAtMs = NEVER
-    this.#setMode(false, this.#isCarrier)
+    this.#setMode(false, this.#isRelayPeer)
   }
 
   #announce(): void {
@@ -449,15 +449,15 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
   }
 
-  #setMode(wantsBodies: boolean, isCarrier: boolean): void {
-    if (wantsBodies === this.#wantsBodies && isCarrier === this.#isCarrier) return
+  #setMode(wantsBodies: boolean, isRelayPeer: boolean): void {
+    if (wantsBodies === this.#wantsBodies && isRelayPeer === this.#isRelayPeer) return
     this.#wantsBodies = wantsBodies
-    this.#isCarrier = isCarrier
+    this.#isRelayPeer = isRelayPeer
     for (const to of this.#neighbours.keys()) this.#send(to, this.#modeFrame('bodies'))
   }
 
   #modeFrame(kind: 'hello' | 'bodies'): TopicFrame {
-    return { kind, wantsBodies: this.#wantsBodies, isCarrier: this.#isCarrier }
+    return { kind, wantsBodies: this.#wantsBodies, isRelayPeer: this.#isRelayPeer }
   }
 
   #send(to: string, ...frames: readonly TopicFrame[]): void {

@@ -149,7 +149,7 @@ export class Outbox {
   /** Sends the message over the direct links if necessary, and returns the time at which the entry expires. */
   #tryLinks(entry: Entry): number {
     const isEchoMissing =
-      !entry.isEchoed && [...this.#ports.neighbours.values()].some(({ isCarrier }) => isCarrier)
+      !entry.isEchoed && [...this.#ports.neighbours.values()].some(({ isRelayPeer }) => isRelayPeer)
     if (!entry.isConfirmed || isEchoMissing) this.#spread(entry)
     return entry.publishedAtMs + (entry.isConfirmed ? RESENT_MS : RELAYED_AGE_MAX_MS)
   }

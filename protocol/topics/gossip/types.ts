@@ -31,7 +31,7 @@ export type GossipInput =
   /** The client has switched to another edge. */
   | { readonly kind: 'moved' }
   /** Reports whether we forward messages for others. Light peers do not. */
-  | { readonly kind: 'carrier'; readonly isCarrier: boolean }
+  | { readonly kind: 'relayPeer'; readonly isRelayPeer: boolean }
   | { readonly kind: 'publish'; readonly publisherKey: PublisherKey; readonly message: TopicMessage }
   /** The application no longer waits for this message to be sent. */
   | { readonly kind: 'cancel'; readonly id: string }
@@ -77,6 +77,6 @@ export interface Neighbour {
   /** False until its first `hello` or `bodies`. */
   isReady: boolean
   wantsBodies: boolean
-  isCarrier: boolean
+  isRelayPeer: boolean
   paidUntilMs: number
 }

@@ -103,7 +103,7 @@ export class SimPeer implements RelayClient {
       if (this.object !== undefined && !this.isRelaySilent)
         this.dispatch({ kind: 'pong', pingedAtMs: wheel.nowMs })
     })
-    if (isPhone) this.dispatch({ kind: 'carrier', isCarrier: false })
+    if (isPhone) this.dispatch({ kind: 'relayPeer', isRelayPeer: false })
   }
 
   /** Returns a new message of this peer, without sending it. */

@@ -124,7 +124,7 @@ export class SimTopic implements PeerWorld {
   setEdge(isUp: boolean): void {
     if (isUp) this.relays.isUp = true
     else this.relays.stop()
-    for (const peer of this.all) peer.dispatchTopology({ kind: 'edge', isAway: !isUp })
+    for (const peer of this.all) peer.dispatchTopology({ kind: 'edge', isOffline: !isUp })
   }
 
   publish(from: SimPeer, options?: ToyOptions): string {

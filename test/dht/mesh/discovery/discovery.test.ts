@@ -1,8 +1,8 @@
 // Tests how mesh nodes find each other, in one room when there are few and in neighbourhoods when there are many. Each node
 // should link to its closest nodes and to one node per bucket, without exceeding a browser's link limit.
 
-import { RETRY_MS } from '../../../../protocol/connections/limits.ts'
 import { describe, expect, it } from 'vitest'
+import { RETRY_MS } from '../../../../protocol/connections/limits.ts'
 import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
 import { isReservedName, isRoomName } from '../../../../protocol/core/base/names.ts'
 import { compareDistance, sharedBits } from '../../../../protocol/dht/key-space.ts'

@@ -1,7 +1,11 @@
 // Simulates rooms and links for many discovery machines and their pools, without an edge or a network. It records the rooms and links
 // of each node, and how often it entered a room.
 
-import { ConnectionManager, type ManagerEffect, type ManagerInput } from '../../../../protocol/connections/manager/machine.ts'
+import {
+  ConnectionManager,
+  type ManagerEffect,
+  type ManagerInput,
+} from '../../../../protocol/connections/manager/machine.ts'
 import { DEFAULTS } from '../../../../protocol/connections/settings.ts'
 import { FEATURE_LINKS_MAX } from '../../../../protocol/core/webrtc/negotiation/limits.ts'
 import {

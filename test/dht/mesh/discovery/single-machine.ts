@@ -24,7 +24,10 @@ export class Alone {
   nowMs = 0
 
   constructor(self: Uint8Array) {
-    const pool = { hasCapacity: () => this.hasCapacity, isBackingOff: (peer: string) => this.backingOff.has(peer) }
+    const pool = {
+      hasCapacity: () => this.hasCapacity,
+      isBackingOff: (peer: string) => this.backingOff.has(peer),
+    }
     this.meeting = new DiscoveryMachine({ self, random: () => this.random, ...pool })
     this.tell({ kind: 'begin' })
   }
