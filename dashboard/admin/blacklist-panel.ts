@@ -16,6 +16,7 @@ const REASONS: Readonly<Record<Listing['reason'], string>> = {
   malformed: 'Malformed messages',
   unexpected: 'Unexpected messages',
   'too-large': 'Oversized messages',
+  'over-quota': 'Exceeded a storage quota',
 }
 const COLUMNS = ['Peer', 'Reason', 'Source', 'Since', 'Until', 'Offences', 'Note', 'Actions']
 const NOTE_CHARS_MAX = 500

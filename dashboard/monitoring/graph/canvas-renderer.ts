@@ -3,9 +3,40 @@
 
 import { polygonHull } from 'd3-polygon'
 import { shortId } from '../../format.ts'
+import { REGION_ORDER } from '../../regions.ts'
 import { sanitize } from '../../untrusted-text.ts'
 import type { Topology, TopologyLink } from '../responses.ts'
-import type { Palette } from './palette.ts'
+
+export interface Palette {
+  readonly background: string
+  readonly ink: string
+  readonly muted: string
+  readonly direct: string
+  readonly relay: string
+  readonly hull: string
+  readonly hullLine: string
+  readonly font: string
+  region(name: string): string
+}
+
+/** Reads the graph's colours from network.css, because a canvas cannot use CSS variables. */
+export function paletteOf(element: Element): Palette {
+  const style = getComputedStyle(element)
+  const of = (name: string) => style.getPropertyValue(`--${name}`).trim()
+  const regions = new Map(REGION_ORDER.map((name) => [name, of(`region-${name}`)]))
+  const unknown = of('region-unknown')
+  return {
+    background: of('panel'),
+    ink: of('ink'),
+    muted: of('muted'),
+    direct: of('link-direct'),
+    relay: of('link-relay'),
+    hull: of('hull'),
+    hullLine: of('hull-line'),
+    font: `12px ${style.fontFamily}`,
+    region: (name) => regions.get(name) ?? unknown,
+  }
+}
 
 export interface View {
   readonly width: number

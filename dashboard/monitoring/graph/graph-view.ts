@@ -5,9 +5,17 @@ import { select } from 'd3-selection'
 import { type ZoomBehavior, type ZoomTransform, zoom, zoomIdentity } from 'd3-zoom'
 import { make } from '../../dom.ts'
 import type { Topology, TopologyLink } from '../responses.ts'
-import { draw, type Emphasis, hullsOf, linkGroups, radiusAt, type Scene } from './canvas-renderer.ts'
-import { type Palette, paletteOf } from './palette.ts'
-import type { LayoutTask, LayoutUpdate } from './worker-messages.ts'
+import {
+  draw,
+  type Emphasis,
+  hullsOf,
+  linkGroups,
+  type Palette,
+  paletteOf,
+  radiusAt,
+  type Scene,
+} from './canvas-renderer.ts'
+import type { LayoutTask, LayoutUpdate } from './layout-worker.ts'
 
 type OnSelect = (peer: string | undefined) => void
 
