@@ -11,6 +11,7 @@ import { changedSettings } from './settings.ts'
 import { Traffic } from './traffic.ts'
 import type { HeldLink, OverlayStatus } from './types.ts'
 
+/** Holds one link until it is released, and reconnects whenever it fails. */
 function holdLink({ id, connectionId }: Endpoint, host: FeatureHost, pool: Pool, traffic: Traffic): HeldLink {
   const peer = { id, connectionId }
   let state: HeldLink['state'] = 'connecting'

@@ -23,7 +23,7 @@ const PATH_SECONDS_MIN = 5
 let errors: Record<string, number> = {}
 
 /** Counts a client's offline time, its errors, and how long its links stay on each path. */
-class OwnCounts {
+class ClientCounters {
   readonly #host: FeatureHost
   readonly #paths = new Map<string, { readonly path: 'direct' | 'relay'; readonly sinceMs: number }>()
   #counts: ClientCounts = {}
@@ -116,13 +116,13 @@ export function openReports(waypost: Waypost): void {
 
 class Reports {
   readonly #host: FeatureHost
-  readonly #own: OwnCounts
+  readonly #counters: ClientCounters
   #period = 0
   #reported = { delivered: 0, failed: 0 }
 
   constructor(host: FeatureHost) {
     this.#host = host
-    this.#own = new OwnCounts(host)
+    this.#counters = new ClientCounters(host)
   }
 
   /** Sends one report to each room. Only the first report includes the message counts and the client's own counters. */
@@ -143,7 +143,7 @@ class Reports {
       for (const { peer } of room.links) known.add(peer)
       const isEmpty = reported.length === 0 && messages.delivered + messages.failed === 0
       if (isEmpty && isSilentPeriod) continue
-      const own = isFirst && { counts: this.#own.take() }
+      const own = isFirst && { counts: this.#counters.take() }
       room.sendToEdge(encodeReport({ native, ...messages, ...own, links: reported }))
       isFirst = false
       messages = { delivered: 0, failed: 0 }

@@ -14,7 +14,7 @@ const ALERT_WINDOW_MS = 5 * MINUTE_MS
 /** An alert ends this long after its threshold was last exceeded. */
 const ALERT_HOLD_MS = 2 * MINUTE_MS
 /** Timeout for the webhook's response. */
-const ALERT_ANSWER_MS = 5_000
+const WEBHOOK_TIMEOUT_MS = 5_000
 
 /**
  * Limits how often the alarm fires, because each alarm writes two rows and anyone can trigger alerts. Above this rate, notifications are
@@ -101,7 +101,7 @@ export class Alerting {
         headers: { 'Content-Type': 'application/json' },
         body: JSON.stringify(notice),
         redirect: 'manual',
-        signal: AbortSignal.timeout(ALERT_ANSWER_MS),
+        signal: AbortSignal.timeout(WEBHOOK_TIMEOUT_MS),
       })
       await answer.body?.cancel()
       return answer.ok

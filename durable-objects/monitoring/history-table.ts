@@ -4,7 +4,7 @@
 import { and, eq, gte, lt, max } from 'drizzle-orm'
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { addMetrics, type Metrics } from '../../protocol/core/edge/metrics.ts'
-import { KEPT_MS, type StepMs } from '../../protocol/monitoring/limits.ts'
+import { RETENTION_MS, type StepMs } from '../../protocol/monitoring/limits.ts'
 import type { Tables } from '../core/tables.ts'
 import { history } from './schema.ts'
 
@@ -44,8 +44,8 @@ export class HistoryTable {
     if (finished.length === 0) return false
     for (const [hourMs, counts] of grouped(finished, HOUR_MS))
       for (const stepMs of [HOUR_MS, DAY_MS]) this.add({ stepMs, network: '' }, hourMs, counts)
-    for (const [stepMs, keptMs] of Object.entries(KEPT_MS)) {
-      const isOld = and(eq(history.stepMs, Number(stepMs)), lt(history.atMs, nowMs - keptMs))
+    for (const [stepMs, retentionMs] of Object.entries(RETENTION_MS)) {
+      const isOld = and(eq(history.stepMs, Number(stepMs)), lt(history.atMs, nowMs - retentionMs))
       this.#tables.write().delete(history).where(isOld).run()
     }
     return true

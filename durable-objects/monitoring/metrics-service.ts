@@ -28,7 +28,7 @@ import { pruneAttempts, recordAttempts } from './attempt-table.ts'
 import { Backlog } from './backlog.ts'
 import { HistoryTable, startOf } from './history-table.ts'
 import { migrations } from './migrations/index.ts'
-import { SourceTable, sumKeptMs } from './source-table.ts'
+import { SourceTable, sumCacheMs } from './source-table.ts'
 
 /** The thresholds are checked at most this often. */
 const ALERT_CHECK_MS = 5_000
@@ -102,7 +102,7 @@ export class MetricsService implements SourceService, MetricsApi {
       shardSum: this.#sources.cachedSum('shard', network, nowMs),
       minutes: this.#history.rows(MINUTE_MS, nowMs - HOUR_MS, nowMs + 1, network),
     }
-    const queues = { ...queueStatsOf(mailboxSum, nowMs), staleMsMax: sumKeptMs(mailboxSum) }
+    const queues = { ...queueStatsOf(mailboxSum, nowMs), staleMsMax: sumCacheMs(mailboxSum) }
     return { health: healthOf(metrics, reportEveryMs(this.#env), nowMs), queues }
   }
 

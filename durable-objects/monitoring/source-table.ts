@@ -20,14 +20,14 @@ const PAGE_ROWS = 100
  * When there is more than one page of mailboxes or shards, their sum is cached for this long per source, up to an hour. That limits
  * summing to five row reads per second for up to 18,000 sources, however often it is requested.
  */
-const SUM_KEPT_PER_SOURCE_MS = 200
+const SUM_CACHE_PER_SOURCE_MS = 200
 
 /** A stored sum is in the backlog. It has the kind `sum`, and the kind of its sources as its name. */
 type Kind = SourceKind | 'sum'
 type RowId = Omit<SourceId, 'kind'> & { readonly kind: Kind }
 
-export function sumKeptMs({ sources: count = 0 }: Metrics): number {
-  return count <= PAGE_ROWS ? 0 : Math.min(HOUR_MS, count * SUM_KEPT_PER_SOURCE_MS)
+export function sumCacheMs({ sources: count = 0 }: Metrics): number {
+  return count <= PAGE_ROWS ? 0 : Math.min(HOUR_MS, count * SUM_CACHE_PER_SOURCE_MS)
 }
 
 export class SourceTable {
@@ -75,11 +75,11 @@ export class SourceTable {
     return rows.reduce<Metrics>((sum, { gauges }) => addMetrics(sum, gauges), { sources: rows.length })
   }
 
-  /** Like `sum`, for kinds that stay stored while nobody is online. The result may be as old as `sumKeptMs` says. */
+  /** Like `sum`, for kinds that stay stored while nobody is online. The result may be as old as `sumCacheMs` says. */
   cachedSum(kind: SourceKind, network: string, nowMs: number): Metrics {
     for (const { name, gauges } of this.#deferred('sum', network, nowMs)) if (name === kind) return gauges
     const gauges = this.sum(kind, network, nowMs)
-    const lifetimeMs = sumKeptMs(gauges)
+    const lifetimeMs = sumCacheMs(gauges)
     if (lifetimeMs === 0) return gauges
     this.defer({ kind: 'sum', network, name: kind }, { gauges, lifetimeMs }, nowMs)
     this.#backlog.saveIfDue()

@@ -9,7 +9,7 @@ const ALERT_RETRY_MS = 20_000
 /** The most active alerts with one name. Further subjects share the last alert, so that an attacker cannot flood the webhook. */
 const ALERT_SUBJECTS_MAX = 8
 /** How many alerts are retained before the oldest ended one is dropped. */
-const ALERTS_KEPT = 50
+const ALERTS_MAX = 50
 
 export interface Raised {
   readonly name: string
@@ -53,7 +53,7 @@ export class Alerts {
     if (active !== undefined) return void Object.assign(active, { text, untilMs: nowMs + forMs })
     this.all.push({ name, subject, text, sinceMs: nowMs, untilMs: nowMs + forMs })
     const oldest = this.all.findIndex(({ untilMs }) => untilMs <= nowMs)
-    if (this.all.length > ALERTS_KEPT && oldest >= 0) this.all.splice(oldest, 1)
+    if (this.all.length > ALERTS_MAX && oldest >= 0) this.all.splice(oldest, 1)
   }
 
   /** Returns the notices to send now. The host calls `accepted` for each one that the webhook accepts. */

@@ -49,7 +49,7 @@ export type ClientCountName = (typeof CLIENT_COUNTS)[number]
 export type ClientCounts = Partial<Record<ClientCountName, number>>
 
 /** Returns a counter, capped so that one dishonest client cannot distort the totals. */
-export function believedCount(counts: ClientCounts, name: ClientCountName): number {
+export function cappedCount(counts: ClientCounts, name: ClientCountName): number {
   return Math.min(counts[name] ?? 0, LIMITS[name as keyof typeof LIMITS] ?? CLIENT_EVENTS_MAX)
 }
 

@@ -1,4 +1,4 @@
-// Monitoring constants that several files share, including how long history is retained and the goals and thresholds for alerts.
+// Monitoring constants that several files share, including how long the history is retained.
 
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
 
@@ -17,8 +17,8 @@ export const spanOfReportsMs = (everyMs: number) => Math.max(1, Math.round(every
 export const WATCH_FOR_MS = 300_000
 
 /** How long the history is retained at each resolution. */
-export const KEPT_MS = { [MINUTE_MS]: DAY_MS, [HOUR_MS]: 90 * DAY_MS, [DAY_MS]: 1_826 * DAY_MS } as const
-export type StepMs = keyof typeof KEPT_MS
+export const RETENTION_MS = { [MINUTE_MS]: DAY_MS, [HOUR_MS]: 90 * DAY_MS, [DAY_MS]: 1_826 * DAY_MS } as const
+export type StepMs = keyof typeof RETENTION_MS
 
 export const RANGES = {
   hour: { stepMs: MINUTE_MS, points: 60 },

@@ -7,7 +7,7 @@
 import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/edge/metrics.ts'
 import type { Region } from '../core/edge/regions.ts'
 import { peerIdText } from '../core/identity/peer-id.ts'
-import { believedCount, type ClientReport, COUNTED_ERRORS } from './client-report.ts'
+import { cappedCount, type ClientReport, COUNTED_ERRORS } from './client-report.ts'
 import { roomLifetimeMs } from './limits.ts'
 import { addRoundTrip } from './metrics.ts'
 import type { Link, RegionName, RoomDetail } from './topology.ts'
@@ -15,7 +15,7 @@ import type { Link, RegionName, RoomDetail } from './topology.ts'
 /** A report is dropped if it follows the previous one by less than this fraction of the period. Honest clients wait at least 0.75. */
 const REPORT_EARLIEST = 0.5
 /** The links of a client that has stopped reporting are dropped after this many periods. */
-const LINKS_KEPT_PERIODS = 3
+const LINK_LIFETIME_PERIODS = 3
 /** A report counts for at most this many messages, so one liar among a hundred busy clients moves the success rate by 1 % at most. */
 export const REPORT_MESSAGES_MAX = 1_000
 /** A room lists at most this many members by id, which is 0.7 MB with their links. The others are only counted. */
@@ -105,7 +105,7 @@ export class RoomMonitor {
     const merged = new Map<number, Link>()
     for (const [from, { address }] of listed.entries()) {
       const report = this.members.get(address)
-      if (report === undefined || nowMs - report.atMs > this.#everyMs * LINKS_KEPT_PERIODS) continue
+      if (report === undefined || nowMs - report.atMs > this.#everyMs * LINK_LIFETIME_PERIODS) continue
       // Duplicates are removed, because a member could otherwise confirm its own link.
       for (const [other, isDirect, rttMs] of new Map(report.links.map((link) => [link[0], link])).values()) {
         const to = indexOf.get(other)
@@ -125,21 +125,21 @@ export class RoomMonitor {
 
 export function addClientCounts(sum: Metrics, report: ClientReport, region: string): void {
   const { delivered, failed, counts = {} } = report
-  const believed = Math.min(1, REPORT_MESSAGES_MAX / Math.max(1, delivered + failed))
-  addMetric(sum, `delivered ${region}`, Math.round(delivered * believed))
-  addMetric(sum, `undelivered ${region}`, Math.round(failed * believed))
+  const scale = Math.min(1, REPORT_MESSAGES_MAX / Math.max(1, delivered + failed))
+  addMetric(sum, `delivered ${region}`, Math.round(delivered * scale))
+  addMetric(sum, `undelivered ${region}`, Math.round(failed * scale))
   addMetric(sum, `lossy ${region}`, Number(failed > 0))
-  const watchedMs = believedCount(counts, 'watchedMs')
-  const offlineMs = Math.min(watchedMs, believedCount(counts, 'offlineMs'))
+  const watchedMs = cappedCount(counts, 'watchedMs')
+  const offlineMs = Math.min(watchedMs, cappedCount(counts, 'offlineMs'))
   addMetric(sum, `watchedMs ${region}`, watchedMs)
   addMetric(sum, `offlineMs ${region}`, offlineMs)
   addMetric(sum, `interrupted ${region}`, Number(offlineMs > 0))
   for (const path of ['direct', 'relay'] as const) {
-    const ended = believedCount(counts, `${path}Ended`)
+    const ended = cappedCount(counts, `${path}Ended`)
     addMetric(sum, `ended ${path}`, ended)
     addMetric(sum, `lastedS ${path}`, Math.min(ended * PATH_SECONDS_MAX, counts[`${path}Seconds`] ?? 0))
   }
-  for (const code of COUNTED_ERRORS) addMetric(sum, `clientError ${code}`, believedCount(counts, code))
+  for (const code of COUNTED_ERRORS) addMetric(sum, `clientError ${code}`, cappedCount(counts, code))
 }
 
 /** Describes the links of a room and the shape of its graph. A link that only one end reported is only counted as `oneSided`. */

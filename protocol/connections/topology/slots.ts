@@ -30,8 +30,8 @@ const groups = new WeakMap<readonly Member[], Group>()
 export class Group {
   readonly members: readonly Member[]
   readonly networks: number
-  /** The members that can serve others, oldest first. */
-  readonly #relayPeers: readonly Member[]
+  /** The members that can become supernodes or hubs, oldest first. */
+  readonly #eligible: readonly Member[]
   #ranking:
     | { readonly supernodes: readonly string[]; readonly ranks: ReadonlyMap<string, number> }
     | undefined
@@ -39,7 +39,7 @@ export class Group {
   private constructor(members: readonly Member[]) {
     this.members = members
     this.networks = new Set(members.map(({ network }) => network)).size
-    this.#relayPeers = members
+    this.#eligible = members
       .filter(({ isRelayPeer, isReachable }) => isRelayPeer && isReachable)
       .sort((a, b) => a.joinedAtMs - b.joinedAtMs || (a.peer < b.peer ? -1 : 1))
   }
@@ -57,7 +57,7 @@ export class Group {
   }
 
   isStable(nowMs: number): boolean {
-    const last = this.#relayPeers[Math.max(0, Math.ceil(this.members.length * STABLE_FRACTION) - 1)]
+    const last = this.#eligible[Math.max(0, Math.ceil(this.members.length * STABLE_FRACTION) - 1)]
     return last !== undefined && nowMs - last.joinedAtMs >= STABLE_AGE_MS
   }
 
@@ -65,7 +65,7 @@ export class Group {
     if (this.#ranking?.supernodes !== supernodes) {
       const listed = new Set(supernodes)
       const order = ({ peer }: Member) => (listed.has(endpointOf(peer).id) ? 0 : 1)
-      const ranked = this.#relayPeers.toSorted((a, b) => order(a) - order(b))
+      const ranked = this.#eligible.toSorted((a, b) => order(a) - order(b))
       this.#ranking = { supernodes, ranks: new Map(ranked.map(({ peer }, rank) => [peer, rank])) }
     }
     return this.#ranking.ranks
