@@ -148,7 +148,7 @@ class Chart<Point extends { readonly atMs: number }> {
           size: 26,
           values: (_, times, __, ___, step) => times.map((each) => timeLabel(new Date(each * 1_000), step)),
         },
-        { ...axis, space: 32, size: 64, values: (_, values) => values.map((each) => format(each)) },
+        { ...axis, space: 32, size: 74, values: (_, values) => values.map((each) => format(each)) },
       ],
       series: [
         {},

@@ -11,9 +11,11 @@ export function duration(ms: number): string {
   const seconds = Math.max(0, Math.round(ms / 1_000))
   if (seconds < 60) return `${seconds} s`
   const minutes = Math.floor(seconds / 60)
-  if (minutes < 60) return `${minutes} min ${seconds % 60} s`
+  if (minutes < 60) return `${minutes} min ${seconds % 60} s`.replace(' 0 s', '')
   const hours = Math.floor(minutes / 60)
-  return hours < 48 ? `${hours} h ${minutes % 60} min` : `${Math.floor(hours / 24)} days`
+  return hours < 48
+    ? `${hours} h ${minutes % 60} min`.replace(' 0 min', '')
+    : `${Math.floor(hours / 24)} days`
 }
 
 export function bytes(count: number): string {

@@ -1,9 +1,15 @@
 // Validates the settings that an application passes to `configure()`.
 
-import { CHOICES, type ConnectionSettings, DEFAULTS, NUMBERS, RATES } from '../../protocol/connections/settings.ts'
+import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
+import {
+  CHOICES,
+  type ConnectionSettings,
+  DEFAULTS,
+  NUMBERS,
+  RATES,
+} from '../../protocol/connections/settings.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { checkChoice, checkOptions } from '../core/index.ts'
-import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
 
 /** In each pair, the first setting must not exceed the second. */
 const ORDERED = [

@@ -1,6 +1,5 @@
 // The Administration page: the token form, a network's blacklist, and the audit log of the whole deployment.
 
-import type { Listing } from '../../protocol/admin/blacklist/machine.ts'
 import type { AuditEntry } from '../../protocol/core/edge/audit.ts'
 import { button, make, panel, setText } from '../dom.ts'
 import { adminToken } from '../edge/admin-token.ts'
@@ -10,7 +9,8 @@ import { NetworkForm, networkIn } from '../network-form.ts'
 import type { Page } from '../router.ts'
 import { Table } from '../table.ts'
 import { sanitize } from '../untrusted-text.ts'
-import { BlacklistPanel } from './blacklist-panel.ts'
+import { BlacklistPanel } from './blacklist/panel.ts'
+import type { Listing } from './blacklist/requests.ts'
 import { TokenForm } from './token-form.ts'
 
 const AUDIT_ROWS_MAX = 100

@@ -7,10 +7,16 @@ import { PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
-import { CLOSE_CODE_BASE, KEEP_ALIVE_PING, KEEP_ALIVE_PONG, SUBPROTOCOL, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
-import { requestJson, type Result } from '../edge/request.ts'
-import { duration, count, latency } from '../format.ts'
-import { type Finding, check } from './finding.ts'
+import {
+  CLOSE_CODE_BASE,
+  KEEP_ALIVE_PING,
+  KEEP_ALIVE_PONG,
+  SUBPROTOCOL,
+  WIRE_VERSION,
+} from '../../protocol/core/wire/frame-registry.ts'
+import { type Result, requestJson } from '../edge/request.ts'
+import { count, duration, latency } from '../format.ts'
+import { check, type Finding } from './finding.ts'
 
 const SOCKET_MS = 8_000
 /** A small clock error shows in displayed times. A large one makes peers refuse our records. */

@@ -1,6 +1,6 @@
 // Shows the details of the selected peer, and lets an administrator add it to the blacklist or remove it.
 
-import { banPeer, durationSelect, unbanPeer } from '../admin/blacklist.ts'
+import { banPeer, durationSelect, unbanPeer } from '../admin/blacklist/requests.ts'
 import { announce, confirmButton, make, setChildren, setText } from '../dom.ts'
 import { adminToken } from '../edge/admin-token.ts'
 import { type Result, requestJson } from '../edge/request.ts'

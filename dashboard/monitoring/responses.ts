@@ -1,8 +1,8 @@
 // The response types of the /network/ routes. The edge serves this dashboard itself, so both always have the same version.
 
-import type { Listing } from '../../protocol/admin/blacklist/machine.ts'
 import type { NetworkHealth as Health } from '../../protocol/monitoring/health.ts'
 import type { Topology as Graph } from '../../protocol/monitoring/topology.ts'
+import type { Listing } from '../admin/blacklist/requests.ts'
 
 export type { HealthStatus, HistoryPoint, QueueStats } from '../../protocol/monitoring/health.ts'
 export type { DeploymentView } from '../../protocol/monitoring/view.ts'

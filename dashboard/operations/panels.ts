@@ -110,6 +110,8 @@ function causePanel(): Panel {
 const inPercent = (fraction: number | null) => (fraction === null ? null : 100 * fraction)
 const percentage = (value: number) => `${count(Math.round(value * 100) / 100)} %`
 
+const inMs = (value: number) => `${rounded(value)} ms`
+
 const CHARTS = [
   lineChart<Point>('Requests', rounded, ({ requests }) => requests),
   lineChart<Point>('Error rate', percentage, ({ errors }) => inPercent(errors), 'bad'),
@@ -122,8 +124,8 @@ const CHARTS = [
     ({ availability: up }) => inPercent(up === null ? null : 1 - up),
     'bad',
   ),
-  lineChart<Point>('Edge latency (p95)', latency, ({ edgeRttMs }) => edgeRttMs),
-  lineChart<Point>('Link latency (p95)', latency, ({ linkRttMs }) => linkRttMs),
+  lineChart<Point>('Edge latency (p95)', inMs, ({ edgeRttMs }) => edgeRttMs),
+  lineChart<Point>('Link latency (p95)', inMs, ({ linkRttMs }) => linkRttMs),
   lineChart<Point>('Message loss', percentage, ({ loss }) => inPercent(loss), 'bad'),
 ]
 

@@ -7,7 +7,7 @@
 import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/edge/metrics.ts'
 import type { Region } from '../core/edge/regions.ts'
 import { peerIdText } from '../core/identity/peer-id.ts'
-import { cappedCount, type ClientReport, COUNTED_ERRORS } from './client-report.ts'
+import { type ClientReport, COUNTED_ERRORS, cappedCount } from './client-report.ts'
 import { roomLifetimeMs } from './limits.ts'
 import { addRoundTrip } from './metrics.ts'
 import type { Link, RegionName, RoomDetail } from './topology.ts'

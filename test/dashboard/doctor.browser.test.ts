@@ -164,7 +164,7 @@ describe('doctor', () => {
       text: expect.stringContaining('use HTTP'),
     })
     const { state, text } = await finding(page, 'clock')
-    expect([state, text]).toEqual(['bad', expect.stringMatching(/1 h 0 min ahead|59 min \d+ s ahead/)])
+    expect([state, text]).toEqual(['bad', expect.stringMatching(/1 h ahead|59 min \d+ s ahead/)])
     expect(await finding(page, 'storage')).toMatchObject({ state: 'warn' })
 
     await page.route('**/v1/tunnels', (route) => route.abort())

@@ -8,7 +8,7 @@
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { type Priority, PriorityQueue } from '../../core/base/priority-queue.ts'
-import { SHARES, type Share } from '../../core/base/shares.ts'
+import { SHARES, type Share } from '../../core/base/traffic.ts'
 import { LIVE_MS, SLOW_KBPS } from '../limits.ts'
 import type { ConnectionSettings } from '../settings.ts'
 import { Bucket } from './bucket.ts'

@@ -1,8 +1,10 @@
 // Requests that add a peer to the blacklist or remove it.
 
-import { DAY_MS, HOUR_MS } from '../../protocol/core/base/units.ts'
-import { make } from '../dom.ts'
-import { requestJson } from '../edge/request.ts'
+import { DAY_MS, HOUR_MS } from '../../../protocol/core/base/units.ts'
+import { make } from '../../dom.ts'
+import { requestJson } from '../../edge/request.ts'
+
+export type { Listing } from '../../../protocol/admin/blacklist/machine.ts'
 
 const DURATIONS = {
   '1 hour': HOUR_MS,

@@ -1,13 +1,13 @@
 // The blacklist panel, where an administrator can list, add and remove banned peers.
 
-import type { Listing } from '../../protocol/admin/blacklist/machine.ts'
-import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
-import { announce, confirmButton, make, onSubmit, panel, setText, VERBATIM } from '../dom.ts'
-import type { Failure, Result } from '../edge/request.ts'
-import { count, dateTime, plural, shortId } from '../format.ts'
-import { Table } from '../table.ts'
-import { sanitize } from '../untrusted-text.ts'
-import { banPeer, durationSelect, unbanPeer } from './blacklist.ts'
+import type { Listing } from '../../../protocol/admin/blacklist/machine.ts'
+import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
+import { announce, confirmButton, make, onSubmit, panel, setText, VERBATIM } from '../../dom.ts'
+import type { Failure, Result } from '../../edge/request.ts'
+import { count, dateTime, plural, shortId } from '../../format.ts'
+import { Table } from '../../table.ts'
+import { sanitize } from '../../untrusted-text.ts'
+import { banPeer, durationSelect, unbanPeer } from './requests.ts'
 
 const REASONS: Readonly<Record<Listing['reason'], string>> = {
   admin: 'Added by an administrator',
