@@ -1,15 +1,15 @@
-// Scores a server before a client has measured it.
+// Scores a relay server from what the edge knows about it, before a client has measured it.
 
 import { milesBetween, type Region } from './regions.ts'
 
-/** An unknown measurement is undefined, and earns half of its points. */
+/** An unknown value is left undefined, and earns half of its points. */
 export interface RelayFacts {
   readonly region?: Region | undefined
   readonly latencyMs?: number | undefined
   readonly bandwidthMbps?: number | undefined
-  /** Share of its capacity that is in use, 0 to 1. */
+  /** The fraction of the server's capacity that is in use, from 0 to 1. */
   readonly load?: number | undefined
-  /** Share of requests that succeeded, 0 to 1. */
+  /** The fraction of requests that succeeded, from 0 to 1. */
   readonly reliability?: number | undefined
 }
 
