@@ -20,7 +20,7 @@ export class TopicsPanel {
   readonly #status = make('p', { class: 'empty', role: 'status' }, 'Loading…')
   readonly #table = new Table(
     'Largest topics',
-    ['Name', 'Subscribers', 'Messages/s', 'Shape', 'Reported'],
+    ['Name', 'Subscribers', 'Messages/s', 'Topology', 'Last report'],
     'topic-rows',
   )
   readonly element = panel(
