@@ -48,7 +48,7 @@ export class Circuits {
   }
 
   introducerOf(endpoint: Endpoint): string | undefined {
-    return this.#introducers.get(this.#host.links.of(endpoint)?.tab ?? endpoint)
+    return this.#introducers.get(this.#host.links.of(endpoint)?.endpoint ?? endpoint)
   }
 
   /** Opens a circuit to a peer, unless there is already another path to it. */
@@ -63,7 +63,7 @@ export class Circuits {
     const link = this.#host.links.of(endpointOf(peer))
     if (end === undefined || link === undefined) return undefined
     this.#open.set(peer, { relayPeer, end })
-    this.#introducers.set(link.tab, relayPeer)
+    this.#introducers.set(link.endpoint, relayPeer)
     return this.#open.get(peer)
   }
 

@@ -70,7 +70,7 @@ export class Connections {
     this.pool = new Pool(host, this.settings, this.traffic, this.circuits)
     host.extend({ streamShaper: this.traffic })
     host.showStatus(() => ({
-      held: host.links.all.filter((link) => this.pool.isHeld(keyOf(link.tab))).length,
+      held: host.links.all.filter((link) => this.pool.isHeld(keyOf(link.endpoint))).length,
       circuits: this.circuits.size,
       isLive: this.traffic.isLive,
       supernodes: this.settings.supernodes,
@@ -93,7 +93,7 @@ export class Connections {
     )
     if (link === undefined)
       throw new WaypostError('peer-unreachable', `the peer ${id} shares no room with this client`)
-    return holdLink(link.tab, this.host, this.pool, this.traffic)
+    return holdLink(link.endpoint, this.host, this.pool, this.traffic)
   }
 
   receive(from: Endpoint, bytes: Uint8Array): void {

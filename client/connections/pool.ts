@@ -94,7 +94,7 @@ export class Pool {
 
   /** Circuits have no pings and always count as alive. The relay peer monitors both hops, and tells us when one closes. */
   *#reports(): Iterable<LinkReport> {
-    for (const { tab: endpoint, isReachable, isConnecting, isUsed, heardAtMs } of this.#host.links.all) {
+    for (const { endpoint, isReachable, isConnecting, isUsed, heardAtMs } of this.#host.links.all) {
       const peer = keyOf(endpoint)
       const isCircuit = this.#circuits.relayPeerOf(peer) !== undefined
       if (!isConnecting && !isCircuit) continue

@@ -37,7 +37,7 @@ class ClientCounters {
     }
     host.edges.on('online', (isOnline, hadFailed) => this.#onlineChanged(isOnline, hadFailed))
     host.links.onChange((endpoint) => this.#linkChanged(endpoint))
-    for (const { tab: endpoint } of host.links.all) this.#linkChanged(endpoint)
+    for (const { endpoint } of host.links.all) this.#linkChanged(endpoint)
   }
 
   /** Returns the counts and resets them. */
