@@ -9,7 +9,7 @@ import { LocalEdge } from '../../support/local-edge.ts'
 
 const FILES_MAX = 4
 /**
- * The budget is 48 kB, and the client misses it: it measures 52.8 kB, including the ordering and repair of room messages. Loading
+ * The budget is 48 kB, and the client misses it: it measures about 53 kB, including the ordering and repair of room messages. Loading
  * those on demand would delay every first message by a round trip. Until the client is smaller, this limit only stops further growth.
  */
 const GZIPPED_BYTES_MAX = 53_000
