@@ -12,9 +12,9 @@ import { build, type Plugin } from 'esbuild'
 import { root } from '../../../scripts/paths.ts'
 import type { KeySizes } from '../cheap-suite.ts'
 
-/** Matches a top-level `let`, or a top-level `const` that holds a mutable collection. The declaration must fit on one line. */
+/** Matches a top-level `let`, or a top-level `const` that holds a mutable collection or a lazy loader. The declaration must fit on one line. */
 const VARIABLE = /^let (\w+)(?::.*?)?(?: = (.*))?$/gm
-const COLLECTION = /^const (\w+(?::.*?)? = (?:\[\]|new (?!Text|Uint8|RegExp|Weak)\w+(?:<.*>)?\(\w*\)))$/gm
+const COLLECTION = /^const (\w+(?::.*?)? = (?:\[\]|lazy\(.*\)|new (?!Text|Uint8|RegExp|Weak)\w+(?:<.*>)?\(\w*\)))$/gm
 /** How esbuild writes `import()` in a bundle without chunks. */
 const LAZY_IMPORT = /Promise\.resolve\(\)\.then\(\(\) => (\(init_\w+\(\), )?(\w+_exports\d*)/g
 
@@ -27,7 +27,8 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
   [
     /\/webcrypto\.ts$/,
     `export const nativeHash = () => toyCrypto.hash, nativeAead = () => toyCrypto.aead, nativeKem = () => toyCrypto.kem,
-       nativeSignatures = () => toyCrypto.signatures, hmacImport = () => undefined, rawPublicKey = undefined`,
+       nativeSignatures = () => toyCrypto.signatures, hmacImport = () => undefined, cachedHmacKeys = hmacImport,
+       nativeSuite = async () => toyCrypto, rawPublicKey = undefined`,
   ],
   [/\/platform-suite\.ts$/, 'export const platformSuite = async () => toyCrypto'],
 ]

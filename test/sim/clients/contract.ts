@@ -284,7 +284,11 @@ export class Contract implements Observer {
     this.#stage.log?.(nameOf(visit), `event missed() in ${visit.name}`)
     this.#stage.count('events: missed without a peer')
     this.#missedVisitorAtMs.set(visit, this.#nowMs)
-    if (!this.#faults.troubled([visit.client.page], 0))
+    // In a room with a password, the event also reports a member whose proof was delayed until it left.
+    const unproven = [...this.clients.values()].filter(({ visits }) =>
+      visits.some(({ name, plan, isOpen }) => name === visit.name && plan.password !== undefined && !isOpen),
+    )
+    if (!this.#faults.troubled([visit.client, ...unproven].map(({ page }) => page), 0))
       this.#stage.violation(
         'needless missed',
         `missed() at ${nameOf(visit)} came although it was never cut off`,
