@@ -14,7 +14,8 @@ import type { KeySizes } from '../cheap-suite.ts'
 
 /** Matches a top-level `let`, or a top-level `const` that holds a mutable collection or a lazy loader. The declaration must fit on one line. */
 const VARIABLE = /^let (\w+)(?::.*?)?(?: = (.*))?$/gm
-const COLLECTION = /^const (\w+(?::.*?)? = (?:\[\]|lazy\(.*\)|new (?!Text|Uint8|RegExp|Weak)\w+(?:<.*>)?\(\w*\)))$/gm
+const COLLECTION =
+  /^const (\w+(?::.*?)? = (?:\[\]|lazy\(.*\)|new (?!Text|Uint8|RegExp|Weak)\w+(?:<.*>)?\(\w*\)))$/gm
 /** How esbuild writes `import()` in a bundle without chunks. */
 const LAZY_IMPORT = /Promise\.resolve\(\)\.then\(\(\) => (\(init_\w+\(\), )?(\w+_exports\d*)/g
 

@@ -288,7 +288,12 @@ export class Contract implements Observer {
     const unproven = [...this.clients.values()].filter(({ visits }) =>
       visits.some(({ name, plan, isOpen }) => name === visit.name && plan.password !== undefined && !isOpen),
     )
-    if (!this.#faults.troubled([visit.client, ...unproven].map(({ page }) => page), 0))
+    if (
+      !this.#faults.troubled(
+        [visit.client, ...unproven].map(({ page }) => page),
+        0,
+      )
+    )
       this.#stage.violation(
         'needless missed',
         `missed() at ${nameOf(visit)} came although it was never cut off`,
