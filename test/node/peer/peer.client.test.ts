@@ -80,7 +80,7 @@ it('provides content after its owner has left, respects its disk limit, and obey
   }
   const bytes = randomBytes(300_000)
   const [small, large] = [await openDht(owner).put(bytes), await openDht(owner).put(randomBytes(300_000))]
-  expect(await ask(stranger, { content: small })).toMatch(/no admin/)
+  expect(await ask(stranger, { content: small })).toMatch(/not an admin/)
   expect(await ask(owner, { content: 'nonsense' })).toMatch(/^refused: expected/)
   expect(stateOf(small)).toBeUndefined()
   for (const content of [small, large]) expect(await ask(owner, { content })).toBe('accepted')
