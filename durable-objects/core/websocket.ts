@@ -1,7 +1,7 @@
 // Helpers for single WebSockets: answering pings without waking the object, sending, and closing as browsers expect.
 
 import {
-  CLOSE_CODE_BASE,
+  CLOSE_CODE_BASE, closeReason,
   KEEP_ALIVE_PING,
   KEEP_ALIVE_PONG,
   REFUSAL,
@@ -22,7 +22,7 @@ export function answerKeepAlives(ctx: DurableObjectState): void {
 export function closeWith(socket: WebSocket, code: RefusalCode, retryAfterMs = 0, detail?: string): void {
   sendTo(socket, encode({ kind: 'refusal', code, refusedType: 0, retryAfterMs }))
   try {
-    socket.close(CLOSE_CODE_BASE + REFUSAL[code], detail === undefined ? code : `${code} ${detail}`)
+    socket.close(CLOSE_CODE_BASE + REFUSAL[code], closeReason(code, detail))
   } catch {
     // The socket has closed in the meantime.
   }

@@ -3,7 +3,7 @@
 // reason in a frame, and close it.
 
 import type { Context } from 'hono'
-import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import { CLOSE_CODE_BASE, closeReason, REFUSAL, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { countRefusal } from './metrics/counters.ts'
 
@@ -110,9 +110,7 @@ export function refuseUpgrade(
   const how = socketRefusals.get(request)
   if (how === undefined) server.send(encode({ kind: 'refusal', code, refusedType: 0, retryAfterMs }))
   else if (typeof how === 'function') server.send(how(detail === undefined ? code : `${code}: ${detail}`))
-  // A close reason has at most 123 bytes (RFC 6455, section 5.5).
-  const reason = detail === undefined ? code : `${code} ${detail}`.replace(/[^ -~]/g, '?').slice(0, 123)
-  server.close(CLOSE_CODE_BASE + REFUSAL[code], reason)
+  server.close(CLOSE_CODE_BASE + REFUSAL[code], closeReason(code, detail))
   const answer = new Response(null, { status: 101, webSocket: client, headers })
   refusedUpgrades.set(answer, code)
   return answer
