@@ -1,7 +1,8 @@
 // Helpers for single WebSockets: answering pings without waking the object, sending, and closing as browsers expect.
 
 import {
-  CLOSE_CODE_BASE, closeReason,
+  CLOSE_CODE_BASE,
+  closeReason,
   KEEP_ALIVE_PING,
   KEEP_ALIVE_PONG,
   REFUSAL,

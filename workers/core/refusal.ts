@@ -3,7 +3,12 @@
 // reason in a frame, and close it.
 
 import type { Context } from 'hono'
-import { CLOSE_CODE_BASE, closeReason, REFUSAL, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
+import {
+  CLOSE_CODE_BASE,
+  closeReason,
+  REFUSAL,
+  type RefusalCode,
+} from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { countRefusal } from './metrics/counters.ts'
 

@@ -168,5 +168,5 @@ function throwIfAborted(signal: AbortSignal | undefined): void {
 }
 
 function aborted(signal: AbortSignal | undefined): WaypostError {
-  return new WaypostError('aborted', 'the work for a proof of work was aborted', { cause: signal?.reason })
+  return new WaypostError('aborted', 'the proof of work was aborted', { cause: signal?.reason })
 }

@@ -49,7 +49,7 @@ export function sizeFor(kind: MessageKind, contentBytes: number): EnvelopeSize {
   const size = MAIL_ENVELOPE_CLASSES.find((each) => (contentMax(kind, each) ?? -1) >= contentBytes)
   if (size !== undefined) return size
   const max = contentMax(kind, MAIL_ENVELOPE_CLASSES[MAIL_ENVELOPE_CLASSES.length - 1] ?? SMALLEST)
-  throw new RangeError(`a ${kind} message holds at max ${max} bytes, not ${contentBytes}`)
+  throw new RangeError(`a ${kind} message holds at most ${max} bytes, not ${contentBytes}`)
 }
 
 /** The encrypted header of a message after the first turn. */
