@@ -72,6 +72,8 @@ export interface LogSyncOptions {
   live(frame: DocumentFrame): void
   /** Called when the edge becomes unreachable or refuses this client. */
   lost(): void
+  /** Called when peers turn out to have sent false roster entries, and again when the edge's roster has been read. */
+  conflictChanged(hasConflict: boolean): void
   changed(): void
   failed(error: unknown): void
 }
@@ -112,6 +114,8 @@ export class LogSync {
   #readProblem: DocumentProblem | undefined
   #writeProblem: DocumentProblem | undefined
   #isDisputed = false
+  /** True from a conflict with the edge's roster until that roster has been read. Otherwise a peer could repeat the conflict forever. */
+  #hasConflict = false
   #isClosed = false
 
   constructor(options: LogSyncOptions) {
@@ -192,6 +196,7 @@ export class LogSync {
   addRoster(entries: readonly Uint8Array[], isAllowed: (entry: LogEntry) => boolean): Promise<void> {
     const { membership } = this.#options
     return this.enqueue(async () => {
+      if (this.#hasConflict) return
       const { version } = membership.roster
       await membership.add(entries, isAllowed)
       const connection = this.#connection
@@ -269,6 +274,7 @@ export class LogSync {
     connection.check()
     this.#isCurrent = true
     this.isSynced = true
+    this.#setConflict(false)
     await this.#sendDue(connection)
   }
 
@@ -313,7 +319,15 @@ export class LogSync {
    * dropping the entries that came from peers.
    */
   #rosterFailure(problem: DocumentProblem): SyncFailure {
-    return new SyncFailure(this.#options.membership.dropProvisional() ? undefined : problem)
+    if (!this.#options.membership.dropProvisional()) return new SyncFailure(problem)
+    this.#setConflict(true)
+    return new SyncFailure()
+  }
+
+  #setConflict(hasConflict: boolean): void {
+    if (this.#hasConflict === hasConflict) return
+    this.#hasConflict = hasConflict
+    this.#options.conflictChanged(hasConflict)
   }
 
   async #sendDue(connection: LogConnection, isUrgent = false): Promise<void> {

@@ -67,6 +67,7 @@ export class PeerSync {
   readonly #options: PeerSyncOptions
   readonly #peers = new Map<SyncPeer, PeerState>()
   #isOffline = false
+  #isSuspended = false
 
   constructor(options: PeerSyncOptions) {
     this.#options = options
@@ -85,6 +86,12 @@ export class PeerSync {
   remove(peer: SyncPeer): void {
     this.#peers.delete(peer)
     this.#options.presence.remove((sender) => sender === peer.name)
+  }
+
+  /** While suspended, nothing is exchanged with other identities, because our roster may list members that have been removed. */
+  setSuspended(isSuspended: boolean): void {
+    this.#isSuspended = isSuspended
+    for (const peer of this.#peers.keys()) this.greet(peer)
   }
 
   setOffline(isOffline: boolean): void {
@@ -150,8 +157,8 @@ export class PeerSync {
   }
 
   /** Users of a password are not listed in the roster. Knowing the key is their proof of membership. */
-  #roleOf({ id, denied }: SyncPeer) {
-    if (denied() === undefined) return undefined
+  #roleOf({ name, id, denied }: SyncPeer) {
+    if (denied() === undefined || (this.#isSuspended && name !== '')) return undefined
     const { hasPassword, roster } = this.#options.membership
     return hasPassword ? 'write' : roster.find(id)?.role
   }

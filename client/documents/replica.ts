@@ -119,6 +119,7 @@ export class Replica {
       apply: (logged) => this.#apply(logged, 'edge'),
       live: (frame) => this.#enqueue('in', () => this.#receiveLive(frame)),
       lost: () => this.#enqueue('in', async () => this.#lost()),
+      conflictChanged: (hasConflict) => this.peers.setSuspended(hasConflict),
       changed: () => this.onChange(),
     })
     this.peers = new PeerSync({

@@ -62,6 +62,27 @@ it.each(['stays open', 'is opened again'])(
   },
 )
 
+it('a member that keeps repeating a false entry cannot keep another from saving, or from learning that it has left', async () => {
+  const { document, edge, ada, eve } = await create('read')
+  const { membership, log } = replicaOf(eve)
+  const [forPeers, forEdge] = [
+    await membership.sign('leave', NO_BYTES),
+    await membership.sign('leave', NO_BYTES, { schema: 1 }),
+  ]
+  edge.unreachable.add(ada.name)
+  edge.cut(ada.name)
+  log.send(documentFrame('append', 0, encodeLogEntry(forEdge)))
+  await document.pass(1_000)
+  edge.unreachable.clear()
+  bodyOf(ada).insert(0, 'a')
+  for (let round = 0; round < 150; round++) {
+    sendByLink(eve, ada, forPeers)
+    await document.pass(200)
+  }
+  const { device, membership: adas } = replicaOf(ada)
+  expect({ unsaved: device.pending.size, epoch: adas.roster.epoch }).toEqual({ unsaved: 0, epoch: 1 })
+})
+
 it("an entry that only peers have does not make a connected member's edits stale", async () => {
   const { document, ada, eve } = await create('read')
   sendByLink(eve, ada, await replicaOf(eve).membership.sign('leave', NO_BYTES))
