@@ -265,6 +265,19 @@ export class MailState {
     })
   }
 
+  /**
+   * Stores an access key that arrived over a link. Its sender has done no proof of work, so it never evicts
+   * another peer.
+   */
+  saveAccessKey(id: DeviceAddress, accessKey: Uint8Array): Promise<void> {
+    return this.exclusively(async () => {
+      if (!this.#peers.has(id) && this.#peers.size >= MAIL_PEERS_MAX) return
+      const changes: Changes = new Map()
+      this.setPeer(id, { ...this.peer(id), accessKey }, changes)
+      await this.storage.commit(changes)
+    })
+  }
+
   // ---- this client's keys --------------------------------------------------------------------------------------
 
   get address(): DeviceAddress {

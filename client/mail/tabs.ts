@@ -40,6 +40,8 @@ export type TabMessage =
   /** The application of this tab has handled a received message. */
   | { readonly kind: 'handled'; readonly from: PeerId; readonly id: string }
   | { readonly kind: 'receipt'; readonly receipt: MailReceipt }
+  /** A peer's device has given this tab its access key over a link. */
+  | { readonly kind: 'accessKey'; readonly address: string; readonly accessKey: Uint8Array }
 
 export interface MailTabs {
   post(message: TabMessage): void

@@ -2,6 +2,7 @@
 
 import { Writer } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
+import { type PeerId, peerIdCodec } from '../core/identity/peer-id.ts'
 import { ACCESS_KEY_BYTES } from './limits.ts'
 
 export const MESSAGE_ID_BYTES = 16
@@ -33,9 +34,11 @@ export interface Content {
   readonly receipts?: readonly MailReceipt[] | undefined
   /** The sender's access key, with which the recipient can reply without a proof of work. */
   readonly accessKey?: Uint8Array | undefined
+  /** The device whose mailbox accepts the key. It is only sent over links, because an envelope names its device. */
+  readonly device?: PeerId | undefined
 }
 
-const SECTION = { message: 1, part: 2, receipts: 3, accessKey: 4 } as const
+const SECTION = { message: 1, part: 2, receipts: 3, accessKey: 4, device: 5 } as const
 const STATES = { delivered: 1, read: 2, failed: 3 } as const
 const SECTION_BYTES = 5
 /** Bytes that a part adds to its data: the section header, the id, the time, the index and the count. */
@@ -54,12 +57,19 @@ const RECEIPTS = t.list(t.record({ state: t.code(STATES), id: messageId }))
 const ACCESS_KEY = t.bytes(ACCESS_KEY_BYTES)
 const SECTIONS = t.list(t.record({ type: t.u8, body: t.sized(t.rest, t.u32) }))
 
-export function encodeContent({ message, part, receipts, accessKey }: Content): Uint8Array<ArrayBuffer> {
+export function encodeContent({
+  message,
+  part,
+  receipts,
+  accessKey,
+  device,
+}: Content): Uint8Array<ArrayBuffer> {
   const to = new Writer(256)
   if (message) t.sized(MESSAGE, t.u32).write(message, to.u8(SECTION.message))
   if (part) t.sized(PART, t.u32).write(part, to.u8(SECTION.part))
   if (receipts?.length) t.sized(RECEIPTS, t.u32).write(receipts, to.u8(SECTION.receipts))
   if (accessKey) t.sized(ACCESS_KEY, t.u32).write(accessKey, to.u8(SECTION.accessKey))
+  if (device) t.sized(peerIdCodec, t.u32).write(device, to.u8(SECTION.device))
   return to.done()
 }
 
@@ -76,6 +86,7 @@ export function tryDecodeContent(bytes: Uint8Array): Content | undefined {
       else if (type === SECTION.receipts)
         for (const receipt of t.decode(RECEIPTS, body)) receipts.push(receipt)
       else if (type === SECTION.accessKey) content.accessKey = t.decode(ACCESS_KEY, body)
+      else if (type === SECTION.device) content.device = t.decode(peerIdCodec, body)
     }
     return receipts.length > 0 ? { ...content, receipts } : content
   })

@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
+import { MailboxApi } from '../../client/mail/mailbox-api.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAILBOX_FREE_DRAWS } from '../../protocol/mail/mailbox/limits.ts'
 import { codeOf, newRoom } from '../support/clients.ts'
@@ -99,6 +100,51 @@ it('a message to a peer that is connected on one device reaches each device once
   await (await open('carol')).mail.send('the last', { to: phone.id })
   for (const device of [phone, desk]) await expect.poll(device.messages).toEqual(['by link', 'the last'])
 })
+
+it('mail needs no proof of work for devices that have written over a link, whichever tabs it joined', async () => {
+  const [leader, phone, desk] = [await open('alice'), await open('phone'), await addDevice('desk')]
+  const [alice, deskTab] = [await openTab('alice'), await openTab('desk')]
+  for (const [from, to] of [
+    [phone, leader],
+    [deskTab, alice],
+  ] as const) {
+    await link(from, to)
+    expect((await from.mail.send('hi', { to: to.id })).via).toBe('relay')
+  }
+  // The keys follow the greetings on their links.
+  for (const { mail } of [phone, deskTab]) await mail.send('bye', { to: alice.id })
+  await expect.poll(() => leader.received.length).toBe(4)
+  await Promise.all([alice.waypost.close(), leader.waypost.close()])
+  const reloaded = await open('alice')
+  const put = vi.spyOn(MailboxApi.prototype, 'put')
+  onTestFinished(() => put.mockRestore())
+  await reloaded.mail.send('answer', { to: phone.id })
+  for (const device of [phone, desk]) await expect.poll(device.messages).toEqual(['answer'])
+  const answers = put.mock.calls.filter(([mailbox]) => mailbox.startsWith(phone.id))
+  expect(answers.map(([, { proof }]) => proof.kind)).toEqual(['access', 'access'])
+})
+
+it.for(['mailbox', 'link'])(
+  'no listener runs after close(), and the next run gets the rest: by %s',
+  async (path) => {
+    const [alice, phone] = [await open('alice'), await open('phone')]
+    if (path === 'link') await link(alice, phone)
+    const send = () => Promise.all(['a', 'b', 'c'].map((text) => alice.mail.send(text, { to: phone.id })))
+    phone.stopListening()
+    if (path === 'mailbox') {
+      await send()
+      await expect.poll(() => phone.status()?.inbox).toBe(3)
+    }
+    const closed = Promise.withResolvers<void>()
+    phone.listen()
+    phone.mail.on('message', () => closed.resolve(phone.waypost.close()))
+    if (path === 'link') await send()
+    await closed.promise
+    expect(phone.messages()).toEqual(['a'])
+    const again = await open('phone')
+    await expect.poll(() => again.messages().slice(-2)).toEqual(['b', 'c'])
+  },
+)
 
 it('each device gets messages in order while the link moves from one to another', async () => {
   const [alice, phone, desk] = [await open('alice'), await open('phone'), await addDevice('desk')]

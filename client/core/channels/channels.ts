@@ -256,6 +256,7 @@ export class Channels<From extends Contact> {
       },
       hold: (from, bytes) => this.#hold(from, bytes),
       busy: this.#busy,
+      isClosed: () => this.#owner.isClosed === true,
       reject: (message, reason) => this.#reject(message, reason),
     })
     this.#channels.set(name, channel)
@@ -325,6 +326,7 @@ interface ChannelPort<From> {
   sendFile(file: Blob, options?: Transfer & { readonly to?: To }): Promise<void>
   hold(from: From, bytes: number): boolean
   readonly busy: Set<Handling>
+  isClosed(): boolean
   reject(message: ChannelMessage<From>, reason: Rejection): void
 }
 
@@ -447,7 +449,7 @@ class NamedChannel<From> {
     if (this.#isDelivering) return
     this.#isDelivering = true
     for (const waiting of this.#waiting) {
-      if (!this.listeners.has('message')) break
+      if (!this.listeners.has('message') || this.#port.isClosed()) break
       // The application may have opened the channel with its schema only after the message came.
       if (waiting.schema !== this.schema) this.#check(waiting)
       if (waiting.checked === undefined) break

@@ -19,6 +19,8 @@ export interface OwnerSendOptions extends SendOptions {
 export interface ChannelOwner {
   /** The first value of every message: the room's name, or '' for the client's own channels. */
   readonly room: string
+  /** Once this is true, messages are neither delivered nor acknowledged, so mail stays stored for the next run. */
+  readonly isClosed?: boolean
   /** Sends to one peer, or to everyone in the room if `to` is missing. Resolves with the route that the message took. */
   send(bytes: Uint8Array, options: OwnerSendOptions, id?: Uint8Array, channel?: string): Promise<Via>
   /** Returns the endpoint that answers a request, or gets a stream. Throws if the peer has none. */
