@@ -5,10 +5,10 @@ import { BoundedMap } from '../core/base/bounded-map.ts'
 import { MINUTE_MS } from '../core/base/units.ts'
 import { RETRY_MS } from './limits.ts'
 
-/** How many peers' failures are remembered. Beyond this, the oldest entry is forgotten. */
+/** Maximum number of peers whose failures are tracked. Beyond that, the oldest entry is evicted. */
 const BACKOFF_PEERS_MAX = 256
 const RETRY_MAX_MS = 5 * MINUTE_MS
-/** How long to avoid a peer that misbehaved or was of no use. */
+/** How long to avoid a peer that misbehaved or did not deliver messages. */
 export const AVOID_MS = 10 * MINUTE_MS
 
 interface Entry {
@@ -33,7 +33,7 @@ export class Backoff {
     this.#entries.set(peer, { untilMs: nowMs + forMs, failures: 0, isAvoided: true })
   }
 
-  /** Returns a time in the past if the peer may be tried now. */
+  /** Returns when the peer may be tried again. A time in the past means that it may be tried now. */
   retryAtMs(peer: string): number {
     return this.#entries.get(peer)?.untilMs ?? Number.NEGATIVE_INFINITY
   }

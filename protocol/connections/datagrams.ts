@@ -12,7 +12,7 @@ export interface Datagram {
   readonly bytes: Uint8Array
 }
 
-/** A datagram that is overtaken by this many others is dropped. */
+/** A datagram is dropped if it arrives this number of positions out of order. */
 const WINDOW = 64
 
 export class Datagrams {

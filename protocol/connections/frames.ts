@@ -1,4 +1,4 @@
-// The messages between the connection managers of two peers. README.md has their layout.
+// The messages between the connection managers of two peers. README.md describes their layout.
 
 import * as t from '../core/base/codec.ts'
 import { type PeerId, peerIdCodec } from '../core/identity/peer-id.ts'
@@ -37,7 +37,7 @@ export type Frame =
   | CircuitFrame
   | OverlayFrame
 
-/** Machines identify an endpoint by its peer id and connection id together, so a false introduction cannot impersonate a known one. */
+/** Machines identify an endpoint by both its peer id and its connection id, so a false introduction cannot impersonate a known endpoint. */
 export function keyOf({ id, connectionId }: { readonly id: PeerId; readonly connectionId: string }): string {
   return `${id}/${connectionId}`
 }

@@ -2,17 +2,17 @@
 
 /** How long to wait for the reply to a graft, or for the roster of a group. */
 export const ANSWER_WAIT_MS = 5_000
-/** The most peers that an `introduce` message may list. A longer list is malformed. */
+/** Maximum number of peers in an `introduce` message. A longer list is malformed. */
 export const INTRODUCTIONS_MAX = 12
 /** A client counts as live for this long after an unreliable message. A limit that a peer sends us expires after the same time. */
 export const LIVE_MS = 5_000
-/** How many links are opened at the same time. Each offer blocks the page's main thread for about 10 ms. */
+/** Maximum number of links that are being opened at the same time. Each offer blocks the page's main thread for about 10 ms. */
 export const CONNECTING_MAX = 4
 /** The initial delay before a failed peer is tried again. */
 export const RETRY_MS = 15_000
-/** The most relay peers that a browser accepts as neighbours, unless it is a supernode. */
+/** Maximum number of relay peers that a browser accepts as neighbours, unless it is a supernode. */
 export const DEGREE_MAX = 12
-/** A round trip of this length or longer earns no points. */
+/** A neighbour with this round-trip time or more gets a latency score of zero. */
 export const SCORE_ROUND_TRIP_MS = 400
 /** A neighbour is failing while it delivers less than this fraction of the messages that it advertises. */
 export const DELIVERY_RATIO_MIN = 0.5

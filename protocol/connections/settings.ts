@@ -23,16 +23,16 @@ export const RATES = {
 }
 
 export const NUMBERS = {
-  /** After an idle period, a sender may use this much time's worth of its bandwidth limit at once. */
+  /** Burst size, expressed as a duration. After an idle period, a sender may send at once what its limit allows in this time. */
   burstMs: 1_000,
-  /** The links that each feature may have even in a full pool. A light peer opens this many in each overlay. */
+  /** Number of links that each feature is guaranteed even in a full pool. A light peer opens this number of links in each overlay. */
   linksMin: 3,
   /** The size of the connection pool. Each direct connection takes about a megabyte of memory. */
   linksMax: 24,
-  /** Replace `linksMin` and `linksMax` outside a browser. */
+  /** These replace `linksMin` and `linksMax` outside a browser. */
   serverLinksMin: 8,
   serverLinksMax: 50,
-  /** How long a link may take to open. The default is a little longer than one WebRTC attempt. */
+  /** Timeout for opening a link. The default is a little longer than one WebRTC attempt. */
   connectTimeoutMs: 18_000,
   /** A link that neither side holds or uses is closed after this time. */
   idleMs: 60_000,

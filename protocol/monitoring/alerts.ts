@@ -4,11 +4,13 @@
 import { HOUR_MS } from '../core/base/units.ts'
 
 const ALERT_REPEAT_MS = HOUR_MS
-/** A failed notice is retried at this interval, until an hour after the alert has ended. */
+/** A failed webhook notification is retried at this interval, until an hour after the alert has ended. */
 const ALERT_RETRY_MS = 20_000
-/** The most active alerts with one name. Further subjects share the last alert, so that an attacker cannot flood the webhook. */
+/**
+ * Maximum number of active alerts with the same name. Further subjects share the last alert, so that an attacker cannot flood the webhook.
+ */
 const ALERT_SUBJECTS_MAX = 8
-/** How many alerts are retained before the oldest ended one is dropped. */
+/** Maximum number of retained alerts. Beyond that, the oldest alert that has ended is dropped. */
 const ALERTS_MAX = 50
 
 export interface Raised {

@@ -1,15 +1,16 @@
-// Learns which direct connection attempts almost never succeed, for each pair of providers and NAT types, so that clients can skip them.
-// Clients can lie, so their reports count as votes: each address prefix has one vote per pair, whichever end of the attempt it was on.
+// Determines which direct connection attempts almost never succeed, for each pair of providers and NAT types, so that clients can skip
+// them. Clients can lie, so their reports count as votes: each address prefix has one vote per pair, whichever end of the attempt it was
+// on.
 
 import type { Payer } from '../core/edge/budget/budget.ts'
 import type { NatType } from '../core/webrtc/paths/nat.ts'
 
-/** Attempts for a pair of providers and NAT types are hopeless if fewer than this fraction succeeded, given enough attempts. */
+/** Clients skip attempts for a pair of providers and NAT types if its success rate is below this fraction, based on enough attempts. */
 const HOPELESS_BELOW_SHARE = 0.05
 const HOPELESS_ATTEMPTS_MIN = 20
-/** A reported attempt loses half its weight in this time. */
+/** Half-life of the weight of a reported attempt. */
 export const ATTEMPT_HALF_LIFE_MS = 3_600_000
-/** The most votes stored per pair, at 80 bytes each. Beyond this, the oldest vote is dropped. */
+/** Maximum number of votes stored per pair, at 80 bytes each. Beyond that, the oldest vote is dropped. */
 export const ATTEMPT_VOTES_MAX = 128
 
 export interface AttemptEnd {
@@ -41,7 +42,7 @@ export function pairOf({ ends }: Attempt): string {
     .join(' ')
 }
 
-/** Returns the hopeless kinds of attempts for each provider, as `attemptKind` names them. */
+/** Returns the kinds of attempt that each provider's clients should skip, in the format of `attemptKind`. */
 export function kindsByProvider(pairs: readonly string[]): ReadonlyMap<number, ReadonlySet<string>> {
   const kinds = new Map<number, Set<string>>()
   for (const pair of pairs) {
@@ -54,7 +55,10 @@ export function kindsByProvider(pairs: readonly string[]): ReadonlyMap<number, R
   return kinds
 }
 
-/** Adds a vote, replacing earlier votes from the same prefixes. A recent success is never replaced, or one prefix could erase them all. */
+/**
+ * Adds a vote, replacing earlier votes from the same prefixes. A recent success is never replaced, because one prefix could otherwise erase
+ * all successes.
+ */
 export function withVote(votes: readonly Vote[], { ends, opened }: Attempt, nowMs: number): readonly Vote[] {
   const prefixes = ends.map(({ prefix }) => prefix)
   const isReplaced = (vote: Vote) => vote.prefixes.some((prefix) => prefixes.includes(prefix))
@@ -65,7 +69,9 @@ export function withVote(votes: readonly Vote[], { ends, opened }: Attempt, nowM
   )
 }
 
-/** Returns when the votes will have decayed too far to call the pair hopeless, or 0 if it is not hopeless now. */
+/**
+ * Returns the time until which attempts for the pair should be skipped, given that votes decay. Returns 0 if they should not be skipped.
+ */
 export function hopelessUntilMs(votes: readonly Vote[], nowMs: number): number {
   const weightOf = (some: readonly Vote[]) =>
     some.reduce((sum, { atMs }) => sum + 2 ** ((atMs - nowMs) / ATTEMPT_HALF_LIFE_MS), 0)

@@ -4,9 +4,9 @@
 import * as t from '../core/base/codec.ts'
 import { REPORT_LINKS_MAX } from './limits.ts'
 
-/** Reported round-trip times are capped at this value. The next one, 0xffff, means unknown. */
+/** Reported round-trip times are capped at this value. The next value, 0xffff, means unknown. */
 export const REPORT_RTT_MAX_MS = 65_534
-/** One client report can account for at most this much time, and at most `CLIENT_EVENTS_MAX` events of each kind. */
+/** Maximum time that one client report can account for. A report also counts at most `CLIENT_EVENTS_MAX` events of each kind. */
 const CLIENT_SECONDS_MAX = 900
 const CLIENT_EVENTS_MAX = 20
 
@@ -128,8 +128,8 @@ export const tryDecodeReport = (bytes: Uint8Array): ClientReport | undefined =>
   t.tryDecode(reportCodec, bytes)
 
 /**
- * Ranks a link in a way that both ends agree on. A report includes only the lowest-ranked links, so both ends tend to report the same
- * ones. Ids are hashes, so any four of their bytes will do.
+ * Ranks a link in a way that both ends agree on. A report includes only the lowest-ranked links, so both ends tend to report the same ones.
+ * Peer ids are hashes, so any four of their bytes are random enough.
  */
 export function pairRank(ours: Uint8Array, theirs: Uint8Array): number {
   const word = (id: Uint8Array) => new DataView(id.buffer, id.byteOffset, id.length).getUint32(id.length - 4)

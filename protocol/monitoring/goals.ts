@@ -1,13 +1,15 @@
-// Compares the metrics with their goals and thresholds, and says what to do. The dashboard, the doctor and alerts show these sentences.
+// Compares the metrics with their goals and alert thresholds, and gives advice. The dashboard, the doctor and alerts all show these texts.
 
 import { type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { countOf, countsOf, labelsOf, percentileOf, ratesOf, regionsOf, shareOf } from './metrics.ts'
 
 const GOALS = { edgeRttMs: 50, errors: 0.001, availability: 0.9999, linkRttMs: 100, loss: 0.001 }
 const THRESHOLDS = { edgeRttMs: 150, errors: 0.01, availability: 0.999, loss: 0.01, split: 0.1 }
-/** An alert needs at least this many failed requests, failed messages, partitioned rooms, or interrupted clients in one minute. */
+/**
+ * Minimum number of failed requests, failed messages, partitioned rooms, or interrupted clients in one minute before an alert is raised.
+ */
 const ALERT_EVENTS_MIN = 10
-/** A latency alert needs at least this many samples from a region. */
+/** Minimum number of samples from a region before a latency alert is raised. */
 const ALERT_SAMPLES_MIN = 100
 
 export const GOAL_STATES = ['met', 'missed', 'unknown'] as const
@@ -15,7 +17,7 @@ export const GOAL_STATES = ['met', 'missed', 'unknown'] as const
 export interface Goal {
   readonly name: string
   readonly goal: string
-  /** Empty if there were no samples. */
+  /** The measured value, as text. Empty if there were no samples. */
   readonly value: string
   readonly state: (typeof GOAL_STATES)[number]
   readonly advice: string
@@ -80,7 +82,7 @@ export function goalsOf(metrics: Metrics): Goal[] {
   })
 }
 
-/** An outage interrupts many clients in the same minute. Single clients lose their own networks all the time. */
+/** Only many interrupted clients in the same minute count as an outage, because individual clients lose their network all the time. */
 export const isOutage = (minute: Metrics) => countOf(minute, 'interrupted') >= ALERT_EVENTS_MIN
 
 /** Returns the alerts to raise. Availability is evaluated over `minutes` (the last hour), and everything else over `recent`. */

@@ -11,32 +11,35 @@ import { distinctPeers, type ReportedRoom } from './topology.ts'
 export const STATUSES = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
 export type HealthStatus = (typeof STATUSES)[number]
 
-/** Health is evaluated over this many reporting periods, but over at least two minutes and at most an hour. */
+/** Number of reporting periods over which health is evaluated. The window is at least two minutes and at most an hour. */
 const WINDOW_PERIODS = 5
 /** The minimum delivery rates of a healthy and of a degraded network. */
 const SUCCESS_HEALTHY = 0.95
 const SUCCESS_DEGRADED = 0.8
 /** The success rate is ignored if it is based on fewer messages than this. */
 const SUCCESS_MESSAGES_MIN = 20
-/** The highest median and p95 round trip of a healthy network. The median allows for a continent, or for one relay. */
+/** Maximum median and p95 round-trip times of a healthy network. The median allows for crossing a continent, or for one relay. */
 const RTT_MEDIAN_HEALTHY_MS = 300
 const RTT_P95_HEALTHY_MS = 1_500
 const REFUSALS_SHOWN = 12
 
-/** One minute of a network's history. `gauges` is the sum of its rooms, and is null if no room reported in that minute. */
+/** One minute of a network's history. `gauges` is the sum over its rooms, and is null if no room reported in that minute. */
 export interface Minute {
   readonly atMs: number
   readonly counts: Metrics
   readonly gauges: Metrics | null
 }
 
-/** What the metrics service has stored about a network. The sums of sources count those sources as `sources`. */
+/**
+ * The data that the metrics service has stored about a network. In each sum, the `sources` metric is the number of sources that
+ * contributed.
+ */
 export interface NetworkMetrics {
   readonly rooms: Iterable<ReportedRoom>
   readonly roomSum: Metrics
   readonly mailboxSum: Metrics
   readonly shardSum: Metrics
-  /** The last hour, the oldest first. */
+  /** The minutes of the last hour, oldest first. */
   readonly minutes: readonly Minute[]
 }
 
@@ -95,8 +98,8 @@ function trafficOf(counts: Metrics, divisor = 1) {
 }
 
 /**
- * Returns a point for each minute since the first report. Rooms send their counts once per period, so traffic is a moving average over
- * that time. The stored gauges count members, and today's `peersPerMember` converts them to distinct peers.
+ * Returns a point for each minute since the first report. Rooms send their counts once per period, so traffic is a moving average over that
+ * time. The stored gauges count members, and the current `peersPerMember` ratio converts them to distinct peers.
  */
 function historyOf(minutes: readonly Minute[], peersPerMember: number, everyMs: number, nowMs: number) {
   const sampled = minutes.filter(({ gauges }) => gauges !== null)

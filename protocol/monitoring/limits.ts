@@ -2,15 +2,18 @@
 
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
 
-/** A client without links or messages reports only once in this many periods, to avoid waking a room that has a single member. */
+/** A client without links or messages reports only once in this number of periods, to avoid waking a room that has a single member. */
 export const REPORT_SILENT_PERIODS = 3
-/** The most links in one report, which is also the default size of the connection pool. Beyond that, `pairRank` chooses. */
+/**
+ * Maximum number of links per report, which is also the default size of the connection pool. If there are more, `pairRank` selects which to
+ * report.
+ */
 export const REPORT_LINKS_MAX = 24
 
 /** A room that stops reporting, for example after a crash, is removed after this time. That allows a quiet room to miss one report. */
 export const roomLifetimeMs = (everyMs: number) =>
   Math.max(MINUTE_MS, (2 * REPORT_SILENT_PERIODS + 1) * everyMs)
-/** The reporting period in whole minutes. Rooms send their counts this far apart, so per-minute charts average over this time. */
+/** The reporting period in whole minutes. Rooms send their counts at this interval, so per-minute charts average over it. */
 export const spanOfReportsMs = (everyMs: number) => Math.max(1, Math.round(everyMs / MINUTE_MS)) * MINUTE_MS
 
 /** An event stream ends after this time and the client reconnects, so a closed page cannot hold a stream open for longer. */

@@ -1,7 +1,7 @@
 // Reads sums and percentiles from metrics (protocol/core/edge/metrics.ts).
 //
-// Round-trip times are stored as a histogram, because histograms can be added up and percentiles cannot. Each bucket is a quarter wider
-// than the one before, so a percentile is within an eighth of its real value. The bucket's number is the last word of the metric's name.
+// Round-trip times are stored as a histogram, because histograms can be summed and percentiles cannot. Each bucket is 25% wider than the
+// previous one, so a percentile is within 12.5% of its real value. The bucket's number is the last word of the metric's name.
 
 import { addMetric, type Metrics } from '../core/edge/metrics.ts'
 
@@ -32,7 +32,7 @@ export function percentileOf(metrics: Metrics, kind: Histogram, share: number, l
   return { ms: null, samples }
 }
 
-/** Returns the values of one kind by their labels, the largest first. */
+/** Returns the labels and values of one kind of metric, largest value first. */
 export function countsOf(metrics: Metrics, kind: string): [label: string, count: number][] {
   return Object.entries(metrics)
     .filter(([name]) => name.startsWith(`${kind} `))
@@ -40,7 +40,7 @@ export function countsOf(metrics: Metrics, kind: string): [label: string, count:
     .sort((a, b) => b[1] - a[1])
 }
 
-/** Returns the value of one label, or the sum of the whole kind. */
+/** Returns the value for one label, or the sum over all labels of that kind. */
 export function countOf(metrics: Metrics, kind: string, label?: string): number {
   if (label !== undefined) return metrics[`${kind} ${label}`] ?? 0
   return countsOf(metrics, kind).reduce((sum, [, count]) => sum + count, metrics[kind] ?? 0)
@@ -63,7 +63,7 @@ export interface Rates {
 
 export const shareOf = (part: number, whole: number) => (whole === 0 ? null : Math.min(1, part / whole))
 
-/** Returns the rates of one region, or of all. */
+/** Returns the rates for one region, or for all regions together. */
 export function ratesOf(metrics: Metrics, region?: string): Rates {
   const count = (kind: string) => countOf(metrics, kind, region)
   const offline = shareOf(count('offlineMs'), count('watchedMs'))

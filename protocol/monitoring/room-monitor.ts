@@ -1,8 +1,8 @@
 // Decides what a room reports to the metrics service: its members, the links that they reported, and its counts.
 //
-// A room reports whenever its members change, and otherwise at its first event after a period. Counts are attached only once per period
-// and when the room empties, because they cost the service a second row. Rooms hibernate between events, so everything that this class
-// remembers is plain JSON that the host keeps in the attachments of the members' sockets.
+// A room reports whenever its members change, and otherwise at its first event after a reporting period has passed. Counts are attached
+// only once per period and when the room empties, because they make the service write a second row. Rooms hibernate between events, so all
+// of this class's state is plain JSON that the host stores in the attachments of the members' sockets.
 
 import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/edge/metrics.ts'
 import type { Region } from '../core/edge/regions.ts'
@@ -12,13 +12,18 @@ import { roomLifetimeMs } from './limits.ts'
 import { addRoundTrip } from './metrics.ts'
 import type { Link, RegionName, RoomDetail } from './topology.ts'
 
-/** A report is dropped if it follows the previous one by less than this fraction of the period. Honest clients wait at least 0.75. */
+/**
+ * A report is dropped if it follows the previous one by less than this fraction of the period. Honest clients wait at least 0.75 periods.
+ */
 const REPORT_EARLIEST = 0.5
-/** The links of a client that has stopped reporting are dropped after this many periods. */
+/** Number of periods after which the links of a client that has stopped reporting are dropped. */
 const LINK_LIFETIME_PERIODS = 3
-/** A report counts for at most this many messages, so one liar among a hundred busy clients moves the success rate by 1 % at most. */
+/**
+ * Maximum number of messages that one report counts for, so one dishonest client among a hundred busy ones shifts the success rate by at
+ * most 1%.
+ */
 export const REPORT_MESSAGES_MAX = 1_000
-/** A room lists at most this many members by id, which is 0.7 MB with their links. The others are only counted. */
+/** Maximum number of members that a room lists by id, which takes 0.7 MB with their links. The others are only counted. */
 export const LISTED_MEMBERS_MAX = 2_000
 /** The time that a link spent on one path is capped at a day. */
 const PATH_SECONDS_MAX = 86_400
@@ -97,8 +102,8 @@ export class RoomMonitor {
   }
 
   /**
-   * Merges the reports of both ends of each link. A link is direct only if both say so, and the shorter round trip counts, so that no
-   * peer alone can make a link look slow.
+   * Merges the reports from both ends of each link. A link counts as direct only if both ends report that, and the shorter round-trip time
+   * is used, so that a single peer cannot make a link look slow.
    */
   #links(listed: readonly MonitoredMember[], nowMs: number): Link[] {
     const indexOf = new Map(listed.map(({ address }, index) => [address, index]))
@@ -142,7 +147,10 @@ export function addClientCounts(sum: Metrics, report: ClientReport, region: stri
   for (const code of COUNTED_ERRORS) addMetric(sum, `clientError ${code}`, cappedCount(counts, code))
 }
 
-/** Describes the links of a room and the shape of its graph. A link that only one end reported is only counted as `oneSided`. */
+/**
+ * Describes the links of a room and the shape of its graph. A link that only one end reported counts as `oneSided` and is otherwise
+ * ignored.
+ */
 export function linkMetrics({ members, links }: RoomDetail): Metrics {
   const metrics: Metrics = {}
   const neighbours = members.map((): number[] => [])

@@ -16,7 +16,10 @@ export interface NetworkStatus {
 }
 
 export interface MetricsApi {
-  /** Stores what an isolate has collected since its last report. Returns the pairs for which direct attempts are hopeless. */
+  /**
+   * Stores what an isolate has collected since its last report. Returns the pairs of providers and NAT types for which direct attempts
+   * should be skipped.
+   */
   reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): string[]
   raiseAlert(alert: Raised): void
   status(network: string): NetworkStatus
@@ -24,7 +27,7 @@ export interface MetricsApi {
   connections(network: string): number
   topology(network: string, limit: number): Topology
   peer(network: string, id: string): ReturnType<typeof findPeer>
-  /** Returns the metrics and alerts of all networks together, for the range that ends with the step of `untilMs`. */
+  /** Returns the metrics and alerts of all networks together, for the range whose last step contains `untilMs`. */
   deployment(range: RangeName, untilMs?: number): DeploymentView
 }
 

@@ -3,7 +3,7 @@
 
 import type { Region } from '../core/edge/regions.ts'
 
-/** The most links in a topology. Further links are omitted, and `truncated` is set. */
+/** Maximum number of links in a topology. Further links are omitted, and `truncated` is set. */
 export const TOPOLOGY_LINKS_MAX = 20_000
 
 export type RegionName = Region | 'unknown'
@@ -16,7 +16,7 @@ type Member = readonly [id: string, region: RegionName, sinceMs: number, native:
 
 /** What a room reports besides its gauges. It uses tuples, because a large room has thousands of links. */
 export interface RoomDetail {
-  /** The number of all members, including those that are not listed. */
+  /** The total number of members, including those that are not listed. */
   readonly size: number
   readonly members: readonly Member[]
   readonly links: readonly Link[]
@@ -75,7 +75,7 @@ export function topologyOf(readRooms: () => Iterable<ReportedRoom>, limit: numbe
       if (one === undefined || other === undefined || one === other) continue
       const [a, b] = [Math.min(one, other), Math.max(one, other)]
       const known = links.get(a * limit + b)
-      // If several rooms report a link, a report of both ends wins over a one-sided one.
+      // If several rooms report a link, a report confirmed by both ends takes precedence over a one-sided report.
       if (known === undefined && links.size === TOPOLOGY_LINKS_MAX) truncated = true
       else if (known === undefined || known.oneSided)
         links.set(a * limit + b, { a, b, path, rttMs, ...(oneSided && { oneSided }) })

@@ -1,4 +1,4 @@
-// What `waypost/test` in Node (cli/test-edge.ts) and the simulated platform in workerd (workers/testing) agree on.
+// The interface between `waypost/test` in Node (cli/test-edge.ts) and the simulated platform in workerd (workers/testing).
 
 import type { Meters, Usage } from './ledger.ts'
 
@@ -7,11 +7,11 @@ export type Vars = Readonly<Record<string, string | number>>
 export interface CloudOptions {
   /** How many isolates share the Worker's requests, each with its own module state. Default: 3. */
   readonly isolates?: number
-  /** An isolate is replaced after this many requests. Default: 20. */
+  /** Number of requests after which an isolate is replaced. Default: 20. */
   readonly requestsPerIsolate?: number
   /** The round-trip time of each call to an object. Default: 20. */
   readonly latencyMs?: number
-  /** Evicts a random idle object about this many times per second, at most 10. Default: 0. */
+  /** Approximate number of random idle objects to evict per second, at most 10. Default: 0. */
   readonly evictionsPerSecond?: number
   /** Seeds the choice of isolates and of evicted objects. Default: 1. */
   readonly seed?: number
@@ -36,9 +36,9 @@ export interface RequestRecord {
 
 export interface Controls {
   /**
-   * Moves the edge's clock forward, and runs the alarms and timers that become due. Connected clients count as having sent their
-   * pings, unless `assumePings` is false. They keep their own clocks, so what they sign afterwards looks old to the edge: start a new
-   * edge for the next test.
+   * Moves the edge's clock forward, and runs the alarms and timers that become due. Connected clients count as having sent their pings,
+   * unless `assumePings` is false. The clients' clocks do not move, so the edge treats whatever they sign afterwards as outdated. Start a
+   * new edge for the next test.
    */
   advance(ms: number, options?: { readonly assumePings?: boolean }): Promise<void>
   /** Returns what Cloudflare would bill since the start or the last `resetMeters()`. Waits for object calls that are in progress. */
@@ -55,8 +55,9 @@ export interface Controls {
   /** Discards the Worker's isolates, so that the next requests start with fresh module state. */
   replaceIsolates(): Promise<void>
   /**
-   * Deploys with changed settings; `null` removes one. The Worker changes at once, and idle objects hibernate and keep their sockets.
-   * A busy object is reset. With `deferred`, as after `wrangler secret put`, it keeps the old settings until it is idle, for up to five minutes.
+   * Simulates a deploy with changed settings, where `null` removes a setting. The Worker changes immediately, idle objects hibernate and
+   * keep their sockets, and busy objects are reset. With `deferred`, as after `wrangler secret put`, a busy object instead keeps the old
+   * settings until it is idle, for up to five minutes.
    */
   deploy(changes?: {
     readonly vars?: Readonly<Record<string, string | number | null>>
@@ -66,11 +67,13 @@ export interface Controls {
   setLimits(limits: Partial<Usage>): Promise<void>
 }
 
-/** The calls that `waypost/test` makes on its own. */
+/** The calls that `waypost/test` makes automatically. */
 export interface Housekeeping {
-  /** Does what the platform does in the background: alarms, hibernation and random eviction. Returns the number of random evictions. */
+  /** Runs the platform's background work: alarms, hibernation and random eviction. Returns the number of random evictions. */
   tick(): Promise<number>
-  /** Reports a short text message from a client. Objects never see the pings that the runtime answers, so they are counted this way. */
+  /**
+   * Reports a short text message from a client. Objects never see the pings that the runtime answers, so this call is needed to count them.
+   */
   countPing(socketId: string, text: string): Promise<void>
 }
 

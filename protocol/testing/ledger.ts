@@ -1,9 +1,9 @@
 // Cloudflare's billing meters and the Free plan's daily limits, for the production-like mode of `waypost/test`.
 // Sources, as of 2026-12-26: developers.cloudflare.com/durable-objects/platform/pricing and /workers/platform/limits.
 
-/** Cloudflare bills this many incoming socket messages as one request. Outgoing messages are free. */
+/** Number of incoming socket messages that Cloudflare bills as one request. Outgoing messages are free. */
 const MESSAGES_PER_REQUEST = 20
-/** An object that is awake is billed for this much memory, whatever it uses. */
+/** The amount of memory that an awake object is billed for, regardless of its actual use. */
 const OBJECT_GB = 0.128
 const DAY_MS = 86_400_000
 
@@ -19,7 +19,7 @@ export interface Usage {
   readonly storedBytes: number
 }
 
-/** What the Free plan allows per day. The counts start again at 00:00 UTC. */
+/** The Free plan's daily limits. Usage resets at 00:00 UTC. */
 export const FREE_PLAN: Usage = {
   workerRequests: 100_000,
   objectRequests: 100_000,
@@ -29,7 +29,9 @@ export const FREE_PLAN: Usage = {
   storedBytes: 5e9,
 }
 
-/** The messages that Free accounts report in public issues and logs. Cloudflare's documentation does not list them. */
+/**
+ * The error messages that users of the Free plan have reported in public issues and logs. Cloudflare's documentation does not list them.
+ */
 const LIMIT_ERRORS: Readonly<Record<keyof Usage, string>> = {
   workerRequests: 'error code: 1027',
   objectRequests: 'Exceeded allowed volume of requests in Durable Objects free tier.',
@@ -73,7 +75,7 @@ export class Ledger {
     this.#totalsOfDay(nowMs)[counter] += amount
   }
 
-  /** Returns Cloudflare's error message if today's limit for one of these meters is used up. */
+  /** Returns Cloudflare's error message if one of these meters has reached its daily limit. */
   exceeded(nowMs: number, ...meters: readonly (keyof Usage)[]): string | undefined {
     const used = usageOf(this.#totalsOfDay(nowMs))
     const meter = meters.find((each) => used[each] >= (this.limits[each] ?? Number.POSITIVE_INFINITY))
@@ -85,7 +87,7 @@ export class Ledger {
     return { ...totals, ...usageOf(totals), by: this.#by }
   }
 
-  /** Starts a new measurement. What was used today still counts against the limits. */
+  /** Starts a new measurement. Today's earlier usage still counts against the limits. */
   reset(): void {
     for (const counter of COUNTERS) if (counter !== 'storedBytes') this.#by[counter] = {}
   }

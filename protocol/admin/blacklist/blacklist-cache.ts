@@ -6,13 +6,13 @@ import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { FETCH_PAUSE_MS } from './limits.ts'
 import type { Ban, BlacklistService, ListedPeers } from './machine.ts'
 
-/** How many networks' lists an isolate caches before it clears the cache. Most lists are empty, and the largest is 4,096 × 80 bytes. */
+/** Maximum number of blacklists cached per isolate. A full cache is cleared. Most lists are empty, and the largest is 4,096 × 80 bytes. */
 export const COPIES_MAX = 256
 
 export const blacklistClient = (env: BookkeeperEnv, network: string) =>
   bookkeeper<BlacklistService>(env, 'blacklist', `${network}/`)
 
-/** The copy of one network's list. It bans nobody until its first update. */
+/** A copy of one network's blacklist. No peer counts as banned until the copy is first updated. */
 export class BlacklistCopy {
   version: string | undefined
   #bans = new Map<PeerId, Ban>()
@@ -23,12 +23,12 @@ export class BlacklistCopy {
     return nowMs - this.#fetchedAtMs >= ageMsMax && nowMs >= this.#pausedUntilMs
   }
 
-  /** Holds back further fetches after one has failed. */
+  /** Pauses fetching after a fetch has failed. */
   pauseFetches(nowMs: number): void {
     this.#pausedUntilMs = nowMs + FETCH_PAUSE_MS
   }
 
-  /** `list` is undefined if it has not changed. */
+  /** Applies the result of a fetch. `list` is undefined if the blacklist has not changed. */
   update(list: ListedPeers | undefined, nowMs: number): void {
     this.#fetchedAtMs = nowMs
     this.#pausedUntilMs = 0
@@ -37,7 +37,7 @@ export class BlacklistCopy {
     this.#bans = new Map(list.peers.map((ban) => [ban.id, ban]))
   }
 
-  /** Includes peers whose ban has ended since the list last changed. */
+  /** Returns the ids of all listed peers, including those whose ban has ended since the list last changed. */
   ids(): Iterable<PeerId> {
     return this.#bans.keys()
   }
@@ -59,7 +59,7 @@ export class BlacklistCache {
   }
 }
 
-/** Returns the retry delay for a refused socket, or 0 for a permanent ban. The wire field has 32 bits, which is 49 days. */
+/** Returns the retry delay for a refused socket, or 0 for a permanent ban. The delay is capped at 49 days to fit a 32-bit field. */
 export function retryAfterMsOf(untilMs: number | null, nowMs: number): number {
   return untilMs === null ? 0 : Math.min(Math.max(1, Math.ceil(untilMs - nowMs)), 2 ** 32 - 1)
 }

@@ -4,18 +4,21 @@
 export const OFFENCE_LISTED_AT = 10
 
 /**
- * The rate at which automatic bans are written to storage, multiplied by `BUDGET_SCALE`. Each writes up to four rows. Further bans are kept
- * only in memory.
+ * Rate limit for writing automatic bans to storage, multiplied by `BUDGET_SCALE`. Each ban writes up to four rows. Bans over the limit are
+ * held only in memory.
  */
 export const STORED_BANS = { perSecond: 1 / 1_800, burst: 30 } as const
-/** The latest time that a `Date` can hold. A listing without an end has `null` instead. */
+/** The latest time that a `Date` can represent. A permanent ban uses `null` instead. */
 export const LISTING_UNTIL_MS_MAX = 8_640_000_000_000_000
 
 /** A copy of the list that is older than this is refreshed when a peer joins, when the object is busy, or when a banned peer connects. */
 export const COPY_FRESH_MS = 30_000
 /** Any message or HTTP request refreshes a copy that is older than this. A quiet room therefore costs at most 12 requests an hour. */
 export const COPY_QUIET_MS = 300_000
-/** An object counts as busy after this many messages. Cloudflare bills them as five requests, so refreshing the list adds only a fifth. */
+/**
+ * An object counts as busy after this number of messages. Cloudflare bills 100 messages as five requests, so one more request to refresh
+ * the list adds only 20%.
+ */
 export const MESSAGES_PER_CHECK = 100
 /** The backoff after a fetch of the list that failed or has not been answered yet. */
 export const FETCH_PAUSE_MS = 10_000

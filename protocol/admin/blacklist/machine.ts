@@ -3,7 +3,7 @@
 //
 // Invariants:
 //
-// 1. Offences never change a ban that an administrator set, and such a ban is never evicted to make room.
+// 1. Offences never change a ban that an administrator set, and such a ban is never evicted from a full table.
 //
 // 2. Each ban lasts longer than the previous one. Each day without a ban makes the next one a step shorter.
 //
@@ -21,13 +21,13 @@ import {
   weightOf,
 } from './offences.ts'
 
-/** A peer's offence weight halves in this time, so an occasional bug never adds up to a ban. */
+/** Half-life of a peer's offence weight. The decay ensures that an occasional bug never adds up to a ban. */
 export const OFFENCE_HALF_LIFE_MS = 600_000
 /** The lengths of a peer's first, second and later bans. The last value applies to all further bans. */
 export const LISTING_TERMS_MS = [60_000, 600_000, 3_600_000, 86_400_000] as const
 /** Each period of this length without a new ban forgives one strike, which makes the next ban one step shorter. */
 const LISTING_FORGIVEN_MS = 86_400_000
-/** How many offenders a network remembers, at about 200 bytes each. Beyond that, peers that are not banned are forgotten first. */
+/** Maximum number of offenders tracked per network, at about 200 bytes each. Peers that are not banned are evicted first. */
 const OFFENDERS_KNOWN_MAX = 4_096
 
 /** An entry of the blacklist, as administrators see it. */
@@ -45,7 +45,7 @@ export interface Listing {
 /** What the blacklist knows about one peer. It is stored on disk once the peer has been banned. */
 export interface Offender {
   readonly id: PeerId
-  /** The latest listing. It may have ended. */
+  /** The peer's latest ban, which may have ended. */
   readonly listing: Listing | undefined
   /** The number of automatic bans, minus those that have been forgiven. */
   readonly strikes: number
@@ -73,13 +73,13 @@ export type BlacklistEffect =
   | { readonly kind: 'notListed'; readonly id: PeerId }
   /** The listing is refused, because administrators have listed as many peers as the blacklist can store. */
   | { readonly kind: 'full' }
-  /** Store this record on disk, in place of the old one. */
+  /** Store this record on disk, replacing the previous record for the peer. */
   | { readonly kind: 'keep'; readonly offender: Offender }
   | { readonly kind: 'forget'; readonly id: PeerId }
 
 export type Ban = Pick<Listing, 'id' | 'untilMs'>
 
-/** The list that Workers and objects copy. */
+/** The list of bans that Workers and Durable Objects cache. */
 export interface ListedPeers {
   /** A random id that changes whenever the list does. */
   readonly version: string
@@ -88,15 +88,15 @@ export interface ListedPeers {
 
 /** The Bookkeeper service that stores a network's blacklist. */
 export interface BlacklistService {
-  /** Returns undefined if nothing has changed since this version. */
+  /** Returns the list, or undefined if it has not changed since the given version. */
   listedSince(version: string | undefined): ListedPeers | undefined
   /** Records the offences, and then returns the same result as `listedSince`. */
   offended(report: OffenceReport, version?: string): ListedPeers | undefined
   listing(peer: Uint8Array): Listing | undefined
   listings(): readonly Listing[]
-  /** Returns undefined if the list is full. */
+  /** Bans a peer on behalf of an administrator. Returns undefined if the list is full. */
   list(peer: Uint8Array, terms: AdminTerms): Listing | undefined
-  /** Returns false if the peer was not listed. */
+  /** Lifts a ban. Returns false if the peer was not banned. */
   unlist(peer: Uint8Array): boolean
 }
 
@@ -148,7 +148,7 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
       untilMs: nowMs + termMs(strikes),
       offences,
     }
-    // The ban settles these offences, so another ban requires new ones.
+    // The ban clears these offences, so the peer is banned again only for new ones.
     const struck = { ...noted, listing, strikes: strikes + 1, struckAtMs: nowMs, weight: 0, offences: {} }
     return [{ kind: 'listed', listing }, ...this.#set(struck, true, nowMs)]
   }
@@ -218,7 +218,7 @@ function decayedWeight({ weight, weighedAtMs }: Offender, nowMs: number): number
   return weight * 2 ** (-Math.max(0, nowMs - weighedAtMs) / OFFENCE_HALF_LIFE_MS)
 }
 
-/** Returns the peer's strikes, minus one for each full day since the last. */
+/** Returns the peer's strikes, minus one for each full day since its last strike. */
 function strikesLeft({ strikes, struckAtMs }: Offender, nowMs: number): number {
   return Math.max(0, strikes - Math.floor(Math.max(0, nowMs - struckAtMs) / LISTING_FORGIVEN_MS))
 }

@@ -11,19 +11,19 @@ export const OFFENCE_WEIGHTS = {
   malformed: 0.25,
   unexpected: 0.25,
   'too-large': 0.25,
-  // It takes a thousand refused writes to be banned. An honest client stops when its quota is full.
+  // A ban takes a thousand refused writes. An honest client stops writing when its quota is full.
   'over-quota': 0.01,
 } as const
 /** An object reports a peer once its offences reach this weight. A ban takes at most four reports, and one malformed frame causes none. */
 export const OFFENCE_REPORTED_AT = OFFENCE_LISTED_AT / 4
-/** How many peers an object tracks offences for. Beyond that, it forgets the peer whose last offence is oldest. */
+/** Maximum number of peers whose offences an object tracks. Beyond that, the peer whose last offence is oldest is evicted. */
 export const OFFENDERS_COUNTED_MAX = 1_024
 
 export const OFFENCES = [
   'flooding', // kept sending after hundreds of refusals, over a socket or HTTP
   'forged', // wrote a record that another peer signed, or whose key does not match
   'malformed', // sent frames that cannot be decoded
-  'unexpected', // sent frames that are not allowed there
+  'unexpected', // sent frames that are not allowed on that socket
   'too-large', // sent frames above a size limit
   'over-quota', // kept writing to the DHT although its quota is full
 ] as const

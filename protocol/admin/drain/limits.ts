@@ -1,8 +1,11 @@
-// The timing of a drain.
+// Timing constants for draining an edge, which moves its clients to other edges.
 
 import { DRAIN_CHECK_MS } from '../../core/failover/limits.ts'
 
 /** How long an isolate caches the drain state. A single object serves the whole deployment, so it must not be called for every request. */
 export const DRAIN_CACHE_MS = 3_000
-/** Clients leave this long after the command. By then all of them have heard about it, so the members of a room move together. */
+/**
+ * Delay between the drain command and the moment clients leave. All clients have been notified by then, so the members of a room move
+ * together.
+ */
 export const DRAIN_NOTICE_MS = DRAIN_CHECK_MS + DRAIN_CACHE_MS + 2_000

@@ -11,9 +11,9 @@ const ATTACK_REFUSED_SHARE = 0.9
  * One address contributes at most this share of the threshold, so that a few addresses cannot raise the proof of work for everyone else.
  */
 const ATTACK_SOURCE_SHARE = 0.05
-/** How many addresses are tracked per pattern. Requests from further addresses always count in full. */
+/** Maximum number of addresses tracked per pattern. Requests from further addresses always count in full. */
 const SOURCES_MAX = 256
-/** How long an attack is answered with the hardest proof of work before it is blocked. */
+/** How long attacking clients are required to do the hardest proof of work before they are blocked. */
 const ATTACK_WORK_PHASE_MS = 60_000
 /** An attack that has not been blocked ends when it stays below the threshold for this long. */
 const ATTACK_QUIET_MS = 30_000
@@ -41,7 +41,7 @@ interface Tally {
   /** Refused requests per source address. `spread` is their sum, with each source capped at its share. */
   readonly sources: Map<string, number>
   spread: number
-  /** The weight of the tally that this one replaced. It protects a new pattern from being replaced next. */
+  /** The weight inherited from the evicted tally. Without it, a new pattern would always be the next to be evicted. */
   readonly inherited: number
 }
 
@@ -95,7 +95,10 @@ export class AttackDetector {
     return attack?.isBlocked ? attack.untilMs - nowMs : 0
   }
 
-  /** Ignores the route, because a client gets its challenge from one route and answers it at another. */
+  /**
+   * Returns true if the client fingerprint is part of an attack. The route is ignored, because a client gets its challenge from one route
+   * and submits the solution to another.
+   */
   isAttacker(client: string, nowMs: number): boolean {
     return [...this.#attacks.values()].some((attack) => attack.client === client && nowMs < attack.untilMs)
   }

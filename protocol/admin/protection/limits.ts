@@ -3,7 +3,7 @@
 import { integer, oneOf, text } from '../../core/edge/settings/setting-types.ts'
 import { parseAddressList } from './address-list.ts'
 
-/** How many patterns and attacks an isolate tracks. Beyond that, the least busy pattern is replaced. */
+/** Maximum number of patterns and attacks tracked per isolate. Beyond that, the least busy pattern is evicted. */
 export const PATTERNS_MAX = 64
 export const ATTACK_BLOCK_MS = 600_000
 

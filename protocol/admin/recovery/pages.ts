@@ -21,15 +21,15 @@ export const CATALOG_PAGE_MAX = 1_000
 /** Cloudflare can restore an object to any point within this period, so the catalog remembers deleted objects for that long. */
 export const TIME_TRAVEL_MS = 30 * 86_400_000
 
-/** A page ends with the row that takes it above this length. */
+/** Target length of a page. The first row that makes a page exceed this length is its last. */
 export const PAGE_LENGTH = 4 * MIB
 /** The maximum size of a page. A row holds up to 2 MB, and JSON escaping can make it six times as long. */
 export const PAGE_BYTES_MAX = 24 * MIB
-/** How many rows one query reads. */
+/** Number of rows read per query. */
 export const PAGE_BATCH_ROWS = 16
 /** Pages are staged in rows of this size until the last page arrives. */
 export const STAGED_ROW_BYTES = MIB
-/** Cloudflare's limit for the name of an object. */
+/** Cloudflare's limit on the length of an object name. */
 export const OBJECT_NAME_LENGTH_MAX = 1_024
 
 /** Only objects in a drill's network can be erased. */
@@ -46,7 +46,7 @@ export function storeOf({ binding, name }: StoredObject): string {
   return binding === 'BOOKKEEPERS' ? parseBookkeeperName(name).service : binding
 }
 
-/** The Bookkeeper service that lists the objects that store something. */
+/** The Bookkeeper service that lists all objects that have stored data. */
 export interface CatalogService {
   note(object: StoredObject, isDeleted: boolean): void
   /** Returns the next page of objects in one network, or in all networks. An empty page marks the end. */
@@ -89,7 +89,7 @@ export type RecoveryRequest =
   | { readonly kind: 'mark'; readonly restore: string }
   | { readonly kind: 'rewind'; readonly toMs: number }
   | { readonly kind: 'erase' }
-  /** Answers with the id of the last restore, or with 'empty'. */
+  /** Returns the id of the last restore, or 'empty'. */
   | { readonly kind: 'confirm' }
 
 export const OUTCOMES = ['staged', 'restored', 'kept'] as const

@@ -8,9 +8,12 @@ import { ECHOED_ID_LENGTH_MAX, SIGNALING_LIMITS } from '../../core/edge/compat/l
 const PEERJS_SHARDS = 16
 /** The maximum length of a PeerJS id. */
 export const PEERJS_ID_LENGTH_MAX = 128
-/** An id stays reserved for this time after its client has lost the socket. */
+/** How long an id stays reserved after its client has disconnected. */
 export const PEERJS_RESERVED_MS = 60_000
-/** An offer to an absent peer expires at the first heartbeat after this time. Clients send one every 5 s, and PeerServer waits 5 s. */
+/**
+ * An offer to an offline peer expires at the first heartbeat after this delay. Clients send a heartbeat every 5 s, and PeerServer expires
+ * offers after 5 s.
+ */
 export const PEERJS_WAIT_MS = 4_000
 /** A queued signal is dropped after this time, which is also when an idle object hibernates and loses its memory. */
 export const PEERJS_HELD_MS = 10_000
@@ -24,7 +27,7 @@ export const PEERJS_HEARTBEAT = '{"type":"HEARTBEAT"}'
 export const PEERJS_OPEN = '{"type":"OPEN"}'
 export const PEERJS_ID_TAKEN = '{"type":"ID-TAKEN","payload":{"msg":"ID is taken"}}'
 
-/** Headers of an upgrade, set by the Worker: the id, and a hash of the client's token or user. */
+/** Headers that the Worker adds to an upgrade request: the PeerJS id, and a hash of the client's token or user. */
 export const PEERJS_ID_HEADER = 'X-Waypost-Peerjs-Id'
 export const PEERJS_OWNER_HEADER = 'X-Waypost-Peerjs-Owner'
 
@@ -44,7 +47,7 @@ export function isPeerjsId(id: unknown): id is string {
   )
 }
 
-/** Returns true for a UUID, which a client gets if it asks for no id. */
+/** Returns true for a UUID, which is the kind of id that a client gets if it does not choose one. */
 export function isRandomPeerjsId(id: string): boolean {
   return /^[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}$/.test(id)
 }
@@ -53,16 +56,16 @@ export function peerjsShardOf(id: string): number {
   return shardOf(id, PEERJS_SHARDS)
 }
 
-/** The client reports this as a `server-error` with the message. */
+/** Encodes an error frame, which the PeerJS client reports as a `server-error` with this message. */
 export function peerjsError(message: string): string {
   return JSON.stringify({ type: 'ERROR', payload: { msg: message } })
 }
 
-/** Returns undefined for a message that a client may not send to another. */
+/** Converts a client's message into a signal. Returns undefined if clients may not send such a message to each other. */
 export function peerjsSignalFrom(src: string, fields: JsonFields): PeerjsSignal | undefined {
   const { dst, payload } = fields
   const type = CLIENT_TYPES.find((known) => known === fields.type)
-  // An offer to an invalid id expires like one to an absent peer.
+  // An offer to an invalid id expires in the same way as an offer to an offline peer.
   if (type === undefined || typeof dst !== 'string' || dst.length > PEERJS_ID_LENGTH_MAX) return undefined
   // The receiving client throws if an offer has no payload.
   const { connectionId } = jsonFields(payload)

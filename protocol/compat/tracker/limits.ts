@@ -6,7 +6,7 @@ import { integer } from '../../core/edge/settings/setting-types.ts'
 /** Passive Trystero clients announce every two minutes, and no client sends pings. */
 export const TRACKER_LIMITS: SocketLimits = { ...SIGNALING_LIMITS, silenceMs: 300_000 }
 
-/** With one object, an announce needs no call between objects. */
+/** The default is a single object, because an announce then needs no calls between objects. */
 export const TRACKER_SHARDS = integer(
   'Number of [tracker](compat/tracker.md) objects per network. Each holds up to 5,000 sockets',
   { default: 1, min: 1, max: 64 },

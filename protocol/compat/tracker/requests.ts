@@ -1,12 +1,12 @@
-// Reads the frames of WebTorrent tracker clients. The object that holds a socket keeps its memberships, and turns each frame into a
-// request for the object that holds the swarm.
+// Parses the frames of WebTorrent tracker clients. The object that holds a socket stores that socket's swarm memberships, and turns each
+// frame into a request for the object that holds the swarm.
 
 import { type Random, randomU32 } from '../../core/base/machine-interface.ts'
 import { type JsonFields, jsonFields } from '../../core/edge/compat/json.ts'
 import { ECHOED_ID_LENGTH_MAX } from '../../core/edge/compat/limits.ts'
 import { TRACKER_WARM_UP } from './limits.ts'
 
-/** How many swarms one socket can join, limited by the size of its attachment. This also caps the swarms in one scrape. */
+/** Maximum number of swarms per socket, limited by the size of the socket's attachment. It also caps the swarms in one scrape. */
 export const TRACKER_SWARMS_MAX = 64
 /** The maximum number of offers in one announce. Further offers are ignored. */
 const TRACKER_OFFERS_MAX = 10
@@ -18,7 +18,7 @@ export interface Membership {
   readonly isSeeder: boolean
   /** The number of announces so far, counted only until the warm-up ends. */
   readonly announces: number
-  /** During the warm-up, offers go to the other members in rotation. So a client with one offer at a time reaches them all. */
+  /** During the warm-up, offers go to the other members in rotation, so a client that sends one offer at a time reaches them all. */
   readonly cursor: number
 }
 
@@ -46,8 +46,8 @@ export type TrackerRequest =
 const isId = (value: unknown): value is string => typeof value === 'string' && value.length === 20
 
 /**
- * Turns a frame into a request, or returns undefined if it should be ignored. Updates `joined`, but keeps a membership's identity if it has
- * not changed, so that callers can skip saving it.
+ * Turns a frame into a request, or returns undefined if the frame should be ignored. Updates `joined`, but reuses the same membership
+ * object if nothing has changed, so that callers can skip saving it.
  */
 export function readTrackerRequest(
   fields: JsonFields,
@@ -56,7 +56,7 @@ export function readTrackerRequest(
   random: Random,
 ): TrackerRequest | undefined {
   const { action, info_hash: hash, peer_id: peerId } = fields
-  // A scrape without hashes lists nothing, because a hash is enough to join its swarm.
+  // A scrape without hashes lists no swarms, because anyone who learns a hash can join its swarm.
   if (action === 'scrape')
     return { kind: 'scrape', hashes: [...new Set([hash].flat().slice(0, TRACKER_SWARMS_MAX).filter(isId))] }
   if (action !== 'announce' || !isId(hash) || !isId(peerId))
@@ -95,7 +95,7 @@ export function readTrackerRequest(
   return { kind: 'announce', hash, membership, offers, cursor: membership.cursor }
 }
 
-/** WebTorrent drops its socket for minutes if a frame has no known action. */
+/** Failures are sent with the action `announce`, because WebTorrent disconnects for minutes if a frame has no known action. */
 function failure(reason: string, hash?: string): TrackerRequest {
   return {
     kind: 'failure',
@@ -103,7 +103,7 @@ function failure(reason: string, hash?: string): TrackerRequest {
   }
 }
 
-/** Copies only the known fields. Returns undefined if one is invalid. */
+/** Builds the frame to relay, copying only the known fields. Returns undefined if any of them is invalid. */
 function relayed(
   type: 'offer' | 'answer',
   hash: string,

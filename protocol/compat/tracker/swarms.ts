@@ -6,7 +6,7 @@ import type { Membership, SwarmRequest } from './requests.ts'
 
 /** How often clients are asked to announce. Each announce wakes the object, so a longer interval is cheaper. */
 const TRACKER_INTERVAL_SECONDS = 30
-/** If several sockets claim the same peer id, at most this many receive an answer addressed to it. */
+/** Maximum number of sockets that receive an answer when several sockets claim the same peer id. */
 export const TRACKER_RECEIVERS_MAX = 4
 
 /** Identifies a socket across all tracker objects of a network. */
@@ -71,7 +71,7 @@ interface Member {
   membership: Membership
 }
 
-/** An announce takes the same time in a swarm of any size. */
+/** The members of one swarm, indexed so that announces stay fast in a swarm of any size. */
 class Swarm {
   seeders = 0
   /** Sorted by socket, so that the rotation has the same order after hibernation. */
@@ -118,7 +118,10 @@ class Swarm {
     return chosen
   }
 
-  /** Several sockets can have the id, because a client may reconnect before its old socket closes. The oldest come first. */
+  /**
+   * Returns the sockets that use a peer id, oldest first. There can be several, because a client may reconnect before its old socket
+   * closes.
+   */
   withPeerId(peerId: string): readonly SocketId[] {
     return (this.#byPeerId.get(peerId) ?? [])
       .toSorted((a, b) => a.membership.sinceMs - b.membership.sinceMs)
@@ -126,7 +129,7 @@ class Swarm {
       .map(({ socket }) => socket)
   }
 
-  /** Returns the position that the socket has, or would have. */
+  /** Returns the socket's index in the sorted list, or the index at which it would be inserted. */
   #indexOf(socket: SocketId): number {
     let [low, high] = [0, this.size]
     while (low < high) {

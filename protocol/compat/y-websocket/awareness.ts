@@ -1,5 +1,5 @@
-// The awareness states of a room. Clients also send the states of others, so a state belongs to the
-// socket that sent its newest clock first. Clocks survive hibernation, and states do not.
+// The awareness states of a room. Clients also echo the states of other clients, so each state is attributed to the socket that first sent
+// its newest clock value. Clocks survive hibernation, but states do not.
 
 import type { AwarenessEntry } from './frames.ts'
 import { AWARENESS_SOCKET_CLIENTS_MAX } from './limits.ts'

@@ -7,12 +7,13 @@ import { AWARENESS_SOCKET_CLIENTS_MAX, Y_WEBSOCKET_LIMITS } from './limits.ts'
 /** Awareness states are held in memory, so larger ones are ignored. */
 const AWARENESS_STATE_BYTES_MAX = 16 * KIB
 /**
- * States with a larger clock are ignored. A client continues counting from a forged clock, and its frames would become malformed at 2^53.
+ * States with a larger clock are ignored. A client would continue counting from a forged clock, and its frames would become malformed once
+ * the clock reached 2^53.
  */
 const AWARENESS_CLOCK_MAX = 2 ** 32
 
 const TYPE = { sync: 0, awareness: 1, query: 3 } as const
-/** Indexed by their number on the wire. Yjs calls the first two "step 1" and "step 2". */
+/** The kinds of sync message, indexed by their number on the wire. Yjs calls the first two "step 1" and "step 2". */
 const SYNC_KINDS = ['state-vector', 'difference', 'update'] as const
 type SyncKind = (typeof SYNC_KINDS)[number]
 
@@ -39,7 +40,7 @@ export function parseYjsFrame(frame: Uint8Array): YjsFrame | undefined {
     if (type === TYPE.query) return { kind: 'query' }
     if (type === TYPE.awareness)
       return { kind: 'awareness', entries: readEntries(new Reader(reader.bytes(readVarint(reader)))) }
-    // Other providers add types of their own.
+    // Other Yjs providers define additional message types.
     if (type !== TYPE.sync) return { kind: 'unknown' }
     const kind = SYNC_KINDS[readVarint(reader)]
     return kind && { kind, bytes: reader.bytes(readVarint(reader)) }

@@ -5,8 +5,9 @@ import type { SocketLimits } from '../../core/edge/compat/limits.ts'
 import { integer } from '../../core/edge/settings/setting-types.ts'
 
 /**
- * The estimated memory of a document, in bytes (durable-objects/compat/y-websocket/weight.ts). A heavier document is compacted, and a heavier
- * update is refused. A document and an update together must stay far below the 128 MB that the objects of an isolate share.
+ * Maximum estimated memory use of a document, in bytes (durable-objects/compat/y-websocket/weight.ts). A document above this limit is
+ * compacted, and an update above it is refused. A document and an update together must stay far below the 128 MB that the objects of an
+ * isolate share.
  */
 export const DOCUMENT_WEIGHT_MAX = 24 * MIB
 
@@ -18,18 +19,18 @@ export const IDLE_DAYS = integer(
 /** A socket that exceeds any of these limits is closed. */
 export const Y_WEBSOCKET_LIMITS: SocketLimits = {
   socketsMax: 200,
-  // No longer update could stay within the weight limit.
+  // A longer update would always exceed `DOCUMENT_WEIGHT_MAX`.
   frameLengthMax: 5 * MIB,
   // This rate is high because each client echoes every awareness update that it receives.
   frames: { perSecond: 1_000, burst: 10_000 },
   // The burst lets a client upload and download a whole document.
   bytes: { perSecond: 4 * MIB, burst: 16 * MIB },
   dropsExcess: false,
-  // Three clients can download the largest document at once.
+  // Enough for three clients to download a document of the maximum size at once.
   objectUnreadMax: 16 * MIB,
-  // A client without awareness sends nothing while it reads.
+  // There is no idle timeout, because a client without awareness sends nothing while it only reads.
   silenceMs: Number.POSITIVE_INFINITY,
 }
 
-/** How many awareness states one socket can own. A tab forwards the states of its browser's other tabs, so it may need several. */
+/** Maximum number of awareness states per socket. A tab forwards the states of the browser's other tabs, so it may need several. */
 export const AWARENESS_SOCKET_CLIENTS_MAX = 8

@@ -1,9 +1,9 @@
-// A token bucket for bytes. Its rate may change at any time, and a sender can reserve a later turn.
+// A token bucket for bytes. Its rate may change at any time, and a sender can reserve tokens for a future send.
 
 const ROUNDING_MS = 0.001
 
 export class Bucket {
-  /** When the bucket is full again. */
+  /** The time at which the bucket will be full again. */
   #paidUntilMs = Number.NEGATIVE_INFINITY
 
   /** Returns when the bytes may be sent. A message larger than the burst size waits for a full bucket. */
@@ -15,7 +15,7 @@ export class Bucket {
     this.#paidUntilMs = Math.max(this.#paidUntilMs, atMs) + durationMs(bytes, kbps)
   }
 
-  /** Takes the bytes at the earliest time, and returns that time. */
+  /** Takes tokens for the bytes at the earliest possible time, and returns that time. */
   reserve(bytes: number, kbps: number, burstMs: number, nowMs: number): number {
     const atMs = Math.max(nowMs, this.readyAtMs(bytes, kbps, burstMs))
     this.take(bytes, kbps, atMs)

@@ -14,9 +14,12 @@ import type { ConnectionSettings } from '../settings.ts'
 import { Bucket } from './bucket.ts'
 import { Pacer } from './pacer.ts'
 
-/** The most messages that may wait for bandwidth. Further ones are refused. */
+/** Maximum number of messages that may wait for bandwidth. Further messages are refused. */
 export const WAITING_MESSAGES_MAX = 10_000
-/** How often the per-peer forwarding limit is adjusted. It shrinks while the total is busy, and grows back while it is quiet. */
+/**
+ * How often the per-peer forwarding limit is adjusted. The limit shrinks while the total forwarding rate is high, and grows back while it
+ * is low.
+ */
 const ADAPT_MS = 5_000
 const BUSY_ABOVE = 0.8
 const BUSY_FACTOR = 0.8
@@ -32,12 +35,12 @@ const FAR_BATCH_MS = 20
 
 interface BandwidthConfig {
   readonly settings: ConnectionSettings
-  /** Returns true during a call, a game or a live stream of this client. */
+  /** Returns true while this client is in a call, a game or a live stream. */
   readonly isLive: () => boolean
   readonly roundTripOf: (peer: string) => number | undefined
 }
 
-/** Asks for permission to send. The answer is one `grant` with the same ticket. */
+/** A request for permission to send. The machine responds with exactly one `grant` that has the same ticket. */
 export interface Request {
   readonly ticket: number
   readonly peer: string
@@ -54,21 +57,21 @@ export interface Limit {
 
 export type BandwidthInput =
   | ({ readonly kind: 'message'; readonly forOthers: boolean } & Request)
-  /** A stream may be granted fewer bytes than it asks for. */
+  /** A stream may be granted fewer bytes than it requested. */
   | ({ readonly kind: 'stream' } & Request)
-  /** The peer acknowledged bytes of our streams, or sent bytes of its own. */
+  /** The peer acknowledged data from our streams, or sent us data on its streams. */
   | { readonly kind: 'moved'; readonly peer: string; readonly isOurs: boolean; readonly bytes: number }
   /** The peer acknowledged the probe, or the probe was lost. */
   | { readonly kind: 'probed'; readonly peer: string }
   | ({ readonly kind: 'limit'; readonly peer: string } & Limit)
-  /** The link has ended or changed its path, so its measurements no longer hold. */
+  /** The link has ended or changed its path, so its measurements are no longer valid. */
   | { readonly kind: 'linkChanged'; readonly peer: string; readonly hasEnded: boolean }
   | { readonly kind: 'wake' }
 
 export type BandwidthEffect =
   /** A grant of zero bytes means that the message is refused. */
   | { readonly kind: 'grant'; readonly ticket: number; readonly bytes: number }
-  /** Send a tiny message, and answer with `probed`. */
+  /** Send a tiny message to the peer, and dispatch `probed` when it is acknowledged or lost. */
   | { readonly kind: 'probe'; readonly peer: string }
   | ({ readonly kind: 'limit'; readonly peer: string } & Limit)
 
@@ -113,7 +116,7 @@ class PeerState {
   }
 }
 
-/** Shares with waiting data divide the upload by weight. A share that is below its minimum rate is served first. */
+/** The upload bandwidth is divided by weight among the shares that have data waiting. A share below its minimum rate is served first. */
 const SHARE_LIMITS: Readonly<Record<Share, Record<'weight' | 'minKbps' | 'maxKbps', number>>> = {
   bulk: { weight: 40, minKbps: 1_000, maxKbps: 100_000 },
   live: { weight: 40, minKbps: 1_000, maxKbps: 100_000 },
@@ -196,10 +199,10 @@ class Shares {
   }
 }
 
-/** A paced stream sends chunks that take this long at its current rate, but never less than one packet. */
+/** A paced stream sends chunks that take this long to transmit at its current rate. A chunk is never smaller than one packet. */
 const CHUNK_MS = 10
 const CHUNK_BYTES_MIN = 1_000
-/** A receiver repeats its limit well before it expires. */
+/** A receiver resends its limit at this interval, well before the limit expires at the sender. */
 const RESEND_LIMIT_MS = LIVE_MS / 3
 /** A link counts as slow for this long after it was congested. */
 const SLOW_MS = 60_000
@@ -370,7 +373,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return bulkYields === 'always' || (bulkYields === 'auto' && this.#config.isLive())
   }
 
-  /** Only the sender can keep the network queue short, so a receiver sends its limits to its senders. */
+  /** Only the sender can keep the network queue short, so a receiver sends its limits to every peer that streams to it. */
   #sendLimit(peer: string): void {
     const { downloadKbps, peerDownloadKbps } = this.#config.settings
     const state = this.#state(peer)

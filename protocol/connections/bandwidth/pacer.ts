@@ -5,7 +5,9 @@
 import { Bucket } from './bucket.ts'
 
 const PROBE_MS = 50
-/** A busy page or a radio link delays some probes, but a queue delays all of them. So we use the fastest of this many probes. */
+/**
+ * A busy page or a wireless link delays some probes, but a queue delays all of them. We therefore use the fastest of the last few probes.
+ */
 const FILTER_PROBES = 4
 const JITTER_PROBES = 16
 const START_KBPS = 200
@@ -13,15 +15,18 @@ const START_KBPS = 200
 const FLOOR_KBPS = 32
 /** Rate increase per probe: slow near the rate at which the link was last congested, and fast elsewhere. */
 const GROWTH = { near: 0.007, far: 0.05 }
-/** The smallest increase. A busy page can look like congestion, and smaller steps would take seconds to recover from that. */
+/** Minimum rate increase. A busy page can look like congestion, and smaller steps would take seconds to recover from that. */
 const STEP_KBPS_MIN = 10
-/** What counts as near the congested rate. That rate is measured while the queue grows, so it comes out about 10% too low. */
+/**
+ * The range that counts as near the congested rate, as multiples of it. That rate is measured while the queue grows, so it comes out about
+ * 10% too low.
+ */
 const NEAR = { from: 0.85, to: 1.3 }
 /** After congestion, streams stay far enough below the link's capacity to drain the queue in this time. */
 const DRAIN_MS = 500
-/** The rate is halved for each such interval that a probe is overdue, as happens when a call starts on a congested link. */
+/** The rate is halved each time a probe is overdue by another such interval, which happens when a call starts on a congested link. */
 const OVERDUE_MS = 150
-/** Timers fire late, so a sender may catch up by this much. */
+/** Timers fire late, so a sender may burst for this long to catch up. */
 const BURST_MS = 20
 /** The base round-trip time is the minimum over the last one or two periods of this length, because routes change. */
 const BASE_PERIOD_MS = 60_000

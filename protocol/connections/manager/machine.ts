@@ -5,7 +5,7 @@
 // 1. A link that the application uses is never closed.
 // 2. A hold ends either with the holder's `release` or with exactly one `failed`.
 // 3. A peer is not reconnected before its backoff has passed.
-// 4. One period of silence fails a link only once, so a holder can respond to `failed` with a new hold without causing a loop.
+// 4. A period of silence causes only one `failed`, so a holder can respond with a new hold without causing a loop.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
@@ -30,7 +30,7 @@ interface ManagerConfig {
   readonly isServer: boolean
   /** Returns all of the client's links, including those that the manager did not open. */
   readonly links: () => Iterable<LinkReport>
-  /** Returns which of these links the holder gives up, or undefined if it needs them all. */
+  /** Returns the peer whose link the holder can best do without, or undefined if the holder needs all of these links. */
   readonly leastUseful: (holder: string, peers: readonly string[]) => string | undefined
 }
 
@@ -40,13 +40,13 @@ export type ManagerInput =
   | { readonly kind: 'release'; readonly holder: string; readonly peer: string; readonly avoid?: boolean }
   /** The peer has started or stopped holding its end of the link. */
   | { readonly kind: 'heldByPeer'; readonly peer: string; readonly isHeld: boolean }
-  /** The host also dispatches this whenever a link has changed. */
+  /** The host also dispatches `wake` whenever a link has changed. */
   | { readonly kind: 'wake' }
 
 export type ManagerEffect =
   | { readonly kind: 'connect'; readonly peer: string }
   | { readonly kind: 'close'; readonly peer: string }
-  /** Tell the peer whether this client holds the link. */
+  /** Notify the peer of whether this client holds the link. */
   | { readonly kind: 'announce'; readonly peer: string; readonly isHeld: boolean }
   /** Notifies a holder of a link's state. After `failed`, the link is no longer held. */
   | { readonly kind: 'state'; readonly holder: string; readonly peer: string; readonly state: LinkState }
@@ -170,8 +170,8 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   // ---- the pool ----------------------------------------------------------------------------------
 
   /**
-   * A full pool accepts an incoming link and evicts an older one. If full peers refused instead, newcomers would only find peers that
-   * never refuse, such as attackers. Attempts are not counted, because they may fail.
+   * A full pool accepts an incoming link and evicts an older one. If peers with a full pool refused instead, joining peers would find only
+   * peers that never refuse, such as attackers. Connection attempts do not count towards the limit, because they may fail.
    */
   #evict(): void {
     for (let open = this.#counted; open.length > this.linksMax; open = this.#counted) {

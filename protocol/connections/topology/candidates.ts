@@ -1,5 +1,5 @@
-// Picks the peers that could become neighbours. They come from the home group and the visited group or, while the edge is unreachable,
-// from the introductions of existing neighbours.
+// Picks the peers that could become neighbours. Candidates come from the peer's home group and from a second group that it joins
+// temporarily (the visited group). While the edge is unreachable, they come from the introductions of existing neighbours.
 
 import { distanceKm } from '../../core/room/origin.ts'
 import { Backoff } from '../backoff.ts'
@@ -29,7 +29,7 @@ export class Candidates {
   }
 
   /**
-   * Near links go to the home group and random links to the visited group. Of the supernode links, the first is near and the rest random.
+   * Near links go to the home group and random links to the visited group. The first supernode link is near, and the others are random.
    */
   pick(slot: Slot, nowMs: number, leaving?: Neighbour): Candidate | undefined {
     if (this.isEdgeOffline) return slot === 'super' ? undefined : this.#introduced(nowMs)
@@ -67,7 +67,7 @@ export class Candidates {
     return known ?? { peer, network: introducer.member.network, ...unknown }
   }
 
-  /** Prefers the introductions of the neighbour with the highest score. */
+  /** Picks an introduced peer, preferring those introduced by the neighbour with the highest score. */
   #introduced(nowMs: number): Candidate | undefined {
     const score = (neighbour: Neighbour) => neighbour.score(nowMs)
     for (const { member: introducer } of this.#slots.joined.sort((a, b) => score(b) - score(a))) {

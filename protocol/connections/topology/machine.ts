@@ -25,12 +25,12 @@ import type {
   TopologyMessage,
 } from './types.ts'
 
-/** A peer that has enough neighbours stops sending grafts after this many refusals, until its next round. */
+/** A peer that has enough neighbours stops sending grafts after this number of refusals, until its next round. */
 const REFUSALS_MAX = 3
 /** The sizes at which a growing overlay changes its shape. */
 const REGULAR_FROM = 10
 const LARGE_FROM = 100
-/** A shrinking overlay changes back at this fraction of those sizes. */
+/** A shrinking overlay returns to its previous shape at this fraction of those sizes. */
 const SHRINK_AT = 0.8
 const SHAPE_DELAY_MS = MINUTE_MS
 /** How often a peer tries to fill empty slots. */
@@ -89,7 +89,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #rotateAtMs = NEVER
   /** Refusals and failures since the last round of discovery. */
   #refusals = 0
-  /** During a visit, the deadline for the group's roster to arrive. */
+  /** While the peer has temporarily joined another group, the deadline for that group's roster to arrive. */
   #visitUntilMs: number | undefined
   #mayVisit = true
   #askAgainAtMs = 0
@@ -253,7 +253,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #settle(): void {
     if (this.#size === undefined) return
     const slots = this.#slots
-    // The first shape of a large overlay depends on the roster.
+    // The initial shape of a large overlay depends on the roster, so wait for the roster.
     if (this.#shape.shape === undefined && slots.home.members.length === 0) return
     this.#shape.update(this.#size, slots.home.isStable(this.#nowMs), this.#nowMs)
     slots.shape = this.#shape.shape as Shape
@@ -292,7 +292,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     return visited === undefined && !isEdgeOffline && this.#nowMs < (this.#visitUntilMs ?? 0)
   }
 
-  /** A peer visits another group at most once per round, because each visit costs a join at the edge. */
+  /** A peer temporarily joins another group at most once per round, because each join costs a request to the edge. */
   #beginVisit(): void {
     const isOnlyGroup =
       this.#slots.shape === 'complete' || this.#slots.home.members.length >= (this.#size ?? 0)

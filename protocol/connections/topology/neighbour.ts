@@ -8,13 +8,13 @@ import type { Member, Role, Slot } from './types.ts'
 const ROUND_TRIP_POINTS = 50
 const AGE_POINTS = 30
 const DELIVERY_POINTS = 20
-/** A peer of this age or older earns all the points for age. */
+/** A peer of this age or older gets the maximum age score. */
 const SCORE_AGE_MS = HOUR_MS
 
 export interface Candidate {
   readonly member: Member
   readonly role: Role
-  /** The neighbour that introduced it. */
+  /** The neighbour that introduced this candidate. */
   readonly through?: string | undefined
 }
 

@@ -11,9 +11,9 @@ import type { Member, Role, Shape, Slot } from './types.ts'
 export const SERVER_DEGREE = 14
 /** Light neighbours are accepted in addition to `DEGREE_MAX`, because an audience can have more phones than relay peers. */
 const LIGHT_LINKS_MAX = 8
-/** A peer always chooses this many random neighbours itself, so that attackers cannot take all of its slots. */
+/** A peer always initiates this number of random links itself, so that attackers cannot take all of its slots. */
 export const CHOSEN_LINKS = 2
-/** The most neighbours from one network, provided that the group spans at least four networks. */
+/** Maximum number of neighbours from one network, provided that the group spans at least four networks. */
 export const PER_NETWORK_MAX = 2
 export const SUPER_DEGREE_MAX = 20
 /** The oldest members of a group are supernodes, and the next oldest are hubs. */

@@ -9,7 +9,10 @@ export type Role = 'super' | 'hub' | 'leaf'
 export type Slot = 'near' | 'random' | 'super'
 export type Conduct = 'kept' | 'broken' | 'forged'
 
-/** An entry in a group's roster. The edge supplies the place, network and join time (core/room/origin.ts), so peers cannot fake them. */
+/**
+ * An entry in a group's roster. The edge supplies the location (`place`), network and join time (core/room/origin.ts), so peers cannot fake
+ * them.
+ */
 export interface Member {
   readonly peer: string
   readonly place: number
@@ -70,5 +73,5 @@ export type TopologyEffect =
   | { readonly kind: 'release'; readonly peer: string }
   | { readonly kind: 'send'; readonly peer: string; readonly message: TopologyMessage }
   | { readonly kind: 'neighbour'; readonly peer: string; readonly isNeighbour: boolean }
-  /** Join another group and answer with `group`, or leave it. */
+  /** Temporarily join another group and dispatch its roster as `group`, or leave that group again. */
   | { readonly kind: 'visit'; readonly isWanted: boolean }

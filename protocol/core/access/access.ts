@@ -26,7 +26,7 @@ export interface Access {
   readonly expiresAt?: Date | undefined
 }
 
-/** The `aud` of tokens that `createToken` makes. */
+/** The `aud` claim of tokens created by `createToken`. */
 export const TOKEN_AUDIENCE = 'waypost'
 /** HS256 needs a key of 256 bits (RFC 7518, section 3.2). */
 export const TOKEN_SECRET_LENGTH_MIN = 32
@@ -56,7 +56,7 @@ const FIELDS = new Map<string, Field>([
   ['expiresAt', ['a Date', (value) => value instanceof Date && !Number.isNaN(value.getTime())]],
 ])
 
-/** Accepts only plain objects. A `Response` or an `Error` has no fields of its own, so it would allow everything. */
+/** Accepts only plain objects. A `Response` or an `Error` has no enumerable fields, so as an `Access` it would allow everything. */
 function isObject(value: unknown): value is object {
   return Object.prototype.toString.call(value) === '[object Object]'
 }
@@ -108,13 +108,13 @@ function matches(patterns: readonly string[] | undefined, name: string): boolean
 
 /** The request that the `authorize` hook is asked to allow or deny. */
 export interface AccessQuestion {
-  /** The peer's id, which it has proved with its key. It is empty for clients of other libraries. */
+  /** The peer's id, which the peer has authenticated with its key. It is empty for clients of other libraries. */
   readonly peer: string
   readonly network: string
   /** The room or topic. It is undefined for mail, documents, the DHT and TURN credentials. */
   readonly room?: string | undefined
   /** The result of the client's `token()`. */
   readonly token?: string | undefined
-  /** The access of the verified token, if the edge has TOKEN_SECRET or TOKEN_JWKS_URL. */
+  /** The access granted by the verified token, if the edge has TOKEN_SECRET or TOKEN_JWKS_URL. */
   readonly access?: Access | undefined
 }

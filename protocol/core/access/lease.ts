@@ -23,7 +23,7 @@ export interface Lease {
   readonly lifetimeMs: number
 }
 
-/** A token is checked again after this time at the latest, because its key may have been withdrawn from `TOKEN_JWKS_URL`. */
+/** Maximum time before a token is checked again, because its key may have been removed from `TOKEN_JWKS_URL`. */
 const TOKEN_LEASE_MAX_MS = 600_000
 
 /**
@@ -34,7 +34,7 @@ export function leaseLifetimeMs(validForMs: number, accessLeaseMs: number): numb
   return Math.max(accessLeaseMs, Math.min(validForMs, TOKEN_LEASE_MAX_MS))
 }
 
-/** Clients renew a grace period before the end, so that a short outage does not cost them their lease. */
+/** Clients renew a lease one grace period before it expires, so that they do not lose it during a short outage. */
 export function renewalMarginMs({ lifetimeMs }: Lease): number {
   return Math.min(RECONNECT_GRACE_MS, lifetimeMs / 2)
 }

@@ -1,9 +1,9 @@
-// What the Worker tells a Durable Object about the client of a socket that it has admitted.
+// The information that the Worker passes to a Durable Object about the client of an admitted socket.
 
 export interface SocketCaller {
   /** The fingerprint of the settings under which the client was admitted (protocol/core/admission/fingerprint.ts). */
   readonly fingerprint?: string | undefined
-  /** A keyed hash of the client's address. It is absent if there are no limits per address. */
+  /** A keyed hash of the client's address. It is absent if there are no per-address limits. */
   readonly address?: string | undefined
   /**
    * The id under which the client can be blacklisted, in base64url. For a client of another library, it is a hash of
@@ -12,7 +12,7 @@ export interface SocketCaller {
   readonly peer?: string | undefined
   /** The account that is charged for the client's writes (protocol/core/edge/budget/budget.ts). */
   readonly payer?: number | undefined
-  /** On a closed edge, when the access of another library's client ends. Waypost's own clients have leases instead. */
+  /** On a closed edge, the time at which access expires for a client of another library. Waypost clients use leases instead. */
   readonly untilMs?: number | undefined
 }
 

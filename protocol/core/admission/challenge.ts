@@ -12,12 +12,11 @@ import { equalMacs, type Hash } from '../crypto/suite.ts'
 import { type EdgeKeys, type KeyRing, mac, ringOf } from './keys.ts'
 import { CHALLENGE_LIFETIME_MS, PROOF_OF_WORK_BITS_MAX, PROOF_OF_WORK_PUZZLES } from './limits.ts'
 
-/** Allows for clock skew between the edge's servers. A challenge dated further in the future also counts as `expired`. */
+/** Allowance for clock skew between the edge's servers. A challenge timestamped further in the future also counts as `expired`. */
 const CHALLENGE_EARLY_MS = 30_000
 /**
- * A challenge that the client made itself is accepted if its time is within this distance of the edge's. That allows
- * for a slow connection or a clock set by hand. Otherwise it is `expired`, and the client signs again with a challenge
- * from the edge.
+ * Maximum difference between the timestamp of a client-made challenge and the edge's clock. It allows for a slow connection or a clock set
+ * by hand. Beyond that, the challenge is `expired`, and the client signs again with a challenge from the edge.
  */
 const CLIENT_CHALLENGE_MS = 60_000
 
@@ -36,7 +35,7 @@ type Scope = (typeof SCOPE)[keyof typeof SCOPE]
 export const ADMISSION_REFUSALS = [
   'malformed', // the bytes do not have the expected layout
   'foreign', // made for another use, origin, network or resource
-  'expired', // too old or too far in the future, or this address must now do work
+  'expired', // too old, too far in the future, or this address now needs a proof of work
   'forged', // not signed by this edge, or modified since
   'spent', // the challenge has been submitted too often
   'wrong-proof-of-work', // the proof is invalid, or was made for another peer

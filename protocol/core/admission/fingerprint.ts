@@ -6,7 +6,7 @@ import { utf8 } from '../base/bytes.ts'
 import { toBase64url } from '../base/encoding.ts'
 import { memoized } from '../edge/settings/setting-types.ts'
 
-/** Add a setting here if changing it can turn away a client that was admitted before. */
+/** Add a setting here if changing it can cause a previously admitted client to be refused. */
 const ADMISSION_SETTINGS = [
   'PASS_SECRET',
   'PASS_SECRET_PREVIOUS',

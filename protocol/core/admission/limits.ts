@@ -1,11 +1,13 @@
 // Limits of admission: how much work a pass costs, and how long challenges and passes last.
 
-/** How long a client has to solve a challenge. This is enough for a slow phone that sleeps in between. Older challenges are `expired`. */
+/**
+ * How long a client has to solve a challenge. This is enough for a slow phone that sleeps while solving. Older challenges are `expired`.
+ */
 export const CHALLENGE_LIFETIME_MS = 600_000
 
 /**
- * How many passes per hour each isolate issues to one address without a proof of work. This covers page reloads, or a
- * few people behind one address. Further requests are refused as `expired`, with a challenge that requires work.
+ * Number of passes per hour that each isolate issues to one address without a proof of work. This covers page reloads, or a few people
+ * behind one address. Further requests are refused as `expired`, with a challenge that requires a proof of work.
  */
 export const FREE_PASSES_PER_HOUR = 20
 
@@ -16,16 +18,18 @@ export const FREE_PASSES_PER_HOUR = 20
 export const PROOF_OF_WORK_PUZZLES = 16
 /** The default number of leading zero bits per puzzle. That makes 2^20 hashes in total, or about a second on one browser thread. */
 export const PROOF_OF_WORK_BITS = 16
-/** 64 times the default work, or about a minute. Anything harder would lock out people without stopping a native solver. */
+/**
+ * Maximum difficulty: 64 times the default work, or about a minute. Anything harder would lock out users without stopping a native solver.
+ */
 export const PROOF_OF_WORK_BITS_MAX = 22
 
-/** When an isolate issues more passes per second than this, every client must do work. An ordinary traffic spike stays below it. */
+/** Above this number of passes per second in one isolate, every client needs a proof of work. An ordinary traffic spike stays below it. */
 export const PASSES_PER_SECOND_CALM = 64
 
-/** This is also how long a banned peer may still hold a valid pass. */
+/** The lifetime of a pass, which is also how long a banned peer may still hold a valid one. */
 export const PASS_LIFETIME_MS = 3_600_000
 /**
- * A client asks its room for a new pass at a random moment, between this long and half as long before the old one
- * expires. The jitter keeps clients that joined together from renewing together.
+ * A client requests a new pass from its room at a random moment in the first half of this period before the old pass expires. The jitter
+ * keeps clients that joined together from renewing together.
  */
 export const PASS_RENEWAL_MS = 900_000

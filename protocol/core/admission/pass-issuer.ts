@@ -19,8 +19,8 @@ import { NO_SOCKET } from './pass-request.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from './proof-of-work.ts'
 
 /**
- * How often one challenge may be submitted, which allows retries after a lost response. Each attempt costs a signature
- * check. Further ones are refused as `spent`.
+ * Maximum number of times that one challenge may be submitted, which allows retries after a lost response. Each attempt costs a signature
+ * check. Further attempts are refused as `spent`.
  */
 export const CHALLENGE_TRIES_MAX = 4
 /**

@@ -3,9 +3,8 @@
 //   challenge 32 ‖ proof of work 64 ‖ public key 1952 ‖ signature 3309 = 5357 bytes, exactly
 //   signature: of challenge 32 ‖ audience 32 ‖ socket, in the context "waypost/1 pass"
 //
-// The request is either the body of POST /v1/passes, or takes the place of the pass in a room's upgrade request. In the
-// second case, `socket` names the room and the session, so the request cannot be replayed elsewhere. In a body,
-// `socket` is empty.
+// The request is sent either as the body of POST /v1/passes, or instead of a pass in a room's upgrade request. In an upgrade request,
+// `socket` names the room and the session, so the request cannot be replayed elsewhere. In a POST body, `socket` is empty.
 //
 // The audience is signed so that a malicious edge cannot forward another edge's challenge to its visitors and use their
 // signatures there.
@@ -25,8 +24,8 @@ export function socketOfRoom(room: string, session: Uint8Array): Uint8Array {
 }
 
 /**
- * Makes a challenge from the current time and random bytes, so that a new visitor can sign a request without first
- * asking the edge for one. The edge accepts it for a minute, and only while it requires no work from this address.
+ * Creates a challenge from the current time and random bytes, so that a new visitor can sign a request without first fetching a challenge.
+ * The edge accepts it for a minute, and only while no proof of work is required from this address.
  */
 export function makeClientChallenge(nowMs: number, random: (length: number) => Uint8Array): Challenge {
   const timeS = Math.floor(nowMs / 1_000)

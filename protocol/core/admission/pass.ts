@@ -33,7 +33,7 @@ async function networkTag(hash: Hash, network: string): Promise<Uint8Array> {
   return lastTag.tag
 }
 
-/** A cache of one entry, because most edges serve a single network and need its tag on every request. */
+/** A single-entry cache, because most edges serve a single network and need its tag on every request. */
 let lastTag: { readonly network: string; readonly tag: Uint8Array } | undefined
 
 const VERSION = 1
@@ -119,7 +119,7 @@ export async function checkPass(
   return 'forged'
 }
 
-/** Reads a pass without checking it, as its owner does. */
+/** Parses a pass without verifying it. */
 export function readPass(text: string): Pass | undefined {
   return parsePass(text)?.pass
 }

@@ -68,7 +68,7 @@ export function sha256Block(): Sha256Block {
 }
 
 export interface NonceSearcher {
-  /** Tries this many nonces. Returns true once all puzzles are solved. */
+  /** Tries the given number of nonces. Returns true once all puzzles are solved. */
   step(tries: number): boolean
   solved(): number
   /** Returns the proof of work, with zeros for unsolved puzzles. */

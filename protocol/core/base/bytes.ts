@@ -48,7 +48,7 @@ export class Reader {
     return this.#view.getUint32(this.#advance(4))
   }
 
-  /** Exact up to 2^53. Writer.u64 accepts no larger numbers. */
+  /** Reads a 64-bit number, which is exact up to 2^53. Writer.u64 accepts no larger numbers. */
   u64(): number {
     return this.u32() * 2 ** 32 + this.u32()
   }
@@ -72,7 +72,7 @@ export class Reader {
     }
   }
 
-  /** Throws if bytes are left. */
+  /** Throws if there are unread bytes. */
   end(): void {
     if (this.remaining > 0) throw new WireError('trailing')
   }
@@ -132,7 +132,7 @@ export class Writer {
     return this.bytes(encoder.encode(text))
   }
 
-  /** Returns a view of the bytes. Do not write after this. */
+  /** Returns a view of the written bytes. Do not use the writer afterwards. */
   done(): Uint8Array<ArrayBuffer> {
     return this.#bytes.subarray(0, this.#length)
   }

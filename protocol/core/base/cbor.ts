@@ -3,7 +3,7 @@
 
 import { WireError } from './bytes.ts'
 
-/** The deepest nesting of arrays and objects. It is enough for any real document, and far too shallow to overflow the stack. */
+/** Maximum nesting depth of arrays and objects. It is enough for any real document, and far too shallow to overflow the stack. */
 const DEPTH_MAX = 200
 
 const [INTEGER, NEGATIVE, BYTES, TEXT, ARRAY, OBJECT, TAG, OTHER] = [0, 1, 2, 3, 4, 5, 6, 7] as const
@@ -288,7 +288,7 @@ class Decoder {
     return (count > SHORT_TEXT ? undefined : readAscii(bytes)) ?? decoder.decode(bytes)
   }
 
-  /** A false count cannot exhaust memory, because reading fails at the end of the input. */
+  /** A forged item count cannot exhaust memory, because reading fails at the end of the input. */
   #readItems(count: number, depth: number): unknown[] {
     const items: unknown[] = []
     for (let i = 0; i < count; i++) items.push(this.read(depth + 1))

@@ -90,10 +90,10 @@ export const u48: Codec<number> = {
 /** Eight bytes as a number, which is exact up to 2^53. */
 export const u64: Codec<number> = { write: (value, to) => to.u64(value), read: (from) => from.u64() }
 
-/** All remaining bytes. Wrap it in `sized` unless it is the last field. */
+/** All remaining bytes. Wrap this codec in `sized` unless it is the last field. */
 export const rest: Codec<Uint8Array> = { write: (value, to) => to.bytes(value), read: (from) => from.rest() }
 
-/** All remaining bytes, as UTF-8. Wrap it in `sized` unless it is the last field. */
+/** All remaining bytes, as UTF-8. Wrap this codec in `sized` unless it is the last field. */
 export const text: Codec<string> = {
   write: (value, to) => to.text(value),
   read: (from) => from.text(from.remaining),
@@ -199,7 +199,9 @@ export function prefixed<Value>(byte: number, codec: Codec<Value>): Codec<Value>
 
 // Compound values
 
-/** Up to `max` items. With `count`, their number comes first. Without it, they run to the end of the input. */
+/**
+ * A list of up to `max` items. With `count`, the number of items is written first. Without it, the items extend to the end of the input.
+ */
 export function list<Item>(
   item: Codec<Item>,
   { max = Number.POSITIVE_INFINITY, count }: { readonly max?: number; readonly count?: Unsigned } = {},
@@ -279,7 +281,7 @@ export function union<Of extends Variants>(
   }
 }
 
-/** A length that wrapped around would make the receiver misread every later field, so that is an error here. */
+/** Throws if the length does not fit its field, because a wrapped length would make the receiver misread every later field. */
 function writeLength(codec: Unsigned, length: number, to: Writer): void {
   if (length > codec.max)
     throw new RangeError(`a length of ${length} exceeds the field's maximum of ${codec.max}`)

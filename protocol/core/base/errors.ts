@@ -54,7 +54,7 @@ export class WaypostError extends Error {
   readonly code: ErrorCode
   /** Advice for the developer. It is also the last part of `message`. */
   readonly hint: string
-  /** How long to wait before trying again, if the edge said so. */
+  /** How long to wait before trying again, if the edge specified a delay. */
   readonly retryAfterMs: number | undefined
   /** Set when sending mail times out. Later `receipt` events for that message carry this `id`. */
   readonly messageId: string | undefined

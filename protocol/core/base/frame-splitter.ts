@@ -3,7 +3,7 @@
 import { WireError } from './bytes.ts'
 import { KIB, NO_BYTES } from './units.ts'
 
-/** Frames up to this size are allocated at once. Larger ones grow as their bytes arrive, so a false length costs us little. */
+/** Frames up to this size are allocated in full. Larger frames grow as their bytes arrive, so a forged length wastes little memory. */
 const PREALLOCATED_BYTES_MAX = 64 * KIB
 
 /**
@@ -50,7 +50,7 @@ export class FrameSplitter {
     }
   }
 
-  /** Consumes the bytes only if they do not yet reveal the length. */
+  /** Returns the frame's length once it is known. Until then, the bytes are consumed and buffered as a partial header. */
   #readHeader(unread: Uint8Array): number | undefined {
     const part = unread.subarray(0, this.#header.length - this.#received)
     this.#header.set(part, this.#received)

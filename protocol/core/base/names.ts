@@ -1,6 +1,6 @@
 // Validates the names of networks and rooms, and maps them to the names of Durable Objects.
 
-/** The longest room or network name. It must fit into a URL and a log line. A longer name gets HTTP 400 `bad-name`. */
+/** Maximum length of a room or network name, which must fit into a URL and a log line. A longer name gets HTTP 400 `bad-name`. */
 export const NAME_LENGTH_MAX = 128
 
 export const DEFAULT_NETWORK = 'default'

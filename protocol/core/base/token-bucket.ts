@@ -6,7 +6,7 @@ export interface Rate {
   readonly burst: number
 }
 
-/** The state of a full bucket. Any time in the past means the same. */
+/** The state of a full bucket. Any other time in the past also means that the bucket is full. */
 export const FULL = 0
 
 export type TakeResult =

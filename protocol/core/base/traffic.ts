@@ -4,5 +4,5 @@
 export const SHARES = ['bulk', 'live', 'consensus', 'telemetry', 'control'] as const
 export type Share = (typeof SHARES)[number]
 
-/** `webrtc` stands for every direct path. Between Node peers, that may be TCP. */
+/** `webrtc` stands for any direct path, which between Node peers may be TCP. */
 export type PathName = 'webrtc' | 'relay'

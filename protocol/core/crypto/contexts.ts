@@ -11,21 +11,21 @@ export const CONTEXTS = {
   handshakeInitiator: utf8('waypost/1 handshake initiator'), // cannot be reflected to its sender as the other half
 } as const
 
-// Labels for HKDF and hashes. Those of links are in protocol/core/session/handshake/key-schedule.ts. Each label is a
-// separate constant, so that a bundler can drop the unused ones.
+// Labels for HKDF and hashes. The labels for links are in protocol/core/session/handshake/key-schedule.ts. Each label is a separate
+// constant, so that a bundler can drop the unused ones.
 
 /** The salt for HKDF-Extract, which is needed because the operator's secret may not be uniformly random. */
 export const EDGE_SECRET_LABEL = /* @__PURE__ */ utf8('waypost/1 edge secret')
-/** Combined with the day, so that a leaked key cannot make challenges on a later day. */
+/** This label is combined with the day, so that a leaked key cannot forge challenges on a later day. */
 export const CHALLENGE_KEY_LABEL = /* @__PURE__ */ utf8('waypost/1 challenge key')
 /** Passes use a different key from challenges, which the edge hands out to anyone. */
 export const PASS_KEY_LABEL = /* @__PURE__ */ utf8('waypost/1 pass key')
 export const AUDIENCE_LABEL = /* @__PURE__ */ utf8('waypost/1 audience')
 export const NETWORK_LABEL = /* @__PURE__ */ utf8('waypost/1 network')
-/** Combined with the peer id, so that two peers never have the same session. */
+/** This label is combined with the peer id, so that two peers never have the same session. */
 export const SESSION_LABEL = /* @__PURE__ */ utf8('waypost/1 session')
 export const PROOF_OF_WORK_LABEL = /* @__PURE__ */ utf8('waypost/1 stamp')
-/** Combined with the network and the room, so that each guess at a password tests only one room. */
+/** This label is combined with the network and the room, so that each guess at a password tests only one room. */
 export const ROOM_PASSWORD_LABEL = /* @__PURE__ */ utf8('waypost/1 room password')
 /** Derives the signing key of a persistent identity from its root seed. */
 export const IDENTITY_LABEL = /* @__PURE__ */ utf8('waypost/1 identity')

@@ -1,5 +1,5 @@
-// Builds X-Wing from its parts on platforms that lack it. X25519 comes from WebCrypto, which is twenty times faster
-// than JavaScript, and ML-KEM from WebCrypto or noble.
+// Builds X-Wing from its parts on platforms that lack it. X25519 comes from WebCrypto, which is twenty times faster than JavaScript. ML-KEM
+// comes from WebCrypto or noble.
 
 import { fromBase64url } from '../base/encoding.ts'
 import { combineKem, expandKemSeed, lattice } from './noble.ts'
@@ -13,7 +13,7 @@ const LATTICE_PUBLIC = 1184
 const LATTICE_CIPHERTEXT = 1088
 const CURVE_BYTES = 32
 
-/** ML-KEM-768, by WebCrypto or noble. */
+/** ML-KEM-768, implemented by WebCrypto or noble. */
 interface Lattice {
   keyPair(
     seed: Uint8Array,

@@ -1,6 +1,5 @@
-// The cryptography of the edge, which needs only hashes and signatures, and takes both from the platform. There is
-// deliberately no JavaScript fallback, because one signature with it would exceed the CPU limit of a Worker on the Free
-// plan.
+// The edge's cryptography. The edge needs only hashes and signatures, and uses the platform's implementation of both. There is deliberately
+// no JavaScript fallback, because a single signature in JavaScript would exceed a Worker's CPU limit on the Free plan.
 
 import { utf8 } from '../base/bytes.ts'
 import { toHex } from '../base/encoding.ts'
@@ -35,7 +34,7 @@ const hex = (...parts: readonly Uint8Array[]) => parts.map(toHex).join('')
 
 export type PlatformSuite = Pick<Suite, 'hash' | 'signatures'>
 
-/** Rejects with a CryptoError if the platform lacks an algorithm, or gives a wrong answer. */
+/** Rejects with a CryptoError if the platform lacks an algorithm or fails a known-answer test. */
 export async function platformSuite(subtle: Subtle): Promise<PlatformSuite> {
   const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }
   const right = await Promise.all([passesHashTest(suite.hash), passesSignatureTest(suite.signatures)]).catch(

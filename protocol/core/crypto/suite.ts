@@ -10,7 +10,7 @@ export function equalMacs(a: Uint8Array, b: Uint8Array): boolean {
 export const ALGORITHMS = ['hash', 'aead', 'kem', 'signature'] as const
 export type Algorithm = (typeof ALGORITHMS)[number]
 
-/** `mixed`: the platform's X25519 (and ML-KEM, if it has one) with the rest in JavaScript. */
+/** `mixed` means that X25519 (and ML-KEM, if available) comes from the platform, and the rest runs in JavaScript. */
 export type Backend = 'native' | 'mixed' | 'pure'
 
 export const SIZES = {
@@ -27,7 +27,7 @@ export const SIZES = {
   signature: 3309,
 } as const
 
-/** SHA-256, and HMAC and HKDF over it. */
+/** SHA-256, with HMAC and HKDF based on it. */
 export interface Hash {
   sha256(...parts: readonly Uint8Array[]): Promise<Uint8Array>
   hmac(key: Uint8Array, ...parts: readonly Uint8Array[]): Promise<Uint8Array>
@@ -95,7 +95,7 @@ export interface Suite {
   readonly status: Readonly<Record<Algorithm, Backend>>
 }
 
-/** The platform lacks an algorithm, or a key is invalid. */
+/** Thrown if the platform lacks an algorithm or a key is invalid. */
 export class CryptoError extends Error {
   override readonly name = 'CryptoError'
 }

@@ -9,7 +9,7 @@ export interface BookkeeperEnv {
   readonly BOOKKEEPERS: { getByName(name: string): BookkeeperStub }
 }
 
-/** The methods of a service as its callers see them. */
+/** The methods of a service as seen by remote callers, for whom every method is asynchronous. */
 export type Remote<Service> = {
   readonly [Method in keyof Service]: Service[Method] extends (...args: infer Args) => infer Result
     ? (...args: Args) => Promise<Awaited<Result>>

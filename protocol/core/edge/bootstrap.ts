@@ -4,7 +4,7 @@ import type { RoomConfig } from '../room/server/config.ts'
 import { PATH_CENTS_MAX } from '../webrtc/paths/limits.ts'
 import type { Region } from './regions.ts'
 
-/** An edge that peers have recommended. It is used when no other edge answers. */
+/** An edge that peers have recommended. It is used when no other edge responds. */
 export interface ReferredEdge {
   readonly url: string
   /** Some of the peers that recommended it, oldest first. */
@@ -37,7 +37,7 @@ export const DEFAULT_PATH_INFO: PathInfo = { centsMax: PATH_CENTS_MAX, turnCents
 /** Present if the edge collects statistics about direct connection attempts. */
 export interface AttemptInfo {
   readonly ticket: string
-  /** Kinds of attempts that have rarely worked for the caller's provider. */
+  /** The kinds of connection attempt that have rarely succeeded for the caller's internet provider. */
   readonly hopeless: readonly string[]
 }
 
@@ -48,9 +48,9 @@ export interface TurnServer {
   readonly server: IceServer
 }
 
-/** The answer to GET /v1/turn. */
+/** The response to GET /v1/turn. */
 export interface TurnCredentials {
-  /** All ICE servers, including those of the bootstrap. */
+  /** All ICE servers, including those from the bootstrap response. */
   readonly iceServers: readonly IceServer[]
   /** Present only if there are several servers to choose from. */
   readonly turnServers?: readonly TurnServer[]

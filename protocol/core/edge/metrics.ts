@@ -1,11 +1,12 @@
-// The one format of the edge's metrics, and what objects send to the metrics service. protocol/monitoring/README.md explains the whole
-// system. This part is in the core so that any feature can report without depending on the monitoring feature, which hosts the service.
+// The common format of the edge's metrics, and the reports that objects send to the metrics service. protocol/monitoring/README.md explains
+// the whole system. This part is in the core so that any feature can report without depending on the monitoring feature, which hosts the
+// service.
 
 import type { Payer } from './budget/budget.ts'
 
 /**
- * Numbers by name. A name is a kind, optionally followed by a space and a label: `bytes`, `errors weur`. Metrics can always be added up,
- * so the same format describes an isolate, a room, a network, a minute and a day.
+ * Metric values keyed by name. A name is a kind, optionally followed by a space and a label: `bytes`, `errors weur`. Metrics can always be
+ * summed, so the same format describes an isolate, a room, a network, a minute and a day.
  */
 export type Metrics = Record<string, number>
 
@@ -13,11 +14,11 @@ export const METRICS_SERVICE = 'metrics'
 
 export type SourceKind = 'room' | 'mailbox' | 'shard' | 'topic'
 
-/** What an object says about itself. Each report replaces the one before, so a lost report does no lasting harm. */
+/** The state that an object reports about itself. Each report replaces the previous one, so a lost report does no lasting harm. */
 export interface SourceState {
-  /** Current values, such as the members of a room. Undefined removes the source. */
+  /** Current values, such as the number of members in a room. Undefined removes the source. */
   readonly gauges: Metrics | undefined
-  /** JSON that is stored with the gauges, for what cannot be added up, such as the ids of the members. */
+  /** JSON that is stored with the gauges, for data that cannot be summed, such as the ids of the members. */
   readonly detail?: unknown
   /** The source is dropped if it does not report again within this time. By default it stays until it is removed. */
   readonly lifetimeMs?: number

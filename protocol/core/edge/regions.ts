@@ -3,7 +3,7 @@
 export const REGIONS = ['wnam', 'enam', 'sam', 'weur', 'eeur', 'apac', 'oc', 'afr', 'me'] as const
 export type Region = (typeof REGIONS)[number]
 
-/** The longest region name that we accept. The longest in use has ten characters. */
+/** Maximum length of a region name. The longest name in use has ten characters. */
 export const REGION_LENGTH_MAX = 16
 
 export function isRegion(text: string): text is Region {

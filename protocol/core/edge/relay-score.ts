@@ -13,7 +13,7 @@ export interface RelayFacts {
   readonly reliability?: number | undefined
 }
 
-/** A server at this value gets half of the points. */
+/** The values at which a server gets half of the points for each criterion. */
 const HALF = { latencyMs: 100, bandwidthMbps: 50, miles: 3_000 } as const
 
 /** Returns 0 to 100 points: 40 for latency, 25 for bandwidth, 20 for distance, 10 for load, 5 for reliability. */

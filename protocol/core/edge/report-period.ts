@@ -3,11 +3,11 @@
 import { integer } from './settings/setting-types.ts'
 
 /**
- * Clients report their links this often, and rooms their counts. Changes of a room's members do not wait for it. At this period, reports of
- * clients cost one object request per user-hour, and reports of rooms two.
+ * Default interval at which clients report their links and rooms report their counts. Membership changes are reported without waiting for
+ * it. At this interval, client reports cost one object request per user-hour, and room reports cost two.
  */
 export const REPORT_EVERY_MS = 180_000
-/** Shorter periods than this are raised to it. */
+/** Minimum report interval. Shorter settings are raised to this value. */
 export const REPORT_EVERY_MIN_MS = 200
 
 export const REPORT_SETTING = integer(

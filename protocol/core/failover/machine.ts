@@ -1,13 +1,12 @@
-// Chooses the edge that a client uses: the first healthy one in the order that the application listed them. Each edge
-// has a circuit breaker, which is closed while the edge answers, opens after three failures, and is half open while the
-// edge is being tested. Edges that the client learnt about from other edges or from peers are a last resort. See
-// README.md.
+// Chooses the edge that a client uses: the first healthy one in the order that the application listed them. Each edge has a circuit
+// breaker, which is closed while the edge responds, opens after three failures, and is half open while the edge is being tested. Edges
+// discovered through other edges or peers ("learnt" edges) are a last resort. See README.md.
 //
 // Invariants
 // 1. Exactly one edge is in use at any time, and `use` always names a different one than before.
 // 2. An edge has at most one test in progress, and the next test has a scheduled time.
-// 3. The client returns to a failed edge only after several answers over some time, or immediately if no other edge
-//    answers.
+// 3. The client returns to a failed edge only after several successful health checks over a period of time, or immediately if no other edge
+//    responds.
 // 4. A learnt edge that is not in use is tested only while all listed edges have failed, because a test reveals the
 //    client's IP address.
 
@@ -16,17 +15,20 @@ import type { DateOf, Machine, Random } from '../base/machine-interface.ts'
 import { NEVER } from '../base/units.ts'
 import { EDGE_RETURN_MS } from './limits.ts'
 
-/** An edge counts as failed after this many consecutive failures. One could be a lost packet, and two a restart. */
+/** Number of consecutive failures after which an edge counts as failed. One failure could be a lost packet, and two could be a restart. */
 export const EDGE_FAILURES_MAX = 3
 /** The interval between health checks of a suspect edge. A restart takes about three of these intervals. */
 export const EDGE_DOUBT_MS = 400
 /** The bounds of the backoff between health checks of a failed edge. */
 export const EDGE_PAUSE_MIN_MS = 1_000
 export const EDGE_PAUSE_MAX_MS = 20_000
-/** The client returns to an edge after this many consecutive successful checks, spread over at least this time. */
+/** The client returns to an edge after `EDGE_SUCCESSES` consecutive successful checks, spread over at least `EDGE_STEADY_MS`. */
 const EDGE_SUCCESSES = 3
 export const EDGE_STEADY_MS = 5_000
-/** If an edge fails again within this time of a return, the next return needs four times as long, up to the maximum. */
+/**
+ * If an edge fails again within this time after the client returned to it, it must stay healthy four times as long before the next return,
+ * up to the maximum.
+ */
 const EDGE_RELAPSE_MS = 600_000
 const EDGE_STEADY_MAX_MS = 600_000
 /**
@@ -67,7 +69,7 @@ export interface FailoverConfig {
   readonly random: Random
   /** An offset derived from the network's name, so that different networks return at different times. */
   readonly phaseMs: number
-  /** Provides the wall clock, by which peers that share a room return to an edge together. */
+  /** Provides the wall clock, which lets peers that share a room return to an edge at the same time. */
   readonly dateOf?: DateOf
 }
 
@@ -78,14 +80,14 @@ interface EdgeHealth {
   state: EdgeState
   /** True if the edge has answered a test or accepted a socket since this client started. */
   isKnown: boolean
-  /** The number of unanswered tests and of refused sockets since the last success. */
+  /** The number of unanswered health checks and the number of refused sockets since the last success. */
   silences: number
   refusals: number
   refusedAtMs: number
   /** When a socket last ended because its pings were unanswered. NEVER if the edge has answered since. */
   silentAtMs: number
   answeredAtMs: number
-  /** The number of consecutive answers, and when the first of them arrived. */
+  /** The number of consecutive successful health checks, and the time of the first one. */
   answers: number
   sinceMs: number
   isTesting: boolean
@@ -292,7 +294,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     }
   }
 
-  /** Returns the first usable edge. Learnt ones come last. */
+  /** Returns the most preferred usable edge. Learnt edges rank after all listed edges. */
   #best(except: number): number | undefined {
     const usable = (learnt: boolean) =>
       this.#edges

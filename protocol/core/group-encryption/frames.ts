@@ -8,17 +8,17 @@ import { BROADCAST_BYTES_MAX, LENGTH_BYTES, PADDED_BYTES_MAX, SEALED_HEADER_BYTE
 const BROADCAST_DROPS = [
   'malformed', // wrong layout, size or padding
   'wrong-room', // a service message for another room
-  'not-a-member', // the room does not list the sender, and did not in time
+  'not-a-member', // the sender did not appear in the room's roster in time
   'no-key', // the key did not arrive in time
   'too-much-held', // too many frames are waiting for keys, or for their sender to join
   'overloaded', // frames arrive faster than they are decrypted
   'earlier', // sent before the point where our key starts, probably before we joined
   'passed', // this frame or a later one has already been received
-  'too-far', // too many broadcasts before it were lost, or it is forged
+  'too-far', // too many preceding broadcasts were lost, or the frame is forged
   'unopened', // decryption failed, because it was modified or is from another sender
   'key-erased', // its key was replaced and erased
   'key-known', // a key that we already have
-  'unwanted', // a key request from a former member, while we have no key, or too soon after the last one
+  'unwanted', // a key request that comes from a former member, while we have no key, or too soon after the last
 ] as const
 
 export type BroadcastDrop = (typeof BROADCAST_DROPS)[number]
@@ -26,7 +26,7 @@ export type BroadcastDrop = (typeof BROADCAST_DROPS)[number]
 export type BroadcastEffect =
   /** Send these bytes to the member over its encrypted link, once that is open. */
   | { readonly kind: 'toMember'; readonly member: string; readonly bytes: Uint8Array }
-  /** Send this as a broadcast frame of the room. */
+  /** Send the payload to the room as a broadcast frame. */
   | { readonly kind: 'toRoom'; readonly payload: Uint8Array }
   | { readonly kind: 'deliver'; readonly from: string; readonly data: Uint8Array }
   /** A frame or a service message of this sender was discarded. */
@@ -50,7 +50,7 @@ export const CLASSES: readonly number[] = [
   PADDED_BYTES_MAX,
 ]
 
-/** Accepts up to BROADCAST_BYTES_MAX bytes. */
+/** Pads the bytes to the next size class. Accepts up to BROADCAST_BYTES_MAX bytes. */
 export function pad(bytes: Uint8Array): Uint8Array {
   const size = CLASSES.find((least) => least >= bytes.length + LENGTH_BYTES)
   if (size === undefined) throw new RangeError(`at most ${BROADCAST_BYTES_MAX} bytes can be padded`)
@@ -60,7 +60,7 @@ export function pad(bytes: Uint8Array): Uint8Array {
   return padded
 }
 
-/** Returns undefined if the padding is not exactly what `pad` makes. */
+/** Removes the padding. Returns undefined unless it is exactly what `pad` produces. */
 export function unpad(padded: Uint8Array): Uint8Array | undefined {
   if (!CLASSES.includes(padded.length)) return undefined
   const length = new DataView(padded.buffer, padded.byteOffset).getUint16(0)
@@ -98,7 +98,7 @@ export interface ServiceMessage extends Position {
   readonly body: Uint8Array
 }
 
-/** Hashed with the network and the room, so that nothing is valid in another room. */
+/** This label is hashed with the network and the room, so that no message is valid in another room. */
 const BROADCAST_ROOM = utf8('waypost/1 broadcast room')
 
 /** Returns the hash that identifies a room in service messages without revealing its name. */

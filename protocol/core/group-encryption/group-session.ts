@@ -26,8 +26,8 @@ import { BroadcastReceiver, BufferBudget } from './receiver.ts'
 import { BroadcastSender, type RoomContext } from './sender.ts'
 
 /**
- * How many bytes may wait for decryption, which is one second of a socket at its full rate. Further frames are dropped
- * as `overloaded`.
+ * Maximum number of bytes waiting for decryption, equal to one second of a socket's traffic at its full rate. Further frames are dropped as
+ * `overloaded`.
  */
 export const BROADCAST_OPENING_BYTES_MAX = 4 * MIB
 
@@ -65,7 +65,7 @@ export class GroupSession {
     return new GroupSession({ suite, tag: await roomTag(suite.hash, network, room) }, self)
   }
 
-  /** Reflects only the calls that have finished. */
+  /** The next deadline. It does not reflect calls that are still queued. */
   get wakeAtMs(): number | undefined {
     let next: number | undefined
     for (const { wakeAtMs } of this.#waking)

@@ -1,5 +1,5 @@
-// The hash ratchet behind encrypted broadcasts, as its sender and its receivers hold it. Each step derives the key of
-// one message and the next chain key. A chain key reveals all later keys, but no earlier ones.
+// The hash ratchet behind encrypted broadcasts, for both the sender and the receivers. Each step derives the key of one message and the
+// next chain key. A chain key reveals all later keys, but no earlier ones.
 
 import { utf8 } from '../base/bytes.ts'
 import { NO_BYTES } from '../base/units.ts'
@@ -8,9 +8,9 @@ import { expand, wipe } from '../session/handshake/key-schedule.ts'
 import { type BroadcastDrop, KEY_ID_BYTES, type Position, type SealedFrame } from './frames.ts'
 
 /**
- * How many consecutive lost broadcasts a receiver can skip. Each costs a hash, which adds up to 8 ms in JavaScript or
- * 40 ms with a slow WebCrypto. Beyond that, the frame is dropped as `too-far` and the receiver asks for a newer key.
- * Every frame that fails to decrypt halves the limit, so forged frames cost little more than real ones.
+ * Maximum number of consecutive lost broadcasts that a receiver can skip. Each costs a hash, which adds up to 8 ms in JavaScript or 40 ms
+ * with a slow WebCrypto. Beyond that, the frame is dropped as `too-far` and the receiver requests a newer key. Every frame that fails to
+ * decrypt halves the limit, so forged frames cost little more than real ones.
  */
 export const BROADCAST_STEPS_MAX = 256
 export const BROADCAST_STEPS_MIN = 8
@@ -78,7 +78,7 @@ export class ReceiverChain {
   #counter: number
   #key: Uint8Array
   #lost = false
-  /** How many frames may be skipped. Each frame that fails to decrypt halves this. */
+  /** Maximum number of frames that may be skipped. Each frame that fails to decrypt halves this limit. */
   #skipMax = BROADCAST_STEPS_MAX
   #erased = false
 
@@ -131,7 +131,7 @@ export class ReceiverChain {
     wipe(this.#key)
   }
 
-  /** Returns the chain key this many steps ahead. The chain itself does not move, because the frame may be forged. */
+  /** Returns the chain key the given number of steps ahead. The chain itself does not advance, because the frame may be forged. */
   async #walk(steps: number): Promise<Uint8Array> {
     let key: Uint8Array = this.#key.slice()
     for (let step = 0; step < steps; step++) {

@@ -6,15 +6,15 @@ import { PAYLOAD_AT } from '../wire/frame-registry.ts'
 
 /** The header of a sealed frame: type, key id and counter. */
 export const SEALED_HEADER_BYTES = 13
-/** The largest padded payload that fits into one frame of a room. */
+/** Maximum size of a padded payload, chosen so that it fits into one room frame. */
 export const PADDED_BYTES_MAX = MESSAGE_BYTES_MAX - PAYLOAD_AT - SEALED_HEADER_BYTES - SIZES.tag
 /** The size of the length prefix inside the padding. */
 export const LENGTH_BYTES = 2
-/** The largest broadcast. Larger messages are sent to each member over its link. */
+/** Maximum size of a broadcast. Larger messages are sent to each member over its link. */
 export const BROADCAST_BYTES_MAX = PADDED_BYTES_MAX - LENGTH_BYTES
 
 /**
- * How long a frame waits for its key, which takes another path and may be a little slower. Then the frame is dropped as `no-key`, and the
- * receiver asks for the key. The wait is short because the host cannot repair the loss before it sees the drop.
+ * How long a frame waits for its key, which takes another path and may arrive a little later. After that, the frame is dropped as `no-key`,
+ * and the receiver requests the key. The wait is short because the host cannot repair the loss until it sees the drop.
  */
 export const BROADCAST_HELD_MS = 2_000

@@ -20,7 +20,7 @@ import { ReceiverChain } from './key-chain.ts'
 import { BROADCAST_HELD_MS } from './limits.ts'
 import type { RoomContext } from './sender.ts'
 
-/** How many of a sender's keys we retain for late frames, and how many ids of erased keys we remember. */
+/** Maximum number of keys retained per sender for late frames. The same limit applies to the ids of erased keys. */
 export const BROADCAST_GENERATIONS_MAX = 8
 /**
  * How long a receiver keeps a key after its replacement arrived. Frames that use it may still be in transit, because clients hold
@@ -29,13 +29,13 @@ export const BROADCAST_GENERATIONS_MAX = 8
 export const BROADCAST_REPLACED_MS = 5_000
 /** How long a service message waits for the room to announce its sender before it is dropped as `not-a-member`. */
 export const BROADCAST_EARLY_MS = 30_000
-/** How many of a sender's frames may wait for a key. This covers a busy sender's burst while its link is being set up. */
+/** Maximum number of frames per sender that may wait for a key. This covers a busy sender's burst while its link is being set up. */
 export const BROADCAST_HELD_MAX = 128
-/** How many bytes may wait in one room. This is half of what one socket can send in a burst. */
+/** Maximum number of buffered bytes per room. This is half of what one socket can send in a burst. */
 export const BROADCAST_HELD_BYTES_MAX = 4 * MIB
-/** The minimum interval between key requests to the same sender, because the answer can be as slow as the original key. */
+/** The minimum interval between key requests to the same sender, because the response can take as long as the original key did. */
 export const BROADCAST_ASK_AGAIN_MS = 10_000
-/** Messages of a member that left are accepted for this long, because its link may still deliver some. */
+/** Messages from a member that has left are accepted for this long, because some may still be in transit on its link. */
 export const BROADCAST_DEPARTED_MS = DEPARTED_GRACE_MS
 
 interface Generation {

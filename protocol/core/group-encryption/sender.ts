@@ -13,8 +13,8 @@ import { BROADCAST_HELD_MS } from './limits.ts'
 export const BROADCAST_GENERATION_MS = 3_600_000
 export const BROADCAST_GENERATION_MAX = 2 ** 14
 /**
- * The shortest time between two answers to the key requests of one member. Faster requests are dropped as `unwanted`. A member that lost
- * our last answer is never refused, because even a new session waits `BROADCAST_HELD_MS` before it asks.
+ * Minimum interval between responses to one member's key requests. More frequent requests are dropped as `unwanted`. A member that lost our
+ * last response is never refused, because even a new session waits `BROADCAST_HELD_MS` before it sends a request.
  */
 export const BROADCAST_ANSWER_AGAIN_MS = BROADCAST_HELD_MS / 2
 
@@ -58,8 +58,8 @@ export class BroadcastSender {
   }
 
   /**
-   * Answers a key request with our current position, even if we gave the member a key before: it may have lost its state since. Returns
-   * undefined if it must not get a key now.
+   * Responds to a key request with our current key and position, even if the member was sent a key before, because it may have lost its
+   * state since. Returns undefined if the member must not get a key now.
    */
   wanted(member: string, nowMs: number): BroadcastEffect | undefined {
     const answerAtMs = this.#members.get(member)

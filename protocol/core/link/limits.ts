@@ -2,23 +2,25 @@
 
 import { KIB, MIB } from '../base/units.ts'
 
-/** The payload of one link frame. Together with all headers it fills one WebSocket message, because each message has a fixed cost. */
+/**
+ * Maximum payload of one link frame. Together with all headers, it fills a whole WebSocket message, because each message has a fixed cost.
+ */
 export const FRAGMENT_BYTES_MAX = 64 * KIB - 128
 /**
- * The largest application message. Both peers hold it in memory in full, so larger data needs a stream. Sending more
- * fails with `too-large`.
+ * Maximum size of an application message. Both peers hold the whole message in memory, so larger data needs a stream. Sending a larger
+ * message fails with `too-large`.
  */
 export const LINK_MESSAGE_BYTES_MAX = 16 * MIB
-/** How many bytes may be unacknowledged on a lane. This is enough for 200 Mbit/s at a round trip of 80 ms. */
+/** Maximum number of unacknowledged bytes per lane. This is enough for 200 Mbit/s at a round-trip time of 80 ms. */
 export const LINK_WINDOW_BYTES = 2 * MIB
 /**
- * Each fragment and each unread message counts this many extra bytes against the window, to cover its bookkeeping. A
- * window therefore holds at most 32,768 of them.
+ * Overhead that each fragment and each unread message counts against the window, to cover its bookkeeping. A window therefore holds at most
+ * 32,768 fragments or messages.
  */
 export const LINK_OVERHEAD_BYTES = 64
-/** How many messages may be queued on one link. Further sends fail with `queue-full`. */
+/** Maximum number of queued messages per link. Further sends fail with `queue-full`. */
 export const LINK_QUEUE_MESSAGES_MAX = 10_000
-/** How long a message that has no caller waiting for it may remain unacknowledged before it is abandoned. */
+/** Timeout for messages that no caller is waiting for. Such a message is abandoned if it is still unacknowledged after this time. */
 export const LINK_TTL_MS = 300_000
 /** The bounds of the retransmission timeout, which is twice the round-trip time. */
 export const RESEND_MIN_MS = 500
@@ -34,9 +36,9 @@ export const STRANGER_WAITS_MS = 5_000
 export const LINK_LINGER_MS = LINK_TTL_MS + 60_000
 
 /**
- * A path counts as silent when an answer is overdue by four times the round trip plus jitter, clamped between the first
- * two values. A very slow path gets two round trips instead, up to the third value. A broken path is therefore noticed
- * within a second while there is traffic. The minimum leaves a busy page time to answer.
+ * A path counts as silent when a response takes longer than four times the sum of round-trip time and jitter, clamped between the first two
+ * values below. A very slow path gets two round trips instead, up to the third value. A broken path is therefore noticed within a second
+ * while there is traffic. The minimum gives a busy page time to respond.
  */
 export const PATH_SILENCE_MIN_MS = 500
 export const PATH_SILENCE_USUAL_MAX_MS = 900

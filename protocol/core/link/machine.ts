@@ -39,7 +39,7 @@ const ACK_SPACING_MS = 10
  * much as a small message.
  */
 const STREAMS_ACK_SPACING_MS = 40
-/** Once this many bytes have arrived, they are acknowledged immediately, so that a fast sender does not stall on a full window. */
+/** Once this number of bytes has arrived, they are acknowledged immediately, so that a fast sender does not stall on a full window. */
 const ACK_AFTER_BYTES = LINK_WINDOW_BYTES / 2
 
 /** The channels of a direct path: two ordered ones, so that large data does not delay small messages, and one for datagrams. */
@@ -153,7 +153,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   #relayUp = false
   #relayRoundTripMs: number | undefined
   #path: PathName | undefined
-  /** The lanes that owe an acknowledgement, and the path on which to send it. */
+  /** The lanes with a pending acknowledgement, each with the path on which to send it. */
   readonly #owed = new Map<Lane, PathName>()
   readonly #acknowledgedAtMs = perLane(() => 0)
   /** The window that we last advertised to the peer for each lane. */
@@ -420,7 +420,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     if (to === undefined) return
     const { acknowledgement, windowBytes } = state
     this.#advertised[lane] = windowBytes
-    // On `bulk`, an acknowledgement would wait behind our own streams.
+    // Use the `control` channel, because on `bulk` an acknowledgement would wait behind our own streams.
     this.#transmit(to, 'control', {
       kind: 'linkAck',
       epoch: receiving.epoch,

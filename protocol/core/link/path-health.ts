@@ -46,7 +46,7 @@ export class PathHealth {
   #owedSinceMs: number | undefined
   /** Like `#owedSinceMs`, but cleared only by an answer, not by a change of state. */
   #unansweredSinceMs: number | undefined
-  /** How often the path has gone silent in quick succession. Each time doubles its probation. */
+  /** How often the path has gone silent in quick succession. Each occurrence doubles its probation period. */
   #relapses = 0
   #everAlive = false
   #roundTripMs: number | undefined
@@ -95,7 +95,7 @@ export class PathHealth {
     return this.#roundTripMs
   }
 
-  /** The smoothed difference between round trips. */
+  /** The smoothed variation of the round-trip time. */
   get jitterMs(): number | undefined {
     return this.#roundTripMs === undefined ? undefined : this.#jitterMs
   }
@@ -169,7 +169,7 @@ export class PathHealth {
     this.#roundTripMs = smoothed(known, roundTripMs)
   }
 
-  /** Returns the round trip, if the pong answers a current ping. */
+  /** Handles a pong. Returns the round-trip time if the pong matches an outstanding ping. */
   ponged(path: PathName, token: number, nowMs: number): number | undefined {
     if (path === 'relay' || token !== this.#token) {
       const roundTripMs = this.#choice.ponged(path, token, nowMs)
@@ -198,7 +198,7 @@ export class PathHealth {
 
   /** Returns the pings to send now. */
   pingsDue(isRelayUp: boolean, nowMs: number): readonly (readonly [PathName, token: number])[] {
-    // Jitter is added because it hints at packet loss, which only a comparison can measure.
+    // Jitter is added because it hints at packet loss, whose effect can be measured only by comparing the two paths.
     const directMs = this.#state.kind === 'alive' ? (this.#roundTripMs ?? 0) + 2 * this.#jitterMs : undefined
     const token = this.#choice.check(directMs, isRelayUp, nowMs)
     if (token !== undefined) {
@@ -223,8 +223,8 @@ export class PathHealth {
   }
 
   /**
-   * Returns when the path will count as silent: after a few round trips with no traffic at all, or later if only the
-   * answers are missing.
+   * Returns when the path will count as silent. That is after a few round trips without any incoming traffic, or later if frames still
+   * arrive and only the responses to our own frames are missing.
    */
   #suspectAtMs(): number {
     if (this.#owedSinceMs === undefined || this.#state.kind === 'silent') return Number.POSITIVE_INFINITY

@@ -1,7 +1,7 @@
 // The receiving side of one lane. It reorders fragments, reassembles them into messages, and drops duplicates.
 //
-// On a lane that needs verdicts, an acknowledgement means more than "it arrived". It does not advance past a message
-// until the host has said whether the application will get that message, and it lists the messages that were rejected.
+// On a lane that needs verdicts, an acknowledgement means more than "it arrived". It does not advance past a message until the host has
+// decided whether the application will get that message, and it lists the messages that were rejected.
 
 import type { DropReason } from '../base/drops.ts'
 import { concat } from '../crypto/suite.ts'
@@ -14,9 +14,9 @@ import {
   LINK_WINDOW_BYTES,
 } from './limits.ts'
 
-/** How far ahead of the next expected fragment another may be. A window cannot hold more than this. */
+/** Maximum distance between an out-of-order fragment and the next expected one. A window cannot hold more fragments than this. */
 const AHEAD_MAX = Math.ceil(LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES)
-/** The most fragments in one message. It is four times what the largest message needs, and stops floods of empty fragments. */
+/** Maximum number of fragments per message. It is four times what the largest message needs, and stops floods of empty fragments. */
 const PIECES_MAX = 4 * Math.ceil(LINK_MESSAGE_BYTES_MAX / FRAGMENT_BYTES_MAX)
 
 /**
@@ -27,12 +27,15 @@ export interface UnreadBytes {
   bytes: number
 }
 
-/** The most rejections in one acknowledgement. If there are more, the acknowledgement stops just before the next one. */
+/**
+ * Maximum number of rejections per acknowledgement. If there are more, the acknowledgement stops just before the first one that does not
+ * fit.
+ */
 const REJECTIONS_MAX = 1_024
 
 export interface ReceivedMessage {
   readonly data: Uint8Array
-  /** The seq of the message's last fragment. */
+  /** The sequence number of the message's last fragment. */
   readonly seq: number
 }
 
@@ -89,7 +92,7 @@ export class ReceivingLane {
     if (frame.seq < this.#next || this.#early.has(frame.seq)) return { messages: [], drop: 'duplicate' }
     const ahead = frame.seq - this.#next // The next expected fragment is exempt from the reorder limit.
     const full = this.#held.bytes >= LINK_WINDOW_BYTES || (ahead > 0 && this.#earlyBytes > LINK_WINDOW_BYTES)
-    // A sender that ignores our rejections must not make the list grow.
+    // A sender that ignores our rejections must not be able to grow the rejection list without bound.
     if (full || ahead > AHEAD_MAX || this.#rejected.length > AHEAD_MAX)
       return { messages: [], drop: 'over-window' }
     if (frame.fragment.length > FRAGMENT_BYTES_MAX) return { messages: [], drop: 'too-large' }
@@ -134,7 +137,7 @@ export class ReceivingLane {
     return frame
   }
 
-  /** Returns false if the message became too large. */
+  /** Appends a fragment to the current message. Returns false if the message became too large. */
   #append(frame: LinkDataFrame, messages: ReceivedMessage[]): boolean {
     if (frame.first) {
       this.#pieces = []

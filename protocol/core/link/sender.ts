@@ -14,14 +14,14 @@ import {
 } from './limits.ts'
 
 export interface Message {
-  /** Identifies the message. The host gets it back when the message is settled. */
+  /** Identifies the message. The token is passed back to the host when the message is settled. */
   readonly token: number
   readonly data: Uint8Array
   readonly deadlineMs: number
   readonly priority: Priority
   /** How many bytes of the message have been put into fragments so far. */
   cut: number
-  /** True if the message has timed out. A partly sent message is still sent to its end. */
+  /** True if the message has timed out. A partly sent message is still sent in full. */
   expired: boolean
 }
 
@@ -39,19 +39,19 @@ interface Fragment {
 
 /** The state of loss recovery. Each time the resent fragments are acknowledged, twice as many are resent next. */
 interface Recovery {
-  /** All fragments before this seq have been resent. */
+  /** All fragments before this sequence number have been resent. */
   sentTo: number
   fragments: number
   /** True if the resent fragments have arrived and the following ones are missing too. */
   due: boolean
 }
 
-/** How many fragments are resent after a timeout. The number is small so as not to overload a bad path. */
+/** Number of fragments that are resent after a timeout. It is small so as not to overload a bad path. */
 const RESEND_FRAGMENTS = 8
 
 export interface Settled {
   readonly message: Message
-  /** The seq of the message's last fragment. */
+  /** The sequence number of the message's last fragment. */
   readonly seq: number
   readonly via: PathName
 }
@@ -98,7 +98,7 @@ export class SendingLane {
     return this.#resendAtMs
   }
 
-  /** Returns true once each time that a retransmission at the maximum timeout goes unanswered. */
+  /** Returns true if a retransmission at the maximum timeout has gone unanswered since the last call. */
   takeUnanswered(): boolean {
     const unanswered = this.#unanswered
     this.#unanswered = false

@@ -12,18 +12,16 @@ import { NEVER } from '../base/units.ts'
 import { CLOSE_CODE_BASE, KEEP_ALIVE_PING, REFUSAL, type RefusalCode } from '../wire/frame-registry.ts'
 import { LATE_ATTEMPT_MS, PONG_TIMEOUT_MS, RECONNECT_BASE_MS, RECONNECT_MAX_MS } from './limits.ts'
 
-/** An attempt fails if the edge has not accepted the socket within this time, which is twice that of a slow mobile handshake. */
+/** Timeout for the edge to accept a socket. It is twice the duration of a slow mobile handshake. */
 export const JOIN_TIMEOUT_MS = 10_000
 /** If the edge has been silent for this long after we sent a message, we ping early, so that a sender soon notices a dead edge. */
 const UNANSWERED_MS = 1_000
 /**
- * The shorter timeout that applies after a network change, or after a direct path has gone silent. It equals a slow
- * mobile round trip.
+ * The shorter pong timeout that applies after a network change, or after a direct path has gone silent. It equals a slow mobile round trip.
  */
 export const PONG_SUSPECT_MS = 1_200
 /**
- * The maximum backoff during the grace period. With longer waits, peers would often drop a client whose network had
- * come back in time.
+ * The maximum backoff during the grace period. With a longer backoff, peers would often drop a client whose network had come back in time.
  */
 const RECONNECT_EAGER_MAX_MS = 4_000
 /**
@@ -35,11 +33,11 @@ const STEADY_MS = 5_000
 const KEEP_ALIVE_MIN_MS = 100
 const KEEP_ALIVE_MAX_MS = 60_000
 
-/** How long a client waits before asking the same room for a new pass again. */
+/** Delay before a client retries a request for a new pass from the same room. */
 export const PASS_RENEWAL_RETRY_MS = 60_000
 /**
- * The client gives up after more than this many passes in a row are refused. A few refusals are normal while a new
- * secret propagates through the edge.
+ * Maximum number of consecutive refused passes before the client gives up. A few refusals are normal while a new secret propagates through
+ * the edge.
  */
 export const PASS_REFUSALS_MAX = 2
 
@@ -57,9 +55,9 @@ export type SocketState =
 /** The inputs that all machines with a socket to the edge have in common. */
 export type SocketInput =
   | { readonly kind: 'start' }
-  /** The pass for the next socket, and when to ask for the next pass. */
+  /** The pass for the next socket, and the time at which to renew it. */
   | { readonly kind: 'pass'; readonly pass: string; readonly renewAtMs: number }
-  /** No pass could be obtained. If `forGood` is set, retrying will not help. */
+  /** No pass could be obtained. If `forGood` is set, the failure is permanent. */
   | { readonly kind: 'noPass'; readonly forGood: boolean }
   | { readonly kind: 'socketText'; readonly socket: number; readonly text: string }
   | {
@@ -69,7 +67,10 @@ export type SocketInput =
       /** The name of the refusal, optionally followed by a challenge. */
       readonly reason?: string
     }
-  /** This client has just abandoned another socket to the same object, whose last attempt may still arrive and replace ours. */
+  /**
+   * This client has just abandoned another socket to the same object. That socket's last connection attempt may still arrive and replace
+   * ours.
+   */
   | { readonly kind: 'preceded' }
   /** The device has changed networks, or has woken from sleep. */
   | { readonly kind: 'networkChanged' }
@@ -79,7 +80,7 @@ export type SocketInput =
   | { readonly kind: 'suspected' }
 
 export type SocketEffect =
-  /** The host answers with `pass` or `noPass`, however long that takes. */
+  /** The host responds with `pass` or `noPass`, with no time limit. */
   | { readonly kind: 'obtainPass' }
   /** The edge has refused this pass. If it sent a `challenge`, use that to request the next one. */
   | { readonly kind: 'passRefused'; readonly pass: string; readonly challenge: string | undefined }
@@ -99,7 +100,9 @@ export type SocketEnd =
   | 'not-allowed'
   | 'bad-request'
   | 'too-large'
-  /** The edge issued no pass, refused its own passes, said that ours belongs to another peer, or could not parse it. */
+  /**
+   * In this order: the edge issued no pass, refused its own passes, reported that our pass belongs to another peer, or could not parse it.
+   */
   | 'no-pass'
   | 'pass-refused'
   | 'pass-foreign'
@@ -108,9 +111,9 @@ export type SocketEnd =
 export interface SocketOwner {
   do(effect: SocketEffect): void
   connect(socket: number, pass: string): void
-  /** Lets the owner send, in place of a ping, something else that the edge answers immediately. Returns true if it did. */
+  /** Lets the owner replace a ping with another message that the edge answers immediately. Returns true if the owner did so. */
   replacePing?(socket: number): boolean
-  /** Asks for the next pass over the socket. */
+  /** Requests a new pass over the socket. */
   wantPass(): void
   /** Called just before the `interrupted` effect. */
   interrupted(nowMs: number): void
@@ -118,7 +121,7 @@ export interface SocketOwner {
   ended(reason: SocketEnd): void
 }
 
-/** Refusals for which retrying is pointless. */
+/** Refusals that are permanent, so the machine does not retry. */
 const FINAL: readonly (RefusalCode | undefined)[] = [
   'superseded',
   'room-full',
@@ -141,7 +144,7 @@ export class ReconnectingSocket {
   #socket = 0
   #pass = ''
   #attempts = 0
-  /** Until this time our peers are still waiting for us, so we reconnect with a shorter backoff. */
+  /** Until this time, we are within the grace period in which peers wait for us, so we reconnect with a shorter backoff. */
   #eagerUntilMs = 0
   #giveUpAtMs = NEVER
   /** When the current attempt times out, or the current backoff ends. */
@@ -158,7 +161,7 @@ export class ReconnectingSocket {
    * used up the edge's challenge.
    */
   #passRefusals = 0
-  /** Until then, an attempt that we abandoned can still reach the edge and replace our newer socket. */
+  /** Until this time, an abandoned connection attempt can still reach the edge and replace our newer socket. */
   #lateAttemptUntilMs = 0
 
   /** The machine gives up if the edge accepts no socket within `firstWithinMs`. Once one has been accepted, it retries forever. */
@@ -177,7 +180,7 @@ export class ReconnectingSocket {
     return this.#state === 'joined' ? this.#socket : undefined
   }
 
-  /** Infinity if there is no deadline. */
+  /** The next deadline, or Infinity if there is none. */
   get wakeAtMs(): number {
     if (this.#state === 'joined')
       return Math.min(this.#pingAtMs, this.#earlyPingAtMs, this.#pongByMs, this.#renewAtMs)
@@ -241,7 +244,7 @@ export class ReconnectingSocket {
     this.#pongByMs = Math.min(this.#pongByMs, nowMs + PONG_TIMEOUT_MS)
   }
 
-  /** Records that the edge has accepted the socket, and how often it wants a ping. */
+  /** Records that the edge has accepted the socket, along with the ping interval that the edge requires. */
   joined(keepAliveMs: number, nowMs: number): void {
     this.#state = 'joined'
     this.#keepAliveMs = Math.min(KEEP_ALIVE_MAX_MS, Math.max(KEEP_ALIVE_MIN_MS, keepAliveMs))

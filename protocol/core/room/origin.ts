@@ -38,7 +38,7 @@ export function readOrigin(metadata: Uint8Array): Origin | undefined {
   return { place: from.u16(), network: (from.u8() << 16) | from.u16(), joinedAtSeconds: from.u32() }
 }
 
-/** A group also tells each member its own origin, in a roster entry with an all-zero session that no endpoint can have. */
+/** A group also sends each member its own origin, in a roster entry with an all-zero session that no endpoint can have. */
 export function ownEntry(member: RosterMember): RosterMember {
   return { ...member, session: new Uint8Array(SESSION_BYTES) }
 }
@@ -47,14 +47,14 @@ export function isOwnEntry({ session }: Pick<RosterMember, 'session'>): boolean 
   return session.every((byte) => byte === 0)
 }
 
-/** Returns 0 if the coordinates are invalid. */
+/** Returns the grid square that contains the coordinates, or 0 if they are invalid. */
 export function placeOf(latitude: number, longitude: number): number {
   if (!(Math.abs(latitude) <= 90 && Math.abs(longitude) <= 180)) return 0
   const row = Math.floor((latitude + 90) / SQUARE_DEGREES)
   return 1 + row * COLUMNS + Math.floor((longitude + 180) / SQUARE_DEGREES)
 }
 
-/** Returns the great-circle distance. An unknown place counts as a quarter of the way around the globe. */
+/** Returns the great-circle distance between two grid squares. An unknown location counts as a quarter of the way around the globe. */
 export function distanceKm(one: number, other: number): number {
   if (one === other) return 0
   if (one === 0 || other === 0) return (EARTH_RADIUS_KM * Math.PI) / 2

@@ -1,8 +1,8 @@
 // Defines how a join travels in the WebSocket upgrade request, from the client to the Worker and on to the room.
 //
-// A client offers its `join` frame and its pass as subprotocols, or a signed request for a pass if it has none. The
-// Worker checks that the pass belongs to the peer in the frame. It then forwards the frame and the pass's grant to the
-// room, in headers that only the Worker can set, so the room never has to trust the client.
+// A client offers its `join` frame and its pass as WebSocket subprotocols. A client without a pass offers a signed pass request instead.
+// The Worker checks that the pass belongs to the peer in the frame. It then forwards the frame and the pass's grant to the room, in headers
+// that only the Worker can set, so the room never has to trust the client.
 
 import { fromBase64url, toBase64url } from '../base/encoding.ts'
 import { JOIN_SUBPROTOCOL_PREFIX, PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../wire/frame-registry.ts'

@@ -1,5 +1,5 @@
-// The frames of streams. Many frames share one message of the lane, so each carries its own length, unlike the frames
-// of a socket. This code is loaded only when streams are used.
+// The frames of streams. Many frames share one message on the streams lane, so each carries its own length, unlike the frames of a socket.
+// This code is loaded only when streams are used.
 
 import type { Writer } from '../base/bytes.ts'
 import * as t from '../base/codec.ts'
@@ -8,22 +8,22 @@ import * as t from '../base/codec.ts'
 export const STREAM_FRAME = {
   open: 0x50, //          4 stream + 1 length + label
   data: 0x51, //          4 stream + 2 length + bytes
-  end: 0x52, //           4 stream. The sender's half is complete
-  reset: 0x53, // 4 stream + 4 code. The sender aborts its half
-  stop: 0x54, // 4 stream + 4 code. The reader of the half wants no more
+  end: 0x52, //           4 stream. The sender has finished writing
+  reset: 0x53, // 4 stream + 4 code. The sender aborts its writing side
+  stop: 0x54, // 4 stream + 4 code. The sender has stopped reading the stream
   refuse: 0x55, // 4 stream + 1 reason. The stream is not accepted
-  window: 0x56, // 4 stream + 4 bytes. This many more bytes may be sent
+  window: 0x56, // 4 stream + 4 bytes. The peer may send this number of additional bytes
   over: 0x57, // 4 receiver's instance + 4 + 4. The sender's and the receiver's streams below these numbers have ended
-  accept: 0x58, // 4 stream. The receiver will hand the stream to its application
-  confirm: 0x59, // 4 stream. The reader of the half has all of it, including its end
+  accept: 0x58, // 4 stream. The receiver will pass the stream to its application
+  confirm: 0x59, // 4 stream. The sender has received all of the peer's data, including its `end`
 } as const
 
 export const STREAM_REFUSAL = {
   unwanted: 1, // the peer has no listener for streams
   'too-many': 2, // too many streams are open
-  'not-allowed': 3, // the opener has no right to send
+  'not-allowed': 3, // the peer that opened the stream lacks the right to send
   'not-a-member': 4, // the peer is not in the room, or does not know the opener as a member
-  'too-many-waiting': 5, // too many streams wait for the first listener
+  'too-many-waiting': 5, // too many streams are waiting for the first listener
   malformed: 6, // the header of the stream cannot be read
 } as const
 

@@ -11,7 +11,7 @@
 // 4. Each stream has at most one pending control frame of each kind, so their number is bounded.
 // 5. A stream that one side abandons also ends on the other side, through its own frame, an `over` frame, or a new
 //    instance.
-// 6. A half is `acknowledged` only if the peer has accepted the stream, has received all its bytes, and had not stopped
+// 6. A stream's sending side is `acknowledged` only if the peer has accepted the stream, has received all its bytes, and had not stopped
 //    reading. The link's own acknowledgement proves none of that.
 
 import { unlessMalformed } from '../base/codec.ts'
@@ -25,23 +25,21 @@ import { MessageBuilder } from './message-builder.ts'
 import { type GrowthPool, Stream } from './stream.ts'
 
 /**
- * How many streams a peer may have open on a link. Each can fill its initial window, so a hostile peer can occupy 64
- * MiB if the application accepts every stream and reads none. Further streams are refused as `too-many`, and our own
- * `open` throws `queue-full`.
+ * Maximum number of streams that a peer may have open on a link. Each can fill its initial window, so a hostile peer can occupy 64 MiB if
+ * the application accepts every stream and reads none. Further streams are refused as `too-many`, and our own `open` throws `queue-full`.
  */
 export const STREAMS_MAX = 8_192
-/** How much all windows of a link may grow in total. After that, they keep their size. */
+/** Maximum total growth of all stream windows on a link. Once it is reached, windows keep their size. */
 export const STREAMS_GROWTH_BYTES_MAX = 16 * MIB
-/** How many bytes may be unacknowledged in the lane. This is enough to keep the lane busy, and further data waits in its stream. */
+/** Maximum number of unacknowledged bytes in the lane. This is enough to keep the lane busy, and further data waits in its stream. */
 export const STREAMS_UNSETTLED_BYTES_MAX = LINK_WINDOW_BYTES + 256 * KIB
 /**
- * How many messages may be unacknowledged in the lane. Small writes are sent immediately up to this number, and are
- * coalesced beyond it.
+ * Maximum number of unacknowledged messages in the lane. Small writes are sent immediately up to this number, and are coalesced beyond it.
  */
 export const STREAMS_UNSETTLED_MESSAGES_MAX = 64
 /**
- * How many refusals may be queued before further ones are discarded. Only a peer that opens streams and acknowledges
- * nothing reaches this.
+ * Maximum number of queued refusals. Further refusals are discarded. Only a peer that opens streams and acknowledges nothing reaches this
+ * limit.
  */
 export const STREAM_REFUSALS_MAX = 1_024
 
@@ -50,19 +48,19 @@ export type StreamsInput =
   | { readonly kind: 'open'; readonly stream: number; readonly label: string }
   /** Do not change the bytes until `drained`, or until the stream has ended. */
   | { readonly kind: 'write'; readonly stream: number; readonly bytes: Uint8Array }
-  /** The application has written everything. */
+  /** The application has finished writing. */
   | { readonly kind: 'end'; readonly stream: number }
-  /** The application aborts its half. */
+  /** The application aborts its writing side of the stream. */
   | { readonly kind: 'reset'; readonly stream: number; readonly code: number }
-  /** The application does not want to read more. */
+  /** The application has stopped reading the stream. */
   | { readonly kind: 'stop'; readonly stream: number; readonly code: number }
   /** Every `opened` effect is answered with `accept` or `refuse`. The peer's `end` is not confirmed until then. */
   | { readonly kind: 'accept'; readonly stream: number }
   | { readonly kind: 'refuse'; readonly stream: number; readonly reason: StreamRefusal }
-  /** The application has read this many bytes. */
+  /** The application has read the given number of bytes. */
   | { readonly kind: 'read'; readonly stream: number; readonly bytes: number }
   | { readonly kind: 'message'; readonly message: Uint8Array }
-  /** The peer acknowledged a message of the lane. */
+  /** The peer acknowledged a message on the streams lane. */
   | { readonly kind: 'settled'; readonly token: number }
   /** The link has abandoned its unacknowledged messages. */
   | { readonly kind: 'abandoned' }
@@ -81,11 +79,11 @@ export type StreamsEffect =
   | { readonly kind: 'accepted'; readonly stream: number }
   /** The bytes are a copy, which the host may keep. */
   | { readonly kind: 'data'; readonly stream: number; readonly bytes: Uint8Array<ArrayBuffer> }
-  /** The peer has sent everything. */
+  /** The peer has finished writing. */
   | { readonly kind: 'ended'; readonly stream: number }
-  /** Most written data was sent, so more can be written. */
+  /** Most of the queued data has been sent, so the application can write more. */
   | { readonly kind: 'drained'; readonly stream: number }
-  /** The peer has received our whole half, including its end, and will deliver it to its application. */
+  /** The peer has received all of our data, including its end, and will deliver it to its application. */
   | { readonly kind: 'acknowledged'; readonly stream: number }
   | {
       readonly kind: 'failed'
@@ -98,7 +96,7 @@ export type StreamsEffect =
 export interface StreamsOptions {
   /** A non-zero number that no other machine on this link has ever used. */
   readonly instance: number
-  /** True for exactly one of the two peers, which opens streams with even numbers. */
+  /** True for exactly one of the two peers. That peer uses even numbers for the streams that it opens. */
   readonly even: boolean
 }
 
@@ -111,8 +109,8 @@ const IDS_END = 2 ** 32
 
 export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   /**
-   * Set after a full message has been sent. The remainder of that write waits until then, so that it can share a
-   * message with the next write. Otherwise every write of 64 KiB would need two messages.
+   * Set after a full message has been sent. The remainder of that write waits until this time, so that it can share a message with the next
+   * write. Otherwise every write of 64 KiB would need two messages.
    */
   wakeAtMs: number | undefined
   readonly #instance: number
@@ -130,7 +128,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   #peer: number | undefined
   /** True if the peer has sent anything since we last abandoned all streams. */
   #isPeerActive = false
-  /** True if we must tell the peer our instance, even when there is no data to send. */
+  /** True if we must send our instance number to the peer, even when there is no data to send. */
   #helloDue = false
   #nextOfMine: number
   /** The peer's streams with lower numbers have either been opened already or never will be. */
@@ -167,15 +165,16 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     return this.#streams.get(stream)?.full === true
   }
 
-  /** Returns the bytes that wait to be sent, and those that wait to be read. */
+  /** Returns the number of bytes waiting to be sent and the number waiting to be read. */
   heldBytes(stream: number): { readonly pending: number; readonly unread: number } {
     const found = this.#streams.get(stream)
     return { pending: found?.pendingBytes ?? 0, unread: found?.unreadBytes ?? 0 }
   }
 
   /**
-   * Returns when the stream last made progress, for its timeout. Moving up in a queue behind other streams is progress too, so that many
-   * transfers can share a slow link. `expectsData`: the peer has promised to send, so its queue counts as well as ours.
+   * Returns when the stream last made progress, which determines its timeout. Advancing in a queue behind other streams counts as progress
+   * too, so that many transfers can share a slow link. `expectsData` means that the peer is expected to send, so its queue counts as well
+   * as ours.
    */
   progressAtMs(id: number, expectsData: boolean): number {
     const stream = this.#streams.get(id)
@@ -229,7 +228,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return this.#builder.offer(stream)
       case 'reset':
         if (stream.sending === 'done') return
-        // Once the `end` is on its way, the peer keeps the data.
+        // Once the `end` frame has been sent, the peer keeps the data, so no `reset` frame is sent.
         this.#breakOff(stream, stream.sending === 'unconfirmed' ? undefined : input.code)
         this.#builder.queueControl(stream)
         return this.#forgetIfOver(stream)
@@ -373,7 +372,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     if (mineBelow % 2 === this.#firstOfPeer) this.#nextOfPeer = Math.max(this.#nextOfPeer, mineBelow)
   }
 
-  /** The link has abandoned its messages, so all streams are lost. An `over` frame tells the peer when it is back. */
+  /** Handles the link abandoning its messages, which loses all streams. An `over` frame notifies the peer once it is reachable again. */
   #abandoned(): void {
     this.#forgetUnsettled()
     this.#loseAll()

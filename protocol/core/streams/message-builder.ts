@@ -15,15 +15,15 @@ import {
 import { STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 import type { Stream } from './stream.ts'
 
-/** The longest label of a stream in UTF-8, limited by its one-byte length field. */
+/** Maximum length of a stream's label in UTF-8 bytes, limited by its one-byte length field. */
 const STREAM_LABEL_BYTES_MAX = 255
 
 const HEADER_BYTES = 8
 const REFUSE_BYTES = 6
-/** The most control bytes that one stream can need: its `open` frame, three frames of nine bytes, and two of five. */
+/** Maximum size of one stream's pending control frames: its `open` frame, three frames of nine bytes, and two of five. */
 const CONTROL_BYTES_MAX = 6 + STREAM_LABEL_BYTES_MAX + 27 + 10
 const TURN_BYTES = STREAMS_MESSAGE_BYTES_MAX - HEADER_BYTES - DATA_HEADER_BYTES
-/** How many ended streams may remain in the queues before they are purged. */
+/** Maximum number of ended streams that remain in the queues before they are purged. */
 const GONE_MAX = 1_024
 /** The initial buffer size for a message with little data. The buffer grows if needed. */
 const SMALL_BYTES = 256

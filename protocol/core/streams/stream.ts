@@ -8,7 +8,7 @@ import { STREAM_PENDING_BYTES_MAX } from './limits.ts'
 
 /** The initial window of a stream. It lets a small request be sent without waiting for a round trip. */
 export const STREAM_WINDOW_BYTES_MIN = 8 * KIB
-/** The largest window of a stream: as large as the lane's, so that one stream can use the whole lane. */
+/** Maximum window of a stream. It equals the lane's window, so that one stream can use the whole lane. */
 export const STREAM_WINDOW_BYTES_MAX = LINK_WINDOW_BYTES
 /** The window grows by this factor: 8 KiB, 64 KiB, 512 KiB, 2 MiB. A stream reaches full speed after three round trips. */
 const STREAM_WINDOW_GROWTH = 8
@@ -17,7 +17,7 @@ const STREAM_WINDOW_GROWTH = 8
 const PIECE_BYTES = 64
 const CREDIT_BYTES_MAX = 2 ** 32 - 1
 
-/** How much the windows of a link can still grow. */
+/** The number of bytes by which a link's stream windows can still grow in total. */
 export interface GrowthPool {
   bytes: number
 }
@@ -26,8 +26,8 @@ export class Stream {
   readonly id: number
   readonly mine: boolean
   /**
-   * `ending`: the application has written everything, and some of it still waits. `unconfirmed`: the `end` was sent, and the peer has not
-   * answered it yet.
+   * `ending` means that the application has finished writing, but some data is still queued. `unconfirmed` means that the `end` frame was
+   * sent, and the peer has not confirmed it yet.
    */
   sending: 'open' | 'ending' | 'unconfirmed' | 'done' = 'open'
   receiving: 'open' | 'done' = 'open'
@@ -141,9 +141,8 @@ export class Stream {
   }
 
   /**
-   * Records a read, and returns true if it is time to grant the peer more window. Normally that is when half the window
-   * is free. A peer that is already blocked is told of every read, so that it can distinguish a slow reader from one
-   * that has stopped.
+   * Records a read, and returns true if it is time to send a window update. Normally that is when half the window is free. A peer that is
+   * already blocked gets an update after every read, so that it can distinguish a slow reader from one that has stopped.
    */
   read(bytes: number): boolean {
     this.#unreadBytes = Math.max(0, this.#unreadBytes - bytes)
@@ -198,7 +197,7 @@ export class Stream {
     )
   }
 
-  /** True if both halves have ended and nothing is left to send. */
+  /** True if both directions have ended and nothing is left to send. */
   get over(): boolean {
     const hasEnded = this.sending === 'done' && this.receiving === 'done'
     return hasEnded && this.#unreadBytes === 0 && !this.owes && !this.confirmDue

@@ -6,13 +6,13 @@ import { unlessMalformed } from '../base/codec.ts'
 import { FRAME } from './frame-registry.ts'
 
 /**
- * The largest WebSocket message. It is one byte below 64 KiB, so that the length of a batched frame fits into 16 bits.
- * Each message costs the Durable Object about 50 µs regardless of its size, which favours large messages, but no single
- * message may block the object for long. Larger messages are refused as `too-large`.
+ * Maximum size of a WebSocket message. It is one byte below 64 KiB, so that the length of a batched frame fits into 16 bits. Each message
+ * costs the Durable Object about 50 µs regardless of its size, which favours large messages, but no single message may block the object for
+ * long. Larger messages are refused as `too-large`.
  */
 export const MESSAGE_BYTES_MAX = 65_535
 
-/** The most frames in one batch. A busy sender produces 64 small frames in 5 ms. A larger batch is malformed. */
+/** Maximum number of frames per batch. A busy sender produces 64 small frames in 5 ms. A larger batch is malformed. */
 export const BATCH_FRAMES_MAX = 64
 
 const LENGTH_BYTES = 2

@@ -26,7 +26,7 @@ export interface LinkDataFrame {
   readonly first: boolean
   readonly last: boolean
   readonly seq: number
-  /** The sender's oldest unacknowledged seq. A receiver that has not seen this epoch before starts there. */
+  /** The sender's oldest unacknowledged sequence number. A receiver that has not seen this epoch before starts there. */
   readonly base: number
   readonly fragment: Uint8Array
 }
@@ -120,7 +120,7 @@ const FRAMES = t.union(
       lane: t.code(LANE),
       next: t.u32,
       windowBytes: t.u32,
-      /** The messages before `next` that the receiver will not deliver, each identified by the seq of its last fragment. */
+      /** The messages before `next` that the receiver will not deliver, each identified by the sequence number of its last fragment. */
       rejected: t.list(rejectedMessage),
     },
     linkDatagram: { data: t.rest },

@@ -1,21 +1,24 @@
-// How the Worker and the objects pay for writes. They draw from the ledger (machine.ts), which the `budget` service hosts.
+// Charges the writes of the Worker and the Durable Objects to the storage budgets. Budget is drawn from the ledger (machine.ts), which the
+// `budget` service hosts.
 //
-// To need few draws, each isolate keeps an allowance for each payer: what it has drawn and not spent yet. The allowance is only in
-// memory, and an isolate can end at any time. That wastes the allowance, but never lets anyone write more. To keep the waste small, the
-// first draw is exact, and each later one asks for an advance of half of what the payer has spent in this isolate.
+// To reduce calls to the ledger, each isolate holds an allowance for each payer: the amount that it has drawn but not yet spent. Allowances
+// exist only in memory, and an isolate can end at any time. That wastes the allowance, but never lets anyone exceed a budget. To keep the
+// waste small, the first draw is exact, and each later draw requests an advance of half of what the payer has spent in this isolate.
 
 import { type BookkeeperEnv, bookkeeper } from '../bookkeeper.ts'
 import { ADVANCE_MAX, REFUSAL_CACHE_MS } from './limits.ts'
 import { type Amount, type Cost, covers, type Draw, dayOf, NOTHING, plus } from './machine.ts'
 import { quotaError } from './quota.ts'
 
-/** Who pays for a write. Undefined for clients without an address, as on a developer's machine, whose writes are not limited. */
+/**
+ * The account that is charged for a write. Undefined for clients without an address, as in local development, whose writes are not limited.
+ */
 export type Payer = number | undefined
 
 export interface BudgetStatus {
   /** Describes the budget that has run out, if any. */
   readonly exhausted: string | undefined
-  /** What the deployment has been granted today. */
+  /** The total granted to the whole deployment today. */
   readonly today: Amount
   readonly storedBytes: number
 }
@@ -33,7 +36,7 @@ interface Allowance {
   refusal?: { readonly missing: Amount; readonly exhausted: string; readonly untilMs: number }
 }
 
-/** Shared by all requests and objects of this isolate, so an object that hibernates often finds its allowances again. */
+/** Allowances are shared by all requests and objects in this isolate, so they often survive an object's hibernation. */
 const isolate = { day: 0, allowances: new Map<string, Allowance>() }
 
 const minus = (a: Amount, b: Amount): Amount => ({
@@ -67,7 +70,7 @@ export class Budget {
     return paid
   }
 
-  /** For a write that its request can do without. Resolves to false if it must be left out. */
+  /** Pays for an optional write. Resolves to false if the write must be skipped. */
   tryToPay(payer: Payer, cost: Cost): Promise<boolean> {
     return this.pay(payer, cost).then(
       () => true,
@@ -75,7 +78,7 @@ export class Budget {
     )
   }
 
-  /** Credits a payment whose write did not happen back to this isolate's allowance. */
+  /** Returns a payment to this isolate's allowance after the write did not happen. */
   refund(payer: Payer, cost: Cost): void {
     if (payer === undefined) return
     const allowance = this.#allowanceOf(payer, cost)
@@ -83,7 +86,10 @@ export class Budget {
     allowance.spent = minus(allowance.spent, cost)
   }
 
-  /** Tells the ledger that stored bytes were deleted early. A lost notice only leaves its total too high until they would have expired. */
+  /**
+   * Notifies the ledger that stored bytes were deleted early. If the notification is lost, the ledger only overestimates its total until
+   * those bytes would have expired.
+   */
   release(bytes: number): Promise<void> {
     return bytes <= 0 ? Promise.resolve() : this.#service.release(bytes).catch(() => {})
   }

@@ -4,7 +4,7 @@
 // of each payer and of the whole deployment, and starts again at 00:00 UTC, like Cloudflare's own quotas. It also remembers on which day
 // the granted bytes expire, so that it can bound the total that is stored. It never grants more than a budget holds.
 //
-// A full store must not block all writes for months. So as it fills, the daily budgets of bytes shrink to a rate that it can sustain.
+// Full storage must not block all writes for months. As storage fills up, the daily byte budgets therefore shrink to a sustainable rate.
 //
 // The whole state is one small value, so a draw costs one written row. The ledger charges that row to the payer too.
 
@@ -19,11 +19,11 @@ import {
 
 const DAY_MS = 86_400_000
 
-/** A backup does not say when its data expires, so the ledger assumes this lifetime. */
+/** A backup does not record when its data expires, so the ledger assumes this lifetime. */
 const RESTORED_DAYS = 30
 
 export interface Amount {
-  /** Rows as Cloudflare counts them, including those that deleting the data will write. */
+  /** Written rows as Cloudflare counts them, including the writes needed to delete the data later. */
   readonly rows: number
   readonly bytes: number
 }
@@ -41,7 +41,7 @@ export interface LedgerState {
   expiring: Map<number, number>
 }
 
-/** `advance` is granted on top of the cost. `exhausted` says which budget cannot pay. */
+/** `advance` is granted in addition to the cost. `exhausted` describes the budget that has run out. */
 export type Draw = { readonly advance: Amount } | { readonly exhausted: string }
 
 export const NOTHING: Amount = { rows: 0, bytes: 0 }
@@ -84,7 +84,10 @@ export class Ledger {
     expiring.set(expiresOn, (expiring.get(expiresOn) ?? 0) + bytes)
   }
 
-  /** Notes that bytes were deleted before their time. Taking those that expire first can only overestimate what stays. */
+  /**
+   * Records that bytes were deleted before their expiry. They are subtracted from the bytes that expire soonest, so the remaining total can
+   * only be overestimated.
+   */
   release(bytes: number): void {
     const { expiring } = this.state
     let left = bytes
@@ -94,7 +97,7 @@ export class Ledger {
     }
   }
 
-  /** Says which budget of the deployment has run out, if one has. */
+  /** Describes the deployment budget that has run out, or returns undefined if none has. */
   exhausted(nowMs: number): string | undefined {
     this.#turnTo(nowMs)
     return this.#exhausted(undefined, TYPICAL_WRITE)

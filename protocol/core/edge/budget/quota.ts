@@ -15,7 +15,7 @@ export function quotaProblemOf(error: unknown): string | undefined {
   if (error.message.startsWith(PREFIX)) return error.message.slice(PREFIX.length)
   const [, what] = FREE_PLAN.exec(error.message) ?? []
   if (what !== undefined) return `Cloudflare's Free plan has reached its limit for ${what}`
-  // Drizzle wraps the errors of the storage.
+  // Drizzle wraps storage errors, so check the cause too.
   return quotaProblemOf(error.cause)
 }
 

@@ -17,7 +17,7 @@ import {
   type Health,
 } from './circuit-breaker.ts'
 
-/** How many objects per class and isolate can have their own breaker, at about 1 KiB each. The oldest breaker is evicted first. */
+/** Maximum number of per-object breakers for each class in an isolate, at about 1 KiB each. The oldest breaker is evicted first. */
 const FAILING_OBJECTS_MAX = 512
 
 const CLASS_CONFIG = { ...BREAKER, callsMin: CLASS_CALLS_MIN }

@@ -1,4 +1,4 @@
-// A circuit breaker. It decides whether a dependency is called. Its owner makes the calls, and reports how each ended.
+// A circuit breaker, which decides whether a dependency may be called. The caller makes the calls and reports their outcomes.
 //
 //   closed     all calls pass; too many bad ones within the window open it
 //   open       no call passes, for a time that doubles with each failed probe
@@ -11,14 +11,19 @@ import type { Random } from '../../base/machine-interface.ts'
 /** The timeout for calls to Durable Objects. A mailbox that reads from a cold disk needs one or two seconds. */
 export const CALL_TIMEOUT_MS = 10_000
 
-/** A class's breaker opens only after this many calls. One bad object makes at most a quarter of them before its own breaker opens. */
+/**
+ * Minimum number of calls before a class's breaker can open. A single failing object accounts for at most a quarter of them before its own
+ * breaker opens.
+ */
 export const CLASS_CALLS_MIN = 20
 /** How long a breaker stays open the first time. An object that was moved is reachable again by then. */
 export const BREAKER_OPEN_MS = 1_000
 
-/** The window of recent calls is divided into this many slices, which expire one at a time. */
+/** Number of slices in the window of recent calls. Slices expire one at a time. */
 const BREAKER_SLICES = 10
-/** An object's breaker opens only after this many calls. Fewer failures could be chance, or a deploy that moved the object. */
+/**
+ * Minimum number of calls before an object's breaker can open. Fewer failures could be due to chance, or to a deploy that moved the object.
+ */
 export const OBJECT_CALLS_MIN = 5
 /** A dependency is healthy if at least this share of calls succeeds quickly. */
 const HEALTHY_SHARE = 0.95
@@ -98,7 +103,7 @@ export type Health = (typeof HEALTHS)[number]
 
 export interface BreakerConfig {
   readonly windowMs: number
-  /** The breaker opens only if the window has at least this many calls. */
+  /** Minimum number of calls in the window before the breaker can open. */
   readonly callsMin: number
   /** The share of bad calls at which the breaker opens. */
   readonly badShare: number
@@ -116,7 +121,7 @@ export interface BreakerConfig {
 }
 
 export const BREAKER: BreakerConfig = {
-  // Long enough to judge a dependency that is called only once a second.
+  // Long enough to evaluate a dependency that is called only once a second.
   windowMs: 10_000,
   callsMin: OBJECT_CALLS_MIN,
   badShare: 0.5,
@@ -140,7 +145,7 @@ export type BreakerVerdict =
   | { readonly pass: true; readonly call: BreakerCall }
   | { readonly pass: false; readonly retryAfterMs: number }
 
-/** `inconclusive` means that the result says nothing about the dependency, for example because the caller gave up. */
+/** `inconclusive` means that the result says nothing about the dependency, for example because the caller cancelled the call. */
 export type CallOutcome = 'succeeded' | 'failed' | 'inconclusive'
 
 export class CircuitBreaker {
@@ -255,8 +260,8 @@ export class CircuitBreaker {
  * Returns the health of a dependency:
  * - unhealthy: the breaker is not closed, or fewer than 80 % of the calls succeed
  * - unknown: there were no calls
- * - healthy: at least 95 % of the calls were prompt and succeeded
- * - degraded: anything between
+ * - healthy: at least 95 % of the calls succeeded within `fastMs`
+ * - degraded: anything in between
  */
 function healthOf(state: BreakerState, { calls, failed, late }: CallCounts): Health {
   if (state !== 'closed') return 'unhealthy'

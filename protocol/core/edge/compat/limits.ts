@@ -1,4 +1,4 @@
-// The limits of sockets that clients of other libraries open. docs/compat/README.md lists them for users.
+// Limits for sockets opened by clients of other libraries. docs/compat/README.md lists them for users.
 
 import type { Rate } from '../../base/token-bucket.ts'
 import { KIB, MIB } from '../../base/units.ts'
@@ -12,9 +12,9 @@ export interface SocketLimits {
   readonly frames: Rate
   readonly bytes: Rate
   /**
-   * If true, a frame that is too large, too fast or addressed to a slow reader is dropped, and the socket stays open.
-   * Signaling clients answer strangers automatically, so an attacker could otherwise get them disconnected. `FLOOD`
-   * still closes a socket.
+   * If true, a frame that is too large, over the rate limit or addressed to a slow reader is dropped, and the socket stays open. Signaling
+   * clients reply to unknown peers automatically, so an attacker could otherwise get them disconnected. Exceeding `FLOOD` still closes a
+   * socket.
    */
   readonly dropsExcess: boolean
   /** When the unread bytes of all sockets exceed this, every socket is treated as a slow reader. */

@@ -21,19 +21,20 @@ export function connectionsMax(settings: ProtectionSettings): number {
 }
 
 /**
- * Returns the extra proof-of-work bits for a caller that has used this fraction of its burst: none up to a quarter, then one per eighth.
+ * Returns the extra proof-of-work bits for a caller that has used the given fraction of its rate limit's burst. The first quarter of the
+ * burst is free, and each further eighth adds one bit.
  */
 export function extraWorkBits(used: number): number {
   return Math.min(EXTRA_WORK_BITS_MAX, Math.max(0, Math.ceil((used - 0.25) * 8 - 1e-9)))
 }
 
-/** The size of each of an isolate's bucket tables. A bucket takes about 100 bytes. */
+/** Maximum number of token buckets in each of an isolate's tables. A bucket takes about 100 bytes. */
 export const RATE_BUCKETS_MAX = 16_384
 
 /** A peer is reported as `flooding` after this many refused requests in a burst. */
 export const REQUEST_REFUSALS_BURST = 500
 
-/** The most extra proof-of-work bits that a busy address is asked for, which is 16 times the work. */
+/** Maximum number of extra proof-of-work bits required from a busy address. Four bits mean 16 times the work. */
 const EXTRA_WORK_BITS_MAX = 4
 
 /** The default limit on request bodies, large enough for a mailbox message. Larger bodies are refused without being read. */

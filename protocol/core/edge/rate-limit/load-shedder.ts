@@ -18,7 +18,7 @@ export const OVERLOAD_PEER_BURST = 10
 const ADDRESS_RATE = { perSecond: 1, burst: OVERLOAD_ADDRESS_BURST }
 const PEER_RATE = { perSecond: 1, burst: OVERLOAD_PEER_BURST }
 
-/** The default limit on requests in flight. With 64 KiB bodies, this many fill half of an isolate's 128 MB. */
+/** The default limit on requests in flight. With 64 KiB bodies, these requests fill half of an isolate's 128 MB. */
 export const IN_FLIGHT_MAX = 1_024
 /** A request stops counting as in flight after this long, because its client must have left or an object never responded. */
 export const IN_FLIGHT_MS_MAX = 60_000
@@ -31,7 +31,7 @@ const RETRY_MS = { critical: 500, high: 1_000, normal: 2_000, low: 5_000 } as co
 const WEIGHTS = PRIORITIES.reduce((sum, priority) => sum + 1 / COST[priority], 0)
 const shareOf = (priority: Priority) => 1 / COST[priority] / WEIGHTS
 
-/** Methods that admit a request return 0, or the number of milliseconds that a refused client should wait. */
+/** The admission methods return 0 if the request is admitted, or else the number of milliseconds that the client should wait. */
 export class LoadShedder {
   readonly #addresses = new BucketTable(RATE_BUCKETS_MAX)
   readonly #peers = new BucketTable(RATE_BUCKETS_MAX)
@@ -64,8 +64,8 @@ export class LoadShedder {
   /**
    * Admits a request and counts it as in flight until `leave` is called.
    *
-   * `isSlow` means that Durable Objects are responding slowly. That restricts reads and writes, but not joins: a crowd that joins at once
-   * slows down its own room, and refused peers would only come back.
+   * `isSlow` means that Durable Objects are responding slowly. Reads and writes are then restricted, but joins are not: many peers joining
+   * at once slow down only their own room, and refused peers would just retry.
    */
   enter(priority: Priority, isSlow: boolean, nowMs: number, inFlightMax: number): number {
     const all = Object.values(this.#started)

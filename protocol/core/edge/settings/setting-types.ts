@@ -1,11 +1,11 @@
-// Building blocks for declaring the edge's settings. A setting knows its description, its default, and how to parse and validate the
-// value from wrangler.toml or a secret. Error messages always name the setting and never contain a secret.
+// Building blocks for declaring the edge's settings. A setting consists of a description, a default, and a function that parses and
+// validates the value from wrangler.toml or a secret. Error messages always name the setting and never contain a secret.
 
 /** One setting. `Raw` is the type of its value in the configuration, before parsing. */
 export interface Setting<Value, Raw = string> {
   /** What the setting does. docs/operations.md repeats this text. */
   readonly description: string
-  /** The default value, formatted for the same page. */
+  /** The default value, formatted for docs/operations.md. */
   readonly default: string
   readonly min?: number
   readonly max?: number

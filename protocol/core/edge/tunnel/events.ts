@@ -11,8 +11,8 @@ export const TUNNEL_EVENT_LENGTH_MAX = 2 * MIB
 /** The maximum length of one request from the client. Longer text continues in the next request. */
 export const TUNNEL_POST_LENGTH_MAX = 256 * KIB
 /**
- * The most that all of an isolate's tunnels may buffer, which is a quarter of its memory. Beyond that, the tunnel that has been behind the
- * longest is closed.
+ * Maximum number of bytes buffered by all tunnels of an isolate. Beyond that, the tunnel that has been lagging for the longest time is
+ * closed.
  */
 export const TUNNELS_HELD_MAX = 16 * MIB
 

@@ -6,7 +6,7 @@
 export const TURN_REQUESTS_PER_SECOND = 1 / 5
 export const TURN_REQUESTS_BURST = 10
 
-/** Timeout for the service that makes the credentials. Clients wait less, and connect without them. */
+/** Timeout for the service that issues TURN credentials. Clients stop waiting sooner, and connect without credentials. */
 export const TURN_UPSTREAM_MS = 3_000
 /** The maximum size of the TURN service's response. Real responses are about 500 bytes. */
 export const TURN_UPSTREAM_BYTES_MAX = 16_384

@@ -5,9 +5,9 @@
 //          '1' ‖ base64url( HMAC( places key; key up to this part )[0..16) )   for any other text
 //   entry  iv 12 ‖ AES-256-GCM( values key; length of the key 2 ‖ key ‖ value; the place as further data ) 16
 //
-// The place is the encrypted form of the key, under which the entry is stored. An entry that is moved to another place
-// fails to decrypt. An old entry that is restored to its own place does decrypt, because nothing on the device can
-// detect a rollback. IVs are random, so one key may encrypt 2^32 entries, or ten per second for thirteen years.
+// The "place" is the encrypted form of the key, under which the entry is stored. An entry that is moved to another place fails to decrypt.
+// An old entry that is restored to its original place does decrypt, because nothing on the device can detect a rollback. IVs are random, so
+// one key may encrypt 2^32 entries, or ten per second for thirteen years.
 
 import { utf8 } from '../../base/bytes.ts'
 import * as t from '../../base/codec.ts'
@@ -17,10 +17,10 @@ import { concat, SIZES } from '../../crypto/suite.ts'
 import type { StorageCrypto } from './passphrase-encryption.ts'
 
 export interface EntryEncryption {
-  /** Returns the place under which a key is stored. For a key that ends in '/', returns the common prefix of all places below it. */
+  /** Returns the encrypted form of a key. For a key that ends in '/', returns the common prefix of all encrypted keys below it. */
   placeOf(key: string): Promise<string>
   seal(place: string, entry: Uint8Array): Promise<Uint8Array>
-  /** Returns undefined if the entry was not encrypted for this place. */
+  /** Decrypts an entry. Returns undefined if the entry was not encrypted for this storage key. */
   open(place: string, sealed: Uint8Array): Promise<Uint8Array | undefined>
 }
 
@@ -53,7 +53,7 @@ export async function entryEncryption(
     const mac = new Uint8Array(await subtle.sign('HMAC', places, utf8(path)))
     return `1${toBase64url(mac.subarray(0, PLACE_BYTES))}`
   }
-  /** Caches the places of folders, because most keys share a few of them. */
+  /** Caches the encrypted forms of folder prefixes, because most keys share a few folders. */
   const folders = new Map<string, Promise<string>>()
   const folderOf = (folder: string): Promise<string> => {
     const known = folders.get(folder) ?? placeOf(folder.slice(0, -1)).then((place) => `${place}/`)

@@ -24,7 +24,7 @@ export interface Secrets {
 /** The public part of a stored identity. */
 export interface IdentityMetadata {
   readonly name: string
-  /** The 32 bytes of its PeerId. */
+  /** The identity's peer id, as 32 bytes. */
   readonly id: Uint8Array
   readonly locked: boolean
 }
@@ -40,7 +40,7 @@ export function sealedBytes(locked: boolean): number {
   return SIZES.nonce + SECRETS_BYTES + (locked ? LOCKED_OVERHEAD_BYTES : 0) + SIZES.tag
 }
 
-/** Needs a passphrase if `about.locked` is true. */
+/** Encrypts an identity's secrets. A passphrase is required if `metadata.locked` is true. */
 export async function sealSecrets(
   storageCrypto: StorageCrypto,
   deviceKey: SubtleKey,

@@ -1,7 +1,10 @@
 // Limits for persistent identities.
 
-/** The longest name of an identity. In a file name, each character may be escaped to three, and file names are limited to 255. */
+/**
+ * Maximum length of an identity's name. In a file name, each character may be escaped as three, and file names are limited to 255
+ * characters.
+ */
 export const IDENTITY_NAME_LENGTH_MAX = 64
 
-/** The longest passphrase. A longer one throws a RangeError. */
+/** Maximum length of a passphrase. A longer passphrase throws a RangeError. */
 export const PASSPHRASE_LENGTH_MAX = 1_024

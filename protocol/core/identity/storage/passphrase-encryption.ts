@@ -13,7 +13,9 @@ import { SIZES, type Suite } from '../../crypto/suite.ts'
  * slow phone. Short passphrases can still be guessed.
  */
 export const PASSPHRASE_ROUNDS = 600_000
-/** The most rounds that a backup may specify, which take a few seconds. The limit keeps a forged backup from blocking the page. */
+/**
+ * Maximum number of rounds that a backup may specify, which takes a few seconds. The limit keeps a forged backup from blocking the page.
+ */
 export const PASSPHRASE_ROUNDS_MAX = 10_000_000
 
 export interface StorageCrypto {

@@ -1,13 +1,16 @@
-// Limits of a client in a room: how long it waits to join, and how long it waits for password proofs.
+// Timeouts and limits for joining a room and for verifying room passwords.
 
 /** The default timeout of `join`. It leaves time for two sockets that fail slowly and a third that succeeds. */
 export const JOIN_WITHIN_MS = 30_000
-/** The longest timeout that `join` and `connect` accept. A longer one throws a RangeError. */
+/** Maximum timeout that `join` and `connect` accept. A larger value throws a RangeError. */
 export const TIMEOUT_MAX_MS = 600_000
 
 // ---- room passwords -------------------------------------------------------------------------------
 
-/** How long a newcomer waits for the members' password proofs. After that it ignores silent members, which may have disappeared. */
+/**
+ * How long a joining peer waits for the members' password proofs. After that, it ignores members that have not responded, which may have
+ * disconnected.
+ */
 export const PROOF_WAIT_MS = 10_000
 /** After the first valid proof, `join` waits this long for the others. Slower members appear later through a `join` event. */
 export const OTHER_PROOFS_WAIT_MS = 1_000
@@ -16,5 +19,5 @@ export const CHALLENGE_RETRY_MS = 1_000
 export const CHALLENGE_RETRY_MAX_MS = 60_000
 /** The minimum interval between proofs to one member, so that it cannot use up our send rate. Further challenges are dropped. */
 export const PROOF_INTERVAL_MS = 500
-/** How many bytes from a member are buffered until its proof arrives, which is enough for a handshake and the first broadcasts. */
+/** Maximum number of bytes buffered from a member until its proof arrives. This is enough for a handshake and the first broadcasts. */
 export const UNPROVEN_BYTES_MAX = 65_536

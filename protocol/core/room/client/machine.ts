@@ -35,7 +35,7 @@ import { READ_REPORT_BYTES, SWEEPERS } from '../server/limits.ts'
 import { type KnownMember, Roster, type RosterChange } from './roster.ts'
 import { SendQueue } from './send-queue.ts'
 
-/** The longest wait that a refusal can ask for. */
+/** Upper bound on the retry delay that a refusal may specify. */
 const RETRY_AFTER_MAX_MS = 60_000
 
 export interface RoomClientConfig {
@@ -63,11 +63,11 @@ export type RoomClientInput =
   /** The room confirms the broadcast by echoing its token, unless the token is 0. */
   | { readonly kind: 'broadcast'; readonly token: number; readonly payload: Uint8Array }
   | { readonly kind: 'describe'; readonly metadata: Uint8Array }
-  /** Our direct link to the member is alive, or no longer is. */
+  /** Our direct link to the member has come up or gone down. */
   | { readonly kind: 'linked'; readonly connectionId: string; readonly isLinked: boolean }
-  /** The member has told us over its link that it has left. We believe it only while the edge does not list the member. */
+  /** The member has announced over its link that it has left. This takes effect only while the edge does not list the member. */
   | { readonly kind: 'forget'; readonly connectionId: string }
-  /** The page is being closed or put into the back/forward cache. We leave, and join again if it ever runs again. */
+  /** The page is being closed or put into the back/forward cache. We leave the room, and rejoin if the page resumes. */
   | { readonly kind: 'pageHidden' }
   /** The current microtask has ended, so the frames collected during it can be sent. */
   | { readonly kind: 'endOfTurn' }
@@ -85,7 +85,7 @@ export type RoomClientEffect =
    */
   | { readonly kind: 'entered'; readonly again: boolean; readonly greeted: boolean }
   | Exclude<RosterChange, { kind: 'arrived' }>
-  /** In small rooms, `hello` is the first message of the newcomer's handshake. */
+  /** In small rooms, `hello` is the first message of the joining member's handshake. */
   | { readonly kind: 'arrived'; readonly member: KnownMember; readonly hello?: Uint8Array }
   | {
       readonly kind: 'heard'
@@ -103,18 +103,18 @@ export type RoomClientEffect =
 /** Feedback from the room about our broadcasts. */
 export type BroadcastReport =
   | { readonly kind: 'accepted'; readonly token: number }
-  /** The member reads too slowly, so the room may not have sent it our frames. */
+  /** The member reads too slowly, so the room may have skipped it when forwarding our frames. */
   | { readonly kind: 'skipped'; readonly member: string }
   /** We exceeded a rate limit, and the room dropped one of our messages. */
   | { readonly kind: 'throttled' }
-  /** A visitor may have come and gone while we were cut off. We will never get what it sent. */
+  /** A member may have joined and left again while we were disconnected. Its messages cannot be recovered. */
   | { readonly kind: 'missedVisitor' }
 
 export type EndReason = 'left' | SocketEnd
 
 /**
- * What we send this soon after a message from the room is usually an acknowledgement, which gets no answer. The socket has just proved to
- * be alive, so we do not follow it with an early ping, which would double the cost of receiving.
+ * A frame sent within this time after a message from the room is usually an acknowledgement, which gets no response. The socket has just
+ * proved to be alive, so we skip the early ping, which would double the cost of receiving.
  */
 const REPLY_MS = 100
 
@@ -132,7 +132,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   /** A member that arrives before this time may have joined while we were offline, and been reconnecting when we returned. */
   #offlineUntilMs = Number.NEGATIVE_INFINITY
   #receivedAtMs = Number.NEGATIVE_INFINITY
-  /** The room's count of departures, up to the last one that we saw. */
+  /** The room's departure count as of the last departure that we saw. */
   #departures: number | undefined
   #unreported = 0
   #effects: RoomClientEffect[] = []
@@ -234,8 +234,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     // The socket may also have broken in the middle of a roster.
     this.roster.socketLost(nowMs)
     if (this.#hasJoined) this.#offlineUntilMs = Number.POSITIVE_INFINITY
-    // The others may have seen us join on a socket whose welcome never arrived. No room's count is near 0, so this
-    // leads to `missedVisitor`.
+    // Other members may have seen us join on a socket whose welcome never arrived. No room's departure count is near 0, so setting 0 here
+    // causes a `missedVisitor` effect.
     else if (this.#hasConnected) this.#departures = 0
     this.outgoing.socketGone()
   }
@@ -247,8 +247,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   /**
-   * A room has no timers, so its members ask it to remove those who have gone silent. The request replaces a ping and therefore adds
-   * nothing to the bill. Like a ping, it bypasses the queue, which leaves a share of the rate limit unused.
+   * A room has no timers, so its members send `sweep` requests to make it remove members that have gone silent. The request replaces a ping
+   * and therefore adds no cost. Like a ping, it bypasses the send queue, which leaves part of the rate limit unused for this purpose.
    */
   #sweep(socket: number): boolean {
     const others = this.roster.present
@@ -306,7 +306,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return this.#emit({ kind: 'heard', as: frame.kind, from, payload: frame.payload })
       }
       case 'sweep':
-        return // This is the answer to our own sweep.
+        return // This is the response to our own sweep.
       case 'accepted':
         return this.#emit(frame)
       case 'undeliverable': {
@@ -340,7 +340,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     if (reason === 'closed') return this.roster.leave(address, 'left')
     if (reason === 'revoked') return this.roster.leave(address, 'revoked')
     if (this.#config.dropsLostMembers) return this.roster.leave(address, 'timeout')
-    // The room notices a silent member later than the member notices the silence. Both should end the grace period at the same time.
+    // The room detects a dead connection later than the member does. Shorten the grace period so that it ends at the same time for both.
     const { presenceTimeoutMs = 0, keepAliveMs = 0 } = reason === 'vanished' ? (this.#lastWelcome ?? {}) : {}
     const elapsedMs = Math.max(0, presenceTimeoutMs - keepAliveMs - PONG_TIMEOUT_MS)
     return this.roster.miss(address, nowMs + RECONNECT_GRACE_MS - elapsedMs)
@@ -401,7 +401,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     const { socket } = this.#socket
     if (socket === undefined) return
     const isSending = (this.outgoing.wakeAtMs() ?? Number.POSITIVE_INFINITY) <= nowMs
-    // A sweep that shares a message with other frames is free.
+    // A sweep costs nothing extra if it shares a message with other frames.
     if (isSending && this.roster.present < SWEEPERS && this.#socket.isPingNear(nowMs)) {
       this.#sendUrgently({ kind: 'sweep' })
       this.#socket.pinged(nowMs)

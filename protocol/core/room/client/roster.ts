@@ -1,13 +1,13 @@
 // The members of a room as this client knows them. This is the only place that decides when a member is gone, and the grace period of a
 // reconnect is its only deadline.
 //
-// A member is `present` while the edge shows it to us. Otherwise it is missing, in one of two ways:
+// A member is `present` while the edge lists it. Otherwise it is missing, in one of two ways:
 //
 // - `unconfirmed`: our own socket is lost, so we cannot tell whether the member is still there.
-// - `absent`: the edge has told us that the member lost its socket, or has sent a roster without it.
+// - `absent`: the edge has reported that the member lost its socket, or has sent a roster without it.
 //
-// A missing member departs when its grace period ends, unless its direct link is alive. On a closed edge, a direct link does not keep an
-// `absent` member, because a member without a socket cannot renew its access.
+// A missing member departs when its grace period ends, unless its direct link is alive. On a closed edge, an `absent` member departs even
+// if its direct link is alive, because a member without a socket cannot renew its access.
 
 import { equalBytes } from '../../base/bytes.ts'
 import { toBase64url } from '../../base/encoding.ts'
@@ -38,13 +38,13 @@ export interface KnownMember {
   graceUntilMs: number
   /** True while our direct link to the member is alive. */
   isLinked: boolean
-  /** True if the member may have joined while we were cut off. */
+  /** True if the member may have joined while we were disconnected. */
   joinedWhileOffline?: boolean
 }
 
 /**
- * `left` means that the member or we left deliberately, `timeout` that the member did not come back, and `revoked` that
- * it or we lost access.
+ * `left` means that either side left deliberately, `timeout` that the member did not reconnect in time, and `revoked` that either side lost
+ * access.
  */
 export type Departure = 'left' | 'timeout' | 'revoked'
 
@@ -52,12 +52,12 @@ export type RosterChange =
   | { readonly kind: 'arrived'; readonly member: KnownMember }
   | { readonly kind: 'departed'; readonly member: KnownMember; readonly departure: Departure }
   | { readonly kind: 'described'; readonly member: KnownMember }
-  /** The member has reconnected, or we have. Its address may have changed. */
+  /** Either the member or this client has reconnected. The member's address may have changed. */
   | { readonly kind: 'returned'; readonly member: KnownMember }
   /** The member lost its socket, or its direct link came up or went down. */
   | { readonly kind: 'reachChanged'; readonly member: KnownMember }
 
-/** `right` is a bit of `DENIED`. */
+/** Returns true if the member lacks a right, which is given as a bit of `DENIED`. */
 export function lacks({ access }: Pick<KnownMember, 'access'>, right: number): boolean {
   return ((access?.denied ?? 0) & right) !== 0
 }
@@ -142,7 +142,9 @@ export class Roster {
     return [{ kind: 'reachChanged', member }]
   }
 
-  /** If only the direct link kept the member, its grace period starts when that link goes down. */
+  /**
+   * Records the state of the direct link. If only that link kept the member in the room, its grace period starts when the link goes down.
+   */
   setLinked(connectionId: string, isLinked: boolean, nowMs: number): RosterChange[] {
     const member = this.of(connectionId)
     if (member === undefined || member.isLinked === isLinked) return []
@@ -183,13 +185,13 @@ export class Roster {
     return isSame ? [] : [{ kind: 'described', member }]
   }
 
-  /** Our socket is lost. Members depart unless a roster shows them again within the grace period. */
+  /** Records that our socket is lost. Members depart unless a new roster lists them within the grace period. */
   socketLost(nowMs: number): void {
     this.#byAddress.clear()
     this.#startGrace('present', 'unconfirmed', nowMs)
   }
 
-  /** A new roster is complete. Members that are not in it may be reconnecting as we were, so their grace period starts now. */
+  /** Records that a new roster is complete. Members missing from it may also be reconnecting, so their grace period starts now. */
   rosterComplete(nowMs: number): void {
     this.#startGrace('unconfirmed', 'absent', nowMs)
   }
@@ -211,7 +213,7 @@ export class Roster {
     return [...this.members()].map((member) => this.#depart(member, departure))
   }
 
-  /** Infinity if no member is in its grace period. */
+  /** Returns when the next grace period ends, or Infinity if no member is in one. */
   nextOverdueMs(): number {
     let next = NEVER
     if (this.present < this.size)

@@ -9,13 +9,16 @@ import { BATCH_FRAMES_MAX, MESSAGE_BYTES_MAX, messagesOf } from '../../wire/batc
 import { FRAME } from '../../wire/frame-registry.ts'
 import { TOKEN_COST } from '../server/limits.ts'
 
-/** Relayed frames are dropped once this many bytes are queued. Their links will resend them. */
+/** Maximum number of queued bytes. Further relayed frames are dropped, and their links resend them later. */
 const WAITING_BYTES_MAX = 16 * MIB
 /** The fraction of the room's rate limit that we use. Clocks drift a little, and a refusal costs more than a short wait. */
 const RATE_SHARE = 0.9
 /** The fraction of the room's burst that we use. After a network stall, a second's worth of messages can arrive at once. */
 const BURST_SHARE = 0.5
-/** The token cost of a full batch of relayed frames. Only a message with a single expensive frame may cost more. */
+/**
+ * Maximum token cost of a message, which equals that of a full batch of relayed frames. Only a message with a single expensive frame may
+ * cost more.
+ */
 const PART_PRICE_MAX = TOKEN_COST.message + TOKEN_COST.batchedFrame * (BATCH_FRAMES_MAX - 1)
 
 interface Waiting {
@@ -158,7 +161,7 @@ export class SendQueue {
     )
   }
 
-  /** Only the newest metadata is worth sending. */
+  /** Removes queued urgent frames of this type, because only the newest metadata needs to be sent. */
   #replaceUrgent(type: number | undefined): void {
     this.#urgent.retain(({ frame }) => {
       const replaced = frame[0] === type

@@ -1,9 +1,10 @@
-// The receiving half of delivery in a room (README.md): puts each member's reliable messages in order, drops duplicates, asks for what is
-// missing, and reports what is lost.
+// The receiving half of message delivery in a room (README.md). It puts each member's reliable messages in order, drops duplicates,
+// requests missing messages, and reports lost ones.
 //
 // Invariants
-// 1. Each message is delivered or discarded exactly once. Those of one sender and priority are delivered in the order of their positions.
-// 2. A number is never passed over without a `missed` effect, unless it was sent while we were not in the room or had blocked the sender.
+// 1. Each message is delivered or discarded exactly once. Messages with the same sender and priority are delivered in the order of their
+//    positions.
+// 2. A message is never skipped without a `missed` effect, unless it was sent while we were not in the room or had blocked the sender.
 // 3. Memory is bounded. Waiting link messages occupy their link's window, and waiting frames have a limit of their own.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
@@ -21,9 +22,9 @@ import { FORMER_MEMBERS_MAX } from './outbox.ts'
  */
 const REQUEST_AFTER_MS = 1_000
 const REQUEST_AFTER_MAX_MS = 8_000
-/** We stop waiting for a sender that has not answered for this long. One that is merely reconnecting has departed by then. */
+/** Timeout for a sender to respond to repair requests. A sender that is merely reconnecting has either returned or departed by then. */
 const ANSWER_WITHIN_MS = 2 * RECONNECT_GRACE_MS
-/** The total size of frames that wait for earlier messages. Above this, further ones are discarded, and repaired later. */
+/** Maximum total size of frames that wait for earlier messages. Further frames are discarded and repaired later. */
 const FRAME_BYTES_MAX = 4 * MIB
 const FRAME_OVERHEAD_BYTES = 512
 
@@ -33,21 +34,24 @@ export type InboxInput<Message> =
       readonly member: string
       readonly position: Position
       readonly message: Message
-      /** The size of the message if it came in a frame. */
+      /** The message's size if it arrived as a broadcast frame through the edge. Undefined if it arrived over the link. */
       readonly frameBytes: number | undefined
     }
   | { readonly kind: 'status'; readonly member: string; readonly status: Status<Message | undefined> }
-  /** The member has reconnected, or we have. */
+  /** Either the member or this client has reconnected. */
   | { readonly kind: 'returned'; readonly member: string }
-  /** The member joined while we were cut off. It may have sent messages without knowing of us. */
+  /** The member joined while we were disconnected, so it may have sent messages without knowing about us. */
   | { readonly kind: 'joinedWhileOffline'; readonly member: string }
-  /** A frame of the member could not be decrypted. */
+  /** A frame from the member could not be decrypted. */
   | { readonly kind: 'frameLost'; readonly member: string }
-  /** Our socket is lost, so we cannot tell what these members send until they return. */
+  /** Our socket is lost, so we may miss messages from these members until we have reconnected. */
   | { readonly kind: 'interrupted'; readonly members: readonly string[] }
-  /** Nothing more will arrive from the member. `isBlocked` means that we want nothing that it sends until we see it again. */
+  /**
+   * Nothing more will arrive from the member. `isBlocked` means that we have blocked it, so everything that it sends until we see it again
+   * is skipped.
+   */
   | { readonly kind: 'removed'; readonly member: string; readonly isBlocked: boolean }
-  /** We leave the room. The inbox can be used again for the next join. */
+  /** We are leaving the room. The inbox can be reused for the next join. */
   | { readonly kind: 'close' }
   | { readonly kind: 'wake' }
 
@@ -64,15 +68,15 @@ interface Waiting<Message> {
 
 /** The messages of one sender and priority. */
 interface Stream<Message> {
-  /** The number of the next room-wide message. 0 until the sender has told us where we start. */
+  /** The number of the next room-wide message. It is 0 until the sender has announced the first number that is meant for us. */
   next: number
-  /** The highest number that we know to exist. */
+  /** The highest message number that is known to exist. */
   highest: number
   readonly roomWide: Map<number, Waiting<Message>>
   readonly addressed: Queue<{ readonly after: number; readonly message: Message }>
   /**
-   * Which messages may be skipped without reporting a loss: `before-first` skips those from before we joined, and
-   * `backlog` skips everything up to the next one that we learn of.
+   * Which messages may be skipped without reporting a loss: `before-first` skips those sent before we joined, and `backlog` skips
+   * everything before the next message that we see.
    */
   skips: 'nothing' | 'before-first' | 'backlog'
 }
@@ -84,9 +88,9 @@ interface Sender<Message> {
   alias: number | undefined
   /** True if the sender's latest messages may have been lost, even though we see no gap. */
   isInDoubt: boolean
-  /** True if we or the sender reconnected before its first status came. */
+  /** True if either side reconnected before the sender's first status arrived, so no repair has been requested yet. */
   isUnasked: boolean
-  /** True if the sender departed while we were cut off from it. */
+  /** True if the sender departed while we were disconnected from it. */
   wasLostInOutage?: boolean
 }
 
@@ -98,7 +102,7 @@ interface Repair {
 
 export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEffect<Message>> {
   readonly #senders = new Map<string, Sender<Message>>()
-  /** We remember our position for former senders, so that one that returns cannot deliver anything twice. */
+  /** Our read positions for former senders, so that no message is delivered twice if a sender returns. */
   readonly #former = new BoundedMap<string, Sender<Message>>(FORMER_MEMBERS_MAX)
   readonly #repairs = new Map<Sender<Message>, Repair>()
   #frameBytes = 0
@@ -126,7 +130,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       case 'status':
         return this.#status(this.#senderOf(input.member), input.status, nowMs)
       case 'returned': {
-        // We do not ask a member that has never sent a room-wide message, because its first one comes with a status.
+        // No repair is requested from a member that has never sent a room-wide message, because its first such message comes with a status.
         const sender = this.#senderOf(input.member)
         sender.isUnasked = sender.alias === undefined
         sender.isInDoubt = !sender.isUnasked
@@ -134,8 +138,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
         return this.#watch(sender, nowMs, 0)
       }
       case 'joinedWhileOffline':
-        // A member that we lost in this outage remembers us, and sends a status by itself.
-        // Asking those too would link everyone with everyone after an outage.
+        // A member that departed during this outage still knows us, and sends a status unprompted. Requesting repairs from such members too
+        // would open links between all pairs of members after an outage.
         if (this.#former.get(input.member)?.wasLostInOutage) return
         for (const stream of this.#senderOf(input.member).streams) expectFromStart(stream)
         return this.#doubt(input.member, nowMs)
@@ -293,7 +297,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     for (const [sender, repair] of this.#repairs) {
       if (repair.requestAtMs > nowMs) continue
       const { id: member, streams } = sender
-      // After the device has slept, the deadline can pass before we have asked often enough to blame the sender.
+      // After the device has slept, the deadline can pass before we have sent enough requests to consider the sender unresponsive.
       if (repair.giveUpAtMs <= nowMs && repair.backoffMs === REQUEST_AFTER_MAX_MS) {
         if (this.#giveUp(sender)) this.#effects.push({ kind: 'missed', member })
         continue

@@ -1,6 +1,6 @@
 // The messages that a room's outbox and inbox exchange. README.md explains the protocol.
 //
-// Everything is a sequence of CBOR values. A position is an array in front of the application's message. Requests and statuses travel on
+// Each message is a sequence of CBOR values. A position is an array in front of the application's message. Requests and statuses travel on
 // the link's service lane, so that they cannot be stuck behind the messages that are waiting for them.
 
 import { encodeCbor } from '../../base/cbor.ts'
@@ -8,13 +8,13 @@ import { PRIORITIES } from '../../base/priority-queue.ts'
 import { concat } from '../../crypto/suite.ts'
 import { SERVICE_ROOM } from '../../wire/frame-registry.ts'
 
-/** An upper bound for an encoded position without aliases, and for each alias in it. */
+/** Maximum encoded size of a position without aliases, and of each alias in it. */
 export const POSITION_BYTES_MAX = 16
 export const ALIAS_BYTES_MAX = 9
 
-/** Where a message belongs in the order of its sender. `stream` is the index of its priority. */
+/** A message's position in its sender's order. `stream` is the index of the message's priority. */
 export type Position =
-  /** A message to one member. It follows the room-wide message with this number, or none if that is 0. */
+  /** A message to one member. It is delivered after the room-wide message numbered `after`, or immediately if `after` is 0. */
   | readonly [stream: number, after: number]
   /** A message to everyone. The members with these aliases wait for a copy over their link instead. */
   | readonly [stream: number, number: number, byLink: readonly number[]]
@@ -23,14 +23,14 @@ export type Position =
 export type RepairRequest = readonly ['request', next: readonly number[]]
 
 export type StreamStatus<Message = Uint8Array> = readonly [
-  /** The first number that is meant for this member. */
+  /** The number of the first message that is meant for this member. */
   first: number,
   /** No message up to this number is still waiting in the link's queue. */
   through: number,
   repairs: readonly (readonly [number: number, message: Message])[],
 ]
 
-/** In an answer to a request, everything up to `through` that is not among the repairs will never come. */
+/** In a response to a repair request, any missing message up to `through` that is not among the repairs is permanently lost. */
 export type Status<Message = Uint8Array> = readonly [
   kind: 'status' | 'answer',
   alias: number,

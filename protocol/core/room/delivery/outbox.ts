@@ -1,12 +1,12 @@
-// The sending half of delivery in a room (README.md): numbers our reliable messages, chooses between link copies and one frame, decides when
-// a room-wide send has succeeded, and repairs what members have missed.
+// The sending half of message delivery in a room (README.md). It numbers our reliable messages, chooses between a copy on each link and a
+// single broadcast frame, decides when a room-wide send has succeeded, and resends messages that members have missed.
 //
 // Invariants
 // 1. A room-wide send is settled at most once. It succeeds only if the edge or a member has confirmed it, or if we are in the room and
 //    nobody else is.
 // 2. A status never declares a message lost that is still in the link's queue, or on its way to the edge.
-// 3. A member gets no repair of a message that was sent before it arrived, and none twice.
-// 4. No member's progress affects when another one gets a message.
+// 3. A member never gets a repair for a message that was sent before it arrived, and never gets the same repair twice.
+// 4. A slow member never delays messages to other members.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import { type Machine, type Random, randomU32 } from '../../base/machine-interface.ts'
@@ -23,16 +23,16 @@ import {
   withPosition,
 } from './messages.ts'
 
-/** Room-wide sends that wait for the edge. Above this, a send fails with `queue-full`. */
+/** Maximum number of room-wide sends that are waiting for the edge's confirmation. Further sends fail with `queue-full`. */
 export const UNCONFIRMED_MAX = 256
 /**
- * Frames are retained for repairs for this long, which covers noticing a dead socket and the grace periods after it.
- * The oldest are dropped earlier if there are too many.
+ * How long frames are retained for repairs. This covers the time to notice a dead socket, plus the grace periods that follow. The oldest
+ * frames are dropped earlier if there are too many.
  */
 const RETAINED_MS = 90_000
 const RETAINED_MAX = 4_096
 const RETAINED_BYTES_MAX = 4 * MIB
-/** Former members that are remembered, so that they can be told what they missed if they return. */
+/** Maximum number of former members that are tracked, so that they can be notified of missed messages if they return. */
 export const FORMER_MEMBERS_MAX = 1_000
 
 /** For each member and stream, the number of the first message that is meant for that member. */
@@ -46,25 +46,25 @@ interface Send {
   readonly data: Uint8Array
 }
 
-/** A message in the queue of one member's link. The host hands it back with its outcome. */
+/** A message in the queue of one member's link. The host passes it back together with its outcome. */
 export interface LinkMessage {
   readonly member: string
   readonly token: number
   readonly stream: number
   readonly isRoomWide: boolean
-  /** The number of the last room-wide message before it. */
+  /** The number of the last room-wide message sent before this message. */
   readonly after: number
   /** A sequence number across all link messages of this outbox. */
   readonly serial: number
 }
 
-/** `absent` means that the member answered that it does not share the room with us, and `failed` that it did not answer at all. */
+/** `absent` means that the member responded that it does not share the room with us, and `failed` that it did not respond at all. */
 export type LinkOutcome = 'delivered' | 'absent' | 'rejected' | 'failed'
 
 export type OutboxInput =
   | ({ readonly kind: 'sendAll' } & Send)
   | ({ readonly kind: 'sendTo'; readonly member: string } & Send)
-  /** The caller no longer waits. The message may still arrive. */
+  /** The caller has stopped waiting for the result. The message may still arrive. */
   | { readonly kind: 'cancel'; readonly token: number }
   | { readonly kind: 'added'; readonly member: string }
   | { readonly kind: 'removed'; readonly member: string; readonly hasLeft: boolean }
@@ -124,7 +124,10 @@ interface RetainedFrame extends Send {
 }
 
 interface Unsettled {
-  /** The members whose link copies have no outcome yet. Undefined if a frame was sent, because then the edge decides. */
+  /**
+   * The members whose link copies have no outcome yet. Undefined if a broadcast frame was sent, because the edge's confirmation then
+   * settles the send.
+   */
   readonly waitingFor: Set<string> | undefined
   readonly absent: Set<string>
 }
@@ -136,9 +139,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   readonly #members = new Map<string, Member>()
   readonly #former = new BoundedMap<string, Member>(FORMER_MEMBERS_MAX)
   readonly #unsettled = new Map<number, Unsettled>()
-  /** The frames that the edge has not confirmed yet, oldest first. They stay here even if `#retained` has no room for them. */
+  /** The frames that the edge has not confirmed yet, oldest first. They stay here even after being evicted from `#retained`. */
   readonly #unconfirmed = new Map<number, RetainedFrame>()
-  /** Sends that were made while we were cut off and knew no members. */
+  /** Sends that were made while we were disconnected and knew no members. */
   #unsent: Send[] = []
   readonly #retained = new Queue<RetainedFrame>()
   #retainedBytes = 0
@@ -158,8 +161,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   /**
-   * The members that may not know yet where their messages begin. The outbox of our next join must tell them, because a member that was cut
-   * off may never notice that we left.
+   * The members that may not yet know the number of their first message. The outbox of our next join must notify them, because a member
+   * that was disconnected may never notice that we left.
    */
   get uninformed(): FirstNumbers {
     const members = [...this.#former.values(), ...this.#members.values()].filter(
@@ -223,7 +226,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         return this.#remove(member, input.hasLeft)
       case 'linkOnly':
         member.isLinkOnly = input.isLinkOnly
-        // Frames that were sent since the member lost the edge can reach it only through a repair.
+        // Frames sent since the member lost its connection to the edge can reach it only through a repair.
         return input.isLinkOnly ? this.#doubt(member) : undefined
       case 'requested':
         return this.#sendStatus(member, input.next)
@@ -242,8 +245,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const mayHaveMissed = member.streams.some(({ first }, index) => first <= this.#countOf(index))
     for (const [index, stream] of member.streams.entries()) {
       stream.repairFrom = this.#countOf(index) + 1
-      // A member that merely timed out keeps its first number. It may not know that it was gone, and this lets it see
-      // the gap.
+      // A member that merely timed out keeps its first message number. It may not know that it was removed, and the old number lets it
+      // detect the gap.
       if (member.hasLeft) stream.first = stream.repairFrom
     }
     member.isLinkOnly = false
@@ -301,7 +304,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const bytes = withPosition([stream, number, []], data)
     for (const member of copied)
       this.#sendByLink(member, send, { isRoomWide: true, after: number - 1 }, bytes)
-    const copies = this.#effects.splice(effectsBefore) // A status must count them as pending, but should leave first.
+    const copies = this.#effects.splice(effectsBefore) // A status must count the copies as pending, but should be sent before them.
     for (const member of members) {
       if (isFrame) streamOf(member, stream).uncertain = number
       if (!member.isIntroduced) this.#sendStatus(member)
@@ -460,7 +463,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     return oldest?.after ?? this.#countOf(index)
   }
 
-  /** Frames that are on their way to the edge need no repair, and are not lost. */
+  /**
+   * Returns the number of the last message before any unconfirmed frame. Frames on their way to the edge are not lost, and need no repair.
+   */
   #confirmedThrough(stream: number): number {
     const oldest = this.#isOnline
       ? [...this.#unconfirmed.values()].find((frame) => frame.stream === stream)

@@ -1,8 +1,8 @@
 // Membership and presence of one room, as the application sees them. The public `Room` is a view of this machine.
 //
-// The roster (../client/roster.ts) reports who arrives, how each member can be reached, and who is gone. This machine
-// turns that into the events `join`, `update` and `leave`, keeps presence flowing in both directions, and holds back
-// messages from senders that have not been announced to the application yet.
+// The roster (../client/roster.ts) reports who arrives, how each member can be reached, and who is gone. This machine turns that into the
+// events `join`, `update` and `leave`, exchanges presence with the other members, and holds back messages from senders that have not been
+// announced to the application yet.
 //
 //   (unknown) ─ arrived ─► arriving ─ presence, or 3 s ─► connected ◄─► reconnecting
 //                             │                               │              │
@@ -17,8 +17,8 @@
 // Invariants
 // 1. A member's events are `join` (or `listed`), any number of `update`s, and `leave`, in that order.
 // 2. Each member has at most one deadline, whose meaning depends on its state. Changing the state replaces it.
-// 3. While a member lacks our newest presence, or we lack its first, we keep trying. So presence converges.
-// 4. Each held message is released or refused exactly once, and those of one sender keep their order.
+// 3. We keep retrying while a member lacks our newest presence or we have not received any from it, so presence always converges.
+// 4. Each held message is released or refused exactly once, and messages from the same sender keep their order.
 
 import type { Machine } from '../../base/machine-interface.ts'
 import { MIB, NEVER } from '../../base/units.ts'
@@ -26,13 +26,13 @@ import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import type { Rejection } from '../../wire/frame-registry.ts'
 
-/** The minimum interval between changes, which matches a screen's 60 frames per second. */
+/** The minimum interval between presence updates, which matches a screen's 60 frames per second. */
 const INTERVAL_MS = 1_000 / 60
-/** In a large room where everyone moves at once, the edge forwards at most this many changes a second. */
+/** Maximum number of presence updates that the edge forwards per second in a large room where all members change at once. */
 const DELIVERIES_PER_SECOND = 5_000
-/** The interval never exceeds this, however large the room is. */
+/** The maximum interval between presence updates, however large the room is. */
 const INTERVAL_MAX_MS = 2_000
-/** At most one change per this interval is sent reliably. */
+/** Minimum interval between presence updates that are sent reliably. */
 const RELIABLE_INTERVAL_MS = 250
 
 /**
@@ -72,29 +72,29 @@ class PresencePacer {
   }
 }
 
-/** A newcomer is announced when its presence arrives, or after this time. A slow handshake can take as long. */
+/** A joining member is announced when its presence arrives, or after this timeout, which allows for a slow handshake. */
 const PRESENCE_WAIT_MS = 3_000
-/** The backoff between attempts to exchange presence with a member starts at `PRESENCE_WAIT_MS` and doubles up to this. */
+/** Maximum backoff between attempts to exchange presence with a member. The backoff starts at `PRESENCE_WAIT_MS` and doubles each time. */
 const RETRY_MAX_MS = 60_000
 /**
- * Near the size limit of small rooms, members can disagree about how presence travels. Up to this size, we also ask for
- * it over the link after a delay.
+ * Near the size limit of small rooms, members can disagree on whether presence is sent over links or through the roster. In rooms below
+ * this size, we therefore also request missing presence over the link, after a delay.
  */
 const ASKING_MEMBERS_MAX = 2 * SMALL_ROOM_PEERS_MAX
 const ASKING_LATE_MS = 12_000
 /**
- * While we are cut off from the room, an unknown sender may well be a member, so its messages wait this long. The time
- * is below the sender's default timeout, so that its calls fail with the real cause. A longer wait would also hold up
- * the link's later acknowledgements.
+ * How long messages from an unknown sender are held while we are disconnected from the room, since the sender may well be a member. The
+ * time is below the sender's default timeout, so that its calls fail with the real cause. A longer wait would also hold up the link's later
+ * acknowledgements.
  */
 export const CUT_OFF_STRANGER_WAITS_MS = 20_000
-/** The total size of held messages. Above this, further ones are refused. */
+/** Maximum total size of held messages. Further messages are refused. */
 const HELD_BYTES_MAX = 32 * MIB
 /** The overhead that is counted for each held message, to cover its bookkeeping. */
 const HELD_OVERHEAD_BYTES = 512
 
 export type MemberState = 'arriving' | 'connected' | 'reconnecting' | 'left'
-/** `edge` means that the edge lists the member. `link` means that it does not, but our direct link to the member is alive. */
+/** `edge` means that the edge lists the member. `link` means that the edge does not, but our direct link to the member is alive. */
 export type Reach = 'edge' | 'link' | 'none'
 
 /** Members are identified by their connection ids. */
@@ -105,7 +105,7 @@ export type MembershipInput<Held> =
   | { readonly kind: 'accessChanged'; readonly member: string }
   /** We have entered or re-entered the room, and have its roster. */
   | { readonly kind: 'entered' }
-  /** Our socket is lost, so we do not learn about newcomers. */
+  /** Our socket is lost, so we are not notified of new members. */
   | { readonly kind: 'interrupted' }
   | ReceivedPresence
   /** Our presence did not reach the member. `isAbsent` is true if it answered that it does not share this room with us. */
@@ -122,9 +122,9 @@ interface ReceivedPresence {
   readonly kind: 'presence'
   readonly member: string
   readonly version: number
-  /** Null is a goodbye, and means that the member has closed the room. */
+  /** Null means that the member has closed the room. */
   readonly presence: object | null
-  /** The member asks for our presence. */
+  /** True if the member requests our presence. */
   readonly isQuestion: boolean
 }
 
@@ -144,7 +144,7 @@ export type MembershipEffect<Held> =
   | { readonly kind: 'leave'; readonly member: string }
   /** The last effect for the member. */
   | { readonly kind: 'forgotten'; readonly member: string }
-  /** The member has left while the edge could not tell us. The roster should drop it. */
+  /** The member has left while the edge could not notify us. The roster should remove it. */
   | { readonly kind: 'evict'; readonly member: string }
   | {
       readonly kind: 'sendPresence'
@@ -172,13 +172,13 @@ interface Member {
 interface HeldMessages<Held> {
   readonly messages: Held[]
   bytes: number
-  /** When we began to wait for the roster to show the sender. Infinity if it has shown it. */
+  /** When we began to wait for the sender to appear in the roster. Infinity if it has appeared. */
   readonly sinceMs: number
 }
 
 export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, MembershipEffect<Held>> {
   readonly #members = new Map<string, Member>()
-  /** The number of members, without those in the state `left`. */
+  /** The number of members, excluding those in the state `left`. */
   #count = 0
   /**
    * At its deadline, an `arriving` member is announced and one that has `left` is forgotten. Any other member is sent
@@ -192,7 +192,7 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
   #heldBytes = 0
   readonly #pacer = new PresencePacer()
   #hasEntered = false
-  /** When our socket last entered the room. Infinity while we have none. */
+  /** When our socket last entered the room. Infinity while we are disconnected. */
   #enteredAtMs = NEVER
   #isPublished = false
   #effects: MembershipEffect<Held>[] = []
@@ -277,7 +277,7 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
     this.#ungreeted.add(member)
     if (!this.#hasEntered) return this.#announce(member, 'listed')
     this.#deadlines.set(member, nowMs + PRESENCE_WAIT_MS)
-    this.#endHold(id) // Its presence may be among the held messages.
+    this.#endHold(id) // The member's presence may be among the held messages.
   }
 
   #announce(member: Member, kind: 'listed' | 'join'): void {
@@ -302,13 +302,15 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
     member.reach = reach
     if (member.hasSaidGoodbye && reach !== 'edge')
       return void this.#effects.push({ kind: 'evict', member: member.id })
-    // Without the edge, the member cannot read the roster. Its answer also shows whether it still counts us as a member.
+    // Without the edge, the member cannot read our presence from the roster. Its response also shows whether it still counts us as a
+    // member.
     if (reach === 'link') this.#owed.add(member)
     if (reach === 'none' || before === 'none') this.#update(member)
   }
 
   #departed(member: Member, hasLeft: boolean, nowMs: number): void {
-    // A visitor that leaves at once still joins first. It may have sent messages, and if they do not arrive, its `leave` is the only sign.
+    // A member that leaves immediately still gets a `join` event first. It may have sent messages, and if they are lost, its `leave` event
+    // is the only sign of that.
     if (member.state === 'arriving' && hasLeft) this.#announce(member, 'join')
     const wasAnnounced = member.state !== 'arriving'
     member.state = 'left'
@@ -361,7 +363,7 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
     this.#heldBytes += bytes
   }
 
-  /** Returns when we refuse the messages, unless the roster shows their sender first. */
+  /** Returns when the held messages will be refused, unless their sender appears in the roster first. */
   #endOf({ sinceMs }: HeldMessages<Held>): number {
     const currentSinceMs = Math.max(sinceMs, this.#enteredAtMs)
     return Math.min(currentSinceMs + STRANGER_WAITS_MS, sinceMs + CUT_OFF_STRANGER_WAITS_MS)
@@ -391,7 +393,7 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
 
   #presence(member: Member, { version, presence, isQuestion }: ReceivedPresence): void {
     const isFirst = member.version < 0
-    // Two members greet each other at the same time, so our greeting has already answered the member's first question.
+    // Two members send each other their initial presence at the same time, so ours has already answered the member's first request.
     if (isQuestion && !(isFirst && member.isGreeted)) this.#owed.add(member)
     if (version <= member.version) return
     member.version = version
@@ -401,7 +403,7 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
       return
     }
     member.presence = presence
-    // Our greeting failed or was never sent, so the member still needs our presence.
+    // Our initial presence was not delivered or never sent, so the member still needs it.
     if (isFirst && member.isGreeted === false && !this.#isLarge) this.#owed.add(member)
     if (isFirst) this.#deadlines.delete(member)
     if (member.state === 'arriving') this.#announce(member, 'join')

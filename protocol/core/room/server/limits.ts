@@ -10,21 +10,21 @@ import { KIB, MIB } from '../../base/units.ts'
  */
 export const ROOM_PEERS_MAX = 1_000
 
-/** The highest size limit that a deployment can set. A Durable Object holds at most 32,768 sockets. */
+/** Upper bound for a deployment's room size limit. A Durable Object holds at most 32,768 sockets. */
 export const ROOM_PEERS_CEILING = 30_000
 
-/** How many connections (tabs and devices) one peer may have in a room. Further ones are refused as `room-full`. */
+/** Maximum number of connections (tabs and devices) per peer in a room. Further connections are refused as `room-full`. */
 export const CONNECTIONS_OF_PEER_MAX = 16
 
 /**
- * The largest metadata of one member. It is stored in the socket attachment, which holds 16,384 bytes, and sent to
- * every new member, which makes 1 MiB in a room of 1,000. Larger metadata is refused as `too-large`.
+ * Maximum size of a member's metadata. It is stored in the socket attachment, which holds 16,384 bytes, and sent to every new member, which
+ * adds up to 1 MiB in a room of 1,000. Larger metadata is refused as `too-large`.
  */
 export const METADATA_BYTES_MAX = 1_024
 
 /**
- * The largest hello in a join. A real one, the first message of a handshake, has 1,262 bytes. Small rooms forward it to
- * their members without storing it. A larger one is refused as `too-large`.
+ * Maximum size of the hello (the first handshake message) in a join. A real hello has 1,262 bytes. Small rooms forward it to their members
+ * without storing it. A larger hello is refused as `too-large`.
  */
 export const HELLO_BYTES_MAX = 1_536
 
@@ -34,14 +34,15 @@ export const HELLO_BYTES_MAX = 1_536
 export const KEEP_ALIVE_MS = 10_000
 
 /**
- * A member expires this long after its last ping, which allows for two lost pings and a late third. The next sweep
- * removes it, at most 45 s after it disappeared.
+ * A member expires this long after its last ping, which allows for two lost pings and a late third. The next sweep removes the member, at
+ * most 45 s after it disappeared.
  */
 export const PRESENCE_TIMEOUT_MS = 30_000
 
 /**
- * About this many members send a sweep instead of their next ping. Up to this size that is every member, so one survivor is enough to remove
- * the others. If half of a larger room disappears at once, the chance that no survivor sweeps within 15 s is below 1 in 2,900.
+ * Approximate number of members that send a sweep instead of their next ping. In rooms up to this size, every member does, so one remaining
+ * member is enough to remove the others. If half of a larger room disappears at once, the chance that no remaining member sweeps within 15
+ * s is below 1 in 2,900.
  */
 export const SWEEPERS = 16
 
@@ -67,8 +68,8 @@ export const TOKEN_COST = {
 } as const
 
 /**
- * How many messages may be rate-limited before the socket is closed as `flooding`. Clients know their limits and pace
- * themselves, so only a faulty or hostile one reaches this.
+ * Number of rate-limited messages after which the socket is closed as `flooding`. Clients know their limits and pace themselves, so only a
+ * faulty or hostile client reaches this number.
  */
 export const REFUSALS_BURST = 250
 export const REFUSALS_PER_SECOND = 50
@@ -76,9 +77,8 @@ export const REFUSALS_PER_SECOND = 50
 // ---- slow readers ---------------------------------------------------------------------------------
 
 /**
- * How many bytes a member may have been sent without reporting them as read. Cloudflare buffers without limit for a
- * slow socket, so the room needs its own bound. Beyond it, messages to the member are dropped, and the sender of a
- * relayed one gets `undeliverable`.
+ * Maximum number of bytes sent to a member that it has not reported as read. Cloudflare buffers without limit for a slow socket, so the
+ * room needs its own bound. Beyond it, messages to the member are dropped, and the sender of a relayed message gets `undeliverable`.
  */
 export const UNREAD_BYTES_MAX = 4 * MIB
 

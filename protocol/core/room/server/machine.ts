@@ -85,7 +85,7 @@ export interface Members {
 }
 
 export type RoomInput =
-  /** A socket asks to join. The Worker has verified its pass. `grant` is what the pass allows. */
+  /** A socket requests to join. The Worker has already verified its pass, and `grant` describes what the pass allows. */
   | { readonly kind: 'join'; readonly join: JoinFrame; readonly grant: Uint8Array }
   /** A member sent a binary message. The machine may write into `bytes`. */
   | { readonly kind: 'message'; readonly from: Member; readonly bytes: Uint8Array }
@@ -116,7 +116,7 @@ export type RoomEffect =
   | { readonly kind: 'reduceUnread'; readonly member: Member; readonly bytes: number }
   /** Send the member a new pass with the same grant. */
   | { readonly kind: 'renewPass'; readonly member: Member }
-  /** Give the message to the feature that it names (protocol/core/wire/feature-message.ts). */
+  /** Pass the message to the feature that it names (protocol/core/wire/feature-message.ts). */
   | { readonly kind: 'featureMessage'; readonly from: Member; readonly message: Uint8Array }
   | { readonly kind: 'save'; readonly member: Member }
   | { readonly kind: 'drop'; readonly reason: DropReason; readonly times?: number }
@@ -128,7 +128,7 @@ interface RemovalNotice {
 }
 
 export class RoomMachine implements Machine<RoomInput, RoomEffect> {
-  /** A room has no timers. Its members ask it to look for expired members (README.md, presence). */
+  /** A room has no timers. Instead, its members send sweeps that make it check for expired members (README.md, presence). */
   readonly wakeAtMs = undefined
   readonly #members: Members
   readonly #config: RoomConfig
@@ -169,7 +169,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         this.#remove(input.member, 'expelled', { code: 'slow-reader' })
         break
       case 'close': {
-        // A lease also ends when its renewal merely fails, so that member gets the grace period. One that is refused closes its socket itself.
+        // A lease also ends when its renewal merely fails, so the member gets the grace period. A member whose renewal is refused closes
+        // its own socket.
         const { member, code, retryAfterMs } = input
         this.#remove(member, code === 'lease-ended' ? 'lost' : 'revoked', { code, retryAfterMs })
         break
@@ -208,11 +209,11 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#removeExpired(nowMs, member)
     const metadataChanged = describe(member, join.metadata.subarray(this.#originBytes), this.#originBytes)
     member.grant = grant
-    member.joinedAtMs = nowMs // The new socket has not pinged yet, and the old time would make it expire.
+    member.joinedAtMs = nowMs // The new socket has not pinged yet, and the old join time would make the member expire.
     this.#emit({ kind: 'accept', member })
     this.#welcome(member, { resumed: true, greeted: false })
     if (this.#members.count - this.#removed.size > SMALL_ROOM_PEERS_MAX) {
-      // The old socket may have lost broadcasts. Announcing the member again starts their repair.
+      // Broadcasts may have been lost on the old socket. Announcing the member again triggers their repair.
       const frame = encode({ kind: 'joined', member, hello: NO_BYTES })
       this.#emit({ kind: 'sendAll', except: member, frame, lossy: false })
     } else if (metadataChanged) this.#announceMetadata(member)
@@ -357,8 +358,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#emit({ kind: 'sendAll', except: from, frame: bytes, lossy: true })
     if (token === 0) return
     this.#emit({ kind: 'send', to: from, frame: encode({ kind: 'accepted', token }) })
-    // Tell the sender which slow readers the host may skip. The margin covers this message's other frames, which are
-    // not counted yet.
+    // Notify the sender of the slow readers that the host may skip. The margin covers this message's other frames, which are not counted
+    // yet.
     for (const member of this.#members.all()) {
       if (member === from || this.#members.unreadBytes(member) <= UNREAD_BYTES_MAX - 2 * MESSAGE_BYTES_MAX)
         continue
@@ -405,7 +406,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     return false
   }
 
-  /** Tells the sender once how long to wait. Removes it if it keeps sending. */
+  /** Notifies the sender once of how long to wait, and removes the sender if it keeps sending. */
   #rateLimit(from: Member, refusedType: number, retryAfterMs: number, nowMs: number): void {
     this.#emit({ kind: 'drop', reason: 'rate-limited' })
     const refusals = take(from.refusalsPaidUntilMs, REFUSALS, 1, nowMs)

@@ -22,9 +22,9 @@ export interface Member extends RosterMember {
   tokensPaidUntilMs: number
   bytesPaidUntilMs: number
   refusalsPaidUntilMs: number
-  /** The member has been told to wait until this time, so it gets no further refusal before then. */
+  /** The end of the retry delay that was last sent to the member. It gets no further refusal before then. */
   refusedUntilMs: number
-  /** The room's departures, as of the last time that this member was chosen to carry them through hibernation. */
+  /** The room's departure record, as of the last time that it was saved in this member's attachment to survive hibernation. */
   departures: number
   departed: Uint8Array
 }
@@ -86,7 +86,7 @@ export function packMember(member: Member, last?: Uint8Array): Uint8Array {
   return record
 }
 
-/** Returns undefined if a deploy changed the format. The member must join again. */
+/** Deserializes a member. Returns undefined if a deploy has changed the format, in which case the member must join again. */
 export function unpackMember(record: Uint8Array): Member | undefined {
   if (record.length < FIXED_BYTES || record[0] !== RECORD_VERSION) return undefined
   const view = new DataView(record.buffer, record.byteOffset, record.length)

@@ -11,28 +11,28 @@ import { LINK_ID_BYTES } from './layout.ts'
 
 // Labels for domain separation. Each has a single use and is followed by fixed-length data, so no two uses can collide.
 
-/** Begins every transcript, so that a different cipher suite or handshake produces a different one. */
+/** This label begins every transcript, so that a different cipher suite or handshake produces a different transcript. */
 export const NAME = utf8('waypost/1 link: X-Wing, ML-DSA-65, ChaCha20-Poly1305, SHA-256')
 
 /** Each role signs in its own ML-DSA context, so that a signature cannot be reflected to its sender. */
 export const SIGN_RESPONDER = CONTEXTS.handshakeResponder
 export const SIGN_INITIATOR = CONTEXTS.handshakeInitiator
 
-/** These derive the keys of both boxes and the master secret from the shared secret. */
+/** Labels for deriving the keys of both boxes and the master secret from the shared secret. */
 const BOX_RESPONDER = utf8('waypost/1 box responder')
 const BOX_INITIATOR = utf8('waypost/1 box initiator')
 const MASTER = utf8('waypost/1 master')
-/** These derive the traffic secrets and the link's long-lived secrets from the master secret. */
+/** Labels for deriving the traffic secrets and the link's long-lived secrets from the master secret. */
 export const TRAFFIC_INITIATOR = utf8('waypost/1 traffic initiator')
 export const TRAFFIC_RESPONDER = utf8('waypost/1 traffic responder')
 export const ROOT = utf8('waypost/1 root')
 const PATHS = utf8('waypost/1 paths')
 const LINK_ID = utf8('waypost/1 link id')
-/** These are combined with the path secret and the role, so that a message cannot be reflected to its sender. */
+/** These labels are combined with the path secret and the role, so that a message cannot be reflected to its sender. */
 export const PATH_JOIN = utf8('waypost/1 path join')
 export const PATH_ACCEPT = utf8('waypost/1 path accept')
 
-/** These derive the next epoch's secret, and each channel's key and IV, from the current epoch's secret. */
+/** Labels for deriving the next epoch's secret, and each channel's key and IV, from the current epoch's secret. */
 export const RECORD_STEP = utf8('waypost/1 record step')
 export const RECORD_KEY = utf8('waypost/1 record key')
 export const RECORD_IV = utf8('waypost/1 record iv')
@@ -97,7 +97,7 @@ export interface LinkSecrets {
   /** The traffic secrets for records sent by the initiator and by the responder. */
   readonly initiator: Uint8Array
   readonly responder: Uint8Array
-  /** Key updates mix each new shared secret into this one. */
+  /** The root secret, into which each key update mixes its new shared secret. */
   readonly root: Uint8Array
   /** Authenticates additional paths. */
   readonly paths: Uint8Array

@@ -85,7 +85,7 @@ export function readM3(bytes: Uint8Array): Uint8Array | undefined {
   return isMessage('m3', bytes) ? bytes.subarray(COVERED.m3) : undefined
 }
 
-/** The content of a box: a public key, and its signature. */
+/** The content of a box: a public key, and a signature made with that key. */
 export interface Auth {
   readonly publicKey: Uint8Array
   readonly signature: Uint8Array
@@ -95,7 +95,7 @@ export function writeAuth({ publicKey, signature }: Auth): Uint8Array {
   return concat([publicKey, signature])
 }
 
-/** Needs no length check, because the box that held this content has a fixed length. */
+/** Parses the content of a box. No length check is needed, because a box has a fixed length. */
 export function readAuth(bytes: Uint8Array): Auth {
   const at = SIZES.signaturePublicKey
   return { publicKey: bytes.slice(0, at), signature: bytes.slice(at) }

@@ -12,10 +12,13 @@ import { type Dropped, dropped, other, type Role, type Session } from './session
 /** The number of the path on which the handshake ran. */
 export const FIRST_PATH = 0
 const PATH_MAX = 0xffff
-/** How many channels we remember the last join for. On any other channel, older path numbers are rejected. */
+/**
+ * Maximum number of channels whose last join is stored. When a channel is evicted, its path number and all lower ones are rejected on every
+ * channel that is not stored.
+ */
 const CHANNELS_MAX = 8
 
-/** The part of a session that joins need. */
+/** The parts of a session that are needed to join a path. */
 export type Joinable = Pick<Session, 'role' | 'link' | 'paths'>
 
 export type JoinAnswer =
@@ -28,7 +31,7 @@ export type JoinAnswer =
     }
   | Dropped
 
-/** A join that waits for the peer's answer. */
+/** A join that is waiting for the peer's response. */
 export interface Join {
   readonly path: number
   /** The host sends this message, and repeats it until an answer arrives. */

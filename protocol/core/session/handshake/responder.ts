@@ -1,6 +1,5 @@
-// The responder's side of the three-message handshake. It answers M1 with M2, and learns who the initiator is from M3.
-// Until then the initiator is unauthenticated, so the host's `admits` callback limits how many first messages get an
-// answer.
+// The responder's side of the three-message handshake. It answers M1 with M2, and learns who the initiator is from M3. Until then the
+// initiator is unauthenticated, so the host's `admits` callback limits how many M1 messages are answered.
 
 import { equalBytes } from '../../base/bytes.ts'
 import { concat, type Suite } from '../../crypto/suite.ts'

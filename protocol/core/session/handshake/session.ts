@@ -8,7 +8,7 @@ import { linkSecrets, wipe } from './key-schedule.ts'
 export const HANDSHAKE_DROPS = [
   'malformed', // wrong length, magic, type or flags
   'unexpected', // a valid message, but not the expected one
-  'rate-limited', // the host cannot afford a key encapsulation at the moment
+  'rate-limited', // the host's rate limit for key encapsulations is exceeded
   'not-a-key', // an invalid encapsulation key or ciphertext
   'unopened', // the box failed to decrypt, because the transcript or the keys differ
   'wrong-peer', // another peer answered
@@ -65,7 +65,7 @@ export async function makeSession(
   }
 }
 
-/** Erases any secrets that nobody has taken ownership of. */
+/** Erases the session's secrets whose ownership has not been transferred. */
 export function eraseSession({ send, receive, root, paths }: Session): void {
   wipe(send, receive, root, paths)
 }

@@ -13,20 +13,20 @@ export const HANDSHAKES_BURST = 50
 /** The rate limit for a single peer, so that it cannot use up the shared limit. It is enough for a page that reloads repeatedly. */
 export const HANDSHAKES_OF_PEER_PER_SECOND = 1
 export const HANDSHAKES_OF_PEER_BURST = 5
-/** How many records, and how many bytes, a link buffers when they arrive before their keys. Further records are dropped. */
+/** Maximum number and total size of records that a link buffers when they arrive before their keys. Further records are dropped. */
 export const HELD_RECORDS_MAX = 64
 export const HELD_RECORDS_BYTES_MAX = MIB
 /**
- * How many bytes of a link's records may wait for decryption, and the overhead that is counted for each record. The
- * limit is more than an honest peer sends while a page is suspended. Further records are dropped.
+ * Maximum number of bytes per link that may wait for decryption, and the overhead that is counted for each record. The limit is more than
+ * an honest peer sends while a page is suspended. Further records are dropped.
  */
 export const OPENING_BYTES_MAX = 10 * MIB
 export const OPENING_OVERHEAD_BYTES = 256
-/** The largest record body, chosen so that the record fits into one relayed frame. */
+/** Maximum size of a record body, chosen so that the record fits into one relayed frame. */
 export const RECORD_BODY_BYTES_MAX = MESSAGE_BYTES_MAX - 5 - 24
-/** How many datagrams may wait for a new link's keys, and for how long. */
+/** Maximum number of datagrams that may wait for a new link's keys, and the maximum time that they wait. */
 export const DATAGRAMS_HELD_MAX = 32
 export const DATAGRAMS_HELD_MS = 3_000
-/** Keys are replaced after this time, or after this many bytes in both directions together. Stolen keys are useless from then on. */
+/** Keys are replaced after this time, or after this number of bytes in both directions together. Stolen keys are useless from then on. */
 export const REKEY_MS = 600_000
 export const REKEY_BYTES = 64 * MIB

@@ -1,16 +1,15 @@
 // Decides when two peers run a handshake, which path carries it, and how the resulting keys are extended to their other
 // paths.
 //
-// The machine does no cryptography itself. It asks the host to `begin` a task (dial, answer, join or accept), `feed`s
-// it the peer's messages, and receives the outcome as a `result`. A handshake always runs over a relay path. Every
-// other path, including a direct connection, is then added to the session with a short join. README.md covers the case
-// where both peers dial at once.
+// The machine does no cryptography itself. It instructs the host to `begin` a task (dial, answer, join or accept), `feed`s the peer's
+// messages to that task, and receives the outcome as a `result`. A handshake always runs over a relay path. Every other path, including a
+// direct connection, is then added to the session with a short join. README.md covers the case where both peers dial at once.
 //
 // Invariants
 // 1. At most one session is current, and records are encrypted only under that session.
 // 2. We have at most one handshake in progress, and the peer at most one per path. Each is eventually established or
 //    abandoned.
-// 3. A path either has a number in the current session, or has no number.
+// 3. A path's number, if it has one, always belongs to the current session.
 // 4. A message cannot tear down a working session or path unless its sender has proved that it holds the peer's keys.
 
 import { backoffMs } from '../../base/backoff.ts'
@@ -24,16 +23,16 @@ import type { HandshakeDrop, Role } from '../handshake/session.ts'
 const HANDSHAKE_RESEND_MS = 1_000
 const HANDSHAKE_RESEND_MAX_MS = 8_000
 /**
- * When both peers start a handshake at once, the winner ignores the other's for this many attempts. After that, it
- * assumes that its own messages are being lost.
+ * When both peers start a handshake at once, the side that wins the tie-break ignores the other's handshake for this number of attempts.
+ * After that, it assumes that its own messages are being lost.
  */
 const CROSSED_DIAL_TRIES = 2
 /**
- * After this many attempts (1 + 2 + 4 s), the handshake moves to another shared room if there is one, in case this room
- * is losing messages.
+ * After this number of attempts (1 + 2 + 4 s), the handshake moves to another shared room if there is one, in case the current room is
+ * losing messages.
  */
 const DIAL_TRIES = 3
-/** A path is abandoned after this many unanswered joins (1 + 2 + 4 s). */
+/** Number of unanswered joins (1 + 2 + 4 s) after which a path is abandoned. */
 const PATH_JOIN_TRIES = 3
 /** Peers repeat the handshake after this time, which limits how long a stolen session is useful. */
 export const SESSION_LIFE_MS = 24 * 3_600_000
@@ -44,7 +43,7 @@ export const SESSION_LIFE_MS = 24 * 3_600_000
 const PATH_JOIN_WAIT_MS = 3_000
 
 interface KeyExchangeConfig {
-  /** True on exactly one side. When both peers dial at once, the handshake of that side continues. */
+  /** True on exactly one side, which wins the tie-break: when both peers dial at once, that side's handshake continues. */
   readonly wins: boolean
 }
 
@@ -64,7 +63,7 @@ export type TaskResult =
 export type KeyExchangeInput =
   /** The host has something to send to the peer. */
   | { readonly kind: 'wanted' }
-  /** Paths are numbered by the host. A number is never used again. */
+  /** The host numbers the paths, and never reuses a number. */
   | { readonly kind: 'pathUp'; readonly path: number; readonly via: PathName }
   | { readonly kind: 'pathDown'; readonly path: number }
   | {
@@ -223,7 +222,7 @@ class PathKeys {
     this.#owner.emit({ kind: 'detach', path: path.id })
   }
 
-  /** The session's initiator joins every direct connection, and one relay path. */
+  /** Starts the missing joins. The session's initiator joins every direct connection and one relay path. */
   joinAll({ role, id: session }: SessionState): void {
     if (role !== 'initiator') return
     const paths = [...this.#paths.values()].reverse()
@@ -442,8 +441,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   #dialIfNeeded(): void {
     const { relay, isAnyOpen } = this.#paths
     if (!this.#isWanted || this.#dial !== undefined || relay === undefined) return
-    // Each side may be answering the hello that came with the other's join, so the winner does not rely on a handshake
-    // in another room.
+    // Each side may be answering the hello that came with the other's join, so the tie-break winner does not rely on a handshake in another
+    // room.
     if (this.#config.wins ? this.#answers.has(relay.id) : this.#answers.size > 0) return
     if (this.#session === undefined || this.#isStale) this.#beginDial(relay.id)
     else if (isAnyOpen) this.#isWanted = false
@@ -496,9 +495,9 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     const known = this.#answers.get(path)
     if (known !== undefined && equalBytes(known.first, first)) return this.#feed(known.task, first)
     if (this.#dial !== undefined) {
-      // Both sides dialled. The winner's handshake continues, unless the peer does not seem to be receiving it.
+      // Both sides dialled. The tie-break winner's handshake continues, unless the peer does not seem to be receiving it.
       if (this.#config.wins && this.#dial.tries <= CROSSED_DIAL_TRIES) return
-      // The winner never abandons its own handshake. The loser does, as soon as the winner's arrives on the same path.
+      // The winner never abandons its own handshake. The loser abandons its handshake as soon as the winner's arrives on the same path.
       if (!this.#config.wins && this.#dial.path === path) this.#endDial()
       this.#isWanted = true // In case the peer's handshake fails.
     }

@@ -7,7 +7,10 @@ import { expand, RECORD_IV, RECORD_KEY, RECORD_STEP, wipe } from '../handshake/k
 
 /** A record header has four bits each for the generation and the step. */
 const MODULUS = 16
-/** How many steps ahead of us a sender may be. Together with the current step and eight behind it, that fills the four bits. */
+/**
+ * Maximum number of steps that a sender may be ahead of us. Together with the current step and eight earlier ones, that uses all 16 values
+ * of the four bits.
+ */
 export const STEPS_AHEAD_MAX = 7
 export const EPOCHS_BEHIND_MAX = 8
 

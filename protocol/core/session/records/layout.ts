@@ -6,7 +6,7 @@ import { PAYLOAD_AT } from '../../wire/frame-registry.ts'
 
 export const HEADER_BYTES = 8
 export const OVERHEAD_BYTES = HEADER_BYTES + SIZES.tag
-/** A record's buffer reserves this many bytes at the front, so that a relay header can be added without copying the record. */
+/** Number of bytes reserved at the front of a record's buffer, so that a relay header can be added without copying the record. */
 export const RECORD_FRONT_BYTES = PAYLOAD_AT
 export const SEQUENCE_MAX = 2 ** 48 - 1
 

@@ -162,7 +162,7 @@ export class RecordReceiver {
     this.#keep([...this.#old.slice(0, at), ...late, ...this.#old.slice(at)])
   }
 
-  /** Keeps the newest keys, as many as a header can distinguish. */
+  /** Retains only as many old keys as a record header can distinguish, and erases the rest. */
   #keep(old: readonly Old[]): void {
     for (const { keys } of old.slice(EPOCHS_BEHIND_MAX)) keys.erase()
     this.#old = old.slice(0, EPOCHS_BEHIND_MAX)

@@ -100,7 +100,7 @@ export class RecordLayer {
     if (peerHasIt) this.#sendUnderFresh()
   }
 
-  /** Stops all records of a path. Path numbers are never used again. */
+  /** Stops sending and receiving records on a path. Path numbers are never reused. */
   closePath(path: number): void {
     this.#over.add(path)
   }

@@ -4,7 +4,7 @@ import type { Suite } from '../../crypto/suite.ts'
 import { EpochKeys } from './epoch.ts'
 import { nonceOf, RECORD_FRONT_BYTES, type RecordType, SEQUENCE_MAX, writeHeader } from './layout.ts'
 
-/** The keys ratchet forward after this many records, counted over all channels of a direction. */
+/** Number of records after which the keys ratchet forward, counted over all channels of a direction. */
 export const STEP_RECORDS = 2 ** 14
 /** The keys also ratchet forward after this time, so an attacker who reads our memory can decrypt only the last minute. */
 export const STEP_MS = 60_000

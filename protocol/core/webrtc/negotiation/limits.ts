@@ -2,10 +2,10 @@
 
 import { KIB, MIB } from '../../base/units.ts'
 
-/** The largest datagram. Datagrams are not fragmented, so a larger one fails with `too-large`. */
+/** Maximum size of a datagram. Datagrams are not fragmented, so a larger one fails with `too-large`. */
 export const DATAGRAM_BYTES_MAX = 16 * KIB
 
-/** The client stops sending when a data channel has buffered more than the high mark, and resumes below the low mark. */
+/** The client stops sending when a data channel's buffer exceeds the high-water mark, and resumes below the low-water mark. */
 export const CHANNEL_HIGH_BYTES = MIB
 export const CHANNEL_LOW_BYTES = 256 * KIB
 
@@ -17,10 +17,10 @@ export const DIRECT_WAITS_MS = 2_000
 
 /** In rooms up to this size, all members connect to each other. In larger ones, peers connect when they first exchange messages. */
 export const SMALL_ROOM_PEERS_MAX = 10
-/** The most direct connections to the application's peers. Further peers are reached through the relay. */
+/** Maximum number of direct connections to the application's peers. Further peers are reached through the relay. */
 export const CONNECTIONS_MAX = 20
 /**
- * A client with more direct connections than this declines any that only a feature wants. Features close some of theirs
- * earlier, to leave room for newcomers.
+ * A client with more direct connections than this declines those that only a feature needs. Features close some of their connections
+ * earlier, to leave capacity for joining peers.
  */
 export const FEATURE_LINKS_MAX = 28

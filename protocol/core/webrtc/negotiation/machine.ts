@@ -48,7 +48,7 @@ const RECOVERY_RETRY_MAX_MS = 8_000
 /** The backoff between attempts for peers that have not had a direct connection recently. */
 export const ATTEMPT_RETRY_MS = 15_000
 export const ATTEMPT_RETRY_MAX_MS = 300_000
-/** Candidates that are found within this time are sent in one frame. */
+/** Candidates gathered within this time are batched into one frame. */
 const CANDIDATE_GATHER_MS = 20
 
 export type FailureReason =
@@ -69,7 +69,7 @@ export interface NegotiationConfig {
 export type NegotiationInput =
   | { readonly kind: 'connect' }
   | { readonly kind: 'signal'; readonly frame: SignalFrame }
-  /** The browser made our offer or answer. */
+  /** The browser has created our offer or answer. */
   | {
       readonly kind: 'described'
       readonly connection: number
@@ -91,7 +91,7 @@ export type NegotiationInput =
   | { readonly kind: 'heard' }
   /** The connection uses TURN credentials that have been replaced and will expire. */
   | { readonly kind: 'renewed'; readonly connection: number }
-  /** Signals can reach the peer again. Earlier ones may be lost. */
+  /** Signals can reach the peer again. Earlier signals may have been lost. */
   | { readonly kind: 'reachable' }
   | { readonly kind: 'networkChanged' }
   /** The networks of the two peers allow no direct connection. */
@@ -171,7 +171,10 @@ function newConnection(id: number, deadlineMs: number): Connection {
   }
 }
 
-/** How many closed connections we remember. A peer has fewer than this in flight, because each takes a round trip or a timeout. */
+/**
+ * Maximum number of closed connections that are tracked. A peer has fewer than this in flight, because each takes a round trip or a
+ * timeout.
+ */
 const OVER_MAX = 8
 const RATE = { perSecond: OFFERS_PER_SECOND, burst: OFFERS_BURST }
 
@@ -333,7 +336,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     if (state === 'closed') return this.#lost(nowMs)
     if (state === 'connected') {
       c.disconnected = false
-      // While the link receives nothing, we trust only the link to report that the path works again.
+      // While the link receives nothing, ICE's state is not enough. Only the link can confirm that the path works again.
       if (c.open && !c.silent) this.#recovered(c)
       return
     }

@@ -29,7 +29,7 @@ export interface Gathered {
 const GLOBAL_IPV6 = /^[23][\da-f]{3}:/i
 
 export function natOf({ candidates, finished, errors, servers }: Gathered): NatType {
-  // A browser that has not even found its own addresses in time is busy, not blocked.
+  // A browser that has not even gathered its own addresses in time is busy, so this does not show that UDP is blocked.
   if (servers === 0 || (candidates.length === 0 && !finished)) return 'unknown'
   const mapped = candidates.filter(({ type }) => type === 'srflx')
   const isComplete = finished && errors === 0
@@ -45,7 +45,7 @@ export function natOf({ candidates, finished, errors, servers }: Gathered): NatT
   return servers > 1 && isComplete ? 'cone' : 'unknown'
 }
 
-/** Predicts whether two networks can connect directly. `uncertain` means that only earlier attempts can tell. */
+/** Predicts whether two networks can connect directly. `uncertain` means that the NAT types alone do not determine the outcome. */
 export function outlookOf(
   one: NatType,
   other: NatType,

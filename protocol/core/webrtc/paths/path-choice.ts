@@ -13,17 +13,17 @@ const LOSS_PERCENT_MS = 20
  * this long before they retransmit.
  */
 const RETRANSMITTED_MS = 200
-/** The loss is an average over about this many comparisons. */
+/** The loss rate is a moving average over about this number of comparisons. */
 const LOSS_COMPARISONS = 32
-/** The cheaper path wins if it is at most this much slower. */
+/** The cheaper path is preferred as long as it is slower by no more than this margin. */
 const CHEAPER_WITHIN_MS = 20
 /**
- * A link moves to the more expensive path only if that is faster by this fraction, and by this many ms more than
- * `CHEAPER_WITHIN_MS`.
+ * A link moves to the more expensive path only if that path is faster by the fraction `MOVE_GAIN`, and by more than `CHEAPER_WITHIN_MS` +
+ * `MOVE_GAIN_MS`.
  */
 const MOVE_GAIN = 0.2
 const MOVE_GAIN_MS = 10
-/** A link moves after the other path has won this many comparisons in a row. */
+/** Number of consecutive comparisons that the other path must win before the link moves. */
 const MOVE_WINS = 3
 /**
  * The interval between comparisons. It is shortest after the other path has won, moderate on a busy link that is on the
@@ -33,11 +33,11 @@ const COMPARE_SOON_MS = 300
 const COMPARE_OFTEN_MS = 2_000
 export const COMPARE_EVERY_MS = 30_000
 /**
- * A quiet link compares its paths again only after it has carried this many messages. A comparison costs two relayed
- * messages, so more frequent probing would cost more than relaying everything.
+ * Minimum number of messages that a quiet link must carry between comparisons. A comparison costs two relayed messages, so more frequent
+ * probing would cost more than relaying everything.
  */
 const COMPARE_AFTER_MESSAGES = 32
-/** A pong that never arrives counts as this round-trip time. */
+/** The round-trip time that is assumed if a pong never arrives. */
 const COMPARE_TIMEOUT_MS = 2_000
 /**
  * A link that carries more than this uses WebRTC, because rooms limit the bandwidth of their members. Comparisons are
@@ -68,17 +68,17 @@ export class PathChoice {
   #comparison: Comparison | undefined
   #token = FIRST_TOKEN
   #comparedAtMs = LONG_AGO
-  /** Comparisons since the direct path opened. A path that was only silent for a while is not compared as a new one. */
+  /** The number of comparisons since the direct path opened. A temporary silence does not reset the count. */
   #comparisons = 0
   #wins = 0
   #last: PerPath | undefined
-  /** The path whose last pong was late, if that was true of only one. */
+  /** The path whose last pong was late, provided that only one path's pong was. */
   #late: PathName | undefined
   readonly #loss: PerPath = { webrtc: 0, relay: 0 }
   /** How many application frames the link has carried since the last comparison began. */
   #messages = 0
   #carriedAtMs = LONG_AGO
-  /** True if the last two of those frames came closer together than frequent comparisons would. */
+  /** True if the last two application frames were less than `COMPARE_OFTEN_MS` apart. */
   #isBusy = false
   #second = { fromMs: LONG_AGO, bytes: 0 }
   #pausedUntilMs = LONG_AGO
@@ -107,7 +107,7 @@ export class PathChoice {
     if (this.#second.bytes > BULK_BYTES_PER_SECOND) this.#pause(nowMs + COMPARE_OFTEN_MS)
   }
 
-  /** Something that needs an answer was sent on the relay. */
+  /** Records that a frame which expects a response was sent on the relay. */
   sentOnRelay(nowMs: number): void {
     if (this.path === 'relay') this.#owedSinceMs ??= nowMs
   }
@@ -128,8 +128,8 @@ export class PathChoice {
   }
 
   /**
-   * Returns the token of a ping to send on both paths now, if one is due.
-   * `directMs`: a pessimistic estimate of WebRTC's round trip, or undefined while that path does not work.
+   * Returns the token of a ping to send on both paths now, if a comparison is due. `directMs` is a pessimistic estimate of WebRTC's
+   * round-trip time, or undefined while that path does not work.
    */
   check(directMs: number | undefined, isRelayUp: boolean, nowMs: number): number | undefined {
     const canRelay = isRelayUp && this.#prices().relay !== NEVER

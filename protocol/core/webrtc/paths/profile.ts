@@ -1,6 +1,6 @@
-// A profile describes our network to one peer, so that both can skip a hopeless connection attempt or agree on a TURN
-// server. It travels as JSON in a signal rather than on the roster, so only a peer that gets our candidates also gets
-// our profile. Both peers run the functions below on the same two profiles, and so reach the same decision.
+// A profile describes our network to one peer, so that both can skip a connection attempt that is bound to fail, or agree on a TURN server.
+// It travels as JSON in a signal rather than on the roster, so only a peer that gets our candidates also gets our profile. Both peers run
+// the functions below on the same two profiles, and so reach the same decision.
 
 import { utf8 } from '../../base/bytes.ts'
 import { KIB } from '../../base/units.ts'
@@ -8,7 +8,7 @@ import { isNatType, type NatType, outlookOf } from './nat.ts'
 
 /** How many TURN servers a pair of peers measures. */
 const TURN_SERVERS_TIMED = 3
-/** The largest profile, which has room for that many servers with long names. A larger one is malformed. */
+/** Maximum size of a profile, which is enough for `TURN_SERVERS_NAMED` servers with long names. A larger profile is malformed. */
 const PROFILE_BYTES_MAX = 16 * KIB
 
 /** Returns the TURN servers that both peers should measure, which are those with the highest combined score. */
@@ -16,7 +16,7 @@ export function serversToTime(ownScores: PerServer, peerScores: PerServer): stri
   return bySum(ownScores, peerScores).slice(-TURN_SERVERS_TIMED)
 }
 
-/** Returns undefined if no server answered both peers. */
+/** Returns the server with the lowest combined round-trip time, or undefined if no server responded to both peers. */
 export function fastestServer(ownMs: PerServer, peerMs: PerServer): string | undefined {
   return bySum(ownMs, peerMs)[0]
 }
@@ -89,8 +89,8 @@ function areApart(own: Profile, peer: Profile): boolean {
 }
 
 /**
- * Classifies an attempt in the form that the edge uses to list hopeless kinds. Returns undefined if its outcome would
- * teach us nothing.
+ * Returns the kind of an attempt, in the format in which the edge lists kinds that rarely succeed. Returns undefined if the attempt's
+ * outcome would add no information.
  */
 export function attemptKind(own: Profile, peer: Profile): string | undefined {
   if (!areApart(own, peer) || !own.nat || !peer.nat || !own.ticket || !peer.ticket) return undefined
