@@ -5,7 +5,7 @@ import { isPeerId } from '../core/identity/peer-id.ts'
 import { openProposalsMax, SIGNERS_MAX, TWO_PHASE_MEMBERS_MAX } from './limits.ts'
 import type { Certificate, Phase, Vertex, Vote } from './types.ts'
 
-/** Counts which open proposals each member approves. Used by whoever leads the round. */
+/** Counts which open proposals each member approves. The leader of a round uses the counts to choose a proposal. */
 export class Approvals {
   readonly #ofMember = new Map<string, ReadonlySet<string>>()
   readonly #counts = new Map<string, number>()
@@ -77,8 +77,8 @@ export class Epoch {
   }
 
   /**
-   * Returns how many signatures a certificate needs. Commits need fewer in a large agreement, because only
-   * the drawn signers commit.
+   * Returns how many signatures a certificate needs. Commits need fewer in a large agreement, because only the randomly
+   * selected signers commit.
    */
   signaturesFor(phase: Phase): number {
     return phase === 'offer'
@@ -113,7 +113,7 @@ export class Ledger {
   readonly founding: Vertex
   readonly edge: string
   epoch: Epoch
-  /** The number of the decision in progress. The founding is number 0. */
+  /** The number of the decision in progress. The founding vertex is decision 0. */
   number: number
   /** Open proposals, keyed by id in order of arrival. */
   readonly open = new Map<string, Vertex>()
@@ -133,9 +133,9 @@ export class Ledger {
   }
 
   /**
-   * True until a network's ledger has a member list. Until then the edge is the only signer, and may certify
-   * a *checkpoint*: the newest decision for each key, followed by the current member list. A checkpoint lets
-   * a new peer skip all earlier lists.
+   * True until a network's ledger has a member list. During that time the edge is the only signer, and may certify a
+   * *checkpoint*: the newest decision for each key, followed by the current member list. A checkpoint lets a new peer skip all
+   * earlier lists.
    */
   get takesCheckpoint(): boolean {
     return this.isOfNetwork && this.epoch.id === this.founding.id
@@ -198,7 +198,7 @@ export class Ledger {
   }
 }
 
-/** How many of a network's members may be added or removed in one decision. */
+/** Returns the maximum number of a network's members that one decision may add or remove. */
 export const changesMax = (members: number): number => Math.max(1, Math.floor(members / 10))
 
 function isValid(key: string, value: unknown): boolean {

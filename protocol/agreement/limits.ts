@@ -3,7 +3,7 @@
 import { KIB, MIB } from '../core/base/units.ts'
 
 /**
- * The member list must fit into one vertex's value, at 32 bytes per member. A longer list throws a
+ * Maximum number of members. The member list must fit into one vertex's value, at 32 bytes per member. A longer list throws a
  * RangeError.
  */
 export const MEMBERS_MAX = 500
@@ -12,29 +12,29 @@ export const MEMBERS_MAX = 500
  * three phases.
  */
 export const TWO_PHASE_MEMBERS_MAX = 64
-/** How many signers are drawn for each decision of a large agreement. Their certificate takes 353 kB. */
+/** Number of signers that are randomly selected for each decision of a large agreement. Their certificate takes 353 kB. */
 export const SIGNERS_MAX = 100
 
 export const VALUE_BYTES_MAX = 16 * KIB
-/** The values of owners, bans and roles are kept decoded, which can take 200 times their size. */
+/** Maximum encoded size of an owner, ban or role value. These values are held in memory in decoded form, which can be 200 times larger. */
 export const RULE_VALUE_BYTES_MAX = 128
-/** How many proposals each member may have open. A further proposal replaces that member's oldest. */
+/** Returns the maximum number of open proposals per member. A further proposal replaces that member's oldest. */
 export const openProposalsMax = (members: number): number => (members > TWO_PHASE_MEMBERS_MAX ? 2 : 8)
 
 /** How long members wait for a leader. It allows for many round trips, yet is still tolerable for a user. */
 export const LEADER_TIMEOUT_MS = 5_000
-/** The leader timeout grows while no progress is made, up to this limit. */
+/** Upper bound on the leader timeout, which grows while no progress is made. */
 export const LEADER_TIMEOUT_MAX_MS = 60_000
 
 /**
- * Large enough for any decision's certificate. The edge closes a socket that sends a larger frame, and
- * clients drop such frames.
+ * Maximum frame size, which is large enough for any decision's certificate. The edge closes a socket that sends a larger frame,
+ * and clients drop such frames.
  */
 export const AGREEMENT_FRAME_BYTES_MAX = 600 * KIB
-/** How many checkpoint decisions, of up to 27 kB each, go into one `sync` response. */
+/** Number of checkpoint decisions in one `sync` response. Each can be up to 27 kB. */
 export const CHECKPOINT_PAGE = 16
-/** The most sockets per peer, which has one for each tab. Opening another closes the oldest. */
+/** Maximum number of sockets per peer. A peer opens one socket per tab, and exceeding the limit closes its oldest socket. */
 export const PEER_SOCKETS_MAX = 8
-/** The most bytes buffered for slow readers before sockets are closed. It is half of an object's memory. */
+/** Maximum number of bytes buffered for slow readers before sockets are closed. This is half of a Durable Object's memory. */
 export const AGREEMENT_UNREAD_MAX = 64 * MIB
 export const AGREEMENT_PING_MS = 20_000

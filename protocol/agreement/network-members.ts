@@ -3,14 +3,14 @@
 import { changesMax } from './ledger.ts'
 import { TWO_PHASE_MEMBERS_MAX } from './limits.ts'
 
-/** A network's first list needs this many members, the fewest that tolerate a malicious one. */
+/** Minimum size of a network's first member list. Four is the smallest group that can tolerate one malicious member. */
 const NETWORK_MEMBERS_MIN = 4
 /**
- * Networks are kept small, because the edge stores every new member list, and small agreements can continue
- * without the edge.
+ * Maximum number of members in a network's agreement. The limit is low because the edge stores every new member list, and small
+ * agreements can continue without the edge.
  */
 const NETWORK_MEMBERS_MAX = TWO_PHASE_MEMBERS_MAX
-/** The most network members from one IP address block, unless tokens identify their users. */
+/** Maximum number of network members from one IP address block, unless tokens identify their users. */
 const BLOCK_MEMBERS_MAX = 4
 
 export interface Applicant {
@@ -29,7 +29,7 @@ export function nextMembers(
   connected: readonly Applicant[],
   ageMs: number,
 ): readonly string[] | undefined {
-  // A member that reconnects keeps its place.
+  // Existing members rank above all other applicants, so that a member does not lose its membership by reconnecting.
   const ageOf = ({ peer, connectedForMs }: Applicant) =>
     connectedForMs + (members.includes(peer) ? 2 ** 40 : 0)
   const wanted = new Set<string>()

@@ -1,10 +1,10 @@
-// The edge's settings for agreements, and what its Worker tells the object about a socket.
+// The edge's settings for agreements, and the caller information that the Worker passes to the Durable Object with each socket.
 
 import { isReservedName, isRoomName, roomObjectName } from '../core/base/names.ts'
 import { MIB } from '../core/base/units.ts'
 import { integer, text } from '../core/edge/settings/setting-types.ts'
 
-/** The room in which the members of a network's agreement meet. */
+/** The room that the members of a network's agreement join to connect to each other. */
 export const NETWORK_ROOM = 'waypost/agreement'
 /** Carries a `Caller` from the Worker to the object, as JSON. */
 export const CALLER_HEADER = 'x-waypost-caller'
@@ -49,7 +49,7 @@ export function mayAgree(patterns: readonly string[], room: string): boolean {
 
 export type RoomLists = Partial<Record<'AGREEMENT_ROOMS' | 'AGREEMENT_PASSWORD_ROOMS', string>>
 
-/** Returns the setting that lists the room, or undefined if the room may have no agreement. */
+/** Returns the setting that lists the room, or undefined if the room is not allowed to have an agreement. */
 export function settingOfRoom(env: RoomLists, room: string): keyof RoomLists | undefined {
   return (['AGREEMENT_PASSWORD_ROOMS', 'AGREEMENT_ROOMS'] as const).find((name) =>
     mayAgree(AGREEMENT_SETTINGS[name].read(name, env[name]), room),

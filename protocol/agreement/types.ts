@@ -52,9 +52,9 @@ export interface Certificate extends Omit<Ballot, 'vertex'> {
 
 export interface Status {
   readonly kind: 'status'
-  /** The number that the sender is deciding. */
+  /** The number of the decision that the sender is working on. */
   readonly number: number
-  /** The round that the sender asks for. */
+  /** The round that the sender has requested to move to. */
   readonly round: number
   readonly approved: readonly string[]
 }
@@ -69,7 +69,7 @@ export type Message =
   /** Ends the edge's response to `sync`, and carries the number of the decision in progress. */
   | { readonly kind: 'head'; readonly number: number; readonly isFull: boolean }
 
-/** The round of the edge's last offer for a number, in a large agreement. */
+/** The round number of the edge's final offer for a decision in a large agreement. */
 export const FINAL_ROUND = 2 ** 31
 
 /** Destinations other than peer ids. `MEMBERS` and `EVERYONE` include the sender. */

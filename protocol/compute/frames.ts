@@ -8,7 +8,7 @@ const text = t.sized(t.text)
 const perPeer = <Value>(item: t.Codec<Value>) => t.list(item, { max: PEERS_MAX, count: t.u16 })
 
 const FRAME = t.union({
-  /** Greets a peer. It is also the first frame of every stream. */
+  /** Announces this peer to another peer. This is also the first frame of every stream. */
   hello: { room: text, says: t.oneOf('question', 'answer', 'goodbye'), workers: t.u8 },
 
   /**
@@ -40,7 +40,7 @@ const FRAME = t.union({
     timeMs: t.u32,
     members: perPeer(t.record({ peer: text, uplinkKbps: t.u32, hasBase: t.flag })),
   },
-  /** A part or a segment. `counted` has a bit for each member of the row whose values are in it. */
+  /** A part or a segment. `counted` has a bit for each member of the row whose values are included. */
   values: { tag: text, id: t.u32, step: t.u8, counted: t.u32, data: t.rest },
   load: { tag: text, base: text },
   /** `data` is empty if the peer no longer has the requested base. */

@@ -1,33 +1,33 @@
-// The limits and timeouts of compute.
+// The limits and timeouts of the compute feature.
 
 import { MIB } from '../core/base/units.ts'
 
-/**
- * The largest vector, input or result, of which a peer holds several copies in memory. A larger one fails
- * with `too-large`.
- */
+/** Maximum size of a vector, task input or result. A peer holds several copies of each in memory. Larger data fails with `too-large`. */
 export const DATA_BYTES_MAX = 64 * MIB
-/** The most peers of one room that compute together, which is a grid of 16 by 16. Further peers are ignored. */
+/** Maximum number of peers in one room that compute together, which corresponds to a 16 by 16 grid. Further peers are ignored. */
 export const PEERS_MAX = 256
 
 /**
- * Larger values could overflow a float32 when summed. They cause a RangeError locally, and are dropped if a
- * peer sends them.
+ * Maximum magnitude of a vector element. Larger values could overflow a float32 when summed. They cause a RangeError locally,
+ * and are dropped if a peer sends them.
  */
 export const VALUE_MAX = 1e30
 /**
- * A group closes at most this long after its first peer is ready, because the others may have stopped
- * averaging.
+ * Maximum time that a group stays open after its first peer is ready. The limit is needed because the other peers may have
+ * stopped averaging.
  */
 export const GATHER_MS_MAX = 10_000
-/** A ring has 2(n - 1) steps. Above this size their latency costs more than relays do. */
+/**
+ * Maximum number of peers in a ring. A ring takes 2(n - 1) steps, so in larger groups its latency outweighs the benefit of
+ * avoiding relays.
+ */
 export const RING_PEERS_MAX = 8
 /** How many rounds one call attempts before it fails with `peer-unreachable`. */
 export const ATTEMPTS_MAX = 4
 
-/** The most workers per page. Asking for more throws a RangeError. */
+/** Maximum number of workers per page. Requesting more throws a RangeError. */
 export const WORKERS_MAX = 64
-/** A peer that is working on a page's tasks sends that page a heartbeat this often. */
+/** Interval at which a peer sends heartbeats to a page whose tasks it is running. */
 export const HEARTBEAT_MS = 2_000
 /** How long a job waits for a peer that can run its tasks before it fails with `peer-unreachable`. */
 export const STUCK_MS = 10_000

@@ -10,7 +10,7 @@ export function encodeSource(addressHash: Uint8Array, region: Region | ''): Uint
   return Uint8Array.of(...addressHash.subarray(0, TAG_BYTES), region === '' ? 0 : REGIONS.indexOf(region) + 1)
 }
 
-/** Tells whether a row's owner is a source rather than a 32-byte PeerId. */
+/** Returns true if a row's owner is a source rather than a 32-byte PeerId. */
 export function isSource(owner: Uint8Array): boolean {
   return owner.length === TAG_BYTES + 1
 }

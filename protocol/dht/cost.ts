@@ -8,13 +8,16 @@ import type { ShardRequest } from './types.ts'
 
 /** A record is written once and deleted once. */
 const ROWS_PER_RECORD = 2
-/** In every shard, a write and its later sweep each update the owner's usage, set an alarm and report. Measured for writes that share none of these. */
+/**
+ * Rows of overhead per shard. A write and the later sweep each update the owner's usage, set an alarm and report metrics. This
+ * was measured with writes that share none of this overhead.
+ */
 const ROWS_PER_SHARD = 8
 /** Space taken by a row's keys and timestamps. */
 const ROW_BYTES = 160
 /** Tables without row ids take 1.7 times the size of their rows (durable-objects/dht/schema.ts). */
 const DISK_FACTOR = 1.7
-/** The longest lifetime of any record. */
+/** Maximum lifetime of any record, in days. */
 const KEPT_DAYS = DHT_TTL_SECONDS_MAX.value / 86_400
 
 /** Returns the cost of the requests when each record is stored in `copies` regions. Reads are free. */

@@ -5,8 +5,8 @@ import { isRegion, type Region } from '../core/edge/regions.ts'
 import type { Key } from './types.ts'
 
 /**
- * The longest shard prefix, which allows 65,536 shards. A shard at this depth cannot split, and answers `busy` when it is
- * full.
+ * Maximum length of a shard prefix in bits, which allows 65,536 shards. A shard at this depth cannot split, and answers `busy`
+ * when it is full.
  */
 export const SHARD_BITS_MAX = 16
 
@@ -88,10 +88,7 @@ export function sharedBits(a: Key, b: Key): number {
   return KEY_BITS
 }
 
-/**
- * Returns a key that begins with the first bits of `first`. The other bits are all 0, all 1, or those of the key
- * `rest`.
- */
+/** Returns a key that begins with the first `bits` bits of `first`. The remaining bits are all 0, all 1, or copied from the key `rest`. */
 export function keyBelow(first: Key, bits: number, rest: 0 | 1 | Key): Uint8Array {
   const key = typeof rest === 'number' ? new Uint8Array(KEY_BYTES).fill(rest === 0 ? 0 : 0xff) : rest.slice()
   const whole = bits >>> 3

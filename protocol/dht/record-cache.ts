@@ -7,7 +7,7 @@ import type { DhtAnswer, Key } from './types.ts'
 
 export type CacheableRecord = Extract<DhtAnswer, { kind: 'record' }>
 
-/** Returns the cache key of a request. It contains `of`, because a value and a name may have the same DHT key. */
+/** Returns the cache key of a request. The key includes the record type (`of`), because a value and a name may have the same DHT key. */
 export function cacheKeyOf(
   network: string,
   { key, of }: { readonly key: Key; readonly of?: 'signed' | 'value' | undefined },

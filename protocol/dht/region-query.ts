@@ -125,7 +125,7 @@ export class RegionQuery {
   }
 }
 
-/** Tells whether the shard itself failed, as opposed to refusing the request for a reason that any region would give. */
+/** Returns true if the shard itself failed, as opposed to refusing the request for a reason that any region would give. */
 function isFailure(answer: ShardAnswer): boolean {
   return answer.kind === 'refused' && (answer.reason === 'internal' || answer.reason === 'busy')
 }

@@ -19,7 +19,7 @@ export interface ShardCall {
 }
 
 const BUSY_MS = 1_000
-/** How many more leaves a `closest` request asks in each round, until it has enough records. */
+/** Number of additional leaf shards that a `closest` request queries in each round, until it has enough records. */
 const CLOSEST_ROUNDS = [1, 3, 12, 48] as const
 
 interface Part {

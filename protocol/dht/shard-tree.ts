@@ -6,7 +6,10 @@ import type { Region } from '../core/edge/regions.ts'
 import { bitOf, bitsOf, ROOTS, rootOf } from './key-space.ts'
 import type { Key, Moved } from './types.ts'
 
-/** Most splits that are cached per network, enough for two billion records. Beyond this, the cache is cleared and filled again. */
+/**
+ * Maximum number of splits that are cached per network, enough for two billion records. Beyond this, the cache is cleared and
+ * filled again.
+ */
 const DHT_SPLITS_KNOWN_MAX = 4_096
 
 /** A region that holds a copy of the DHT. */
@@ -32,7 +35,7 @@ export function movedTo(prefix: string, splits: ReadonlySet<string>): Moved {
   return { kind: 'moved', prefix, version, leaves: leavesBelow(prefix, splits) }
 }
 
-/** Most shard trees that an isolate caches, one per network and region. Beyond this, the cache is cleared. */
+/** Maximum number of shard trees that an isolate caches, one per network and region. Beyond this, the cache is cleared. */
 const TREES_CACHED_MAX = 256
 
 /** An isolate's cached shard trees for each network and region. They may be out of date, in which case redirects correct them. */

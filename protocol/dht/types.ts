@@ -2,21 +2,21 @@
 
 import type { DropReason } from '../core/base/drops.ts'
 
-/** 32 bytes. */
+/** A DHT key, which is 32 bytes long. */
 export type Key = Uint8Array
 
 export const DHT_REFUSALS = [
-  'malformed', // wrong layout, or an invalid key
-  'too-large', // larger than a record of its kind may be
-  'wrong-key', // the key is not that of the bytes, or of the signer
-  'wrong-signature', // the signature does not fit the signer or the bytes
-  'expired', // it has ended, begins too far ahead, or lasts longer than allowed
-  'stale', // a newer record exists
-  'over-quota', // the peer stores as much here as it may
-  'rate-limited', // too many requests; retry after says when
-  'busy', // the shard is overloaded
-  'internal', // the edge failed; try again
-  'quota', // a storage budget of the edge, or a limit of its plan, is used up
+  'malformed', // The layout is wrong, or the key is invalid.
+  'too-large', // The record exceeds the size limit for its kind.
+  'wrong-key', // The key does not match the record's content or its signer.
+  'wrong-signature', // The signature is not valid for this signer and content.
+  'expired', // The record has expired, is timestamped in the future, or has a TTL that is out of range.
+  'stale', // A newer record exists.
+  'over-quota', // The peer has used up its storage quota in this shard.
+  'rate-limited', // Too many requests. `retryAfterMs` says when to retry.
+  'busy', // The shard is overloaded.
+  'internal', // The edge failed, and the request can be retried.
+  'quota', // The edge has exhausted a storage budget or reached a Cloudflare plan limit.
 ] as const
 
 export type DhtRefusal = (typeof DHT_REFUSALS)[number]
@@ -24,12 +24,12 @@ export type DhtRefusal = (typeof DHT_REFUSALS)[number]
 /** The reason why a message from a peer or the edge was ignored. */
 export type DhtDrop =
   | DropReason
-  | 'wrong-key' // another record or block than the wanted one
+  | 'wrong-key' // The record or block is not the one that was requested.
   | 'wrong-signature'
   | 'expired'
-  | 'disagreement' // the edge and the mesh gave different records of one key, and both are valid
+  | 'disagreement' // The edge and the mesh returned different valid records for the same key.
 
-/** A request before it is verified. */
+/** A request that has not been verified yet. */
 export type DhtRequest =
   | { readonly kind: 'get'; readonly key: Key; readonly of?: 'signed' | 'value' }
   | { readonly kind: 'put'; readonly key: Key; readonly record: Uint8Array }
@@ -92,11 +92,11 @@ export interface ProvidedHead {
 export interface ProvidedKey {
   readonly key: Key
   readonly index: number
-  /** Siblings from the leaf up, 32 bytes each. */
+  /** The Merkle path: the sibling hashes from the leaf to the root, 32 bytes each. */
   readonly path: Uint8Array
 }
 
-/** A verified request to a shard. One call carries many. */
+/** A verified request to a shard. A single call can carry many requests. */
 export type ShardRequest =
   /** A key can hold both a value and a signed record, and `of` selects one of them. By default, the signed record is preferred. */
   | { readonly kind: 'get'; readonly key: Key; readonly of?: 'signed' | 'value' }
@@ -174,7 +174,7 @@ export function isWrite({ kind }: ShardRequest): boolean {
   return kind === 'put' || kind === 'provide'
 }
 
-/** Tells whether a read returned at least one record or provider. */
+/** Returns true if a read returned at least one record or provider. */
 export function hasResult(answer: ShardAnswer): boolean {
   if (answer.kind === 'providers') return answer.providers.length > 0
   return answer.kind === 'closest' ? answer.records.length > 0 : answer.kind === 'record'

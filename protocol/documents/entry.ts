@@ -8,7 +8,7 @@ const FORMAT = 1
 /** Kinds and roles are encoded as their index in these lists. */
 const KINDS = ['edit', 'largeEdit', 'vote', 'create', 'invite', 'join', 'remove', 'leave'] as const
 export const ROLES = ['read', 'write', 'admin'] as const
-/** The digest of an empty log, and `previous` of a first entry. */
+/** The digest of an empty log. It is also the `previous` field of an entry that has no predecessor. */
 export const ZERO_HASH: Uint8Array = new Uint8Array(SIZES.hash)
 
 export type EntryKind = (typeof KINDS)[number]
@@ -28,7 +28,7 @@ export interface EntryFields {
 
 export interface LogEntry extends EntryFields {
   readonly content: Uint8Array
-  /** Empty if a later entry of the same page covers this one. */
+  /** Empty if the signature of a later entry in the same page covers this entry. */
   readonly signature: Uint8Array
   readonly hash: Uint8Array
 }

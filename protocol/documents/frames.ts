@@ -1,11 +1,14 @@
-// Frames on the socket of a document. Each has 1 byte of type, a number of 4 bytes, and a payload.
+// The frames of a document's socket. Each consists of a 1-byte type, a 4-byte number and a payload.
 
 import { Writer } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import { NO_BYTES } from '../core/base/units.ts'
 import { SIZES } from '../core/crypto/suite.ts'
 
-/** Prefix of the subprotocol that holds the first `read` frame, in base64url. It saves a round trip. */
+/**
+ * Prefix of the subprotocol that holds the first `read` frame, in base64url. Sending that frame with the upgrade request saves
+ * a round trip.
+ */
 export const READ_SUBPROTOCOL_PREFIX = 'waypost.read.'
 /**
  * Headers in which the Worker passes the first frame and the validated id to the object. The object cannot
@@ -18,22 +21,22 @@ export const DOCUMENT_HEADERS = { read: 'x-waypost-read', id: 'x-waypost-documen
 export const SYNC_ITEM_BYTES = 3 * SIZES.hash + 10
 
 const TYPES = {
-  // To the edge
-  read: 0x80, //       0, a ReadRequest. The answer is `page` or `denied`
-  append: 0x81, //     0 or the first unread seq, an entry. The answer is `result`, as for the next two
-  upload: 0x82, //     index, a part of the blob of the next entry
-  download: 0x83, //   seq of a large edit (0: the checkpoint), 4 index of a part
-  sweep: 0x84, //      0. Closes silent sockets
-  // Both ways
-  edit: 0x88, //       the sender's address (to the edge: 0), an encrypted update
-  awareness: 0x89, //  the same
-  // From the edge
-  page: 0x90, //       0, a LogPage. After the last page, the edge sends each new entry as a last page
-  denied: 0x91, //     version of the edge's roster, 1 byte: 1 if the member was removed
-  result: 0x92, //     index in RESULTS, the part of a download
-  joined: 0x93, //     number of other sockets. Goes to the new socket too
-  left: 0x94, //       address of the socket that closed
-  voteWanted: 0x95, // seq at which the checkpoint ends
+  // Client to edge. Each comment gives the frame's number field, followed by its payload.
+  read: 0x80, // 0; a ReadRequest. The edge responds with `page` or `denied`.
+  append: 0x81, // 0 or the first unread seq; an entry. The edge responds to this and the next two with `result`.
+  upload: 0x82, // The part's index; one part of the next entry's blob.
+  download: 0x83, // The seq of a large edit, or 0 for the checkpoint; the part's index (4 bytes).
+  sweep: 0x84, // 0; no payload. Makes the edge close unresponsive sockets.
+  // Sent in both directions.
+  edit: 0x88, // The sender's address, or 0 when sent to the edge; an encrypted update.
+  awareness: 0x89, // Same layout as `edit`.
+  // Edge to client.
+  page: 0x90, // 0; a LogPage. After the last page, each new entry arrives in its own page with `isLast` set.
+  denied: 0x91, // The edge's roster version; one byte, which is 1 if the member was removed.
+  result: 0x92, // An index into RESULTS; the requested part, if the request was a download.
+  joined: 0x93, // The number of other sockets. The new socket receives this frame too.
+  left: 0x94, // The address of the socket that closed.
+  voteWanted: 0x95, // The seq at which the requested checkpoint ends.
 } as const
 
 export const RESULTS = [
@@ -46,7 +49,7 @@ export const RESULTS = [
   'not-allowed',
   /** The vote was stored, but it disagrees with an earlier vote. */
   'differs',
-  /** A storage budget of the edge is used up. */
+  /** The edge has exhausted one of its storage budgets. */
   'quota',
 ] as const
 export type RequestResult = (typeof RESULTS)[number]
@@ -79,7 +82,7 @@ export interface LogPage {
   /** The version of the edge's roster. `rosterHash` is the hash of its last entry. */
   readonly version: number
   readonly rosterHash: Uint8Array
-  /** The entries follow this seq. */
+  /** The sequence number that precedes the first of `entries`. */
   readonly after: number
   /** Roster entries that the client lacks. */
   readonly roster: readonly Uint8Array[]

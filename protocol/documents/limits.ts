@@ -17,15 +17,10 @@ export const DOCUMENT_IDLE_MS = /* @__PURE__ */ integer(
   { default: 180 * DAY_MS, min: 0, max: 3_650 * DAY_MS },
 )
 
-/**
- * Maximum number of members plus unused invitations. Each adds 1.2 kB to a key rotation. `invite` rejects
- * beyond it.
- */
+/** Maximum number of members plus unused invitations. Each adds 1.2 kB to a key rotation. `invite` rejects once the limit is reached. */
 export const DOCUMENT_MEMBERS_MAX = 256
 export const INVITATION_LIFETIME_MS = 7 * DAY_MS
-/**
- * After rejecting a removal as stale, the edge pauses edits until the admin retries, but no longer than this.
- */
+/** Maximum time for which the edge pauses edits after rejecting a removal as stale, so that the admin can retry the removal. */
 export const REMOVAL_PAUSE_MS = 10_000
 /**
  * Maximum size of a checkpoint or a large edit. A larger edit stays on its device with the problem
@@ -36,28 +31,28 @@ export const BLOB_BYTES_MAX = 16 * MIB
  * The size of log pages and blob parts. A slow network must be able to transfer one before a ping times out.
  */
 export const CHUNK_BYTES = 128 * KIB
-/** Larger updates travel only through the log. Larger awareness states are not sent. */
+/** Maximum size of a live frame. Larger updates are delivered only through the log, and larger awareness states are not sent. */
 export const LIVE_BYTES_MAX = 64 * KIB
 /** Maximum number of documents in one `POST /v1/documents/sync`, since each wakes a Durable Object. */
 export const SYNC_DOCUMENTS_MAX = 50
 /**
- * How many documents an isolate checks for one address or user. Further ones are reported as changed without
- * a check, so the caller has to spend a request on each.
+ * Rate limit on the documents that an isolate checks for one address or user. Documents over the limit are reported as changed
+ * without being checked, so the caller has to make a separate request for each.
  */
 export const SYNC_RATE: Rate = { perSecond: 200 / 3_600, burst: 200 }
 
 /** The edge waits this long for a member's checkpoint before it asks another member. */
 export const VOTE_TIMEOUT_MS = 60_000
 
-/** A writer appends another client's live edit if the log still lacks it after one to two times this delay. */
+/** A writer appends another client's live edit if the log still lacks it after a wait of between one and two times this delay. */
 export const ADOPT_DELAY_MS = 8_000
 /**
- * How much of other clients' edits an open document appends per day. Beyond the bytes it ignores live edits, and
- * beyond the entries it appends them only once per `ADOPT_BATCH_MS`.
+ * Daily limits on the edits that an open document appends on behalf of other clients. Over the byte limit, it ignores live
+ * edits. Over the entry limit, it appends them only once per `ADOPT_BATCH_MS`.
  */
 export const ADOPTED_PER_DAY = { bytes: 4 * MIB, entries: 120 } as const
 export const ADOPT_BATCH_MS = 300_000
-/** A client that the edge refused tries again after this time. */
+/** Delay before a client retries after the edge has refused it. */
 export const DOCUMENT_RETRY_MS = 30_000
 /** Minimum intervals between live frames, which keep a client below `DOCUMENT_RATE`. */
 export const LIVE_PERIOD_MS = { edit: 10, awareness: 100 } as const

@@ -21,8 +21,8 @@ import {
 import { DOCUMENT_MEMBERS_MAX } from './limits.ts'
 
 /**
- * Maximum number of invitations over a document's lifetime, so that roster versions fit in 16 bits. `invite`
- * rejects beyond it.
+ * Maximum number of invitations over a document's lifetime, so that roster versions fit in 16 bits. `invite` rejects once the
+ * limit is reached.
  */
 const INVITATIONS_MAX = 10_000
 
@@ -34,9 +34,9 @@ export interface RosterSlot extends MemberRecord {
   /** Entries identify their signer by this number, which is never reused. */
   readonly number: number
   readonly role: DocumentRole
-  /** The first version of the roster that has this slot. */
+  /** The first roster version that includes this slot. */
   readonly since: number
-  /** The first version that no longer has this slot. */
+  /** The first roster version that no longer includes this slot. */
   until: number
   /** Set if the slot is an invitation. `atSeconds` comes from the inviting admin's clock. */
   readonly invitation?: { readonly by: number; readonly atSeconds: number }
@@ -103,7 +103,7 @@ export class DocumentRoster {
     return this.epochs.findLastIndex(({ since }) => since <= version)
   }
 
-  /** Returns the member or invitation with this id, unless it has ended. */
+  /** Returns the active member or unused invitation with this id. */
   find(id: Uint8Array): RosterSlot | undefined {
     return this.active.find((slot) => equalBytes(slot.id, id))
   }
@@ -169,7 +169,7 @@ export class DocumentRoster {
     for (const hash of rotation.retained) this.#retained.add(toBase64url(hash))
   }
 
-  /** Forgets the entries after this version, but never the creation or a removal. Returns true if it forgot any. */
+  /** Discards the entries after this version, but never the creation entry or a removal. Returns true if any were discarded. */
   rewind(version: number): boolean {
     const kept = Math.max(version, 1, this.epochs.at(-1)?.since ?? 0)
     if (kept >= this.version) return false

@@ -1,6 +1,5 @@
-// What a mailbox's writes are charged against the storage budgets (protocol/core/edge/budget/machine.ts).
-// Each cost includes the rows needed to delete the data later, so reading, acknowledging and deleting mail
-// are always free.
+// The costs that a mailbox's writes charge to the storage budgets (protocol/core/edge/budget/machine.ts). Each cost includes
+// the rows needed to delete the data later, so reading, acknowledging and deleting mail are always free.
 
 import { DAY_MS, KIB } from '../core/base/units.ts'
 import type { Cost } from '../core/edge/budget/machine.ts'
@@ -31,7 +30,7 @@ export const PREKEY_DRAW_COST = ownerCost(2)
 export const publicationCost = (bytes: number, paidBytes: number) =>
   ownerCost(6, Math.max(0, Math.min(bytes, 2 * bytes - paidBytes)))
 
-/** Freed space is only credited to the budget from this size, because doing so costs a request and a row. */
+/** Minimum amount of freed space that is credited back to the budget, because each credit costs a request and a row write. */
 export const RELEASED_BYTES_MIN = 64 * KIB
 
 /**

@@ -22,17 +22,17 @@ export const MAIL_PROOF = { access: 1, proofOfWork: 2 } as const
 
 /** Why a mailbox refused a put. */
 export const MAIL_REFUSALS = [
-  'malformed', // the layout is wrong, or the envelope has none of the four sizes
-  'too-large', // larger than the largest envelope
-  'over-quota', // the mailbox is full for this priority and kind of sender
-  'rate-limited', // too many envelopes or bytes; retry after the given delay
-  'bad-access', // the MAC is for another key, day, mailbox or envelope
-  'bad-proof-of-work', // the proof of work is invalid, or is for another challenge, mailbox or envelope
-  'stale-proof-of-work', // the challenge has expired; fetch a new one
-  'blocked', // the owner accepts no mail from strangers
-  'no-such-mailbox', // the owner has never opened this mailbox
-  'internal', // the mailbox failed; retry
-  'quota', // a storage budget of the edge, or a limit of its Cloudflare plan, is used up
+  'malformed', // The layout is wrong, or the envelope is not one of the four allowed sizes.
+  'too-large', // The envelope exceeds the maximum size.
+  'over-quota', // The mailbox is full for this priority and kind of sender.
+  'rate-limited', // Too many envelopes or bytes. Retry after the given delay.
+  'bad-access', // The MAC was made for another key, day, mailbox or envelope.
+  'bad-proof-of-work', // The proof of work is invalid, or is for another challenge, mailbox or envelope.
+  'stale-proof-of-work', // The challenge has expired. Fetch a new one.
+  'blocked', // The owner does not accept mail from strangers.
+  'no-such-mailbox', // The owner has never opened this mailbox.
+  'internal', // The mailbox failed, and the put can be retried.
+  'quota', // The edge has exhausted a storage budget or reached a Cloudflare plan limit.
 ] as const
 export type MailRefusal = (typeof MAIL_REFUSALS)[number]
 
@@ -41,11 +41,11 @@ const envelopeId = t.bytes(ENVELOPE_ID_BYTES)
 
 const FRAME = t.union(
   {
-    /** From the owner, in the upgrade request: its window, and a cursor. An empty cursor reads everything. */
+    /** Sent by the owner in the upgrade request, with its flow control window and a cursor. An empty cursor starts from the beginning. */
     hello: { version: t.u8, envelopes: t.u32, bytes: t.u32, cursor: t.rest },
     /** The mailbox's first frame. Later versions may add fields. */
     ready: t.extensible(t.record({ version: t.u8, keepAliveMs: t.u32, stored: t.u32, oneTimeLeft: t.u16 })),
-    /** To the owner. After a reconnect, sending `cursor` in `hello` resumes after this envelope. */
+    /** Delivers an envelope to the owner. After a reconnect, sending `cursor` in `hello` resumes after this envelope. */
     envelope: {
       id: envelopeId,
       priority: priorityCodec,
@@ -77,7 +77,7 @@ export type Proof = t.Infer<typeof PROOF>
 const PUT_REQUEST = t.record({ priority: priorityCodec, ttlS: t.u32, proof: PROOF, envelope: t.rest })
 export type PutRequest = t.Infer<typeof PUT_REQUEST>
 
-/** Room for the fields in front of an envelope, so that the buffer never has to grow. */
+/** Space reserved for the fields that precede an envelope, so that the buffer never has to grow. */
 const FIELDS_BYTES_MAX = 160
 
 export function encodeMail(frame: MailFrame): Uint8Array<ArrayBuffer> {

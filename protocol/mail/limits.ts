@@ -21,8 +21,8 @@ export const MAIL_MESSAGE_BYTES_MAX = 900 * KIB
  */
 export const MAIL_PARTS_MAX = 16
 /**
- * Maximum number of incomplete messages from one peer and from all peers. Beyond either, the oldest is
- * dropped as `too-much-held`.
+ * Maximum number of incomplete messages from one peer, and maximum total size of incomplete messages from all peers. Beyond
+ * either limit, the oldest is dropped as `too-much-held`.
  */
 export const MAIL_PARTIALS_OF_PEER_MAX = 4
 export const MAIL_INBOX_BYTES_MAX = 32 * MIB
@@ -81,18 +81,15 @@ export const MAIL_REPEAT_MS = 7 * 24 * 3_600_000
  */
 export const MAIL_CLOCK_SKEW_MS = 24 * 3_600_000
 /**
- * How many signed prekeys an owner retains. Weekly rotation needs seven, because introductions are repeated
- * and arrive late. A forged envelope costs one decapsulation per retained key.
+ * Maximum number of signed prekeys that an owner retains. Weekly rotation needs seven, because introductions can be resent and
+ * can arrive late. A forged envelope costs one decapsulation per retained key.
  */
 export const MAIL_SIGNED_RETAINED_MAX = 8
-/**
- * How many one-time prekeys an owner retains, at 44 bytes each: one publication's worth for each retained
- * signed prekey.
- */
+/** Maximum number of one-time prekeys that an owner retains, at 44 bytes each: one publication's worth for each retained signed prekey. */
 export const MAIL_ONE_TIME_RETAINED_MAX = MAIL_SIGNED_RETAINED_MAX * MAIL_ONE_TIME_MAX
 /**
- * How many sessions that began without a one-time prekey are remembered, at 20 bytes each. They are needed to
- * detect replays until their signed prekey is erased. Further ones are refused as `too-much-held`.
+ * Maximum number of remembered sessions that began without a one-time prekey, at 20 bytes each. They are needed to detect
+ * replays until their signed prekey is erased. Further ones are refused as `too-much-held`.
  */
 export const MAIL_REMEMBERED_MAX = 8_192
 /**
@@ -101,19 +98,16 @@ export const MAIL_REMEMBERED_MAX = 8_192
  */
 export const MAIL_REMEMBERED_OF_PEER_MAX = 64
 /**
- * Maximum number of sessions with one peer: two if both sides wrote first at the same time, and two more if
- * one of them lost its state. The least recently used is deleted first.
+ * Maximum number of sessions with one peer: two if both sides started a session at the same time, and two more if one of them
+ * lost its state. The least recently used is deleted first.
  */
 export const MAIL_SESSIONS_MAX = 4
 /**
- * How many keys for one peer's late messages are retained (45 KB). This is also the longest gap allowed in a
- * chain, which costs 2,000 hashes to skip. A longer gap is dropped as `too-far`.
+ * Maximum number of keys retained for one peer's late messages (45 KB). This is also the longest gap allowed in a chain, which
+ * costs 2,000 hashes to skip. A longer gap is dropped as `too-far`.
  */
 export const MAIL_SKIPPED_MAX = 1_000
-/**
- * How many past turns of a session can still receive late messages. Each costs one HMAC for every incoming
- * envelope.
- */
+/** Maximum number of past turns per session that can still receive late messages. Each costs one HMAC for every incoming envelope. */
 export const MAIL_CHAINS_MAX = 6
 /**
  * Maximum number of devices per identity. Each costs senders one more envelope. A new device evicts the least
@@ -121,8 +115,8 @@ export const MAIL_CHAINS_MAX = 6
  */
 export const MAIL_DEVICES_MAX = 4
 /**
- * A device stops getting mail once it was last seen this long before another device, because its envelopes
- * would expire unread.
+ * A device stops receiving mail when it was last seen more than this long before the identity's most recently seen device,
+ * because its envelopes would expire unread.
  */
 export const MAIL_DEVICE_IDLE_MS = 30 * 24 * 3_600_000
 

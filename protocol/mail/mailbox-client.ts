@@ -41,7 +41,7 @@ export interface MailboxSocket {
 }
 
 export interface MailboxListener {
-  /** The mailbox has accepted a connection, and has this many envelopes and one-time prekeys. */
+  /** Called when the mailbox accepts a connection, with its numbers of stored envelopes and remaining one-time prekeys. */
   ready(stored: number, prekeysLeft: number): void
   /** The new envelopes of one WebSocket message. Acknowledge them at any time and in any order. */
   received(envelopes: readonly ReceivedEnvelope[]): void
@@ -130,15 +130,14 @@ export class MailboxClient {
 }
 
 /**
- * How many windows of unacknowledged envelopes a client will hold. More than one is needed because after a
- * reconnect the mailbox resends the envelopes in flight, possibly after more urgent ones. Further envelopes
- * are dropped as `over-window` and requested again later.
+ * Maximum amount of unacknowledged envelopes that a client holds, as a multiple of its window. More than one window is needed
+ * because after a reconnect the mailbox resends the envelopes in flight, possibly after more urgent ones. Further envelopes are
+ * dropped as `over-window` and requested again later.
  */
 export const MAILBOX_HELD_WINDOWS = 2
 /**
- * How many acknowledged ids a client remembers (about 500 KB). `ack` frames get no reply, so a broken socket
- * can lose a window of them and cause redelivery. An envelope whose id has been forgotten is passed to the
- * host again.
+ * How many acknowledged ids a client remembers (about 500 KB). `ack` frames get no reply, so a broken socket can lose a whole
+ * window's acknowledgements and cause redelivery. An envelope whose id has been forgotten is passed to the host again.
  */
 export const MAILBOX_ACKED_IDS_MAX = 4_096
 
@@ -148,7 +147,7 @@ export const MAILBOX_ACKED_IDS_MAX = 4_096
  */
 class EnvelopeStates {
   readonly #window: Window
-  /** Sizes of the envelopes that were handed over but not acknowledged. */
+  /** Sizes of the envelopes that were passed to the host but not acknowledged. */
   readonly #held = new Map<string, number>()
   #heldBytes = 0
   /** The last acknowledged ids, oldest first. They are copies, because a view would keep the whole message in memory. */

@@ -15,7 +15,7 @@ export interface Address {
 export interface TcpDescription {
   /** 32 random bytes in hexadecimal, which tie a socket to this connection attempt. */
   readonly token: string
-  /** The public address from which the peer dials for a simultaneous open. */
+  /** The public address from which the peer dials during a TCP simultaneous open (hole punching). */
   readonly punch: Address | undefined
   /** Where the peer may be listening. */
   readonly addresses: readonly Address[]
@@ -24,7 +24,7 @@ export interface TcpDescription {
 const ADDRESS = /^(?:(\w+)@)?(?:\[([\da-f:.]{2,45})\]|([\w.-]{1,253})):(\d{1,5})$/i
 const TCP_LINE = /^a=waypost-tcp:([\da-f]{64}) (.*)$/m
 
-/** Reads `host:port` or `id@host:port`. Returns undefined for other text. */
+/** Parses `host:port` or `id@host:port`. Returns undefined for any other input. */
 export function parseAddress(text: unknown): Address | undefined {
   const [, id, ipv6, name, digits] = (typeof text === 'string' && ADDRESS.exec(text)) || []
   const [host, port] = [ipv6 ?? name, Number(digits)]

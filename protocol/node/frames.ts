@@ -16,7 +16,7 @@ export function frameHeader(kind: TcpFrameKind, length: number): Uint8Array {
 
 /** Splits a byte stream into frames. Each payload gets its own buffer. */
 export class FrameReader {
-  /** The largest payload that is accepted. It may be changed between frames. */
+  /** Maximum accepted payload size. It may be changed between frames. */
   bytesMax: number
   readonly #splitter = new FrameSplitter(HEADER_BYTES, (header) => this.#frameLength(header))
 

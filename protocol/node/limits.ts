@@ -7,12 +7,12 @@ export const UNSENT_BYTES_MAX = 16 * MIB
 /** A datagram is dropped if this many bytes are already queued ahead of it. */
 export const DATAGRAM_QUEUE_BYTES_MAX = 256 * KIB
 /**
- * Most sockets that may be waiting to send their first frame. Beyond the limit, the oldest socket
- * from the busiest address is closed.
+ * Maximum number of sockets that may be waiting to send their first frame. Beyond the limit, the oldest socket from the busiest
+ * address is closed.
  */
 export const SILENT_SOCKETS_MAX = 128
 
-/** Most addresses that a peer can make us dial in one attempt. The rest are ignored. */
+/** Maximum number of addresses that a peer can make us dial in one attempt. The rest are ignored. */
 export const ADDRESSES_MAX = 8
 
 /** Requested lifetime of a port mapping. The mapping is renewed halfway through the lifetime that the router grants. */
@@ -20,9 +20,9 @@ export const LEASE_SECONDS = 3_600
 
 /** How often peer sources are queried. */
 export const SOURCE_PERIOD_MS = 30_000
-/** Most addresses taken from one source. The rest are ignored. */
+/** Maximum number of addresses taken from one source. The rest are ignored. */
 export const SOURCE_ADDRESSES_MAX = 64
 /** Initial backoff before redialling an address at which no peer was found. It doubles up to SOURCE_PERIOD_MS. */
 export const REDIAL_MS = 1_000
-/** Time within which a peer must prove its id and that it knows the group's name. */
+/** Timeout for a peer to prove its identity and its knowledge of the group's name. */
 export const VERIFY_MS = 10_000

@@ -8,7 +8,7 @@ export interface MappingRequest {
   /** Our address, as the router sees it. */
   readonly host: string
   readonly port: number
-  /** The public port that we would like. */
+  /** The preferred public port. */
   readonly publicPort: number
   /** The requested lifetime. Zero removes the mapping. */
   readonly seconds: number
@@ -50,7 +50,7 @@ export const PCP: MappingProtocol = {
   },
   decode(answer, { port, nonce }) {
     if (answer.length < 4 || (answer[1] as number) < ANSWER) return undefined
-    // A router that has only NAT-PMP answers with its own version.
+    // A router that supports only NAT-PMP responds with that protocol's version number.
     if (answer[0] !== PCP_VERSION || answer[3] !== 0) return 'refused'
     const view = viewOf(answer)
     const isOurs = answer.length >= 60 && nonce.every((byte, i) => byte === answer[24 + i])

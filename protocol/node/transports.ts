@@ -8,7 +8,7 @@ export type Transport = 'tcp' | 'tcp-punched' | 'webrtc' | 'relay'
 export const TRANSPORTS = {
   'browser-browser': ['webrtc', 'relay'],
   'browser-node': ['webrtc', 'relay'],
-  // Both kinds of TCP are tried at once.
+  // Direct TCP and hole-punched TCP are tried in parallel.
   'node-node': ['tcp', 'tcp-punched', 'webrtc', 'relay'],
 } as const satisfies Record<string, readonly Transport[]>
 
@@ -18,7 +18,7 @@ export interface Abilities {
   readonly webrtc: boolean
 }
 
-/** Returns the transports that both peers have, in the order in which they are tried. */
+/** Returns the transports that both peers support, in the order in which they are tried. */
 export function transportsBetween(one: Abilities, other: Abilities): readonly Transport[] {
   const kinds = one.tcp && other.tcp ? 'node-node' : one.tcp || other.tcp ? 'browser-node' : 'browser-browser'
   return TRANSPORTS[kinds].filter((transport) => transport !== 'webrtc' || (one.webrtc && other.webrtc))

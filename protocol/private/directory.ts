@@ -1,9 +1,9 @@
-// The directory of hops: what it lists, which hops it admits, and when a network is large enough.
+// The directory of hops: its entries, its admission rules, and the minimum size of a usable network.
 
 import type { PeerId } from '../core/identity/peer-id.ts'
 import { LAYER_HOPS_MAX, LAYER_HOPS_MIN, USERS_MIN } from './limits.ts'
 
-/** A cell passes one hop of each layer, in this order. */
+/** A cell passes through one hop of each layer, in this order. */
 export const LAYERS = ['entry', 'middle', 'delivery'] as const
 export type Layer = (typeof LAYERS)[number]
 
@@ -20,7 +20,7 @@ export interface Hop {
 export interface ListedHop extends Hop {
   /** When the hop last changed its records. */
   readonly recordsAtMs: number
-  /** Signed keys in base64url. Empty if they have not changed since the reader last asked. */
+  /** Signed keys in base64url. Empty if they have not changed since the reader last polled. */
   readonly records: readonly string[]
 }
 
@@ -32,15 +32,15 @@ export interface HopApplication {
 }
 
 export interface HopList {
-  /** The clock of the edge, by which all peers count ticks. */
+  /** The current time on the edge's clock, which all peers use to count ticks. */
   readonly atMs: number
-  /** When the edge fixed this version of the list. */
+  /** When the edge froze this version of the list. */
   readonly frozenAtMs: number
   readonly tickMs: number
   /** How many ticks a key lasts. */
   readonly keyTicks: number
   readonly hops: readonly ListedHop[]
-  /** A `storedId` for each envelope that hops have put into a mailbox since the reader last asked. */
+  /** A `storedId` for each envelope that hops have put into a mailbox since the reader last polled. */
   readonly stored: readonly string[]
 }
 

@@ -1,4 +1,4 @@
-// The frames on the links of users and hops. A link encrypts each frame.
+// The frames on the links of users and hops. The link encrypts every frame.
 //
 //   cell    1 ‖ tick 4 ‖ middle hop 32, later zeros ‖ box ‖ zeros      18,784 bytes on every link
 //   hello   2 ‖ salt 16                 user to hop, in each tick. The entry hop gets zeros
@@ -12,7 +12,7 @@ import { isZero } from '../mail/crypto/layout.ts'
 import { LAYER_HOPS_MAX } from './limits.ts'
 
 export const PRIVATE_ENVELOPE_BYTES = 16_384
-/** Priority, TTL and access proof: what mail puts before an envelope. */
+/** Size of the mail header that precedes an envelope, which holds the priority, the TTL and the access proof. */
 export const PUT_HEADER_BYTES = 26
 export const SEAL_BYTES = SIZES.kemCiphertext + SIZES.tag
 export const DELIVERY_BOX_BYTES = SEAL_BYTES + 1 + PEER_ID_BYTES + PUT_HEADER_BYTES + PRIVATE_ENVELOPE_BYTES

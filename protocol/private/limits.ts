@@ -2,56 +2,50 @@
 // shortens the tick.
 
 /**
- * While a layer has fewer hops than this, or the network fewer users, messages wait and eventually fail with
+ * Minimum number of hops per layer and of users in the network. Below either minimum, messages wait and eventually fail with
  * `too-few-peers`.
  */
 export const LAYER_HOPS_MIN = 3
 export const USERS_MIN = 20
-/** The most hops that the directory lists per layer. With more hops, each would mix fewer cells. */
+/** Maximum number of hops that the directory lists per layer. With more hops, each would mix fewer cells. */
 export const LAYER_HOPS_MAX = 8
-/** The most users per hop, which take 1.5 or 7.5 Mbit/s in each direction. A full hop ignores new users. */
+/**
+ * Maximum number of users per hop. They need 1.5 Mbit/s in each direction on a browser, or 7.5 Mbit/s on a server. A full hop
+ * ignores new users.
+ */
 export const HOP_USERS_MAX = { browser: 50, server: 250 } as const
 
-/** Every peer reads the directory this often, and every hop renews its entry. */
+/** Interval at which every peer reads the directory and every hop renews its entry. */
 export const POLL_TICKS = 6
-/** The directory forgets a hop that has missed three renewals. */
+/** The directory removes a hop that has missed three renewals. */
 export const LISTED_TICKS = 3 * POLL_TICKS
 /**
- * The edge fixes the list for `POLL_TICKS` at a time. Users switch to a new list this long after its round
- * began, by which time the hops have linked up. They all switch in the same tick, so that a hop cannot tell
- * them apart by their lists.
+ * The edge freezes the hop list for `POLL_TICKS` at a time. Users switch to a new list this long after it was frozen, by which
+ * time the hops have connected to each other. They all switch in the same tick, so that a hop cannot tell them apart by their
+ * lists.
  */
 export const WARM_UP_TICKS = POLL_TICKS + 2
 /** A hop retains its previous key for this long, to open cells that are still in transit. */
 export const OLD_KEY_TICKS = 4
 
 /**
- * An entry hop drops a tick's cells if they come from fewer users than this, and a middle hop if they come
- * from fewer entry hops.
+ * Minimum number of senders per tick. An entry hop drops a tick's cells if they come from too few users, and a middle hop drops
+ * them if they come from too few entry hops.
  */
 export const TICK_USERS_MIN = 3
 export const TICK_ENTRIES_MIN = 2
-/**
- * The most cells that a hop accepts from another hop in one tick. Further cells are dropped as
- * `rate-limited`.
- */
+/** Maximum number of cells that a hop accepts from another hop in one tick. Further cells are dropped as `rate-limited`. */
 export const HOP_CELLS_MAX = HOP_USERS_MAX.server
-/** A hop frees a silent user's slot after this long. */
+/** Idle timeout after which a hop frees a user's slot. */
 export const USER_IDLE_TICKS = 12
-/**
- * The most envelopes queued for one user, who receives one per tick. Further envelopes are dropped as
- * `too-much-held`.
- */
+/** Maximum number of envelopes queued for one user, who receives one per tick. Further envelopes are dropped as `too-much-held`. */
 export const USER_QUEUE_MAX = 6
-/**
- * The most envelopes that a hop puts into mailboxes in one tick. Further envelopes are dropped as
- * `rate-limited`.
- */
+/** Maximum number of envelopes that a hop puts into mailboxes in one tick. Further envelopes are dropped as `rate-limited`. */
 export const TICK_PUTS_MAX = 16
 
 /**
- * A cell is sent at a random moment between these fractions of its tick. The time before allows for
- * encryption, which takes longer for a message than for cover. The time after allows for slow links.
+ * A cell is sent at a random moment between these fractions of its tick. The margin at the start allows for encryption, which
+ * takes longer for a message than for cover traffic. The margin at the end allows for slow links.
  */
 export const LEAVE_FROM = 0.05
 export const LEAVE_UNTIL = 0.7
@@ -64,25 +58,23 @@ export const SLOTS_PER_HOP = 4
 export const RETRY_TICKS = 12
 /** The default timeout of `send`. It leaves time for a second attempt at the mailbox. */
 export const SEND_TICKS = 4 * RETRY_TICKS
-/** A user replaces an entry or delivery hop that is silent for longer. */
+/** A user replaces an entry or delivery hop that has sent nothing for more than this many ticks. */
 export const SILENT_TICKS = 3
 /** A loop is a cell that a user sends to itself. It counts as lost if it has not returned after this long. */
 export const LOOP_TICKS = 4
 /** A user avoids a hop that lost more than 4 of its last 20 loops. */
 export const LOOPS_JUDGED = 20
 export const LOOPS_LOST_MAX = 4
-/** How long a user avoids a hop that lost cells, and one that was silent or had too few users. */
+/** How long a user avoids a hop. `lossy` applies if the hop lost cells, and `absent` if it was unresponsive or had too few users. */
 export const AVOID_TICKS = { lossy: 720, absent: 24 } as const
 
-/**
- * The largest message, measured as CBOR together with its channel name. A larger one fails with `too-large`.
- */
+/** Maximum size of a message, measured as CBOR together with its channel name. A larger one fails with `too-large`. */
 export const PRIVATE_MESSAGE_BYTES_MAX = 7_000
 /**
- * The most messages waiting to be sent or acknowledged before `send` fails with `queue-full`. Receipts have a
- * separate queue of the same size.
+ * Maximum number of messages that may be waiting to be sent or acknowledged before `send` fails with `queue-full`. Receipts
+ * have a separate queue of the same size.
  */
 export const PRIVATE_OUTBOX_MAX = 100
 export const ADDRESS_DAYS = 30
-/** The most envelopes that a user deletes in one mailbox request. The rest wait for the next request. */
+/** Maximum number of envelopes that a user deletes in one mailbox request. The rest wait for the next request. */
 export const MAILBOX_DELETES_MAX = 128

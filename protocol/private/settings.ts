@@ -1,4 +1,4 @@
-// The settings of an edge for private routes. Peers read them in the directory.
+// The edge's settings for private routes. Peers learn them from the hop directory.
 
 import { type Given, integer, text } from '../core/edge/settings/setting-types.ts'
 import { isPeerId } from '../core/identity/peer-id.ts'

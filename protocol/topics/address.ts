@@ -42,7 +42,10 @@ export function regionOfNode(node: string): Region | undefined {
   return isRegion(region) ? region : undefined
 }
 
-/** Only the last part may contain a slash, so that no two topics or nodes share a name. */
+/**
+ * Returns the name of a relay's Durable Object. Only the topic's name, which comes last, may contain a slash, so that no two
+ * topics or nodes share a name.
+ */
 export function relayObjectName({ network, name, tag }: TopicAddress, node: string): string {
   if ((network + node + tag).includes('/'))
     throw new RangeError('only the name of a topic may contain a slash')

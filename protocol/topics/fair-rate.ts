@@ -6,7 +6,7 @@
 
 import { FULL, type Rate, take } from '../core/base/token-bucket.ts'
 
-/** The most senders that are tracked. Beyond that, the least recently active one is evicted. */
+/** Maximum number of tracked senders. Beyond that, the least recently active one is evicted. */
 const SENDERS_MAX = 4_096
 /** A sender counts towards the fair share for this long after its last message. */
 const ACTIVE_MS = 10_000

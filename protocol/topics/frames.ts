@@ -22,7 +22,7 @@ const copied = <Value extends { readonly bytes: Uint8Array }>(parse: (bytes: Uin
 const message = copied(parseMessage)
 const ids = t.list(t.hex(ID_BYTES), { max: IDS_MAX })
 const mode = { wantsBodies: t.flag, isRelayPeer: t.flag }
-/** A reason that a later version has added is read as `not-allowed`. */
+/** Unknown reasons from later protocol versions are decoded as `not-allowed`. */
 const reason = t.mapped(
   t.u8,
   (index): RefusalReason => REASONS[index] ?? 'not-allowed',
@@ -39,7 +39,10 @@ const FRAME = t.union(
     wantPublisherKey: { session: t.hex(SESSION_ID_BYTES) },
     have: { ids },
     want: { ids },
-    /** Tells a neighbour whether we want full messages or only ids, and whether we forward. It answers with `bodies`. */
+    /**
+     * Tells a neighbour whether we want full messages or only ids, and whether we forward messages. The neighbour responds with
+     * `bodies`.
+     */
     hello: mode,
     bodies: mode,
     /** `edgeKey` endorses publishers on a closed edge, and `pass` is issued to first-time visitors. Both may be empty. */

@@ -1,8 +1,8 @@
-// How many groups a topic has. A group is a room in which subscribers find their neighbours.
+// Decides how many groups a topic has. A group is a room in which subscribers find their neighbours.
 
-/** The average group has between half this many subscribers and this many. */
+/** Upper bound on the average group size. The average stays between half of this value and this value. */
 const GROUP_SIZE_MAX = 128
-/** Subscribers change groups only when the topic's size has passed a threshold by this factor. */
+/** Subscribers change groups only when the topic's size is above or below a threshold by this factor. */
 const HYSTERESIS = 1.25
 /**
  * Subscribers wait between one and two times this long before regrouping, so that they do not all move at

@@ -2,23 +2,23 @@
 
 import type { Rate } from '../core/base/token-bucket.ts'
 
-/**
- * The largest message body after compression and encryption. It must fit into a frame, whose length field has
- * 16 bits.
- */
+/** Maximum size of a message body after compression and encryption. It must fit into a frame, whose length field has 16 bits. */
 export const BODY_BYTES_MAX = 60 * 1_024
-/** The largest body after decompression. Subscribers drop messages that inflate beyond it. */
+/** Maximum size of a body after decompression. Subscribers drop messages that inflate beyond it. */
 export const INFLATED_BYTES_MAX = 2 ** 20
-/** A publisher key is valid this long. A forger must break Ed25519 within this time. */
+/** Lifetime of a publisher key. To forge messages, an attacker would have to break the Ed25519 key within this time. */
 export const PUBLISHER_KEY_LIFETIME_MS = 3_600_000
 /**
- * How many publisher keys (5.3 kB each) a relay object or subscriber caches. An evicted key is requested
- * again when needed.
+ * Maximum number of publisher keys (5.3 kB each) that a relay object or subscriber caches. An evicted key is requested again
+ * when needed.
  */
 export const PUBLISHER_KEYS_MAX = 1_000
 /** The relay refuses messages older than this, so publishers stop resending at the same age. */
 export const RELAYED_AGE_MAX_MS = 60_000
-/** The relay refuses messages that are dated further ahead. Publishers take their time from the relay. */
+/**
+ * The relay refuses messages that are timestamped more than this far in the future. Publishers synchronize their clocks with
+ * the relay.
+ */
 export const RELAYED_AHEAD_MAX_MS = 15_000
 /**
  * How far back a relay object replays messages to a subscriber that reconnects. A subscriber requests
@@ -34,9 +34,9 @@ export const REPLAY_MS = 90_000
 export const SMALL_TOPIC_BELOW = 10
 /** The rate limit of a single publisher. Exceeding it fails with `rate-limited`. */
 export const PUBLISH_RATE: Rate = { perSecond: 100, burst: 200 }
-/** A subscriber pings its relay this often. The platform answers without waking the object. */
+/** Interval at which a subscriber pings its relay. Cloudflare responds without waking the Durable Object. */
 export const TOPIC_PING_MS = 30_000
-/** The most ids in one `have` or `want` frame. A longer frame is malformed. */
+/** Maximum number of ids in one `have` or `want` frame. A longer frame is malformed. */
 export const IDS_MAX = 64
 /**
  * Limits one batch of frames from a peer. This bounds the cost of decoding, which happens before any rate

@@ -12,7 +12,7 @@ export interface TopicSummary {
   readonly reportedAtMs: number
 }
 
-/** The most topics that are listed per network. The largest come first. */
+/** Maximum number of topics listed per network. The largest topics are listed first. */
 export const TOPICS_LISTED_MAX = 200
 /** A topic that has been idle for this long drops off the list until its next event. */
 export const TOPIC_LISTED_MS = 24 * 3_600_000

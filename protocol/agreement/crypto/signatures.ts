@@ -79,11 +79,11 @@ export async function signBallot(
   return concat([key.publicKey, await key.sign(VOTE_CONTEXT, ballotBytes(agreement, epoch, ballot))])
 }
 
-/** Caches the most recently drawn signers of each epoch. */
+/** Caches the most recent random selection of signers for each epoch. */
 const draws = new WeakMap<Epoch, { readonly number: number; readonly signers: ReadonlySet<string> }>()
 
 /**
- * Resolves to the members whose commits count for a decision. If there are over 100 members, 100 are drawn
+ * Resolves to the members whose commits count for a decision. If there are over 100 members, 100 are selected pseudorandomly
  * using SHA-256.
  */
 export async function signersOf(hash: Hash, epoch: Epoch, number: number): Promise<Pick<Epoch, 'has'>> {
@@ -126,7 +126,8 @@ async function hasQuorum(crypto: Crypto, epoch: Epoch, certificate: Certificate)
 }
 
 async function isAuthentic(crypto: Crypto, { founding, epoch }: Ledger, message: Message): Promise<boolean> {
-  // A peer that lost the race to found the agreement is not a forger. The ledger rejects its vertex anyway.
+  // A competing founding proposal comes from a peer that lost the race to found the agreement, so it is not treated as a
+  // forgery. The ledger rejects it anyway.
   if (message.kind === 'proposal')
     return message.vertex.key === 'founding' || isSignedFor(crypto, founding.id, message.vertex)
   if (message.kind === 'vote') return areVotes(crypto, epoch, message, [message])

@@ -17,7 +17,7 @@ const VERSION = 1
 const KINDS = ['proposal', 'vote', 'certificate', 'status', 'sync', 'head'] as const
 const PHASES = ['offer', 'prepare', 'commit', 'precommit'] as const
 export const SIGNED_BYTES = SIZES.signaturePublicKey + SIZES.signature
-/** Each of 500 members may have two open proposals. */
+/** Maximum number of approvals in one status message. It allows for two open proposals from each of 500 members. */
 const APPROVALS_MAX = 1_024
 
 export const idBytes = (id: string): Uint8Array => fromBase64url(id) as Uint8Array
@@ -154,8 +154,8 @@ export function encodeMessage(message: Message): Uint8Array {
 }
 
 /**
- * Returns the decision number of a vote, or of a certificate other than an offer. Verifying those requires
- * that number's member list.
+ * Returns the decision number of a vote, or of a certificate other than an offer. Verifying such a message requires the member
+ * list that was in force for that decision.
  */
 export function votedNumber(bytes: Uint8Array): number | undefined {
   const reader = new Reader(bytes)

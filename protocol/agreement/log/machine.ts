@@ -32,9 +32,9 @@ export interface LogInput {
 }
 
 export type LogEffect =
-  /** A quorum of precommits goes only to the signers. */
+  /** Broadcast the message. A certificate of precommits goes only to the selected signers. */
   | { readonly kind: 'broadcast'; readonly message: Message }
-  /** A large agreement's lock is stored for members that did not approve its vertex. */
+  /** Store the lock of a large agreement, so that it can be sent to members that did not approve the locked vertex. */
   | { readonly kind: 'storeLock'; readonly certificate: Certificate }
   /** Answer the sender with the stored lock. */
   | { readonly kind: 'sendLock' }
@@ -52,15 +52,15 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   readonly ledger: Ledger
   #effects: LogEffect[] = []
   #offered: OfferRecord | undefined
-  // Members repeat their approvals and votes after a restart, so these are not stored.
+  // Members repeat their approvals and votes after a restart, so neither has to be persisted.
   #approvals = new Approvals()
   #tally = new Tally()
   #offer: Certificate | undefined
   /** The certificate that members answer with a commit: a lock, or in a large agreement the precommits. */
   #toCommit: Certificate | undefined
   /**
-   * Offers that failed. Their approvals may have been insincere, so the edge offers them last or leaves them
-   * to the members.
+   * Offers that failed. Members may have approved these vertices without intending to vote for them, so the edge retries them
+   * last or leaves them to a round that a member leads.
    */
   readonly #lost: Set<string>
 

@@ -11,15 +11,15 @@ import { ThreePhase } from './three-phase.ts'
 import { TwoPhase } from './two-phase.ts'
 import type { MemberEffect, MemberInput, Voter, Voting, VotingRecord } from './types.ts'
 
-/** If the last approvals come late, the edge gets this much more time for its offer. */
+/** Extra time that the edge gets to make its offer when the approvals that complete a quorum arrive late. */
 const EDGE_GRACE_MS = 1_000
-/** How many decisions are sent at a time to a peer that has fallen behind, at most once per second. */
+/** Number of decisions in each batch sent to a peer that has fallen behind. A peer gets at most one batch per second. */
 const CATCH_UP_DECISIONS = 4
 /** How many members are asked whether they know of a later decision or a conflicting offer from the edge. */
 const GOSSIP_PEERS = 3
 /**
- * How long members of a large agreement leave the edge to deliver a decision before they use their links.
- * Helping sooner would swamp members that are merely slow.
+ * How long members of a large agreement wait for the edge to deliver a decision before they send it over direct links. Sending
+ * it sooner would swamp members that are merely slow.
  */
 const LARGE_GOSSIP_DELAY_MS = 60_000
 
@@ -33,11 +33,11 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   /** Ordered by number. Decisions before the end of a checkpoint may be missing. */
   readonly decisions: Certificate[] = []
   #effects: MemberEffect[] = []
-  /** Undefined while another tab of this peer votes. */
+  /** The persisted voting state. Undefined while another tab of this peer is responsible for voting. */
   #record: VotingRecord | undefined
   #voting: Voting | undefined
   #partners: { readonly epoch: Epoch; readonly peers: string[] } | undefined
-  /** The edge's newest offer for this number, and for the one before. */
+  /** The edge's newest offers for the current decision and for the previous one. */
   #edgeOffers: (Certificate | undefined)[] = []
   #sharedOffer: Certificate | undefined
   #isEdgeAccused = false
@@ -48,14 +48,11 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    * forward them.
    */
   #checkpointEnd = 0
-  /** When each peer was last helped to catch up. */
+  /** When we last sent a catch-up response to each peer. */
   readonly #helpedAtMs = new Map<string, number>()
   /** For each decision, the earliest time at which we may send it to peers that lack it. */
   readonly #helpFromMs: number[] = []
-  /**
-   * True after the first timeout for the current number. From then on, members exchange their status
-   * directly.
-   */
+  /** True after the first timeout for the current decision. From then on, members exchange their status directly. */
   #isStalled = false
   #timeouts = 0
   #timeoutAtMs = NEVER
@@ -174,11 +171,11 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   /**
-   * Handles a peer that is on a different decision number. We send it what it lacks, or send our status so
-   * that it helps us.
+   * Handles a peer that is on a different decision number. If the peer is behind, we send it the missing decisions. If it is
+   * ahead, we send our status so that it sends us the ones we lack.
    */
   #help(peer: string, number: number, nowMs: number): void {
-    // Non-members are cheap to create, so they all share one rate limit.
+    // Anyone can create non-member identities cheaply, so all non-members share one rate limit.
     const name = this.ledger.epoch.has(peer) ? peer : 'visitors'
     const helpedAtMs = this.#helpedAtMs.get(name) ?? -NEVER
     if (peer === EDGE || nowMs - helpedAtMs < 1_000) return
@@ -216,8 +213,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #decide(from: string, certificate: Certificate, nowMs: number): void {
     const { ledger } = this
     const [offer] = this.#edgeOffers
-    // The edge may have offered the winning vertex to other members. Sharing our offer lets one of them prove
-    // that.
+    // The edge may have offered the winning vertex to other members. Sharing the offer that we received lets them prove that
+    // the edge made conflicting offers.
     if (offer !== undefined && offer.vertex.id !== certificate.vertex.id && !ledger.epoch.isLarge)
       this.#send(MEMBERS, offer)
     const closed = ledger.append(certificate.vertex)
@@ -237,7 +234,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#planGossip(nowMs)
   }
 
-  /** Starts voting on the current number, unless this peer has already voted on a later one. */
+  /** Starts voting on the current decision, unless this peer has already voted on a later one. */
   #begin(nowMs: number): void {
     const { number, epoch, open } = this.ledger
     const wasVoting = this.#voting !== undefined
@@ -275,7 +272,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#sendStatus(MEMBERS)
   }
 
-  /** Called when a proposal arrives over a link, which means that the edge has failed its proposer. */
+  /** Called when a proposal arrives over a link, which means that the proposer could not get it decided through the edge. */
   #stall(): void {
     if (!this.#isStalled && this.approved.size > 0) this.#sendStatus(MEMBERS)
     this.#isStalled = true

@@ -1,10 +1,12 @@
 // Voting among more than 64 members. Their certificates are too large to send to everyone, so only the edge leads.
 //
-// 1. A member prepares each offered vertex that it approves. A quorum of these is a lock, and the edge then makes its final offer.
-// 2. A member precommits the final offer if it approves it or has seen its lock. It does so once for each number, and saves that first.
-// 3. The drawn signers get the quorum of precommits, check it, and commit. Their certificate is short enough for everyone.
+// 1. A member prepares each offered vertex that it approves. A quorum of prepares is a lock, and the edge then makes its final offer.
+// 2. A member precommits the final offer if it approves it or has seen its lock. It precommits once per decision, and persists
+//    the vote first.
+// 3. Randomly selected signers verify the quorum of precommits and commit. Their certificate is small enough to send to everyone.
 //
-// Two quorums share an honest member. So only one vertex gets a quorum of precommits, and honest signers commit no other.
+// Any two quorums share an honest member, so only one vertex can get a quorum of precommits, and honest signers commit only
+// that vertex.
 
 import { NEVER } from '../../core/base/units.ts'
 import { type Certificate, EDGE, FINAL_ROUND, type Message, type Phase } from '../types.ts'
@@ -59,7 +61,7 @@ export class ThreePhase implements Voting {
     }
   }
 
-  /** The edge answers a request for a later round with another offer. After its final offer it answers with the lock. */
+  /** Requests a later round. The edge responds with another offer, or with the lock if it has already made its final offer. */
   timeOut(): void {
     if (this.#precommitted === undefined) this.wantedRound = this.round + 1
   }

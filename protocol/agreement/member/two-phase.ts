@@ -1,10 +1,10 @@
 // Voting among up to 64 members, in two phases as in HotStuff-2. The edge leads round 0, and members lead later rounds in turn.
 //
-// 1. A member prepares one vertex in a round, and never goes back to an earlier round.
-// 2. It commits only the vertex of a lock of its current round, and saves the lock first.
-// 3. With a lock, it prepares only the vertex of its newest lock.
+// 1. A member prepares at most one vertex per round, and never goes back to an earlier round.
+// 2. A member commits a vertex only if that vertex is locked in the member's current round, and persists the lock first.
+// 3. Once a member holds a lock, it prepares only the vertex in its newest lock.
 //
-// Two quorums share an honest member. So after a commit quorum, no later round has a lock for another vertex.
+// Any two quorums share an honest member, so once a quorum has committed, no later round can lock a different vertex.
 
 import { NEVER } from '../../core/base/units.ts'
 import { Approvals, Tally } from '../ledger.ts'
@@ -21,7 +21,7 @@ import {
 } from '../types.ts'
 import type { Voter, Voting, VotingRecord } from './types.ts'
 
-/** A new leader waits this long for the locks of slow members before it offers. */
+/** How long a new leader waits for slow members to send their locks before it makes an offer. */
 const LOCK_WAIT_MS = 500
 
 export class TwoPhase implements Voting {
@@ -96,8 +96,8 @@ export class TwoPhase implements Voting {
   }
 
   /**
-   * Asks for a later round once over a third of the members do, because at least one of them is honest.
-   * Enters that round once a quorum asks for it.
+   * Requests a later round once more than a third of the members have requested it, because at least one of them must be
+   * honest. Enters that round once a quorum has requested it.
    */
   #receiveStatus(from: string, { round, approved }: Status, nowMs: number): void {
     const { members, quorum } = this.#voter.ledger.epoch
@@ -127,7 +127,7 @@ export class TwoPhase implements Voting {
     this.wakeAtMs = isLeader ? nowMs + LOCK_WAIT_MS : NEVER
   }
 
-  /** Picks a candidate at random, so that insincere approvals of one proposal cannot block the others. */
+  /** Picks a candidate at random, so that members who approve a proposal but never vote for it cannot block other proposals. */
   #lead(): void {
     if (this.#leading === undefined || this.#leading.vertex !== undefined) return
     const candidates = this.#candidates()

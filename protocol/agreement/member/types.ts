@@ -1,4 +1,4 @@
-// The inputs and effects of a member, and the interface of its two ways to vote.
+// The inputs and effects of the member machine, and the interface that its two voting protocols implement.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Ledger, Objection } from '../ledger.ts'
@@ -17,23 +17,20 @@ export type MemberInput =
   | { readonly kind: 'message'; readonly from: string; readonly message: Message }
   | { readonly kind: 'propose'; readonly vertex: Vertex }
   | { readonly kind: 'approved'; readonly vertex: string }
-  /** Lets this tab vote. Until then it only follows the decisions. */
+  /** Lets this tab vote. Before this input, the tab only follows the decisions. */
   | { readonly kind: 'restore'; readonly record: VotingRecord }
   | { readonly kind: 'edge'; readonly isConnected: boolean }
   | { readonly kind: 'wake' }
 
 export type MemberEffect =
   | { readonly kind: 'send'; readonly to: string; readonly message: Message }
-  /** Sign the ballot and send the vote. Skip a `commit` if the member is not drawn as a signer. */
+  /** Sign the ballot and send the vote. Skip a `commit` if the member was not selected as a signer. */
   | { readonly kind: 'vote'; readonly to: string; readonly ballot: Ballot }
-  /** Store the record, and wait for that before the next effect. */
+  /** Store the record, and wait for the write to finish before running the next effect. */
   | { readonly kind: 'save'; readonly record: VotingRecord }
-  /** Ask the application, and dispatch `approved` if it agrees. */
+  /** Request the application's approval, and dispatch `approved` if it is granted. */
   | { readonly kind: 'requestApproval'; readonly vertex: Vertex }
-  /**
-   * The host must also store the certificate, because a member that has voted on the next number cannot help
-   * to decide this one again.
-   */
+  /** The host must also store the certificate, because a member that has voted on the next decision can no longer vote on this one. */
   | { readonly kind: 'decided'; readonly certificate: Certificate }
   | { readonly kind: 'closed'; readonly vertex: Vertex; readonly objection: Objection | undefined }
   /** The edge signed two different offers for the same number and round. */
@@ -52,14 +49,14 @@ export interface Voter {
 export interface Voting {
   readonly wakeAtMs: number
   readonly round: number
-  /** The round that this member asks for. */
+  /** The round that this member has requested to move to. */
   readonly wantedRound: number
   /** True if a decision is due, whether or not this member approves it. */
   readonly isBusy: boolean
   receive(from: string, message: Message, nowMs: number): void
   /** Takes any protocol steps that have become possible. */
   advance(nowMs: number): void
-  /** The leader took too long. */
+  /** Called when the leader timeout expires. */
   timeOut(): void
   /** Resends our votes, in case the edge has restarted and lost them. */
   repeat(): void

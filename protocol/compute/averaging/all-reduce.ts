@@ -6,7 +6,7 @@ import { gridOf, segmentBounds, stallsAtMs } from './plan.ts'
 import type { Context, Exchange, ExchangeSetup, Vector } from './types.ts'
 import { add, clip, robustMean, scale, weightedMean } from './vectors.ts'
 
-/** An owner waits for parts for twice the estimated time, but at least this long. */
+/** Minimum time that a segment's owner waits for the other members' parts. Above this minimum, it waits twice the estimated round time. */
 const PARTS_WAIT_MS_MIN = 1_000
 
 /**
@@ -79,10 +79,10 @@ export class Ring implements Exchange {
 const [PARTS, COLUMN, SEGMENTS] = [0, 1, 2]
 
 interface Step {
-  /** The peers that send in this step, this one included. */
+  /** The peers that send in this step, including this peer. */
   readonly senders: readonly string[]
   readonly received: Map<string, { readonly values: Vector; readonly counted: number }>
-  /** When half of the other senders had delivered. */
+  /** The time at which half of the other senders had delivered their values. */
   halfAtMs?: number
 }
 
@@ -197,8 +197,7 @@ export class Butterfly implements Exchange {
     const mean =
       compress === 'int8' ? robustMean(vectors, unsent.length) : weightedMean(vectors, weights, unsent.length)
     const data = encodeValues(mean, compress, TOP_OF_SEGMENT)
-    // Whatever compression left of the mean goes into our next contribution, scaled up because it will be
-    // averaged again.
+    // The compression error of the mean is added to our next contribution. It is scaled up because it will be averaged again.
     if (compress === 'top') add(unsent, mean, bitCount(this.#counted))
     const column = this.#steps[COLUMN]!.senders
     this.#step = this.#step === PARTS && column.length > 0 ? COLUMN : SEGMENTS

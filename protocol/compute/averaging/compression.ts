@@ -1,8 +1,8 @@
 // Encodes vectors in one of three ways: exactly, quantized to 8 bits, or as only their largest values.
 //
 //   false   float32, little-endian
-//   int8    for each 1,024 values: a float32 scale, and one signed byte a value
-//   top     a float32 scale, then for each value: its distance from the one before, and a signed byte
+//   int8    for each 1,024 values: a float32 scale, and one signed byte per value
+//   top     a float32 scale, then for each value: its distance from the previous index, and a signed byte
 
 import { VALUE_MAX } from '../limits.ts'
 import type { Compress, Vector } from './types.ts'
@@ -11,8 +11,8 @@ const BLOCK = 1_024
 const DISTANCE_MAX = 255
 
 /**
- * `top` sends one value in this many. Owners send back a larger share, because each peer's largest values are
- * in different places.
+ * Sampling ratios for `top` compression: 1 in 64 values of a part, and 1 in 16 of a segment. Owners send back a larger share
+ * because each peer's largest values are at different positions.
  */
 export const TOP_OF_PART = 64
 export const TOP_OF_SEGMENT = 16
@@ -35,7 +35,7 @@ export function decodeValues(bytes: Uint8Array, length: number, compress: Compre
 
 const viewOf = ({ buffer, byteOffset, length }: Uint8Array) => new DataView(buffer, byteOffset, length)
 const int8Bytes = (length: number) => length + 4 * Math.ceil(length / BLOCK)
-/** Also rejects NaN. */
+/** Checks that a scale is in range. NaN fails the check too. */
 const isScale = (scale: number) => scale >= 0 && scale <= VALUE_MAX
 
 function scaleOf(values: Vector): number {
@@ -83,7 +83,7 @@ function encodeTop(values: Vector, count: number): Uint8Array {
   let at = 4
   for (let i = 0, last = 0, left = count; i < values.length && left > 0; i++) {
     if (Math.abs(values[i]!) < threshold) continue
-    // Bridge a distance that does not fit into one byte with zero entries.
+    // If the distance to the next value does not fit into one byte, insert zero entries to bridge the gap.
     for (; i - last > DISTANCE_MAX; last += DISTANCE_MAX, at += 2) bytes[at] = DISTANCE_MAX
     const level = Math.round(values[i]! / scale)
     bytes[at++] = i - last

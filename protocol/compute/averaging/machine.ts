@@ -16,14 +16,11 @@ import { median } from './vectors.ts'
 
 /** A group closes this long after half of the expected peers are ready. */
 const GRACE_MS = 2_000
-/** A coordinator tells waiting peers this often that it is alive. */
+/** Interval at which a coordinator sends heartbeats to waiting peers. */
 const WAIT_EVERY_MS = 500
-/**
- * The most groups that one peer may wait for at one coordinator. Further requests are dropped as
- * `rate-limited`.
- */
+/** Maximum number of groups that one peer may be waiting for at a coordinator. Further requests are dropped as `rate-limited`. */
 const GATHERINGS_OF_PEER_MAX = 256
-/** How many groups a coordinator remembers the members of. Beyond that, it forgets the oldest. */
+/** Maximum number of groups whose members a coordinator remembers. Beyond this limit, the oldest group is evicted. */
 const GROUPS_KNOWN_MAX = 1_024
 
 interface Gathering {
@@ -67,10 +64,7 @@ class Coordinator {
     this.#context.emit({ kind: 'send', to: peer, frame: { kind: 'wait', tag } })
   }
 
-  /**
-   * Withdraws a peer. We still reply, so that a peer which gave up on us knows that we are alive for the next
-   * round.
-   */
+  /** Withdraws a peer. We still reply, so that a peer that timed out on this coordinator knows it can use it again in the next round. */
   cancel(peer: string, tag: string): void {
     this.#gatherings.get(tag)?.ready.delete(peer)
     this.#context.emit({ kind: 'send', to: peer, frame: { kind: 'wait', tag } })
@@ -138,8 +132,8 @@ class Coordinator {
 }
 
 /**
- * Chooses the previous average that most peers share. If no more than a third share any one, the
- * coordinator's own wins.
+ * Chooses the previous average that most peers share. If none is shared by more than a third of them, the coordinator's
+ * previous average is used.
  */
 function commonBase(ready: readonly Candidate[], self: string): Pick<Candidate, 'base' | 'round'> {
   const holders = ready.filter(({ base }) => base !== '')

@@ -6,11 +6,14 @@ import type { Context } from './types.ts'
 import { median } from './vectors.ts'
 
 /**
- * The most peers that all exchange with each other. Larger groups form a grid, which limits the number of
- * links per peer.
+ * Maximum size of a group in which every peer exchanges values with every other. Larger groups form a grid, which limits the
+ * number of links per peer.
  */
 const ROW_PEERS_MAX = 16
-/** A step has stalled if no data arrives for four times the estimated time, but at least this long. */
+/**
+ * Minimum stall timeout. A step counts as stalled if no data arrives for four times the estimated round time, or for this
+ * minimum if that is longer.
+ */
 const STALL_MS_MIN = 10_000
 /** Data that keeps trickling in can extend a step to at most this many stall timeouts. */
 const STALLS_MAX = 30
@@ -30,7 +33,7 @@ export type Candidate = Frame<'ready'> & { readonly peer: string }
 export interface Plan {
   readonly isRing: boolean
   readonly timeMs: number
-  /** In the order of the ring, or of the segments. */
+  /** The members in ring order, or in the order of the segments that they own. */
   readonly members: readonly Candidate[]
 }
 
@@ -88,7 +91,10 @@ function uplinksOf(members: readonly { readonly uplinkKbps: number }[]): number[
   return members.map(({ uplinkKbps }) => Math.max(usual / 4, uplinkKbps || usual))
 }
 
-/** Returns when to give up waiting for data that should take `timeMs`. A later step waits `order` times as long. */
+/**
+ * Returns when to give up waiting for data that should take `timeMs`. `order` multiplies the timeout, so that later steps can
+ * wait longer.
+ */
 export function stallsAtMs({ progressAtMs }: Context, beganMs: number, timeMs: number, order = 1): number {
   const stallMs = order * Math.max(STALL_MS_MIN, 4 * timeMs)
   return Math.min(beganMs + STALLS_MAX * stallMs, Math.max(beganMs, progressAtMs()) + stallMs)

@@ -11,7 +11,7 @@ import { loadMs, stallsAtMs } from './plan.ts'
 import type { AveragingFrame, Compress, Context, Exchange, Vector } from './types.ts'
 import { add, interleave } from './vectors.ts'
 
-/** A coordinator is replaced after this much silence. */
+/** A coordinator is replaced if it sends nothing for this long. */
 const COORDINATOR_SILENCE_MS = 2_000
 /**
  * A replaced coordinator is skipped for this long. One that was merely silent is used again as soon as it
@@ -36,7 +36,7 @@ interface Waiting {
    * before our `cancel` arrives.
    */
   readonly asked: string[]
-  /** The coordinators that timed out. This call does not go back to them, even if they recover. */
+  /** The coordinators that timed out. This call does not use them again, even if they recover. */
   readonly failed: string[]
   /** Values that arrived before the `group` frame. */
   readonly early: { readonly from: string; readonly frame: Frame<'values'> }[]
@@ -50,7 +50,7 @@ interface Round {
   readonly exchange: Exchange | undefined
   /** Initially our contribution. After the exchange, the part of it that was not delivered. */
   readonly unsent: Vector
-  /** Members that we can still ask for the group's base, the nearest first. */
+  /** Members that we can still ask for the group's base, sorted by round-trip time. */
   readonly holders: string[]
   loading?: { readonly from: string; readonly beganMs: number; vector?: Vector } | undefined
   base: Vector | undefined
@@ -170,8 +170,8 @@ export class Series {
   }
 
   /**
-   * Sends `ready` whenever the coordinator changes. The coordinator is the peer whose id is closest to the
-   * tag, excluding peers that have failed us.
+   * Sends `ready` whenever the coordinator changes. The coordinator is the peer whose id is closest to the tag, excluding peers
+   * that timed out as coordinators.
    */
   #askCoordinator(state: Waiting, length: number): void {
     const { self, peers, skipped, nowMs, linkTo } = this.#context

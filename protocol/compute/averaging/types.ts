@@ -1,4 +1,4 @@
-// The inputs and effects of the averaging machine, and what its parts share.
+// The inputs and effects of the averaging machine, and the types that its components share.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
@@ -55,7 +55,7 @@ export interface Context extends AveragingConfig {
   readonly nowMs: number
   /** The other peers, excluding this one. */
   readonly peers: ReadonlySet<string>
-  /** Coordinators that recently failed us, and that we skip for a while. */
+  /** Coordinators that recently timed out, and that we skip for a while. */
   readonly skipped: Map<string, { readonly untilMs: number; readonly wasSilent: boolean }>
   emit(effect: AveragingEffect): void
 }

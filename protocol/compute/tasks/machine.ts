@@ -10,18 +10,15 @@ import type { Machine } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 import { STUCK_MS } from '../limits.ts'
 
-/** One task runs and one waits, so that a worker is not idle during a round trip. */
+/** Each worker has one running task and one queued task, so that it is not idle during a round trip. */
 const TASKS_PER_WORKER = 2
 /** A peer's tasks are also assigned to others once it has missed three heartbeats. */
 const SUSPECTED_MS = 6_000
-/** A peer gets no more tasks after this much silence, until it answers. */
+/** A peer that has sent nothing for this long is assigned no more tasks until it responds. */
 const FAILED_MS = 10_000
-/** A job looks for silent peers and slow tasks this often. */
+/** Interval at which a job checks for unresponsive peers and slow tasks. */
 const JOB_TICK_MS = 100
-/**
- * The most tasks of a job that are started but not yet accepted. This bounds the search for a peer's next
- * task.
- */
+/** Maximum number of tasks per job that have been started but not yet accepted. This bounds the search for a peer's next task. */
 const OPEN_TASKS_MAX = 2_048
 
 export interface JobConfig {
@@ -40,7 +37,7 @@ export type JobInput =
 export type JobEffect =
   | { readonly kind: 'assign'; readonly peer: string; readonly index: number }
   | { readonly kind: 'accept'; readonly peer: string; readonly index: number; readonly data: Uint8Array }
-  /** Withdraw an accepted result, because it is in doubt. */
+  /** Withdraw an accepted result, because it can no longer be trusted. */
   | { readonly kind: 'revoke'; readonly index: number }
   /** Report a peer whose result was wrong. It gets no more tasks. */
   | { readonly kind: 'distrust'; readonly peer: string; readonly index: number }
@@ -74,7 +71,7 @@ export class Job implements Machine<JobInput, JobEffect> {
   wakeAtMs: number | undefined
   readonly #config: JobConfig
   readonly #peers = new Map<string, Peer>()
-  /** Peers that lied or declined. */
+  /** Peers that returned a wrong result or declined a task. */
   readonly #excluded = new Set<string>()
   /** The tasks that have been started, and the subset that has no accepted result yet. */
   readonly #begun = new Map<number, Task>()
@@ -183,7 +180,7 @@ export class Job implements Machine<JobInput, JobEffect> {
     for (const [other, result] of all) {
       if (!results.has(other)) continue
       if (equalBytes(data, result))
-        results.set(other, data) // Keeps one copy in memory.
+        results.set(other, data) // Equal results share one copy in memory.
       else this.#distrust(other, index)
     }
   }
@@ -195,7 +192,7 @@ export class Job implements Machine<JobInput, JobEffect> {
     for (const task of touched) this.#judge(task)
   }
 
-  /** Gives one task to each peer in turn, so that a few tasks spread over all peers. */
+  /** Assigns tasks round-robin, so that even a small job is spread across all peers. */
   #assign(): void {
     let peers = [...this.#peers.values()]
     while (peers.length > 0)
@@ -243,7 +240,7 @@ export class Job implements Machine<JobInput, JobEffect> {
     return agreeing < results.size || errors.size > 0
   }
 
-  /** Returns true if the task needs one more peer. Silent holders do not count. */
+  /** Returns true if the task needs one more peer. Assigned peers that have stopped responding do not count. */
   #needs(task: Task, isSelf: boolean): boolean {
     const { self, copies } = this.#config
     if (task.holders.has(self)) return false

@@ -1,10 +1,10 @@
-// Frames on a stream for blocks. Requests go one way, and answers come back in the same order.
+// The frames of a block exchange stream. One peer sends requests, and the other responds to them in the same order.
 //
 //   want     1 kind (1) ‖ 1 hash code ‖ 32 digest
 //   block    1 kind (2) ‖ 4 length ‖ bytes
 //   missing  1 kind (3)
 //
-// All other bytes are errors, and end the exchange with this peer.
+// Anything else is a protocol error and ends the exchange with this peer.
 
 import { Reader, WireError, Writer } from '../../core/base/bytes.ts'
 import { badValue } from '../../core/base/codec.ts'
@@ -14,10 +14,7 @@ import { MIB } from '../../core/base/units.ts'
 import { KEY_BYTES } from '../key-space.ts'
 import { BLAKE3, type HashCode, SHA2_256 } from '../types.ts'
 
-/**
- * The largest block that a peer may send, matching the largest chunk size in common use. A peer that sends more is not asked
- * again.
- */
+/** Maximum size of a block, which matches the largest chunk size in common use. A peer that sends more is not asked again. */
 export const BLOCK_BYTES_MAX = MIB
 
 const KIND = { want: 1, block: 2, missing: 3 } as const

@@ -27,7 +27,7 @@ export type ExchangeInput =
   /** The block arrived and was verified. */
   | { readonly kind: 'received'; readonly peer: string; readonly block: string }
   | { readonly kind: 'missing'; readonly peer: string; readonly block: string }
-  /** The peer sent a false block or a malformed frame. It is not asked again. */
+  /** The peer sent a corrupt block or a malformed frame. It is not asked again. */
   | { readonly kind: 'misbehaved'; readonly peer: string; readonly reason: DhtDrop }
   /** The stream to the peer ended, or could not be opened. */
   | { readonly kind: 'lost'; readonly peer: string }
@@ -173,7 +173,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     this.#giveUp()
   }
 
-  /** Opens a stream only while blocks are missing, because even an idle stream uses up one of the provider's slots. */
+  /** Opens a stream only while blocks are still needed, because even an idle stream uses up one of the provider's slots. */
   #open(provider: Provider, nowMs: number): void {
     if (provider.state !== 'backing-off' || nowMs < provider.retryAtMs) return
     if (this.#wanted.size === 0) return
@@ -198,7 +198,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
       if (provider.asked.has(block) || provider.missing.has(block)) continue
       const others = this.#askedAtMs(block)
       if (others.length === 0) return block
-      // Only an idle peer is asked for a block that another peer is asked for already.
+      // A block that is already requested from one peer is requested a second time only from an idle peer.
       const [sinceMs = NEVER] = others
       if (others.length === 1 && provider.asked.size === 0 && nowMs >= sinceMs + EXCHANGE_STEAL_MS)
         late ??= block

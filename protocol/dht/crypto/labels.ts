@@ -8,7 +8,7 @@ export const SIGN_RECORD = utf8('waypost/1 record')
 /** Signature context of provider lists, which keeps them from being mistaken for records. */
 export const SIGN_LIST = utf8('waypost/1 batch')
 
-export const NAME_LABEL = utf8('waypost mutable') // before a PeerId and a salt
-export const IPNS = utf8('waypost ipns') // before the multihash of an IPNS name
-export const NODE = utf8('waypost node') // before a PeerId, an era and a nonce: a node id
-export const NODE_PROOF_OF_WORK = utf8('waypost node stamp') // for the proof of work of a node id, which no edge accepts
+export const NAME_LABEL = utf8('waypost mutable') // Hashed with a PeerId and a salt to derive a name's key.
+export const IPNS = utf8('waypost ipns') // Hashed with the multihash of an IPNS name.
+export const NODE = utf8('waypost node') // Hashed with a PeerId, an era and a nonce to derive a node id.
+export const NODE_PROOF_OF_WORK = utf8('waypost node stamp') // For node id proofs of work, which no edge accepts.

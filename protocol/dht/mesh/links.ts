@@ -9,13 +9,13 @@ import type { MeshEffect, Neighbour, NodeId } from './types.ts'
 
 /** Ping timeout. A neighbour that misses it is used only as a last resort, until it sends another message. */
 export const MESH_PONG_MS = 3_000
-/** How often empty buckets are reported to the host, which may have to visit a room to fill each of them. */
+/** How often empty buckets are reported to the host, which may have to join a room temporarily to fill each of them. */
 export const MESH_REFRESH_MS = 30_000
 
 // ---- outstanding pings
 //
-// A node pings a neighbour that left a request unanswered, and the least recently seen neighbour of a full bucket when a
-// newcomer could replace it.
+// A node pings a neighbour that left a request unanswered, and the least recently seen neighbour of a full bucket when a newly
+// linked peer could replace it.
 
 interface Newcomer {
   readonly neighbour: Neighbour
@@ -33,7 +33,7 @@ class Pings {
   readonly #pings = new Map<number, Ping>()
 
   get wakeAtMs(): number | undefined {
-    // The map keeps the order of sending, so the first ping is the first to time out.
+    // The map is ordered by send time, so the first ping is the first to time out.
     for (const { sentAtMs } of this.#pings.values()) return sentAtMs + MESH_PONG_MS
     return undefined
   }
@@ -125,8 +125,8 @@ export class MeshLinks {
   }
 
   /**
-   * Called when a neighbour leaves a request unanswered. A ping then shows whether the neighbour is offline, or only the nodes
-   * beyond it.
+   * Called when a neighbour leaves a request unanswered. A ping then shows whether the neighbour itself is offline or the
+   * failure lies further along the path.
    */
   timedOut(entry: RoutingEntry, nowMs: number): void {
     this.neighbours.faulted(entry)
@@ -153,7 +153,7 @@ export class MeshLinks {
     const { neighbour, node, roundTripMs } = newcomer
     const added = this.neighbours.add(neighbour, node, roundTripMs, nowMs)
     if (added.kind === 'added') return
-    // Only one newcomer at a time can wait to replace a given neighbour.
+    // Only one new peer at a time can wait to replace a given neighbour.
     const cannotReplace = added.oldest === undefined || this.#pings.isPinged(added.oldest)
     if (cannotReplace) this.#emit({ kind: 'spare', neighbour })
     else this.#ping(added.oldest, newcomer, nowMs)

@@ -15,16 +15,16 @@ import { byDistance, type LookupResult, type Neighbour, type NodeId, type Verifi
  * one by one.
  */
 const MESH_PATHS_AFTER_NOTHING = 2
-/** A store starts no further paths once this many copies exist (Kademlia's k). */
+/** A lookup that stores a record starts no further paths once this many copies exist (Kademlia's k). */
 const MESH_COPIES = 20
-/** Copies that are written off each time a read-back fails to find the stored record, which triggers two more paths. */
+/** Amount subtracted from the copy count each time a read-back fails to find the stored record. This triggers two more paths. */
 const MESH_COPIES_DISCOUNTED = 10
 /**
  * A lookup of a versioned record ends early once this many paths have a result. Two paths could both have missed the latest
  * version.
  */
 const MESH_QUORUM = 3
-/** Timeout of a whole lookup. */
+/** Timeout for a whole lookup. */
 export const MESH_LOOKUP_MS = 10_000
 
 export interface LookupPlan {
@@ -51,7 +51,7 @@ export class Lookup {
   #begun = 0
   #allowed: number
   #verifying = 0
-  /** Paths with a verified result. */
+  /** Number of paths that returned a verified result. */
   #agreed = 0
   #moreAtMs: number
   #graceAtMs: number | undefined
@@ -86,7 +86,7 @@ export class Lookup {
     return this.plan.kind === 'store' || this.plan.kind === 'addProvider'
   }
 
-  /** True if a store is complete, but was not checked yet. */
+  /** True if this lookup stores a record and still has to read it back to confirm that it can be found. */
   get wantsReadBack(): boolean {
     return this.isPut && this.#readBack === 'not yet' && this.#mayBeginMore
   }
@@ -97,7 +97,7 @@ export class Lookup {
 
   /**
    * Records the outcome of the read-back; `isThere` is also true if there was no neighbour left to ask. If the record was not
-   * found, some of the reported copies are written off so that more paths start.
+   * found, some of the reported copies are discounted so that more paths start.
    */
   wasReadBack(isThere: boolean): void {
     this.#readBack = isThere ? 'over' : 'not yet'
@@ -130,7 +130,7 @@ export class Lookup {
     this.exhausted = true
   }
 
-  /** Allows one more path if the others were silent for `hedgeAfterMs`. */
+  /** Allows one more parallel path if the running paths have not responded within `hedgeAfterMs`. */
   waited(nowMs: number, hedgeAfterMs: number): void {
     if (nowMs < this.#moreAtMs) return
     this.#allowed++

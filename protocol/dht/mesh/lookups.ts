@@ -32,15 +32,15 @@ const MESH_DETOURS_THOROUGH = 3
 /** Number of parallel paths that a lookup starts with, which is one more than Kademlia's alpha. */
 const MESH_PATHS = 4
 /**
- * Most paths per lookup, which equals a client's number of links. Many may be needed: if a fifth of the nodes are malicious,
- * two out of three five-hop paths fail, and paths that cross each other are refused.
+ * Maximum number of paths per lookup, which equals a client's number of links. Many may be needed: if a fifth of the nodes are
+ * malicious, two out of three five-hop paths fail, and paths that cross each other are refused.
  */
 const MESH_PATHS_MAX = 20
-/** Number of parallel paths that a store starts with. Each begins at a different neighbour and leaves its own chain of copies. */
+/** Number of parallel paths that a write starts with. Each begins at a different neighbour and leaves its own chain of copies. */
 const MESH_STORE_PATHS = 4
 /**
- * Most copies credited to one path: one at its end and one per detour. The cap is needed because malicious nodes can claim any
- * number.
+ * Maximum number of copies credited to one path: one at its end and one per detour. The cap is needed because malicious nodes
+ * can claim any number.
  */
 const MESH_COPIES_OF_PATH = 5
 /**
@@ -55,9 +55,9 @@ const MESH_HEDGE_ROUND_TRIPS = 6
  * online by then (assuming Weibull sessions with a mean of 24 minutes).
  */
 export const MESH_REPUBLISH_MS = 600_000
-/** Most records that a node republishes. Adding another throws a RangeError. */
+/** Maximum number of records that a node republishes. Adding another throws a RangeError. */
 const MESH_PUBLISHED_MAX = 256
-/** Most records that are republished at the same time, so that the node has capacity left for other work. */
+/** Maximum number of records that are republished at the same time, so that the node has capacity left for other work. */
 const MESH_PUBLISHING_MAX = 4
 
 // ---- republishing
@@ -97,7 +97,7 @@ export class MeshRepublisher {
     for (const itemKind of ['record', 'provided']) this.#publications.delete(itemKind + toBase64url(key))
   }
 
-  /** Delays the records that are due, because too many are being stored. */
+  /** Delays the records that are due, because too many are already being republished. */
   postpone(nowMs: number): void {
     for (const publication of this.#publications.values())
       publication.dueAtMs = Math.max(publication.dueAtMs, nowMs + POSTPONED_MS)
@@ -287,7 +287,7 @@ export class Lookups {
     deadlineMs: number,
     path: OwnPath,
   ): void {
-    // The router handles our own path like a neighbour's request that still has all its hops.
+    // The router handles our own path like a neighbour's request with its full hop budget.
     const withinMs = Math.min(MESH_PATH_MS, deadlineMs - this.#state.nowMs)
     this.#router.begin({ kind, token: 0, lookup, hops: MESH_HOPS_MAX, detours, withinMs, key, bytes }, path)
   }

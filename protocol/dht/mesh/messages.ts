@@ -7,19 +7,23 @@ import type { Key } from '../types.ts'
 import { MESH_HOPS_MAX, MESH_NODES_MAX, MESH_PATH_MS, MESH_PROVIDERS_MAX } from './limits.ts'
 import { NODE_BYTES } from './types.ts'
 
-/** Most detours that a request may ask for. */
+/** Maximum number of detours that a request may specify. */
 const MESH_DETOURS_MAX = 8
-/** The largest record, which allows for a 64 KiB value with its header, or for a signed name. */
+/** Maximum size of a record, which allows for a 64 KiB value with its header, or for a signed name. */
 const MESH_RECORD_BYTES_MAX = 64 * KIB + 8 * KIB
 
 // ---- message types (other features may reuse these numbers, because each message also names its feature)
 
-/** The first message between neighbours: 1 answer wanted + 4 era + 4 proof of work. */
+/**
+ * Type byte of the first message between neighbours. It is followed by a reply-requested flag (1 byte), the era (4) and the
+ * proof of work (4).
+ */
 export const MESH_HELLO = 0xcf
 
 /**
- * First bytes of the other messages. Requests continue with 4 token + 8 lookup + 1 hops left + 1 detours left + 2 ms left + 32 key. "Exact"
- * means that no bytes may follow. README.md shows each message.
+ * Type bytes of the other messages. The numbers in these comments are field sizes in bytes. In a request, the type is followed
+ * by 4 token + 8 lookup + 1 hops left + 1 detours left + 2 ms left + 32 key. "Exact" means that trailing bytes are not allowed.
+ * README.md shows each message.
  */
 export const MESH_FRAME = {
   ping: 0xd0, //          4 token. Exact
@@ -37,10 +41,10 @@ export const MESH_FRAME = {
 } as const
 
 export const MESH_REFUSAL = {
-  served: 1, //  the node forwarded this lookup before
-  busy: 2, //    the node is at a limit
-  late: 3, //    the next node did not answer in time
-  invalid: 4, // the record to store is invalid
+  served: 1, // The node has already forwarded this lookup.
+  busy: 2, // The node has reached one of its limits.
+  late: 3, // The next node did not respond in time.
+  invalid: 4, // The record to store is invalid.
 } as const
 
 export type MeshRefusal = keyof typeof MESH_REFUSAL

@@ -1,5 +1,5 @@
-// Records and providers that a node stores for others, by key. All are verified. When the store is full, it deletes the keys farthest from
-// the node.
+// Stores verified records and provider entries on behalf of other nodes. When the store is full, it evicts the keys that are
+// farthest from this node's id.
 
 import { toBase64url } from '../../core/base/encoding.ts'
 import type { Random } from '../../core/base/machine-interface.ts'

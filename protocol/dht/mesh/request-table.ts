@@ -7,11 +7,11 @@ import type { RoutingEntry } from './routing-table.ts'
 import type { Neighbour } from './types.ts'
 
 /**
- * Most forwarded requests that may await an answer; further ones are refused as `busy`. Each takes 100 bytes, plus the record
- * if it is a store.
+ * Maximum number of forwarded requests that may await an answer; further ones are refused as `busy`. Each takes 100 bytes, plus
+ * the record if it is a write.
  */
 const MESH_FORWARDED_MAX = 512
-/** Most forwarded requests from a single neighbour that may await an answer. */
+/** Maximum number of forwarded requests from a single neighbour that may await an answer. */
 const MESH_FORWARDED_PER_NEIGHBOUR_MAX = 64
 
 export type PathAnswer = Exclude<Answer, { kind: 'refused' }>
@@ -45,7 +45,7 @@ export interface ForwardedRequest {
 interface Sent {
   readonly request: ForwardedRequest
   readonly to: RoutingEntry
-  /** When to try another neighbour as well. Undefined if that has happened, or is not allowed. */
+  /** When to try another neighbour as well. Undefined if another neighbour has already been tried, or if none may be tried. */
   moreAtMs: number | undefined
 }
 

@@ -21,13 +21,13 @@ const MESH_HOP_MS_MIN = 50
  * first, while earlier nodes are still waiting.
  */
 const MESH_SILENCE_MS = 150
-/** Neighbours that a node tries for one request, including those that refuse at once. */
+/** Maximum number of neighbours that a node tries for one request, including those that refuse at once. */
 const MESH_TRIES_MAX = 4
 /** Number of lookup ids that a node remembers in order to forward each lookup only once. */
 export const MESH_SEEN_MAX = 1_024
 /**
- * Most concurrent verifications on behalf of neighbours, at 2 ms each. Beyond this, stores are refused as `busy` and records
- * in answers are ignored.
+ * Maximum number of concurrent verifications on behalf of neighbours, at 2 ms each. Beyond this, writes are refused as `busy`
+ * and records in answers are ignored.
  */
 const MESH_VERIFYING_MAX = 32
 

@@ -14,13 +14,13 @@ import { byDistance, type Neighbour, type NodeId } from './types.ts'
  */
 export const MESH_BUCKET_MAX = 20
 /**
- * Most neighbours in total; further links are reported as `spare`. Browsers have fewer links than this, so only servers reach
- * it.
+ * Maximum number of neighbours in total; further links are reported as `spare`. Browsers have fewer links than this, so only
+ * servers reach it.
  */
 export const MESH_NEIGHBOURS_MAX = 64
 /**
- * Rate limit for requests from one neighbour; excess requests are refused as `busy`. A lookup sends one or two to each node on
- * its way.
+ * Rate limit for requests from one neighbour; excess requests are refused as `busy`. A lookup sends one or two requests to each
+ * node on its path.
  */
 const MESH_REQUESTS_PER_SECOND = 20
 export const MESH_REQUESTS_BURST = 200
@@ -38,7 +38,7 @@ const REQUESTS: Rate = { perSecond: MESH_REQUESTS_PER_SECOND, burst: MESH_REQUES
 const MESSAGES: Rate = { perSecond: MESH_MESSAGES_PER_SECOND, burst: MESH_MESSAGES_BURST }
 const BYTES: Rate = { perSecond: MESH_BYTES_PER_SECOND, burst: MESH_BYTES_BURST }
 
-/** With this many faults, a neighbour is asked only if there is no other. */
+/** A neighbour with this many faults is used only if no other neighbour is available. */
 const FAULTS_MANY = 3
 const FAULTS_MAX = 6
 
@@ -143,7 +143,7 @@ export class RoutingTable {
     entry.faults = Math.max(0, entry.faults - 1)
   }
 
-  /** Returns the neighbour nearest to the key. Returns a silent or faulty one only if there is no other. */
+  /** Returns the neighbour nearest to the key. An unresponsive or faulty neighbour is returned only if no other is available. */
   next(key: Uint8Array, isExcluded: (entry: RoutingEntry) => boolean): RoutingEntry | undefined {
     let best: RoutingEntry | undefined
     for (const entry of this.#entries.values()) {

@@ -9,7 +9,7 @@ import type { Key } from '../types.ts'
 
 export const NODE_BYTES = 32
 
-/** SHA-256 over a PeerId and its proof of work. The host verifies it before it links the neighbour. */
+/** The SHA-256 hash of a PeerId and its proof of work. The host verifies the node id before it reports the neighbour as linked. */
 export type NodeId = Uint8Array
 
 /** Returns a comparator that sorts the nodes closest to the key first. */
@@ -115,7 +115,7 @@ export interface LookupResult {
   readonly items: readonly VerifiedItem[]
   /** The nearest nodes that the paths reported, nearest first. Their ids are not verified. */
   readonly nodes: readonly NodeId[]
-  /** Copies that other nodes reported after a store. */
+  /** Number of copies that other nodes reported storing. */
   readonly copies: number
   /** Length of the first path that returned a result, or of the longest path if none did. */
   readonly hops: number

@@ -91,10 +91,10 @@ export function encodeIpns({ name, record }: Omit<ReadIpns, 'kind'>): Uint8Array
 
 export type ReadRecord = ReadValue | ReadSigned | ReadIpns
 
-/** The size of the largest record of any kind, which limits how much is read before the kind is known. */
+/** Maximum size of a record of any kind, which limits how much is read before the kind is known. */
 export const RECORD_BYTES_MAX = VALUE_RECORD_BYTES_MAX
 
-/** Returns the largest size of a record that begins with these bytes, or 0 if no record begins with them. */
+/** Returns the maximum size of a record that begins with these bytes, or 0 if no record begins with them. */
 export function recordBytesMax(bytes: Uint8Array): number {
   switch (bytes[0]) {
     case VALUE_TAG:

@@ -47,7 +47,7 @@ export const SHARD_SETTINGS = {
     min: 8 * KIB,
     max: 2 ** 32,
   }),
-  // With sixteen shards, the default leaves room for several hundred peers in a school behind one address.
+  // With sixteen shards, the default allows for several hundred peers behind one IP address, as in a school.
   DHT_ADDRESS_RECORDS: integer(
     'Most announcements, and separately IPNS records, from one IP address in one shard',
     { default: 64, min: 1, max: 10_000_000 },

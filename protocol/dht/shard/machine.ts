@@ -113,15 +113,15 @@ class SplitNotifier {
 }
 
 /**
- * Most requests in one call. Their answers total at most 16 MiB, half of the RPC size limit. Only our own code calls shards,
- * so exceeding this throws a RangeError.
+ * Maximum number of requests in one call. Their answers total at most 16 MiB, half of the RPC size limit. Only our own code
+ * calls shards, so exceeding this throws a RangeError.
  */
 export const SHARD_CALL_REQUESTS_MAX = 256
-/** Most requests that may wait for the parent shard, at a few KiB each. Further requests get `busy`. */
+/** Maximum number of requests that may wait for the parent shard, at a few KiB each. Further requests get `busy`. */
 export const SHARD_HELD_MAX = 1_024
 /**
- * Most round trips to the parent for one call. A repeat is only needed if a record expired in the meantime, which can happen
- * once.
+ * Maximum number of round trips to the parent for one call. A repeat is only needed if a record expired in the meantime, which
+ * can happen once.
  */
 const SHARD_ROUNDS_MAX = 3
 /**

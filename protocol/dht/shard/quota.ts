@@ -6,7 +6,10 @@ import { keyText } from '../key-space.ts'
 import type { ShardConfig } from './config.ts'
 import type { HeadRow, ShardStore, ShardUsage } from './types.ts'
 
-/** A local edge sees no client addresses, so all its IPNS records share one quota, which is this many times a peer's. */
+/**
+ * A local edge sees no client addresses, so all its IPNS records share one quota, and this constant is the size of that quota
+ * as a multiple of the per-peer quota.
+ */
 export const SHARD_ANONYMOUS_SHARES = 16
 /** Per-row overhead that counts against the quota, covering keys, timestamps and the index entry. */
 export const SHARD_ROW_BYTES = 160

@@ -89,7 +89,7 @@ function hasSameContent(a: Uint8Array, b: Uint8Array): boolean {
 
 /** The retry delay for writes to a full shard that cannot split. */
 export const SHARD_FULL_RETRY_MS = 60_000
-/** Most providers stored per key, which is more than any client tries. Beyond this, a new provider evicts another. */
+/** Maximum number of providers stored per key, which is more than any client tries. Beyond this, a new provider evicts another. */
 export const SHARD_PROVIDERS_MAX = 64
 
 export interface ShardContext {
@@ -209,7 +209,7 @@ interface Planned {
   readonly out: ProviderRow | undefined
 }
 
-/** Stores that a peer provides some keys. Each key gets a row. The signed head is stored once. */
+/** Records that a peer provides the given keys. Each key gets its own row, and the signed head is stored only once. */
 function provide(context: ShardContext, request: ShardRequest & { readonly kind: 'provide' }): ShardAnswer {
   const { head } = request
   const expiresAtMs = Math.min(expiryOf(head), context.nowMs + DHT_TTL_MS_MAX.provided)

@@ -26,7 +26,7 @@ export interface RecordRow {
   readonly sequence: bigint
   /** Empty for a value. */
   readonly digest: Uint8Array
-  /** The record is not served from this time on. */
+  /** The time after which the record is no longer served. */
   readonly expiresAtMs: number
   /** When the row may be deleted. This is later than `expiresAtMs` if the row hides an older record in the parent. */
   readonly endsAtMs: number

@@ -34,11 +34,11 @@ export interface MemberKeys {
   readonly id: Uint8Array
   readonly key: SigningKey
   readonly seed: Uint8Array
-  /** Authenticates the document's socket. The edge sees this key, but it cannot decrypt anything. */
+  /** Authenticates the document's socket. The edge sees this key, but cannot decrypt anything with it. */
   readonly accessKey: Uint8Array
 }
 
-/** Derives a member's keys from a seed. The signing key is the identity's if one is given. */
+/** Derives a member's keys from a seed. If `identity` is given, its signing key is used instead of a derived one. */
 export async function memberKeys(
   suite: Suite,
   seed: Uint8Array,

@@ -3,31 +3,31 @@
 
 /** Why the edge rejected a publication, or a sender rejected a bundle. */
 const PREKEY_DROPS = [
-  'malformed', // wrong layout or length
-  'wrong-owner', // its identity key is not the mailbox owner's
-  'too-early', // dated in the future
-  'expired', // past its expiry, or valid for longer than allowed
-  'signature', // the signature of the owner is invalid
-  'root', // the one-time prekeys of a publication are not the signed ones
-  'path', // a one-time prekey has the wrong path, or is not among the signed ones
-  'not-a-key', // a prekey is signed, but is not a valid key
+  'malformed', // The layout or length is wrong.
+  'wrong-owner', // The identity key does not belong to the mailbox's owner.
+  'too-early', // The prekey is timestamped in the future.
+  'expired', // The prekey has expired, or its validity period is too long.
+  'signature', // The owner's signature is invalid.
+  'root', // The publication's one-time prekeys do not match the signed Merkle root.
+  'path', // A one-time prekey has a wrong Merkle path, or is not covered by the signature.
+  'not-a-key', // A prekey is correctly signed, but is not a valid key.
 ] as const
 export type PrekeyDrop = (typeof PREKEY_DROPS)[number]
 
 /** Why the recipient dropped an envelope. */
 const MAIL_DROPS = [
-  'malformed', // unknown size or version, or the decrypted content has the wrong layout
-  'not-for-us', // matches no session or prekey: misdirected, forged, or from a deleted session
-  'unopened', // matches a session or prekey, but was tampered with and cannot be decrypted
-  'replayed', // received before
-  'prekey-used', // its one-time prekey is used, erased or unknown
-  'misaddressed', // its introduction is for another peer, or for other keys
-  'self', // from our own identity
-  'hour', // written too long ago
-  'not-a-key', // the sender's new key or a ciphertext is invalid
-  'signature', // the signature of the sender is invalid
-  'too-far', // too many messages before it are missing
-  'too-much-held', // too many first messages without a one-time prekey
+  'malformed', // The size or version is unknown, or the decrypted content has the wrong layout.
+  'not-for-us', // No session or prekey matches. The envelope is misdirected, forged, or from a deleted session.
+  'unopened', // A session or prekey matches, but the envelope was tampered with and cannot be decrypted.
+  'replayed', // The envelope has already been received.
+  'prekey-used', // The envelope's one-time prekey is already used, erased or unknown.
+  'misaddressed', // The introduction is addressed to another peer or to other keys.
+  'self', // The envelope was sent by our own identity.
+  'hour', // The introduction is too old.
+  'not-a-key', // The sender's new key or a ciphertext is invalid.
+  'signature', // The sender's signature is invalid.
+  'too-far', // Too many earlier messages are missing.
+  'too-much-held', // Too many sessions have been started without a one-time prekey.
 ] as const
 export type MailDrop = (typeof MAIL_DROPS)[number]
 

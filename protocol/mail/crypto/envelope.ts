@@ -20,7 +20,7 @@ export const INTRODUCTION_AT = ADDRESS_AT + ADDRESS_BYTES + SIZES.tag
 const FIRST_BODY_AT = INTRODUCTION_AT + INTRODUCTION_BYTES + SIZES.tag
 const LENGTH_BYTES = 4
 
-/** A message is `first` until the peer has replied, and includes an introduction. */
+/** Until the peer has replied, every message is of kind `first` and includes an introduction. */
 export type MessageKind = 'first' | 'later'
 export type EnvelopeSize = (typeof MAIL_ENVELOPE_CLASSES)[number]
 const [SMALLEST] = MAIL_ENVELOPE_CLASSES

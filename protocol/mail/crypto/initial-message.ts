@@ -30,7 +30,7 @@ type InitialMessage = t.Infer<typeof INITIAL_MESSAGE>
 export interface Addressed {
   readonly recipient: Uint8Array
   readonly signedPrekey: Uint8Array
-  /** Undefined without a one-time prekey. */
+  /** Undefined if no one-time prekey is used. */
   readonly oneTimeKey: Uint8Array | undefined
   readonly oneTimeId: Uint8Array
   readonly ciphertext: Uint8Array
@@ -149,8 +149,8 @@ export async function acceptSession(
 ): Promise<Begun | MailDrop> {
   const from = await peerIdOf(suite.hash, initialMessage.publicKey)
   if (equalBytes(from, to.recipient)) return 'self'
-  // Accept introductions dated in the future: only a clock is wrong, and the sender has been told that the
-  // message was stored.
+  // Introductions timestamped in the future are accepted, because that only indicates a wrong clock, and the sender has already
+  // been told that the message was stored.
   if (initialMessage.hour * HOUR_MS < nowMs - MAIL_REPEAT_MS - MAIL_LATE_MS - MAIL_CLOCK_SKEW_MS)
     return 'hour'
   const transcript = await transcriptOf(suite, to, from, initialMessage)

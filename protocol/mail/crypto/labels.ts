@@ -10,34 +10,32 @@ export const SIGN_PREKEYS = utf8('waypost/1 prekeys')
  */
 export const SIGN_FIRST = utf8('waypost/1 first message')
 
-/** For MACs made with an access key. Contacts know that key, so it must not be useful for anything else. */
+/** Label for MACs made with an access key. Contacts know that key, so it must not be useful for anything else. */
 export const ACCESS = utf8('waypost/1 mailbox access')
-/** For the resource of a proof of work. The audience follows the label, so a proof for one edge is not valid at another. */
+/** Label for the resource of a proof of work. The audience follows the label, so a proof for one edge is not valid at another. */
 export const PROOF_OF_WORK = utf8('waypost/1 mailbox stamp')
 
 /** HPKE info strings: for the address, which the recipient tries its prekeys on, and for the introduction, which names the sender. */
 export const BOX_ADDRESS = utf8('waypost/1 mail address')
 export const BOX_INTRODUCTION = utf8('waypost/1 mail introduction')
-/** For the transcript that the sender signs. The transcript's hash is also the source of the session id. */
+/** Label for the transcript that the sender signs. The transcript's hash is also the source of the session id. */
 export const TRANSCRIPT = utf8('waypost/1 mail transcript')
 
-/** For deriving the root key and chain key of a session's first turn from the introduction's secret. */
+/** Labels for deriving the root key and chain key of a session's first turn from the introduction's secret. */
 export const FIRST_ROOT = utf8('waypost/1 mail first root')
 export const FIRST_CHAIN = utf8('waypost/1 mail first chain')
-/** For deriving a turn's root key and chain key from the previous root key and the turn's shared secret. */
+/** Labels for deriving a turn's root key and chain key from the previous root key and the turn's shared secret. */
 export const TURN_ROOT = utf8('waypost/1 mail turn root')
 export const TURN_CHAIN = utf8('waypost/1 mail turn chain')
-/**
- * For deriving, from a root key, the keys that identify the next turn's messages and encrypt their headers.
- */
+/** Labels for deriving, from a root key, the keys that identify the next turn's messages and encrypt their headers. */
 export const NEXT_TAGS = utf8('waypost/1 mail tags')
 export const NEXT_HEADERS = utf8('waypost/1 mail headers')
 /**
- * For deriving a message key and the next chain key from a chain key. A message key reveals no other key, and
- * a chain key reveals no earlier one.
+ * Labels for deriving a message key and the next chain key from a chain key. A message key reveals no other key, and a chain
+ * key reveals no earlier one.
  */
 export const CHAIN_MESSAGE = utf8('waypost/1 mail message')
 export const CHAIN_STEP = utf8('waypost/1 mail step')
-/** For deriving the key and nonce of the header and of the body from a secret and the envelope's salt. */
+/** Labels for deriving the key and nonce of the header and of the body from a secret and the envelope's salt. */
 export const SEAL_HEADER = utf8('waypost/1 mail header')
 export const SEAL_BODY = utf8('waypost/1 mail body')

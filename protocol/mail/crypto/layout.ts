@@ -8,13 +8,13 @@ import { concat, type Hash } from '../../core/crypto/suite.ts'
 export const ID_BYTES = 8
 export const SESSION_ID_BYTES = 16
 export const MAILBOX_BYTES = 32
-/** Milliseconds since 1970. Enough until the year 10889. */
+/** Size of a timestamp in milliseconds since 1970. Six bytes last until the year 10889. */
 export const CREATED_AT_BYTES = 6
 
 export const u32 = (value: number): Uint8Array => t.encode(t.u32, value, 4)
 export const u48 = (value: number): Uint8Array => t.encode(t.u48, value, 6)
 
-/** Returns full hours since 1970. */
+/** Returns the number of whole hours since 1970. */
 export function hourOf(timeMs: number): number {
   return Math.floor(timeMs / HOUR_MS)
 }

@@ -22,7 +22,7 @@ export interface Tree {
   path(index: number): Uint8Array
 }
 
-/** Takes at most 64 leaves. */
+/** Builds the tree over at most 64 leaves. */
 export async function treeOf(hash: Hash, leaves: readonly Uint8Array[]): Promise<Tree> {
   const levels: (readonly Uint8Array[])[] = [
     Array.from({ length: MAIL_ONE_TIME_MAX }, (_, i) => leaves[i] ?? NONE),

@@ -22,7 +22,7 @@ export const HEAD_BYTES = COVERED_BYTES + SIZES.signaturePublicKey + SIZES.signa
 export const ONE_TIME_BYTES = 1 + ID_BYTES + SIZES.kemPublicKey + PATH_BYTES // 1417
 export const PUBLICATION_BYTES_MAX = HEAD_BYTES + MAIL_ONE_TIME_MAX * ONE_TIME_BYTES // 97,210
 
-/** What the owner signs, after the magic bytes. */
+/** The fields that the owner signs, which follow the magic bytes. */
 const TERMS = {
   /** The number of one-time prekeys that the signature covers. */
   count: t.atMost(t.u8, MAIL_ONE_TIME_MAX),

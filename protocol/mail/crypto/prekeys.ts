@@ -128,10 +128,7 @@ async function publish(
   }
 }
 
-/**
- * Once a signed prekey is replaced, it only has to be retained while introductions to it may be repeated or
- * arrive late.
- */
+/** Once a signed prekey is replaced, it only has to be retained while introductions encrypted to it may still be resent or arrive late. */
 function superseded(prekeys: Prekeys, nowHour: number): Prekeys {
   return { ...prekeys, signed: withEarlierErasure(prekeys.signed, nowHour) }
 }

@@ -19,7 +19,7 @@ import { MAIL_ENVELOPE_BYTES_MAX, MAIL_ENVELOPE_CLASSES } from '../limits.ts'
 import type { AccessRules, SenderKind } from '../mailbox/types.ts'
 import { ACCESS, PROOF_OF_WORK } from './labels.ts'
 
-/** How many days a MAC's date may be off, to allow for wrong clocks and delayed envelopes. */
+/** Maximum number of days by which a MAC's date may differ from today, to allow for wrong clocks and delayed envelopes. */
 const DAYS_OFF_MAX = 1
 
 /** Days since 1970. */
@@ -44,10 +44,7 @@ function isDayNear(day: number, nowMs: number): boolean {
   return Math.abs(day - dayOf(nowMs)) <= DAYS_OFF_MAX
 }
 
-/**
- * Returns true if the MAC was made with one of the keys. All keys are tried, so that timing does not reveal
- * which.
- */
+/** Returns true if the MAC was made with one of the keys. All keys are tried, so that timing does not reveal which one matched. */
 export async function checkAccess(
   hash: Hash,
   keys: readonly Uint8Array[],

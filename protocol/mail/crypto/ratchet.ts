@@ -1,6 +1,6 @@
-// The double ratchet. Each turn gets new secrets from a key encapsulation, and each message gets a new key
-// from a hash chain. An attacker who steals the state can read the rest of the current turn. Earlier messages
-// stay secret, and later ones are secret again once both sides have begun a new turn.
+// The double ratchet. A turn is a run of messages from one side. Each turn gets new secrets from a key encapsulation, and each
+// message gets a new key from a hash chain. An attacker who steals the state can read the rest of the current turn. Earlier
+// messages stay secret, and later ones are secret again once both sides have begun a new turn.
 
 import { type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { MAIL_LATE_MS, MAIL_SKIPPED_MAX } from '../limits.ts'

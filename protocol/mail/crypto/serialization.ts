@@ -16,7 +16,7 @@ function copied(length: number): t.Codec<Uint8Array> {
   return { write: t.rest.write, read: (from) => from.bytes(length).slice() }
 }
 
-/** A flag that says whether the value follows. */
+/** Codec for an optional value, which is preceded by a flag that says whether it is present. */
 function maybe<Value>(codec: t.Codec<Value>): t.Codec<Value | undefined> {
   return {
     write: (value, to) => (value === undefined ? to.u8(0) : codec.write(value, to.u8(1))),

@@ -44,9 +44,9 @@ export function newSessionRecord(peer: Uint8Array, nowMs: number): SessionRecord
 /**
  * Chooses the session to send on, or returns undefined if a new one is needed.
  *
- * Sessions in which the peer has written are preferred. Only those from its latest record count, because a
- * peer that lost its state no longer has the others. Among these, both sides pick the smallest id. If the
- * peer has not written yet, we use our own session for as long as its introduction is valid.
+ * Sessions in which the peer has sent a message are preferred. Only those from its latest session record count, because a peer
+ * that lost its state no longer has the others. Among these, both sides pick the smallest id. If the peer has not sent anything
+ * yet, we use our own session for as long as its introduction is valid.
  */
 export function sessionToSendOn({ sessions }: SessionRecord, nowMs: number): Session | undefined {
   const createdAtMs = Math.max(...sessions.map(({ peerCreatedAtMs }) => peerCreatedAtMs))
@@ -84,7 +84,7 @@ export interface Sealing {
 }
 
 export interface Sealed {
-  /** Commit it together with the envelope, before the envelope is sent. */
+  /** The updated record. Commit it together with the envelope before sending the envelope. */
   readonly sessionRecord: SessionRecord
   readonly envelope: Uint8Array
 }

@@ -38,7 +38,7 @@ export interface Introduction {
   readonly untilMs: number
 }
 
-/** It is our turn: the last message of the session is ours. */
+/** The phase in which we sent the session's most recent message. */
 export interface SendingPhase {
   readonly kind: 'sending'
   /** The key of message number `next` in our turn. */
@@ -60,7 +60,7 @@ export interface SendingPhase {
   readonly answer: HeaderKeys
 }
 
-/** It is the peer's turn: the last message of the session is the peer's. */
+/** The phase in which the peer sent the session's most recent message. */
 export interface ReceivingPhase {
   readonly kind: 'receiving'
   /** Our next turn encapsulates its secret to this key. */
@@ -86,7 +86,7 @@ export interface Session {
 export interface SessionRecord {
   /** The 32 bytes of the peer's PeerId. */
   readonly peer: Uint8Array
-  /** When this record was created, by our clock. A client that has lost its state creates a later one. */
+  /** When this record was created, by our clock. A client that has lost its state creates a new record with a later time. */
   readonly createdAtMs: number
   /** The peer's mailbox, from its latest introduction. */
   readonly mailbox: Uint8Array | undefined

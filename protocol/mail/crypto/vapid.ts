@@ -4,7 +4,7 @@
 import { utf8 } from '../../core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../core/base/encoding.ts'
 
-/** RFC 8292 allows at most 24 hours. */
+/** Lifetime of a VAPID token. RFC 8292 allows at most 24 hours. */
 const VAPID_LIFETIME_S = 12 * 3_600
 
 /** The parts of WebCrypto that are used here. */

@@ -74,7 +74,7 @@ export class MailCounters {
     for (const { priority } of stored) accepted[priority]++
   }
 
-  /** Envelopes that were stored or deleted since the object started. The host compares it to detect changes. */
+  /** The number of envelopes that were stored or deleted since the object started. The host compares it to detect changes. */
   get events(): number {
     return this.#events
   }
@@ -83,7 +83,7 @@ export class MailCounters {
     return copyOf(this.#counts)
   }
 
-  /** Returns what the counters would be after this event happened to these envelopes. */
+  /** Returns the counters as they would be after recording the event for these envelopes, without changing them. */
   after(event: EnvelopeEvent, envelopes: readonly Counted[]): MailCounts {
     const counts = copyOf(this.#counts)
     for (const { priority } of envelopes) counts[event][priority]++

@@ -23,9 +23,7 @@ export const SEQ_LIMIT = 2 ** 48
 interface QueuePosition {
   /** The last sequence number that was read, or 0. */
   seq: number
-  /**
-   * How far this priority is ahead of the least served one, from 0 to its `COST`. The lowest value goes next.
-   */
+  /** How far this priority is ahead of the least served one, from 0 to its `COST`. The priority with the lowest value is served next. */
   owed: number
 }
 

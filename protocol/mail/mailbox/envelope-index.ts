@@ -15,7 +15,7 @@ export class EnvelopeIndex {
     normal: [],
     low: [],
   }
-  /** Cached. Undefined when it has to be recomputed. */
+  /** The cached earliest expiry time. Undefined when it has to be recomputed. */
   #nextExpiryMs: number | undefined = Number.POSITIVE_INFINITY
 
   /** The envelope's `seq` must be higher than any other in the index. */

@@ -24,11 +24,11 @@ export const MAILBOX_ACK_IDS_MAX = 1_024
 
 /** Maximum number of access keys: the current one, plus old ones during a rotation. */
 export const MAILBOX_ACCESS_KEYS_MAX = 4
-/** How many one-time prekeys one network address can draw per publication. */
+/** Maximum number of one-time prekeys that one network address can claim per publication. */
 export const MAILBOX_SOURCE_DRAWS_MAX = 8
-/** How many one-time prekeys per publication can be drawn without a proof of work. */
+/** Number of one-time prekeys per publication that can be claimed without a proof of work. */
 export const MAILBOX_FREE_DRAWS = 16
-/** The mailbox notifies the owner when a draw leaves this many one-time prekeys or fewer. */
+/** The mailbox notifies the owner when the number of remaining one-time prekeys drops to this threshold or below. */
 export const MAILBOX_PREKEYS_LOW = 16
 
 /**

@@ -1,5 +1,5 @@
-// Hands out an owner's prekeys, using each one-time prekey only once. Draws are rate limited to give the
-// owner time to publish new ones. Publications must already have been verified (prekey-publication.ts).
+// Hands out an owner's prekeys, using each one-time prekey only once. Claiming one is called a draw. Draws are rate limited to
+// give the owner time to publish new ones. Publications must already have been verified (prekey-publication.ts).
 
 import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
 import { MAILBOX_PREKEYS_LOW } from './limits.ts'
@@ -52,8 +52,7 @@ export class PrekeyDispenser {
     if (oneTime.length > ONE_TIME_MAX) return undefined
     if (new Set(oneTime.map(({ id }) => id)).size < oneTime.length) return undefined
     if (!this.#store.opened) this.#store.open()
-    // The store retains the previous publication's one-time prekeys, so push them out with an empty
-    // publication.
+    // The store retains the previous publication's one-time prekeys, so an empty publication is inserted to evict them.
     if (replaces) this.#store.publish(head, [])
     this.#store.publish(head, oneTime)
     return this.#store.oneTimeLeft

@@ -26,7 +26,7 @@ const MAILBOX_STRANGERS_SHARE = 0.25
 const MAILBOX_SOURCE_SHARE = 0.25
 /** The share of the strangers' rate limits that one network address can use. */
 const MAILBOX_SOURCE_RATE_SHARE = 0.5
-/** The envelope size of a short first message. Anything bigger counts as large. */
+/** The envelope size of a short first message. Bigger envelopes count as large. */
 const MAILBOX_SMALL_BYTES_MAX = 16 * KIB
 /** The share of the strangers' space that large envelopes can fill. */
 const MAILBOX_LARGE_SHARE = 0.5
@@ -68,7 +68,7 @@ interface Buckets {
   readonly bytes: number
 }
 
-/** The updated buckets that a put would leave behind. */
+/** The state that the token buckets would have after a put. */
 type Charge = Map<SenderKind | number, Buckets>
 
 /** The senders' rate limits. A put is only charged once it has been stored, so failed puts cost nothing. */
@@ -154,8 +154,8 @@ export class Usage {
   }
 
   /**
-   * Returns true if the envelope fits within all limits. It counts towards the share of its own priority and
-   * of every more urgent one and, if it is from a stranger, towards the strangers' share.
+   * Returns true if the envelope fits within all limits. An envelope counts towards the share of its own priority and of every
+   * more urgent priority. A stranger's envelope also counts towards the strangers' share.
    */
   hasRoomFor(envelope: Measured, max: Readonly<Amount>): boolean {
     const fits = (used: Readonly<Amount>, share: number) =>

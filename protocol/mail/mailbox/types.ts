@@ -21,7 +21,7 @@ export interface EnvelopeHead {
   /** A hash of a stranger's network address, 1 to 65,535. Absent if addresses are not limited. */
   readonly source?: number | undefined
   readonly bytes: number
-  /** When it was stored, in hours since 1970. */
+  /** When the envelope was stored, in hours since 1970. */
   readonly hour: number
   readonly expiresAtMs: number
 }
@@ -56,7 +56,7 @@ export interface OwnerStore {
   open(): void
   access(): AccessRules
   setAccess(rules: AccessRules): void
-  /** Returns the signed part of the newest publication, or undefined before the first. */
+  /** Returns the signed part of the newest publication, or undefined if nothing has been published. */
   prekeyHead(): Uint8Array | undefined
   /** Replaces the signed part. Keeps the one-time prekeys of the previous publication, and deletes older ones. */
   publish(head: Uint8Array, oneTime: readonly OneTimePrekey[]): void
@@ -118,7 +118,7 @@ export type MailboxEffect =
   | { readonly kind: 'outcome'; readonly outcome: PutOutcome }
   /** How many envelopes an `ack` deleted. Not emitted if the store failed. */
   | { readonly kind: 'deleted'; readonly envelopes: number }
-  /** Send the envelope to the owner. After a reconnect, the owner can send the cursor in `hello` to continue here. */
+  /** Send the envelope to the owner. After a reconnect, the owner can send the cursor in `hello` to resume after this envelope. */
   | { readonly kind: 'push'; readonly stored: StoredEnvelope; readonly cursor: Uint8Array }
   /** Save the state with the owner's socket, for the `resumed` input. It is smaller than 100 bytes. */
   | { readonly kind: 'save'; readonly state: Uint8Array }

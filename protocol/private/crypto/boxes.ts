@@ -1,4 +1,4 @@
-// The two boxes of a cell. Each is encrypted with HPKE to one hop, and opens only in its tick.
+// The two encrypted layers ("boxes") of a cell. Each is encrypted with HPKE to one hop, and is valid for one tick only.
 //
 //   middle box     18,747   delivery hop 32 ‖ delivery box
 //   delivery box   17,579   kind 1 ‖ mailbox 32 ‖ put header 26 ‖ envelope 16,384
@@ -46,7 +46,7 @@ export async function sealBoxes(suite: Suite, route: CellRoute, payload: Payload
   return inner && seal(suite, middleKey, concat([parsePeerId(delivery), inner]), infoOf('middle', tick))
 }
 
-/** Returns undefined if the box was changed, or was made for another key, layer or tick. */
+/** Returns undefined if the box was tampered with, or was made for another key, layer or tick. */
 export async function openBox(
   suite: Suite,
   key: KemKeyPair,

@@ -1,5 +1,5 @@
-// The envelope from sender to recipient: signed, then encrypted with HPKE to the prekey of an
-// address. It has 16,384 bytes, and needs no session.
+// The envelope from sender to recipient: signed, then encrypted with HPKE to the prekey of an address. It is 16,384 bytes long
+// and needs no session.
 //
 //   identity key 1952 ‖ signature 3309 ‖ body ‖ zeros          a loop has zeros as key and signature
 //   body     kind 1 ‖ id 16 ‖ time 8 ‖ sender's address 1348 ‖ length 2 ‖ data

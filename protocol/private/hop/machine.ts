@@ -84,7 +84,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     return (this.#tick + 1) * this.#ports.tickMs
   }
 
-  /** The number of users that have sent a hello recently. */
+  /** Number of users that have sent a hello recently. */
   get users(): number {
     return [...this.#users.values()].filter(({ lastSeenTick }) => this.#tick - lastSeenTick <= SILENT_TICKS)
       .length
@@ -210,8 +210,8 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
       if (content.kind !== 'user') continue
       const queue = queues.get(content.mailbox)
       if (queue === undefined) others.push(...drop('unknown-peer'))
-      // The user would mistake this envelope for cover, and blame its hops for the loops that the envelope
-      // delays.
+      // The user would mistake this envelope for cover traffic, and would then blame its hops for the delay that the envelope
+      // causes to its loop cells.
       else if (isCover(content.envelope)) others.push(...drop('malformed'))
       else if (queue.length >= USER_QUEUE_MAX) others.push(...drop('too-much-held'))
       else queue.push(content.envelope)

@@ -17,14 +17,14 @@ import { shuffled } from '../random.ts'
 interface Loop {
   readonly middle: PeerId
   isBack: boolean
-  /** Envelopes that the user received while this loop was on its way. Each may delay it by a tick. */
+  /** Number of envelopes that the user received while this loop was in transit. Each may delay the loop by one tick. */
   others: number
 }
 
 /**
- * Loops are cells that a user sends to itself. Hops cannot tell them from messages, so lost loops reveal which
- * hop drops cells. A user trusts only its own loops. It never judges hops by lost messages, because a change
- * of hops would then reveal that it had sent one.
+ * Loops are cells that a user sends to itself. Hops cannot tell them from messages, so lost loops reveal which hop drops cells.
+ * A user trusts only its own loops. It never evaluates hops based on lost messages, because a change of hops would then reveal
+ * that it had sent a message.
  */
 export class Loops {
   readonly #travelling = new Map<number, Loop>()
@@ -45,7 +45,7 @@ export class Loops {
   /** Returns a middle hop that drops cells, or `ends` if cells are lost regardless of the middle hop. */
   judge(tick: number): PeerId | 'ends' | undefined {
     for (const [sentTick, loop] of this.#travelling) {
-      // A full queue also drops loops. Ignore those losses, or a flood could drive the user to another hop.
+      // A full queue also drops loops. Ignore those losses, or a flood could force the user to switch hops.
       const counts = loop.isBack || loop.others < USER_QUEUE_MAX
       if (counts && !loop.isBack && tick - sentTick <= LOOP_TICKS + loop.others) break
       this.#travelling.delete(sentTick)
@@ -56,16 +56,13 @@ export class Loops {
     return undefined
   }
 
-  /** The entry or delivery hop has changed, so earlier loops say nothing about the route. */
+  /** Called when the entry or delivery hop changes, because earlier loops say nothing about the new route. */
   clear(): void {
     this.#travelling.clear()
     this.#finished = []
   }
 
-  /**
-   * Assigns blame for a lost loop. A single middle hop must not be able to drive the user to another entry
-   * hop.
-   */
+  /** Assigns blame for a lost loop. A single middle hop must not be able to force the user to switch to another entry hop. */
   #blame(suspect: PeerId): PeerId | 'ends' | undefined {
     const all = this.#finished
     const lostOf = (loops: readonly Loop[]) => loops.slice(-LOOPS_JUDGED).filter(({ isBack }) => !isBack)
@@ -96,7 +93,7 @@ export interface ChoicePorts {
 const RANKING_MAX = 64
 
 export class HopChoice {
-  /** The hops in use, then the others in the order in which this user met them. */
+  /** The hops in use, followed by the other hops in the order in which this user discovered them. */
   ranking: readonly PeerId[]
   readonly #ports: ChoicePorts
   /** Avoided hops, each with the tick at which it may be used again. */
@@ -110,8 +107,8 @@ export class HopChoice {
   see(hops: readonly Hop[], tick: number): void {
     for (const [hop, untilTick] of this.#avoided) if (untilTick <= tick) this.#avoided.delete(hop)
     const ids = hops.map(({ id }) => id)
-    // Rank only the hops of complete layers. Otherwise the first hop of a new network would top everyone's
-    // ranking and attract all users.
+    // Rank only the hops of layers that have reached their minimum size. Otherwise the first hop of a new network would top
+    // everyone's ranking and attract all users.
     const ofFullLayers = hops.filter(({ layer }) => hopsIn(hops, layer).length >= LAYER_HOPS_MIN)
     const added = ofFullLayers.map(({ id }) => id).filter((id) => !this.ranking.includes(id))
     if (added.length === 0) return

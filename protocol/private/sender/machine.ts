@@ -68,11 +68,11 @@ interface ChosenHop {
 }
 
 const ENDS = ['entry', 'delivery'] as const
-/** The chance in each tick that a user leaves an entry hop that cannot forward its cells. */
+/** The probability per tick that a user abandons an entry hop that cannot forward its cells. */
 const LEAVE_CHANCE = 1 / (2 * POLL_TICKS)
 
 export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput<Item>, SenderEffect<Item>> {
-  /** True if the last cell could carry a message. */
+  /** True if the route was ready to carry a message in the most recent tick. */
   isReady = false
   readonly choice: HopChoice
   readonly #ports: SenderPorts
@@ -80,9 +80,9 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
   readonly #loops = new Loops()
   readonly #outbox = new PrivateOutbox<Item>()
   readonly #chosen: Partial<Record<End, ChosenHop | undefined>> = {}
-  /** The last status of the entry hop. */
+  /** The most recent status frame from the entry hop. */
   #status: EntryStatus | undefined
-  /** The tick at which lost loops last made us replace only the entry hop. */
+  /** The last tick in which we replaced the entry hop, but not the delivery hop, because of lost loops. */
   #triedEntryTick = Number.NEGATIVE_INFINITY
   #tick = 0
 
@@ -174,7 +174,7 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
       chosen.ageTicks++
       if (chosen.silentTicks !== undefined) chosen.silentTicks++
       const listed = hopsIn(hops, end)
-      // After an outage of the edge, the list is short for a while.
+      // After an edge outage the list is incomplete for a while, so a hop counts as unlisted only if its layer has enough hops.
       const isUnlisted = listed.length >= LAYER_HOPS_MIN && !listed.some(({ id }) => id === chosen.hop.id)
       const silentTicks = chosen.silentTicks ?? chosen.ageTicks - SILENT_TICKS
       // If both ends are silent, our own connection may be down. The next poll will show that.
@@ -220,7 +220,7 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
     return this.#status?.digests.some((digest) => equalBytes(digest, own)) === true
   }
 
-  /** The listed middle hops that the entry hop says it reaches. */
+  /** Returns the listed middle hops that the entry hop reports as reachable. */
   #reached(hops: readonly Hop[]): PeerId[] {
     return idsIn(hops, 'middle').filter((id) => this.#status?.middles.includes(id))
   }

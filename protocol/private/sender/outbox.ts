@@ -48,7 +48,7 @@ export interface Outgoing {
    */
   readonly kind: 'message' | 'reply' | 'receipt'
   readonly deadlineMs: number
-  /** The recipient's delivery hop, as far as it is known now. */
+  /** Returns the recipient's most recently known delivery hop. */
   delivery(): PeerId
 }
 
@@ -92,7 +92,7 @@ export class PrivateOutbox<Item extends Outgoing> {
     return expired
   }
 
-  /** Cells from this tick on were lost, so their items are due again. */
+  /** Marks the cells sent in or after this tick as lost, so that their items are sent again. */
   lostSince(tick: number): void {
     for (const progress of this.#items.values())
       if ((progress.last?.tick ?? -1) >= tick) progress.last = undefined

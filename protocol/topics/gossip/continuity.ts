@@ -24,13 +24,13 @@ import { type Emit, RELAY } from './types.ts'
  * `missed`.
  */
 export const REPAIR_MS = 10_000
-/** The most missing messages that a subscriber waits for at once. Beyond that, it emits `missed`. */
+/** Maximum number of missing messages that a subscriber waits for at once. Beyond this limit, the subscriber emits `missed`. */
 const MISSING_IDS_MAX = 2_000
-/** A lasting cause of loss, such as a slow connection, is reported at most this often. */
+/** Minimum interval between `missed` events while a cause of loss, such as a slow connection, persists. */
 const MISSED_EVERY_MS = 5_000
 
 /**
- * An honest publisher's timestamps run at most this far ahead. The margin keeps a message from just before we
+ * Maximum amount by which an honest publisher's timestamps run ahead. This margin prevents a message sent just before we
  * subscribed from counting as a gap.
  */
 const DATED_AHEAD_MS = 1_000
@@ -39,7 +39,10 @@ export class Continuity {
   readonly #emit: Emit
   #relay: 'lost' | 'replaying' | 'live' = 'lost'
   #liveAtMs = NEVER
-  /** Edge time. Earlier messages are from before the subscription, or their loss has been reported. */
+  /**
+   * The edge time from which we expect every message. Earlier messages predate the subscription, or their loss has already been
+   * reported.
+   */
   #owedSinceMs = NEVER
   /** Edge time of the latest welcome. */
   #welcomedAtMs = NEVER
@@ -80,7 +83,7 @@ export class Continuity {
       this.#hasMoved = false
       return this.replayed(nowMs)
     }
-    // If our clock has jumped ahead, the last ping may have been dated too late.
+    // If our clock has jumped ahead, the last ping may have been timestamped in the future.
     this.#relayedUpToMs = Math.max(this.#relayedUpToMs, this.#pingedAtMs + Math.min(0, stepMs))
     this.#pingedAtMs = -NEVER
     this.#relay = 'replaying'
@@ -98,22 +101,22 @@ export class Continuity {
     this.#relayedUpToMs = this.#welcomedAtMs
   }
 
-  /** The socket is gone, or we have discarded one of its messages and need it replayed. */
+  /** Called when the socket closes, or when we have discarded one of its messages and need it to be replayed. */
   interrupted(): void {
     this.#relay = 'lost'
   }
 
-  /** The next relay belongs to another edge, which cannot know what the old one relayed. */
+  /** Called when the client switches to another edge, whose relay cannot know what the previous relay delivered. */
   moved(): void {
     this.#hasMoved = true
   }
 
-  /** The relay delivered a message that was sent at this time. */
+  /** Records that the relay delivered a message that was sent at `edgeMs`. */
   relayed(edgeMs: number): void {
     if (this.isLive) this.#relayedUpToMs = Math.max(this.#relayedUpToMs, edgeMs)
   }
 
-  /** The relay answered a ping that we sent at this time. */
+  /** Records that the relay answered a ping that we sent at `edgeMs`. */
   pinged(edgeMs: number): void {
     if (this.isLive) this.#pingedAtMs = edgeMs
   }
@@ -126,7 +129,7 @@ export class Continuity {
     if (edgeMs > this.#owedSinceMs + DATED_AHEAD_MS) this.expect(id, nowMs)
   }
 
-  /** Reports a loss unless the message is found in time. */
+  /** Marks a message as missing. A loss is reported unless the message arrives in time. */
   expect(id: string, nowMs: number): void {
     if (this.#missing.size >= MISSING_IDS_MAX) this.lost(nowMs)
     else if (!this.#missing.has(id)) this.#missing.set(id, nowMs)

@@ -3,7 +3,7 @@
 import { RELAYED_AGE_MAX_MS, RELAYED_AHEAD_MAX_MS } from '../limits.ts'
 
 export interface GossipSettings {
-  /** The longest delay before the ids of new messages are announced to neighbours. Default: 1,000. */
+  /** Maximum delay before the ids of new messages are announced to neighbours. Default: 1,000. */
   readonly heartbeatMs: number
   /** How long to wait for a missing message from one source before asking the next. Default: 300. */
   readonly wantMs: number
@@ -22,7 +22,7 @@ export interface GossipSettings {
    * messages. Default: 10,000.
    */
   readonly calmMs: number
-  /** How often a subscriber tests its neighbours by asking for a message that it has. Default: 60,000. */
+  /** How often a subscriber tests its neighbours by requesting a message that it already has. Default: 60,000. */
   readonly probeMs: number
   /**
    * How long a neighbour has to deliver a requested message before that counts against its score. Default:
@@ -53,10 +53,7 @@ export const GOSSIP_DEFAULTS: GossipSettings = {
   cacheBytesMax: 8 * 2 ** 20,
 }
 
-/**
- * Subscribers tolerate twice the clock difference that the relay does, so they never reject a relayed message
- * as stale.
- */
+/** Subscribers tolerate twice as much clock skew as the relay, so they never reject a relayed message as stale. */
 export const AGE_MAX_MS = 2 * RELAYED_AGE_MAX_MS
 export const AHEAD_MAX_MS = 2 * RELAYED_AHEAD_MAX_MS
 /** The tolerated error of a publisher's clock when we decide whether a message predates our subscription. */

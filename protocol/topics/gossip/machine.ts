@@ -67,7 +67,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
    * Earliest deadline first.
    */
   readonly #gaps = new Map<string, number>()
-  /** Ids for the next heartbeat, each with the neighbours that need no announcement. */
+  /** The message ids to announce in the next heartbeat, each with the neighbours that already have the message. */
   #unannounced: { readonly id: string; readonly skipped: readonly string[] }[] = []
   #heartbeatAtMs = NEVER
   #probe: { readonly id: string; readonly atMs: number } | undefined
@@ -112,7 +112,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     return atMs === NEVER ? undefined : atMs
   }
 
-  /** Converts a time on the host's clock to the edge's, on which all subscribers agree whatever their devices say. */
+  /** Converts a time on the host's clock to the edge's clock, which all subscribers share regardless of their devices' clocks. */
   edgeTime(nowMs: number): number {
     return nowMs + this.#offsetMs
   }

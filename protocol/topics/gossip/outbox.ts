@@ -34,9 +34,9 @@ export interface OutboxPorts {
 interface Entry {
   readonly message: TopicMessage
   readonly publishedAtMs: number
-  /** True if a neighbour has said that it has the message. */
+  /** True if a neighbour has reported that it has the message. */
   isEchoed: boolean
-  /** True if the relay has confirmed it on this socket. */
+  /** True if the relay has confirmed the message on the current socket. */
   isConfirmed: boolean
   /** When to fall back on the direct links, or to discard the entry. */
   dueAtMs: number

@@ -9,12 +9,12 @@ import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { sessionOf, type TopicMessage, timeOf } from '../message.ts'
 import { AGE_MAX_MS, AHEAD_MAX_MS } from './limits.ts'
 
-/** How many recent message ids are announced to a new neighbour. */
+/** Maximum number of recent message ids that are announced to a new neighbour. */
 const CATCH_UP_IDS_MAX = 256
 
 /**
- * The most sessions with their own high-water mark. Beyond that, the least recently active sessions share
- * one.
+ * Maximum number of sessions that have their own high-water mark. Beyond this limit, the least recently active sessions share a
+ * single mark.
  */
 const SESSIONS_MAX = 10_000
 

@@ -33,7 +33,7 @@ export type GossipInput =
   /** Reports whether we forward messages for others. Light peers do not. */
   | { readonly kind: 'relayPeer'; readonly isRelayPeer: boolean }
   | { readonly kind: 'publish'; readonly publisherKey: PublisherKey; readonly message: TopicMessage }
-  /** The application no longer waits for this message to be sent. */
+  /** The application has stopped waiting for this message to be sent. */
   | { readonly kind: 'cancel'; readonly id: string }
   /**
    * The result of a `check`. Results must arrive in order. `value` is the decoded message, which `deliver`
@@ -74,7 +74,7 @@ export type Emit = (effect: GossipEffect) => void
 export interface Neighbour {
   readonly peer: string
   readonly linkedAtMs: number
-  /** False until its first `hello` or `bodies`. */
+  /** False until the neighbour's first `hello` or `bodies` frame arrives. */
   isReady: boolean
   wantsBodies: boolean
   isRelayPeer: boolean

@@ -41,7 +41,7 @@ import { hasDrifted, type StoredTree, type Tally, Tree } from './tree.ts'
 
 /** A busy object extends its batching pause by this much for each call to another object. */
 const CALL_PAUSE_MS = 1
-/** After failing to forward messages, an object tries this often to notify the other object of the loss. */
+/** Interval at which an object tries to notify another object that forwarding messages to it has failed. */
 const LOSS_NOTICE_EVERY_MS = 5_000
 /**
  * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, of which a publisher
@@ -49,8 +49,8 @@ const LOSS_NOTICE_EVERY_MS = 5_000
  */
 export const HIBERNATED_LOG_BYTES_MAX = 8 * 1_024
 /**
- * The room for the log and all publisher keys on one attachment. A subscriber that needs a key which did not
- * fit emits `missed`.
+ * Maximum combined size of the log and all publisher keys in one socket attachment. A subscriber emits `missed` if it needs a
+ * key that did not fit.
  */
 const ATTACHED_BYTES_MAX = 15 * 1_024
 /**
@@ -59,8 +59,8 @@ const ATTACHED_BYTES_MAX = 15 * 1_024
  */
 const NEW_PUBLISHER_KEY_MS = 10_000
 /**
- * The rate limit of one socket. An honest client stays below it even when it resends a burst. Others are
- * closed with `flooding`.
+ * The rate limit of one socket. An honest client stays below it even when it resends a burst. Sockets that exceed it are closed
+ * with `flooding`.
  */
 const SOCKET_RATE: Rate = { perSecond: 2 * PUBLISH_RATE.perSecond, burst: 5 * PUBLISH_RATE.burst }
 /**
@@ -97,11 +97,11 @@ export interface Newcomer {
 
 export interface Redirect {
   readonly node: string
-  /** Subscribers outside that node. Undefined if the Worker must begin again at the root. */
+  /** The number of subscribers outside that node's subtree. Undefined if the Worker must start again at the root. */
   readonly outside?: number
 }
 
-/** The attachment of a socket. */
+/** The per-subscriber state, which is stored in the socket's attachment. */
 export interface Subscriber {
   readonly peer: string
   readonly connectionId: string
@@ -127,14 +127,14 @@ export interface RelayCall extends Tally {
    * cache by hibernating.
    */
   readonly publisherKeys: readonly PublisherKey[]
-  /** The caller has room for all subscribers of this child. */
+  /** True if the caller has capacity for all subscribers of the called child, which should then move them to the caller. */
   readonly mustMerge?: boolean
   /**
    * The caller's replay log. It is sent to a child that is getting its first subscriber, who may be
    * reconnecting.
    */
   readonly log?: LogSnapshot | undefined
-  /** True if earlier messages failed to reach the called object, and therefore the objects behind it. */
+  /** True if earlier messages failed to reach the called object, and therefore also the objects that it forwards to. */
   readonly hasLost?: boolean
 }
 
@@ -147,10 +147,7 @@ export type RelayInput<Socket> =
     }
   | { readonly kind: 'leave'; readonly socket: Socket; readonly attachment?: Subscriber }
   | { readonly kind: 'frame'; readonly socket: Socket; readonly frame: TopicFrame; readonly maySend: boolean }
-  /**
-   * The result of a `verify` effect. The host must hold back that socket's later frames until it has
-   * dispatched this.
-   */
+  /** The result of a `verify` effect. The host must hold back that socket's later frames until it has dispatched this input. */
   | {
       readonly kind: 'verified'
       readonly socket: Socket
@@ -179,7 +176,7 @@ export type RelayEffect<Socket> =
       readonly publisherKey: PublisherKey
       readonly message?: TopicMessage
     }
-  /** Send the subscriber two of `count` groups. */
+  /** Assign the subscriber to two of the `count` groups, and send it their names. */
   | { readonly kind: 'sendGroups'; readonly socket: Socket; readonly peer: string; readonly count: number }
   | { readonly kind: 'call'; readonly to: string; readonly call: RelayCall }
   | { readonly kind: 'save'; readonly socket: Socket; readonly subscriber: Subscriber }
@@ -288,7 +285,7 @@ export interface RelayOptions<Socket> {
   readonly node: string
   readonly nowMs: number
   readonly settings: RelaySettings
-  /** Returns the bytes that wait to be written to a socket. */
+  /** Returns the number of bytes in a socket's send buffer. */
   readonly unreadBytes: (socket: Socket) => number
   /** The sockets and the stored row that survived hibernation. */
   readonly subscribers?: Iterable<readonly [Socket, Subscriber]>
@@ -323,7 +320,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   /** The socket whose attachment carries the log, and whether that copy is out of date. */
   #logHolder: Socket | undefined
   #hasLogChanged = false
-  /** Children that need our log. */
+  /** Children that still have to be sent our replay log. */
   readonly #newChildren = new Set<string>()
   /**
    * Objects that have not been told yet that they missed messages, each with the time of the next attempt to
@@ -410,8 +407,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   /**
-   * Makes the subscribers of one region, or all subscribers, reconnect. Their next object replays what they
-   * miss in between.
+   * Makes the subscribers of one region, or all subscribers, reconnect. The object that they reconnect to replays any messages
+   * that they miss in the meantime.
    */
   #evict(region?: string): void {
     for (const [socket, subscriber] of this.subscribers)
@@ -497,8 +494,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   /**
-   * Saves the log on a socket attachment, which survives hibernation and is free. An object with queued
-   * messages cannot hibernate, so it skips this.
+   * Saves the log on a socket attachment, which survives hibernation and costs nothing. An object with queued messages cannot
+   * hibernate, so it skips this step.
    */
   #saveLog(nowMs: number): void {
     const isKept = this.#logHolder !== undefined && this.subscribers.has(this.#logHolder)
@@ -695,7 +692,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#pausedUntilMs = nowMs + pauseMs + calls * CALL_PAUSE_MS
   }
 
-  /** Returns the number of calls. */
+  /** Forwards queued messages, counts and loss notices to other objects. Returns the number of calls made. */
   #callOthers(queue: readonly Queued[], cause: RelayInput<Socket>, nowMs: number): number {
     const batches = new Map<string, Queued[]>()
     for (const queued of queue)

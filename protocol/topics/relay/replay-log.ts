@@ -1,4 +1,4 @@
-// The recent messages of a relay object, for subscribers that reconnect. The log also knows since when it is complete, so
+// The recent messages of a relay object, for subscribers that reconnect. The log also tracks how far back it is complete, so
 // that the object can tell a subscriber whether a replay covers its whole absence.
 //
 // The log lives in memory, because a storage write for each message would cost more than relaying it. It is persisted only
@@ -9,8 +9,8 @@ import { REPLAY_MS } from '../limits.ts'
 import { parseMessage, type TopicMessage } from '../message.ts'
 
 /**
- * The size of the replay log, which holds ten seconds of small messages at the default rate. Older messages
- * lead to `missed`.
+ * Maximum size of the replay log, which is enough for ten seconds of small messages at the default rate. A subscriber that
+ * needs older messages receives `missed`.
  */
 const REPLAY_MAX = { messages: 1_000, bytes: 512 * 1_024 } as const
 
@@ -28,7 +28,7 @@ interface Entry {
 const ENTRY_HEADER_BYTES = 10
 
 export class ReplayLog {
-  /** The log holds every reliable message that has passed since this time. Infinity while messages may bypass the object. */
+  /** The log holds every reliable message relayed since this time. Infinity while messages may bypass the object. */
   completeSinceMs: number
   /** Keyed by message id, oldest first. */
   readonly #entries = new Map<string, Entry>()
@@ -53,12 +53,12 @@ export class ReplayLog {
     }
   }
 
-  /** Returns true if `since` returns every reliable message from that time on. */
+  /** Returns true if the log still holds every reliable message that arrived at or after `sinceMs`. */
   covers(sinceMs: number, nowMs: number): boolean {
     return sinceMs >= Math.max(this.completeSinceMs, nowMs - REPLAY_MS)
   }
 
-  /** Returns the reliable messages that arrived at or after that time, the oldest first. */
+  /** Returns the reliable messages that arrived at or after `sinceMs`, oldest first. */
   since(sinceMs: number, nowMs: number): TopicMessage[] {
     const fromMs = Math.max(sinceMs, nowMs - REPLAY_MS)
     return [...this.#entries.values()]
@@ -81,7 +81,7 @@ export class ReplayLog {
     const writer = new Writer()
     for (const { message, atMs } of kept.reverse())
       writer.u64(Math.floor(atMs)).u16(message.bytes.length).bytes(message.bytes)
-    // A copy, because serializing a view would include the writer's whole buffer.
+    // The bytes are copied, because serializing a view would include the writer's whole buffer.
     return { completeSinceMs, bytes: writer.done().slice() }
   }
 

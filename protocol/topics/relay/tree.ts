@@ -1,15 +1,15 @@
-// One relay object's view of the tree: its parent and children, how many subscribers are behind each,
-// and where a newcomer or a message goes next.
+// One relay object's view of the tree: its parent and children, how many subscribers are behind each, and where a new
+// subscriber or a message goes next.
 //
-// Regions are children of the root. Counts travel along the tree. Messages take a shortcut between
-// regions, because a detour over the root would cross an ocean twice.
+// Regions are children of the root. Subscriber counts follow the edges of the tree. Messages go directly from region to region,
+// because a detour through the root could cross an ocean twice.
 
 import { isRegion, milesBetween, type Region } from '../../core/edge/regions.ts'
 import { parentOf, ROOT } from '../address.ts'
 
 /**
- * The most children per object, and the most regions per topic including the root's. An object can make only
- * six concurrent calls.
+ * Maximum number of children per object, and of regions per topic, including the root's region. An object can make only six
+ * concurrent calls.
  */
 const BRANCHES_MAX = 6
 /**
@@ -29,14 +29,14 @@ const MERGE_FILL = 0.5
  * it is still empty.
  */
 const CHILD_RETENTION_MS = 10_000
-/** An object with subscribers repeats its count at the next event after this long, in case its parent lost it. */
+/** Interval after which an object with subscribers resends its count on the next event, in case its parent has lost the count. */
 const COUNT_REPEAT_MS = 60_000
 
-/** The counts in each call and each reply between objects. */
+/** The counts that are included in every call and reply between relay objects. */
 export interface Tally {
-  /** Subscribers on the sender's side of the tree. */
+  /** Number of subscribers on the sender's side of the tree. */
   readonly size: number
-  /** Objects at and below the sender. */
+  /** Number of objects in the sender's subtree, including the sender. */
   readonly objects: number
   /**
    * From the root, this lists all regions. From a regional node, it lists the regions to which that node
@@ -45,7 +45,7 @@ export interface Tally {
   readonly regions: readonly string[]
 }
 
-/** The one row that an object stores, and only in a topic with several objects. */
+/** The single row that a relay object stores. It is written only if the topic has several objects. */
 export interface StoredTree {
   readonly children: readonly (readonly [node: string, size: number, objects: number])[]
   readonly outside: number
@@ -69,7 +69,7 @@ export class Tree {
   readonly node: string
   /** The number of subscribers connected to this object. */
   localSize = 0
-  /** Subscribers on the parent's side. */
+  /** Number of subscribers outside this object's subtree. */
   outside: number
   readonly #socketsMax: number
   readonly #parent: string | undefined
@@ -162,7 +162,7 @@ export class Tree {
     }
   }
 
-  /** The parent may have missed our count, so the next event repeats it. */
+  /** Called when a call fails. If it went to the parent, our count may not have arrived, so it is resent on the next event. */
   callFailed(node: string): void {
     if (node === this.#parent) this.#repeatAtMs = 0
   }
@@ -182,7 +182,7 @@ export class Tree {
     return nearest === home ? undefined : nearest
   }
 
-  /** Returns the first child with room. Each level is filled before the next, so the tree stays flat. */
+  /** Returns the first child with spare capacity. Each level is filled before the next, so the tree stays flat. */
   childWithRoom(): string {
     const names = Array.from({ length: BRANCHES_MAX }, (_, i) => `${this.node}.${i + 1}`)
     // Prefer existing children, because a new one cannot replay what a subscriber missed while reconnecting.

@@ -25,7 +25,7 @@ export const DHT_NODE_PROOF_OF_WORK_BITS = 20
 
 const FIRST_PUZZLE = Uint8Array.of(0)
 
-/** Returns the number of the week since 1970. */
+/** Returns the era, which is the number of weeks since 1970. */
 export function eraOf(nowMs: number): number {
   return Math.floor(nowMs / DHT_NODE_ERA_MS)
 }

@@ -1,11 +1,11 @@
 // Finds other mesh nodes through rooms at the edge, by deciding which rooms to join and which members to connect to.
 //
 // Each room is named after a prefix of node ids, and is the "neighbourhood" of the nodes with that prefix, its "residents". A
-// crowded room splits in two, and a few "keepers" stay behind to tell newcomers so. To fill a distant bucket of its routing
-// table, a node briefly visits another room. README.md has the details.
+// crowded room splits in two, and a few "keepers" stay behind to signal the split to nodes that join later. To fill a distant
+// bucket of its routing table, a node briefly joins another room. README.md has the details.
 //
 // Invariants
-// 1. A node is in at most three rooms: its neighbourhood, one as a keeper, and one as a visitor.
+// 1. A node is in at most three rooms: its neighbourhood, a split room in which it is a keeper, and a room that it has joined temporarily.
 // 2. Every `connect` ends with `linked` or `failed`. The pool in the `connections` feature creates the links and limits their
 //    number.
 
@@ -40,7 +40,7 @@ export type DiscoveryInput =
   | { readonly kind: 'begin' }
   /** The node has joined the room. All members that were already there have been reported with `seen`. */
   | { readonly kind: 'entered'; readonly room: Bits }
-  /** The node is no longer in the room, or could not join it: it is full, or the edge refuses or is unreachable. */
+  /** The node is no longer in the room, or could not join it: the room is full, the edge refused the join, or the edge is unreachable. */
   | { readonly kind: 'ended'; readonly room: Bits; readonly isFull: boolean }
   /** A member joined, or changed its metadata. */
   | { readonly kind: 'seen'; readonly room: Bits; readonly member: DiscoveryMember }
@@ -88,9 +88,12 @@ function livesIn(bits: Bits, place: Uint8Array): boolean {
 
 // ---- this node's view of one room and its members
 
-/** How long residents wait for a newcomer to connect before they connect to it. This makes simultaneous offers rare. */
+/**
+ * How long residents wait for a new member to connect before they initiate the connection themselves. This makes simultaneous
+ * offers rare.
+ */
 export const DISCOVERY_NEWCOMER_MS = 3_000
-/** Most members of a room that a node tracks, counting residents and visitors. Further members are ignored. */
+/** Maximum number of members of a room that a node tracks, including those that joined only temporarily. Further members are ignored. */
 export const DISCOVERY_MEMBERS_MAX = 256
 
 class RoomView {
@@ -122,7 +125,7 @@ class RoomView {
     return [...this.#members.values()].map(({ member }) => member)
   }
 
-  /** Members whose node ids begin with the bits of this room. The others are visitors. */
+  /** Members whose node ids start with this room's prefix. Other members have joined only temporarily. */
   get residents(): readonly DiscoveryMember[] {
     this.#residents ??= this.members.filter(({ node }) => livesIn(this.bits, node))
     return this.#residents
@@ -150,10 +153,7 @@ class RoomView {
     if (this.#members.delete(peer)) this.#clearCache()
   }
 
-  /**
-   * Tells whether this node should connect to the peer now. The newer member connects first, while the older one waits for a
-   * moment.
-   */
+  /** Returns true if this node should connect to the peer now. The newer member connects first, while the older one waits for a moment. */
   shouldConnect(peer: string, nowMs: number): boolean {
     const seenAtMs = this.#members.get(peer)?.seenAtMs
     if (seenAtMs === undefined || this.#enteredAtMs === undefined) return false
@@ -211,21 +211,18 @@ export function leastUsefulPeer<P>(
  */
 export const DISCOVERY_RESIDENTS_MAX = 128
 /**
- * Number of residents that stay behind in a split room to send newcomers on to its halves. Eight are unlikely to all leave at
- * once.
+ * Number of residents that stay behind in a split room to direct joining nodes to its two child rooms. Eight are unlikely to
+ * all leave at once.
  */
 export const DISCOVERY_KEEPERS = 8
 /** A node that has fewer than this many other residents for DISCOVERY_LONELY_MS moves back up to the parent neighbourhood. */
 export const DISCOVERY_OTHERS_MIN = 4
 export const DISCOVERY_LONELY_MS = 120_000
-/**
- * A node that has moved back up stays for this long even though the room is split, so that other isolated nodes can meet it
- * there.
- */
+/** A node that has moved back up stays for this long even though the room is split, so that other isolated nodes can find it there. */
 export const DISCOVERY_RETURNED_MS = 600_000
 /**
- * The longest neighbourhood prefix, beyond which rooms no longer split. At 64 nodes per room, this is enough for four million
- * nodes.
+ * Maximum length of a neighbourhood prefix, beyond which rooms no longer split. At 64 nodes per room, this is enough for four
+ * million nodes.
  */
 export const DISCOVERY_BITS_MAX = 16
 /** When a room splits, its members move at random times within this period, so that they do not all join the new rooms at once. */
@@ -360,7 +357,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       if (isFull && before < DISCOVERY_KEEPERS) this.#moveDeeper(neighbourhood, true)
       return
     }
-    // Newcomers move on at once. Residents follow at random times, so that they do not all join together.
+    // A node that has just joined moves to the child room at once. Existing residents move at random times, so that they do not
+    // all join it together.
     const wait = neighbourhood.enteredAtMs === this.#nowMs ? 0 : this.#config.random() * DISCOVERY_SPREAD_MS
     this.#deeperAtMs ??= this.#nowMs + wait
     if (this.#nowMs >= this.#deeperAtMs) this.#moveDeeper(neighbourhood, keepers < DISCOVERY_KEEPERS)
@@ -372,7 +370,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     this.#moveTo(childOf(neighbourhood.bits, this.#config.self))
   }
 
-  /** Moves back to the parent neighbourhood if there are too few residents here, in order to meet other isolated nodes. */
+  /** Moves back to the parent neighbourhood if there are too few residents here, in order to find other isolated nodes. */
   #mergeIfLonely(neighbourhood: RoomView): void {
     const isLonely = neighbourhood.bits.length > 0 && neighbourhood.residents.length < DISCOVERY_OTHERS_MIN
     if (!isLonely) {
@@ -414,7 +412,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
   /**
    * Connects to nodes that would fill empty buckets. Nodes for the closest buckets are residents of this room; the other
-   * buckets require a visit to another room.
+   * buckets require joining another room temporarily.
    */
   #fillBuckets(neighbourhood: RoomView): void {
     this.#continueVisit()
@@ -426,13 +424,16 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
         this.#visit = { bucket, room: this.#enter(bits) }
       }
     }
-    // Each bucket is tried once. The mesh asks again if it stays empty.
+    // Each bucket is tried once. The mesh reports it again if it stays empty.
     this.#wanted = this.#wanted.filter(
       (bucket) => bucket < neighbourhood.bits.length && bucket !== this.#visit?.bucket,
     )
   }
 
-  /** Continues a visit: connects to a member, or tries a larger room of the same bucket, or ends the visit. */
+  /**
+   * Advances the search in a temporarily joined room: connects to a member, tries a room with a shorter prefix in the same
+   * bucket, or leaves.
+   */
   #continueVisit(): void {
     const visit = this.#visit
     if (visit?.room.isIn !== true) return
