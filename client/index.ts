@@ -1,4 +1,4 @@
-// The API on one screen.
+// The package's main entry point, which exports the core API.
 
 import type { Identities } from './core/api.ts'
 

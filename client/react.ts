@@ -1,4 +1,4 @@
-// `waypost/react`: the hooks of all features. There is no provider: each hook takes what it works on.
+// `waypost/react`: the hooks of all features. No context provider is needed, because each hook takes its client or room as an argument.
 
 export { useListener, usePeers, usePresence, useRoom } from './react/index.ts'
 export { useDocument } from './react-documents/index.ts'

@@ -1,4 +1,4 @@
-// `waypost/token`: makes tokens on an application's own server, in any runtime with WebCrypto.
+// `waypost/token`: creates tokens on an application's own server, in any runtime with WebCrypto.
 
 import {
   type Access,

@@ -49,7 +49,7 @@ export interface Agreement<Value = unknown> extends Closable {
 export interface AgreementEvents<Value = unknown> {
   /** Emitted for every decision, including changes to `members`. */
   decision(decision: Decision<Value | readonly PeerId[]>): void
-  /** If the agreement closed without our asking, `error` gives the reason. */
+  /** If the agreement closed without a call to `close()`, `error` gives the reason. */
   state(state: Agreement['state'], error?: WaypostError): void
   /**
    * The edge has misbehaved, or its storage for this agreement is full. If it signed two conflicting offers,
@@ -68,7 +68,7 @@ export interface Proposal<Value = unknown> {
 }
 
 export interface OpenProposal<Value = unknown> extends Proposal<Value> {
-  /** Aborted when the answer no longer matters. */
+  /** Aborted when our vote on this proposal is no longer needed. */
   readonly signal: AbortSignal
 }
 

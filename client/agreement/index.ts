@@ -49,7 +49,7 @@ export async function openAgreement<Value = unknown>(
   options: AgreementOptions<Value> = {},
 ): Promise<Agreement<Value>> {
   checkOptions('openAgreement', options, ['id', 'members', 'approve', 'timeoutMs', 'signal'])
-  // An `id` that is undefined by mistake must not make us accept whichever agreement exists.
+  // Reject an `id` that is undefined by mistake. Otherwise we would accept whichever agreement happens to exist.
   if ('id' in options) checkId('openAgreement', options.id)
   if (options.members !== undefined) checkMembers('openAgreement', options.members)
   if (typeof (options.approve ?? checkId) !== 'function')

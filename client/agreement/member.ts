@@ -28,7 +28,7 @@ import {
   storageBelow,
 } from '../core/index.ts'
 
-/** The most frames from one peer that may wait for verification in a client. Further frames are dropped. */
+/** Maximum number of frames from one peer that may wait for verification in a client. Further frames are dropped. */
 const UNCHECKED_FRAMES_MAX = 64
 
 export type Report =
@@ -49,7 +49,7 @@ const RECORD = t.record({ number: t.u32, round: t.u32, voted: t.sized(t.text, t.
 
 export class Member {
   readonly machine: MemberMachine
-  /** The members whose commits count for the current number. */
+  /** The members whose commit votes count for the current decision number. */
   signers: Pick<Epoch, 'has'>
   readonly #host: FeatureHost
   readonly #owner: MemberOwner

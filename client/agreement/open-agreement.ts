@@ -35,7 +35,7 @@ import { checkMembers, checkProposal, decisionOf, Proposals } from './proposals.
 interface EdgeListener {
   received(frame: EdgeFrame): void
   lost(): void
-  /** The socket has closed for good. No further calls follow. */
+  /** The socket has closed permanently. No further calls follow. */
   ended(error: WaypostError): void
 }
 
@@ -72,7 +72,7 @@ export function edgeConnection(
 /** The room in which the members meet. */
 export interface Place {
   readonly name: string
-  /** Derived from the room's password. Empty without one. */
+  /** A tag derived from the room's password. Empty if the room has no password. */
   readonly tag: string
   endpoints(): readonly Endpoint[]
   /**
@@ -134,7 +134,7 @@ export class OpenAgreement {
     if (this.#voters.some(({ id }) => id === from.id)) member.receive(from.id, bytes.subarray(SIZES.hash))
   }
 
-  /** Users without the right `send` only follow the decisions. */
+  /** Users without the `send` right receive the decisions, but do not vote. */
   get #voters(): readonly Endpoint[] {
     return this.#place.endpoints().filter((endpoint) => !lacks(endpoint, DENIED.send))
   }

@@ -1,5 +1,5 @@
-// The application's side of proposals: validates its proposals, waits for their decisions, and asks it to
-// approve those of other members.
+// Handles proposals on behalf of the application: validates its proposals, waits for them to be decided, and calls its `approve` function
+// for the proposals of other members.
 
 import { encodeProof, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { copyOfValue, encodeValue, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
@@ -108,7 +108,7 @@ function errorOf(objection: Objection | undefined, key: string): Error {
 export class Proposals {
   readonly #host: FeatureHost
   readonly #member: Member
-  /** The application's `approve`. If it throws, the error is reported like that of a listener. */
+  /** The application's `approve` function. If it throws, the error is reported in the same way as an error in an event listener. */
   readonly #approver = new Listeners<{ approve: Required<AgreementOptions>['approve'] }>('agreement', [
     'approve',
   ])
@@ -165,8 +165,7 @@ export class Proposals {
   async requestApproval(vertex: Vertex): Promise<void> {
     const { self, ledger } = this.#member.machine
     this.#abortQuestions()
-    // Only a network's member list is approved automatically. In a room, the edge could pose as a member to
-    // abuse that.
+    // Only a network's member list is approved automatically. In a room, the edge could pose as a member to abuse automatic approval.
     const isNetworkList = ledger.isOfNetwork && vertex.key === 'members'
     if (vertex.proposer !== self && !isNetworkList) {
       const asking = new AbortController()

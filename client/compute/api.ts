@@ -58,7 +58,7 @@ export interface Compute extends Closable {
 export interface ComputePeer extends Contact {
   /** The same connection id as in `room.peers`. */
   readonly connectionId: string
-  /** 0 if the peer computes no tasks. */
+  /** The number of workers that the peer offers, or 0 if it runs no tasks. */
   readonly workers: number
 }
 
@@ -104,9 +104,9 @@ export interface ResultInfo {
 }
 
 export interface ComputeEvents {
-  /** A call of `average` is about to resolve. */
+  /** Emitted just before a call of `average` resolves. */
   round(round: Round): void
-  /** A peer has opened or closed compute. */
+  /** Emitted when a peer has opened or closed compute. */
   peers(peers: readonly ComputePeer[]): void
   /**
    * A peer returned a wrong result, and gets no more tasks from this call. If this happens to every peer, the

@@ -16,7 +16,7 @@ export class Averages {
   readonly #peers: Peers
   readonly #listeners: Listeners<ComputeEvents>
   readonly #runner: MachineRunner<AveragingInput, AveragingEffect>
-  /** The running calls by tag. */
+  /** The calls in progress, keyed by tag. */
   readonly #calls = new Map<string, PromiseWithResolvers<Vector> & { readonly name: string }>()
 
   constructor(host: FeatureHost, peers: Peers, listeners: Listeners<ComputeEvents>) {
@@ -44,7 +44,7 @@ export class Averages {
     if (!['int8', 'top', false].includes(compress))
       throw new TypeError("average: compress must be 'int8', 'top' or false")
     const vector = vectorOf('average', values, DATA_BYTES_MAX)
-    // Without `timeoutMs`, the machine ends the call after a few rounds that stalled.
+    // Without `timeoutMs`, the machine ends the call after a few stalled rounds.
     const limits = { ...options, timeoutMs: options.timeoutMs ?? Infinity, closed: this.#peers.closed }
     return within('average', limits, async (signal) => {
       const tag = (await hashOf(this.#host, utf8(JSON.stringify([name, vector.length, compress])))).slice(

@@ -1,4 +1,4 @@
-// Helpers for all calls of compute: argument checks and hashes.
+// Argument checks and hash functions that all compute methods share.
 
 import type { Vector } from '../../protocol/compute/averaging/types.ts'
 import { VALUE_MAX } from '../../protocol/compute/limits.ts'

@@ -24,8 +24,8 @@ import type { Peers } from './peers.ts'
 /** How many other peers hold a checkpoint when `save` resolves. */
 const CHECKPOINT_COPIES = 3
 /**
- * The largest checkpoint, which is four million values. Three of them fit on one device. A larger one fails
- * with `too-large`.
+ * Maximum size of a checkpoint, which is four million values. Three such checkpoints fit on one device. A larger one fails with
+ * `too-large`.
  */
 const CHECKPOINT_BYTES_MAX = 16 * MIB
 /**
@@ -82,7 +82,7 @@ export class Checkpoints {
     const data = encodeValues(vectorOf('save', values, CHECKPOINT_BYTES_MAX), false)
     const bytes = new Writer(MAGIC.length + data.length).bytes(MAGIC).bytes(data).done()
     return this.#within('save', options, async (limits) => {
-      // The edge itself stores small content.
+      // Small content is stored at the edge, so it needs no replicas on peers.
       if (bytes.length <= DHT_VALUE_BYTES_MAX) return this.#dht.put(bytes, limits)
       const cid = await this.#store(bytes, this.#host.self.id, limits)
       const others = this.#peers.list.map(({ connectionId }) => connectionId)

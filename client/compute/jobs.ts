@@ -165,10 +165,7 @@ export class Jobs {
     const job = randomU32(Math.random)
     const request = { kind: 'task', job, name: task } as const
     const { promise, resolve, reject } = Promise.withResolvers<void>()
-    /**
-     * The peers that were given tasks. We remember them because they may have left by the time their results
-     * are judged.
-     */
+    /** The peers that were given tasks. We remember them because they may have left by the time their results are verified. */
     const helpers = new Map<string, ComputePeer | undefined>()
     // Report progress only after saving, so that it never counts results that a reload would lose.
     const record = (index: number, data?: Uint8Array) => {
@@ -205,7 +202,7 @@ export class Jobs {
       try {
         perform(effect)
       } catch (error) {
-        reject(error) // A callback of the application threw.
+        reject(error) // One of the application's callbacks threw.
       }
     })
     signal.addEventListener('abort', () => reject(signal.reason))

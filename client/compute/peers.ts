@@ -24,7 +24,7 @@ import {
 } from '../core/index.ts'
 import type { ComputePeer } from './api.ts'
 
-/** The largest frame, which is that data plus a header. A larger frame resets the stream. */
+/** Maximum size of a frame: `DATA_BYTES_MAX` plus room for a header. A larger frame resets the stream. */
 const FRAME_BYTES_MAX = DATA_BYTES_MAX + KIB
 /**
  * How long `openCompute` waits for members to answer its greeting. Members that have not opened compute never
@@ -83,10 +83,7 @@ const STREAM_OF: Partial<Record<Frame['kind'], StreamName>> = {
   drop: 'data',
   heartbeat: 'heartbeats',
 }
-/**
- * The most bytes queued for one peer. A peer that exceeds it is not reading, and is removed until it greets
- * us again.
- */
+/** Maximum number of bytes queued for one peer. A peer that exceeds it is not reading, and is removed until it greets us again. */
 const UNSENT_BYTES_MAX = 4 * FRAME_BYTES_MAX
 /** How long `close` waits for queued frames to be delivered. */
 const FLUSH_MS = 5_000
@@ -140,8 +137,8 @@ export class Peers {
       room.on('leave', update),
       room.on('state', (state) => state === 'closed' && this.close()),
     ]
-    // A frozen page runs no code, so it says goodbye to keep the others from waiting. It greets them again
-    // when it resumes.
+    // A frozen page runs no code, so it sends a goodbye first to keep other peers from waiting for it. It greets them again when it
+    // resumes.
     globalThis.document?.addEventListener('freeze', () => this.#sayGoodbye(), { signal: this.closed })
     this.closed.addEventListener('abort', () => {
       clearInterval(timer)
@@ -209,7 +206,7 @@ export class Peers {
     return { isRelayed: link?.heardAtMs === undefined, roundTripMs: link?.roundTripMs ?? 0, kbps }
   }
 
-  /** Delivers the frame, or removes the peer. Frames of one stream keep their order. */
+  /** Delivers the frame, and removes the peer if that fails. Frames on the same stream stay in order. */
   send(to: string, frame: Frame): void {
     if (to === this.self) return queueMicrotask(() => this.#deliver(to, frame))
     const peer = this.#peers.get(to)

@@ -6,7 +6,7 @@ import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { type Alarm, nowMs, setAlarm } from '../core/index.ts'
 import type { Peers } from './peers.ts'
 
-/** The most tasks and bytes that one peer may have queued here. Further tasks are declined. */
+/** Maximum number and total size of the tasks that one peer may have queued here. Further tasks are declined. */
 const QUEUED_TASKS_MAX = 1_024
 const QUEUED_BYTES_MAX = 2 * DATA_BYTES_MAX
 /** How long a peer's task may occupy a worker. After that, the worker is replaced and the task is declined. */
@@ -85,7 +85,7 @@ export class WorkerPool {
     this.#heartbeat = owners.size === 0 ? undefined : setAlarm(nowMs() + HEARTBEAT_MS, () => this.#beat())
   }
 
-  /** Gives waiting tasks to idle workers, and starts workers up to the limit. */
+  /** Assigns waiting tasks to idle workers, and starts workers up to the limit. */
   #next(): void {
     for (const [peer, queue] of this.#queues) {
       const idle = [...this.#threads].find(({ task }) => task === undefined)

@@ -8,7 +8,7 @@ import type { Endpoint, FeatureHost, LinkControl } from '../core/index.ts'
 import { isRelayPeer } from './device.ts'
 import type { Traffic } from './traffic.ts'
 
-/** The most circuits that may reach this client through one neighbour. Further ones are ignored. */
+/** Maximum number of incoming circuits through a single neighbour. Further circuits are ignored. */
 const CIRCUITS_PER_NEIGHBOUR_MAX = 4
 
 interface OpenCircuit {

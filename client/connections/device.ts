@@ -10,7 +10,7 @@ interface Device {
 /** True in Node, which has no page to keep responsive. */
 export const isServer = () => typeof document === 'undefined'
 
-/** Returns false for a light peer: a phone, a data saver or a hidden tab. */
+/** Returns false for a light peer: a phone, a device in data saver mode or a hidden tab. */
 export function isRelayPeer({ mode }: ConnectionSettings): boolean {
   if (mode !== 'auto' || isServer()) return mode !== 'light'
   const { userAgent, connection } = navigator as Device

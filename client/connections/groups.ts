@@ -1,5 +1,5 @@
-// Finds candidate neighbours for an overlay. Peers meet in hidden rooms called groups: each peer stays in a home group, and briefly visits
-// a second group to make random links.
+// Finds candidate neighbours for an overlay. Peers meet in hidden rooms called groups: each peer stays in a home group, and briefly joins a
+// second group to open links to random peers.
 //
 // A member's metadata consists of its origin (location, network and join time), which the edge writes, and one byte of flags, which the
 // member writes itself.
@@ -25,7 +25,7 @@ type Traits = Pick<Member, 'isRelayPeer' | 'isReachable' | 'isServer'>
 
 interface GroupOptions {
   readonly name: string
-  /** A visitor connects to the group's residents, but is not offered to them as a candidate. */
+  /** True for a temporary join, in which we connect to the group's permanent members but are not offered to them as a candidate. */
   readonly isVisit: boolean
   readonly traits: Traits
   /** Called when the roster or the room's state has changed. */
@@ -69,7 +69,7 @@ class GroupRoom {
     })
   }
 
-  /** The members that are not just visiting. This can include the local client. */
+  /** The members for which this is the home group. This can include the local client. */
   get residents(): readonly Member[] {
     return [...this.#members]
       .filter(([, { isVisitor }]) => !isVisitor)

@@ -20,7 +20,7 @@ import type { Connections, JoinedOverlay } from './connections.ts'
 import { Groups } from './groups.ts'
 import type { Holder, Overlay, OverlayListener, OverlaySendOptions, OverlayStatus } from './types.ts'
 
-/** The smallest message worth compressing, on normal and on slow links. */
+/** Minimum size at which a message is compressed, on normal and on slow links. */
 const COMPRESS_MIN_BYTES = 512
 const SLOW_COMPRESS_MIN_BYTES = 128
 

@@ -17,7 +17,7 @@ import type { Holder, HolderListener } from './types.ts'
 
 interface Holding {
   readonly listener: HolderListener
-  /** The held peers, each with an optional function that starts the connection. */
+  /** The peers whose links are held open, each with an optional function that starts the connection. */
   readonly peers: Map<string, (() => void) | undefined>
 }
 

@@ -53,7 +53,7 @@ export class Traffic implements StreamShaper {
     const bytes = encodeFrame(frame)
     if (this.#host.signal.aborted || this.#host.links.of(to) === undefined) return Promise.resolve(false)
     return new Promise((resolve) => {
-      // Messages that are granted together are sent in the same task, so the link can pack them into one record.
+      // Messages that are granted bandwidth at the same time are sent in the same task, so the link can pack them into one record.
       const ticket = this.#ticket((granted) =>
         resolve(granted > 0 && this.#transmit(to, bytes, { priority, reliable })),
       )

@@ -13,7 +13,7 @@ export interface HeldLink extends Disposable {
   readonly roundTripMs: number | undefined
   /** The latest throughput of our streams to the peer. Undefined until they have transferred data for a second. */
   readonly rateKbps: number | undefined
-  /** Stops holding the link. If nothing else uses it, it closes a minute later. */
+  /** Stops holding the link. If nothing else uses it, the link closes a minute later. */
   release(): void
 }
 
@@ -58,7 +58,10 @@ export interface OverlaySendOptions {
 }
 
 export interface Overlay {
-  /** Sets the home group, and optionally a group to visit for random links. Both names must begin with `waypost/group/`. */
+  /**
+   * Sets the home group, and optionally a second group to join temporarily for links to random peers. Both names must begin with
+   * `waypost/group/`.
+   */
   setGroups(home: string, visit?: string): void
   /** Sets the number of peers in the overlay, including this one. No links are opened before the first call. */
   setSize(size: number): void
@@ -70,7 +73,7 @@ export interface Overlay {
   send(to: Endpoint, bytes: Uint8Array, options?: OverlaySendOptions): Promise<boolean>
   /** Reports that a neighbour delivered a message that it had advertised, failed to deliver one, or forwarded a forged one. */
   report(peer: Endpoint, conduct: Conduct): void
-  /** The smallest message worth compressing, which depends on the speed of this client's links. */
+  /** Minimum size at which a message is compressed, which depends on the speed of this client's links. */
   readonly compressFromBytes: number
   leave(): void
 }

@@ -33,7 +33,10 @@ export type On<Events> = <Name extends keyof Events>(event: Name, listener: Even
 // ---- the client --------------------------------------------------------------------------------------------------
 
 export interface ConnectOptions extends CallOptions {
-  /** Peers in different networks never meet. Any name other than the default, 'default', must be listed in the edge's NETWORKS setting. */
+  /**
+   * Peers in different networks cannot see or reach each other. Any name other than the default, 'default', must be listed in the edge's
+   * NETWORKS setting.
+   */
   readonly network?: string
   /** Names a persistent identity, which keeps its id across reloads and is shared by all tabs on this device. Default: a new id each time. */
   readonly identity?: string | { readonly name: string; readonly passphrase: string }
@@ -53,7 +56,7 @@ export interface ConnectOptions extends CallOptions {
   readonly relayOnly?: boolean
   /** Use these STUN and TURN servers instead of the edge's. */
   readonly iceServers?: RTCIceServer[]
-  /** Returns the `traceparent` of the application's own trace (W3C Trace Context). The edge continues it. */
+  /** Returns the `traceparent` of the application's own trace (W3C Trace Context). The edge adds its spans to that trace. */
   traceparent?(): string | undefined
 }
 
@@ -102,7 +105,7 @@ export interface ClientEvents {
 }
 
 export interface Status {
-  /** True while the edge answers. Direct links work without it. */
+  /** True while the client is connected to the edge. Direct links keep working when it is not. */
   readonly online: boolean
   /** Address of the edge in use. */
   readonly edge: string
@@ -171,7 +174,7 @@ export interface Room<Presence extends object = Fields> extends Closable {
   readonly state: RoomState
   /** Everyone else in the room. The array is replaced after each change. */
   readonly peers: readonly Peer<Presence>[]
-  /** Our presence, which all others see. Each field is optional, because a peer may not have set it yet. */
+  /** Our presence, which all other peers see. Each field is optional, because a peer may not have set it yet. */
   readonly presence: Partial<Presence>
   /**
    * Merges the changes into our presence. Updates are throttled, so you can call this as often as you like.
@@ -202,19 +205,19 @@ export interface Room<Presence extends object = Fields> extends Closable {
   readonly on: On<RoomEvents<Presence>>
 }
 
-/** `reconnecting`: the edge is out of reach. Peers with a direct link stay connected. */
+/** `reconnecting` means that the edge is unreachable. Peers with a direct link stay connected. */
 export type RoomState = 'joined' | 'reconnecting' | 'closed'
 
 export interface RoomEvents<Presence extends object> {
   /** A peer joined after us. This event does not fire again when a peer merely reconnects. */
   join(peer: Peer<Presence>): void
-  /** A peer closed the room, lost its access, or did not come back within the grace period of 30 seconds. */
+  /** A peer left the room, lost its access, or did not come back within the grace period of 30 seconds. */
   leave(peer: Peer<Presence>): void
   /** A peer's `presence`, `state` or user changed. */
   update(peer: Peer<Presence>): void
   /**
-   * Messages that the peer sent to everyone are lost to us, or may be: we were cut off for too long, or fell too far behind. `peer` is
-   * undefined if the edge cannot rule out that a sender came and went while we were cut off, for example after it has restarted.
+   * Some of the peer's room-wide messages may have been lost, because we were disconnected for too long or fell too far behind. `peer` is
+   * undefined if an unknown sender may have joined and left while we were disconnected, for example after the edge has restarted.
    *
    * @example
    * room.on('missed', async (peer = room.peers[0]) => peer && showHistory(await history.request('all', { to: peer })))
@@ -222,7 +225,7 @@ export interface RoomEvents<Presence extends object> {
   missed(peer: Peer<Presence> | undefined): void
   /** A peer shares a media stream. `ended` resolves when the peer stops sharing it or leaves. */
   media(stream: MediaStream, info: { readonly from: Peer<Presence>; readonly ended: Promise<void> }): void
-  /** The room's state changed. If the room closed without our leaving it, `error` gives the reason. */
+  /** The room's state changed. If the room closed although we did not leave it, `error` gives the reason. */
   state(state: RoomState, error?: WaypostError): void
 }
 
@@ -231,11 +234,11 @@ export interface Contact {
   readonly id: PeerId
   /** Set by your server, in the peer's token or by `authorize`. The peer cannot choose it. Mail from a mailbox has no user. */
   readonly userId?: string | undefined
-  /** Set by your server, as `userId` is. */
+  /** Set by your server, in the same way as `userId`. */
   readonly claims?: Readonly<Fields> | undefined
 }
 
-/** `reconnecting`: neither the edge nor a direct link leads to the peer right now. Messages to it wait. */
+/** `reconnecting` means that the peer is currently unreachable, both through the edge and directly. Messages to it are queued. */
 export type PeerState = 'connected' | 'reconnecting'
 
 /** A snapshot of one peer in a room. A peer with several tabs in the room appears once for each tab. */
@@ -292,13 +295,16 @@ export interface ChannelOptions<Message> {
   readonly schema?: Schema<Message>
 }
 
-/** Options of work that reports progress. For files, `timeoutMs` limits the time without progress, and not the whole transfer. */
+/** Options for operations that report progress. For files, `timeoutMs` limits the time without progress, and not the whole transfer. */
 export interface Transfer extends CallOptions {
   /** Called with a number from 0 to 1. */
   readonly onProgress?: (fraction: number) => void
 }
 
-/** A peer that accepted a file and did not get it. When `sendFile` to everyone fails for some peers, the error's `cause` lists them. */
+/**
+ * A peer that accepted a file but did not receive all of it. When `sendFile` to everyone fails for some peers, the error's `cause` lists
+ * them.
+ */
 export interface FileFailure {
   readonly peer: PeerId
   readonly error: WaypostError
@@ -315,7 +321,10 @@ export interface ByteStream {
   reset(code?: number): void
 }
 
-/** An offer of a file. Nothing is transferred before `accept` or `stream` is called, and the offer expires at the sender's `timeoutMs`. */
+/**
+ * A file that a peer has offered. Nothing is transferred before `accept` or `stream` is called, and the offer expires at the sender's
+ * `timeoutMs`.
+ */
 export interface IncomingFile {
   readonly name: string
   readonly type: string
@@ -338,7 +347,7 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
    */
   request(message: Message, options: SendOptions & { readonly to: To }): Promise<Reply>
   /**
-   * Opens a stream in both directions. Resolves when the peer's client has accepted it.
+   * Opens a bidirectional stream. Resolves when the peer's client has accepted it.
    *
    * @throws {WaypostError} `declined` or `not-allowed` if the peer's client will not hand the stream to its application.
    * @example
@@ -349,7 +358,7 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
   /**
    * Offers a file, and resolves when the peer has all of it.
    *
-   * @throws {WaypostError} `declined` if the peer does not want it, and `timeout` if it does not answer or the transfer stalls.
+   * @throws {WaypostError} `declined` if the peer declines the file, and `timeout` if it does not answer or the transfer stalls.
    * @example
    * await channel.sendFile(file, { to: peer, timeoutMs: 120_000 }) // A person has two minutes to accept.
    */
@@ -360,15 +369,15 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
 export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
   extends Omit<Channel<Message, Reply, From>, 'send' | 'sendFile'> {
   /**
-   * Without `to`: sends to everyone in the room. Resolves when the first of them or the relay has the message, or at once if nobody else is
-   * in the room. While the client is cut off, it waits.
+   * Without `to`, sends the message to everyone in the room. Resolves as soon as one member or the relay has it, or immediately if nobody
+   * else is in the room. While the client is disconnected, the call waits.
    *
    * @throws {WaypostError} `timeout` if nobody confirms the message in time. It may still arrive.
    * @example
    * await chat.send('Hello, everyone')
    */
   send(message: Message, options?: SendOptions & { readonly to?: To }): Promise<Receipt>
-  /** Without `to`: offers the file to everyone in the room. Resolves when all who accept it have it. */
+  /** Without `to`, offers the file to everyone in the room. Resolves when every peer that accepted the file has received it. */
   sendFile(file: Blob, options?: Transfer & { readonly to?: To }): Promise<void>
 }
 
@@ -390,7 +399,7 @@ export interface ChannelEvents<Message, Reply, From> {
   stream(stream: ByteStream, info: { readonly from: From }): void
   /** A peer offers a file. */
   file(file: IncomingFile, info: { readonly from: From }): void
-  /** A message that went to a mailbox was delivered or read, or failed. */
+  /** Reports that a message sent to a mailbox has been delivered, has been read, or has failed. */
   receipt(receipt: MailReceipt): void
 }
 
@@ -398,6 +407,6 @@ export interface MailReceipt {
   /** The id from the `Receipt` that `send()` returned. */
   readonly id: string
   readonly to: PeerId
-  /** `delivered`: the peer's device has it. `read`: a listener has handled it. */
+  /** `delivered` means that the peer's device has the message, and `read` means that a listener has handled it. */
   readonly state: 'delivered' | 'read' | 'failed'
 }

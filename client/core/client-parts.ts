@@ -12,7 +12,7 @@ export interface ClientOptions {
   readonly network: string
   /** The default timeout for joining a room. */
   readonly joinTimeoutMs: number | undefined
-  /** Set if the platform or the application allows no direct connections. */
+  /** The reason why direct connections are disabled, if the platform or the application does not allow them. */
   notDirect: DeclineReason | undefined
   /** The application's own ICE servers, which replace those of the edge. */
   readonly iceServers: readonly IceServer[] | undefined

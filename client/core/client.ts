@@ -52,7 +52,7 @@ import { mergePresence, RoomView } from './room/room-view.ts'
 import { statusOf } from './status.ts'
 import type { PeerStream } from './streams/stream.ts'
 
-/** Features that the application did not ask for load this long after the first room is joined. */
+/** Delay between the first join and loading the features that the application has not used yet. */
 const LOAD_FEATURES_MS = 5_000
 
 const clients = new WeakMap<object, WaypostClient>()
@@ -68,9 +68,9 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   readonly api: Waypost
   readonly parts: ClientParts
   readonly links: Links
-  /** Rooms by name, also those that only features have joined. */
+  /** Rooms by name, including those that only features have joined. */
   readonly rooms = new Map<string, ActiveRoom>()
-  /** The connections of all rooms, which must be told when the network changes. */
+  /** The connections of all rooms, which must be notified when the network changes. */
   readonly connections = new Set<RoomConnection>()
   readonly drops = new DropCounts()
   readonly streamHandlers = new Map<string, StreamHandler>()
@@ -78,7 +78,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   streams: Streams | undefined
   /** Undefined until the first feature is open. */
   features: ClientFeatures | undefined
-  /** Channels of the client belong to no room, so a message on them needs `to`. */
+  /** The client's own channels belong to no room, so every message on them needs the `to` option. */
   readonly room = ''
   readonly formerRooms = new FormerRooms()
   presenceVersion = 0
@@ -133,7 +133,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     if (this.#listeners.has('status')) this.#listeners.emit('status', statusOf(this))
   })
 
-  /** Opens the features that every client has. If some do not open, the next call tries again. */
+  /** Opens the features that every client has. If any fail to open, the next call tries again. */
   async loadFeatures(): Promise<ClientFeatures | undefined> {
     await this.#openFeatures().catch(() => {}) // The calls that need a missing feature report the failure.
     return this.features
@@ -195,7 +195,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   }
 
   #forget(room: ActiveRoom): void {
-    if (this.rooms.get(room.name) !== room) return // The name may belong to a later join.
+    if (this.rooms.get(room.name) !== room) return // The room has been joined again in the meantime.
     this.#forgotRoomAtMs = nowMs()
     this.rooms.delete(room.name)
     this.views.delete(room.name)
@@ -205,7 +205,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   // ---- receiving -----------------------------------------------------------------------------------------------------
 
   receive(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
-    // The datagrams of features come here too.
+    // Unreliable messages from features also arrive here.
     if (bytes[0] === SERVICE_FEATURE) return this.receiveService(from, 'service', bytes, handling.finish)
     const message = this.#decode(from, bytes, via, handling)
     if (message === undefined) return
@@ -215,7 +215,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
       this.dropped('wrong-room')
       return handling.refuse('not-in-room')
     }
-    // A link that the application cannot see belongs to a feature, but its endpoint may be about to appear in one of our rooms.
+    // A link that is hidden from the application is used only by features, but its endpoint may be about to join one of our rooms.
     if (!from.isVisible)
       return this.features
         ? this.features.hold(from, bytes, via, handling)
@@ -228,7 +228,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     else router.receive({ from: from.id, id, data: bytes, via, handling }, deliver)
   }
 
-  /** Receives a message that a feature has carried. It must be for one of the client's own channels. */
+  /** Receives a message that arrived through a feature, such as mail. It must be for one of the client's own channels. */
   receiveRouted(from: Endpoint, bytes: Uint8Array, via: Via, handling: Handling): void {
     const message = this.#decode(from, bytes, via, handling)
     if (message === undefined) return
@@ -247,7 +247,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
 
   receiveService(from: PeerLink, lane: 'streams' | 'service', bytes: Uint8Array, consumed: () => void): void {
     if (lane === 'streams') {
-      consumed() // Streams have windows of their own.
+      consumed() // Streams have their own flow control.
       void this.#openStreams().then(
         (streams) => streams.receive(from, bytes),
         () => this.dropped('unexpected'),
@@ -266,13 +266,13 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     } else
       void import('./room/broadcasts.ts')
         .then((code) => code.receiveKey(this, from, bytes))
-        .catch(() => this.dropped('no-key')) // The room asks for the key again when it needs it.
+        .catch(() => this.dropped('no-key')) // The room requests the key again when it is needed.
         .then(consumed)
   }
 
   // ---- channels of the client ------------------------------------------------------------------------------------------
 
-  /** Sends to the endpoint that `to` names, if it is connected, and otherwise to the peer. */
+  /** Sends to the endpoint in `to` if it is connected. Otherwise the message is addressed to the peer as a whole. */
   async send(
     bytes: Uint8Array,
     { to, ...options }: OwnerSendOptions,
@@ -323,7 +323,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     return this.#linkTo(to, 'request') ?? this.#unreachable(typeof to === 'string' ? to : to.id)
   }
 
-  /** Returns the link to that endpoint. If it is not connected, returns the link to another endpoint of the peer. */
+  /** Returns the link to the endpoint in `to`. If it is not connected, returns the link to another endpoint of the peer. */
   #linkTo(to: To, what: string): PeerLink | undefined {
     const { id, connectionId = '' } = (typeof to === 'string' ? { id: to } : to) as Partial<Endpoint> &
       Contact
@@ -369,7 +369,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     this.streams?.linkEnded(link)
   }
 
-  /** After `moved`, rooms reconnect to another edge, but direct links are unaffected. */
+  /** `moved` means that the client has switched edges. Rooms then reconnect to the new edge, but direct links are unaffected. */
   #networkChanged(kind: 'networkChanged' | 'moved'): void {
     for (const connection of this.connections) connection.dispatch({ kind })
     if (kind === 'networkChanged') this.links.networkChanged()
@@ -384,7 +384,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     for (const stop of this.#stopWatching) stop()
     clearTimeout(this.#loadTimer)
     this.features?.abort()
-    // Rooms stop receiving now, but keep their sockets until the peers know that our streams have ended.
+    // Rooms stop receiving now, but keep their sockets open until the peers have been notified that our streams have ended.
     const streams = this.streams?.close()
     for (const view of this.views.values()) void view.close(streams)
     for (const room of this.rooms.values()) void room.leave(streams)

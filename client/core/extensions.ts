@@ -10,7 +10,7 @@ import type { Handling, PeerLink } from './link/peer-link.ts'
 export interface Extensions {
   /** Takes over the reliable messages of the client's own channels, which otherwise travel only over links. */
   readonly messageRouter?: MessageRouter
-  /** Decides when streams may send: those of the application and those of all features. */
+  /** Controls when streams may send. This applies to the streams of the application and of all features. */
   readonly streamShaper?: StreamShaper
   /** Implements `room.addMedia`. Resolves to a function that stops sharing the stream. */
   addMedia?(room: Room, stream: MediaStream, to: To | undefined): Promise<() => void>
@@ -40,9 +40,9 @@ export interface RoutedMessage {
   readonly link: MessageLink | undefined
 }
 
-/** Leads to the peer's newest endpoint, which can change while the router holds the message. */
+/** A link to the peer's newest endpoint. The endpoint can change while the router holds the message. */
 export interface MessageLink {
-  /** Returns the connection id of that endpoint. */
+  /** Returns the connection id of the peer's newest endpoint. */
   endpoint(): string | undefined
   /** Sends the message over the link. Settles when the link has delivered it or given up. */
   send(timeoutMs: number): Promise<Via>
@@ -59,7 +59,7 @@ export interface LinkedMessage {
 export interface StreamShaper {
   /** Resolves to the number of bytes that the stream may send now. Returns undefined if it may send all of them at once. */
   turn(to: Endpoint, share: Share, bytes: number): Promise<number> | undefined
-  /** The endpoint has acknowledged bytes of our streams (`isOurs`), or has sent bytes of its own. */
+  /** Called when the endpoint acknowledges stream data that we sent (`isOurs`), or sends stream data to us. */
   moved(endpoint: Endpoint, isOurs: boolean, bytes: number): void
 }
 
@@ -67,13 +67,13 @@ export interface StreamShaper {
 export interface ClientFeatures {
   readonly extensions: Extensions
   readonly status: FeatureStatus
-  /** Passes a message to the feature that it names. */
+  /** Passes a message to the feature that it is addressed to. */
   receive(from: Endpoint, message: Uint8Array): void
   /** Holds a message from an endpoint that may be about to appear in one of the application's rooms. */
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void
   linkChanged(link: PeerLink): void
   membersChanged(): void
-  /** The client has begun to close. */
+  /** Called when the client starts closing. */
   abort(): void
   /** Resolves when all features have saved their state. */
   close(): Promise<void>

@@ -1,6 +1,6 @@
 // The only file of the core that features may import. README.md beside this file shows how to write a feature.
 //
-// `hostOf` and `accessOf` lead to a running client. Everything else here is a type, or a helper that needs no client.
+// `hostOf` and `accessOf` give access to a running client. Everything else here is a type, or a helper that needs no client.
 
 // biome-ignore-start assist/source/organizeImports: the exports are grouped by purpose
 
@@ -35,7 +35,7 @@ export {
 export { MachineRunner, oncePerMicrotask } from './base/machine-runner.ts'
 export { watchNetwork } from './base/page-events.ts'
 
-// Building a public API that behaves like the core's.
+// Helpers for building a public API that behaves like the core's.
 export type {
   CallOptions,
   ChannelEvents,

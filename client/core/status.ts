@@ -1,4 +1,4 @@
-// Makes the result of `waypost.status()`: a few fields for applications, and a report with the details for a bug report.
+// Builds the result of `waypost.status()`: a few fields for applications, and a report with the details for a bug report.
 
 import type { DropCounts } from '../../protocol/core/base/drops.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'

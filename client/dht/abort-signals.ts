@@ -1,9 +1,9 @@
-// Waiting that ends early when a signal is aborted.
+// Helpers for waits that end early when a signal is aborted.
 
-/** Rejects with the signal's reason when it is aborted. The work itself goes on. */
+/** Waits for the promise, but rejects with the signal's reason if the signal is aborted first. The underlying work is not cancelled. */
 export async function orAborted<T>(waiting: Promise<T>, signal: AbortSignal): Promise<T> {
   if (signal.aborted) {
-    waiting.catch(() => {}) // The caller gets the reason of the abort instead.
+    waiting.catch(() => {}) // The caller gets the abort reason instead.
     throw signal.reason
   }
   let leave = () => {}
@@ -18,7 +18,7 @@ export async function orAborted<T>(waiting: Promise<T>, signal: AbortSignal): Pr
   }
 }
 
-/** Resolves after this time. Rejects with the signal's reason when it is aborted before. */
+/** Resolves after the given delay, or rejects with the signal's reason if the signal is aborted first. */
 export function pause(ms: number, signal: AbortSignal): Promise<void> {
   let timer: ReturnType<typeof setTimeout> | undefined
   const over = new Promise<void>((resolve) => {

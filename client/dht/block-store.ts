@@ -16,12 +16,11 @@ import { type ContentAddress, tryAddress } from './cids.ts'
 import type { Block, FileTree } from './unixfs.ts'
 
 /**
- * Total size of the content that a client stores and provides. It is well within what browsers allow without prompting the
- * user.
+ * Maximum total size of the content that a client stores and provides. It is well within what browsers allow without prompting the user.
  */
 export const STORED_BYTES_MAX = 64 * MIB
 
-/** Blocks are written to storage in batches of this size, which is sixteen of our own blocks. */
+/** Blocks are written to storage in batches of this size, which equals sixteen of our own blocks. */
 export const COMMIT_BYTES = 4 * MIB
 
 /** Maximum number of stored blocks and content items, because the index of both is held in memory. */

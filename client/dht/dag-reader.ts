@@ -17,7 +17,9 @@ export const CONTENT_BYTES_MAX = 256 * MIB
 const TREE_DEPTH_MAX = 16
 /** Maximum number of blocks in a download, including inner nodes. This is sixteen times what our own chunking produces. */
 const CONTENT_BLOCKS_MAX = 16 * 1_024
-/** Blocks that a download requests at the same time. This fills the windows of four peers, and needs at most 32 MiB of memory. */
+/**
+ * Maximum number of blocks that a download requests concurrently. This fills the windows of four peers, and needs at most 32 MiB of memory.
+ */
 const EXCHANGE_WANTS_MAX = 32
 
 export interface DagSource {

@@ -20,7 +20,7 @@ import type { Published } from './api.ts'
 import type { DhtQueries, FoundRecord } from './queries.ts'
 import type { SequenceStore } from './sequence-store.ts'
 
-/** Attempts to publish a name when another device with the same identity is publishing it at the same time. */
+/** Maximum number of attempts to publish a name while another device with the same identity is publishing it too. */
 const PUBLISH_TRIES_MAX = 3
 
 export interface NewName {

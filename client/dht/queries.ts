@@ -1,5 +1,5 @@
-// Queries the edge and the mesh in parallel, and picks the better answer. Neither source is trusted: every answer is verified,
-// and an invalid answer from one source is counted as a drop and can be made up for by the other.
+// Queries the edge and the mesh in parallel, and picks the better answer. Neither source is trusted: every answer is verified, and an
+// invalid answer from one source is counted as a drop and the other source's answer is used instead.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -24,7 +24,7 @@ import type { EdgeClock } from '../core/index.ts'
 import { pause } from './abort-signals.ts'
 import type { Provider } from './api.ts'
 
-/** The client retries a refused request if the edge asks it to wait no longer than this, up to the given number of attempts. */
+/** Maximum retry delay that the client accepts from the edge after a refusal, and maximum number of attempts. */
 const DHT_WAIT_MS_MAX = 5_000
 const DHT_TRIES_MAX = 3
 /**
@@ -172,7 +172,7 @@ export class DhtQueries {
     return better(verdict, await (early ?? writeToMesh()))
   }
 
-  /** Asks the edge, retrying if the refusal is temporary and the requested delay is short. */
+  /** Queries the edge, retrying if the refusal is temporary and the requested delay is short. */
   async #askEdge(query: DhtRequest, signal: AbortSignal): Promise<DhtAnswer | undefined> {
     for (let attempt = 1; ; attempt++) {
       const answer = await this.#edge.ask(query, signal)
@@ -182,7 +182,7 @@ export class DhtQueries {
     }
   }
 
-  /** Asks the mesh. If it finds nothing and the edge is unable to confirm that, the search is repeated thoroughly. */
+  /** Queries the mesh. If it finds nothing and the edge is unable to confirm that, the search is repeated thoroughly. */
   async #askMesh(
     query: DhtRequest,
     signal: AbortSignal,

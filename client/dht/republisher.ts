@@ -10,7 +10,7 @@ const RETRY_MS = 60_000
 
 interface Entry {
   atMs: number
-  /** Resolves to the time of the next renewal, or to undefined after the last. */
+  /** Resolves to the time of the next renewal, or to undefined if no further renewal is needed. */
   readonly publish: () => Promise<number | undefined>
 }
 

@@ -14,12 +14,15 @@ import { expiryOf, type SignedRecord, type Verified } from '../../protocol/dht/t
 import type { Storage } from '../core/index.ts'
 
 /**
- * Sequence numbers per 10 KiB storage page; the least recently used is evicted beyond this. There are sixteen pages for other
- * peers' names and sixteen for our own.
+ * Maximum number of sequence numbers per 10 KiB storage page, beyond which the least recently used is evicted. There are sixteen pages for
+ * other peers' names and sixteen for our own.
  */
 export const SEQUENCES_PER_PAGE_MAX = 256
 
-/** Recently seen records that are cached in memory (600 KB at most), to be returned if a lookup later finds an older version. */
+/**
+ * Maximum number of recently seen records that are cached in memory (600 KB at most). A cached record is returned if a lookup later finds
+ * an older version.
+ */
 const SEEN_RECORDS_MAX = 64
 
 const PAGE = t.prefixed(1, t.list(t.record({ key: t.bytes(KEY_BYTES), sequence: bigU64 })))

@@ -19,7 +19,7 @@ export const BLOCK_CHUNK_BYTES = 256 * KIB
 export const NODE_LINKS = 174
 
 /**
- * Most links per node that this client will read, matching the widest layout in common use. Wider nodes fail with
+ * Maximum number of links per node that this client will read, matching the widest layout in common use. Wider nodes fail with
  * `unsupported`.
  */
 const NODE_LINKS_MAX = 1_024
@@ -35,7 +35,7 @@ export interface FileTree {
   readonly blocks: readonly Block[]
 }
 
-/** Splits bytes into blocks. Calls `progressed` with the number of bytes done. Leaves are views of the bytes. */
+/** Splits bytes into blocks. Calls `progressed` with the number of bytes processed. Leaves are views of the bytes. */
 export async function buildTree(
   hash: Hash,
   bytes: Uint8Array,

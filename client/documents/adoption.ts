@@ -1,4 +1,4 @@
-// Limits what other writers can make this client pay for.
+// Limits how much of this client's storage budget other writers' edits can consume.
 //
 // If an author does not append a live edit in time, a writer that has applied it adopts it: it appends the
 // edit itself, because its own edits may depend on it. The adopter pays for that entry from its storage
@@ -15,13 +15,13 @@ export class Adoption {
   readonly #delayMs: number
   #used = { sinceMs: 0, bytes: 0, entries: 0 }
 
-  /** `random`, from 0 to 1, makes it unlikely that two writers adopt the same edit. */
+  /** `random` is a number from 0 to 1 that adds jitter, so that two writers rarely adopt the same edit. */
   constructor(device: DeviceLog, random: number) {
     this.#device = device
     this.#delayMs = ADOPT_DELAY_MS * (1 + random)
   }
 
-  /** Returns true if the allowance covers this update and all that may still have to be adopted. */
+  /** Returns true if the allowance covers this update and all others that may still have to be adopted. */
   canAfford(update: Uint8Array, nowMs: number): boolean {
     if (nowMs >= this.#used.sinceMs + DAY_MS) this.#used = { sinceMs: nowMs, bytes: 0, entries: 0 }
     let bytes = this.#used.bytes + update.length

@@ -87,9 +87,7 @@ export async function syncClosedDocuments(documents: OpenDocuments): Promise<voi
   }
 }
 
-/**
- * Merges this device's notes into the catalogue and syncs it. Resolves to the items, keyed by document id.
- */
+/** Merges this device's records of opened documents into the catalogue and syncs it. Resolves to the items, keyed by document id. */
 async function readCatalogue(
   documents: OpenDocuments,
   timeoutMs: number,

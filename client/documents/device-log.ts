@@ -94,7 +94,7 @@ export class DeviceLog {
     return this.#changes.size === 0
   }
 
-  /** What the rows contain. Computed lazily, because merely opening a document does not need it. */
+  /** The insertions and deletions that the rows contain. Computed lazily, because merely opening a document does not need it. */
   get coverage(): Coverage {
     this.#coverage ??= this.rows.reduce((all, { update }) => all.add(Coverage.of(update)), new Coverage())
     return this.#coverage
@@ -181,10 +181,7 @@ export class DeviceLog {
     this.extend([])
   }
 
-  /**
-   * Empties the entries and drops the pending updates that would damage a Y.Doc, so that the document is
-   * intact when it is next opened.
-   */
+  /** Clears every log entry and pending update that would damage a Y.Doc, so that the document is intact when it is next opened. */
   dropHarmful(): void {
     const harmful = harmfulUpdates([...this.rows, ...this.pending.values()].map(({ update }) => update))
     for (const [key, { update }] of this.pending) if (harmful.includes(update)) this.#dropPending(key)

@@ -51,7 +51,7 @@ export class LogConnection {
     this.#send = send
   }
 
-  /** True until the client has read the pages that made its last request stale. */
+  /** True while the client has yet to read the log pages that caused its last request to be rejected as stale. */
   get isBehind(): boolean {
     return this.pages.read < this.pages.beforeStale
   }

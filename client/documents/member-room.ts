@@ -12,7 +12,7 @@ import { openHolder } from '../connections/index.ts'
 import { type Endpoint, hostOf, nowMs, type SelectiveRoom, setAlarm, type Waypost } from '../core/index.ts'
 import type { Replica } from './replica.ts'
 
-/** A newcomer connects to this many members, which forward updates to the rest. */
+/** Number of members that a joining peer connects to. They forward updates to the rest. */
 const LINKS_MAX = 3
 
 /** Resolves to a function that leaves the room. */
@@ -49,8 +49,7 @@ export async function joinMemberRoom(
       await log.idle
       if (!room.has(member)) return false
       const { id, connectionId } = member
-      // Report non-members too: a newcomer can arrive before its roster entry, so the roster is checked per
-      // message.
+      // Report non-members too: a new member can arrive before its roster entry, so the roster is checked per message.
       departed.delete(connectionId)
       changed(member, true)
       const isMember = membership.hasPassword || membership.roster.find(parsePeerId(id)) !== undefined

@@ -25,8 +25,8 @@ import { DocumentRoster, type RosterSlot } from '../../protocol/documents/roster
 import type { DeviceLog } from './device-log.ts'
 
 /**
- * How many entries of removed members one removal can retain. The rest become void, and the remaining writers
- * append their content again.
+ * Maximum number of log entries by removed members that one removal can retain. The rest become void, and the remaining writers append
+ * their content again.
  */
 const RETAINED_ENTRIES_MAX = 8_192
 
@@ -126,7 +126,7 @@ export class Membership {
     }
   }
 
-  /** Notes that the edge has this client's roster up to this version. */
+  /** Records that the edge has this client's roster up to this version. */
   confirm(version: number): void {
     if (version <= this.#confirmed) return
     this.#confirmed = version

@@ -77,7 +77,7 @@ export class PeerLinks {
   #deniedTo({ id, connectionId }: Endpoint): number | undefined {
     const member = this.#members.get(connectionId)
     if (member?.id === id) return member.access?.denied ?? 0
-    // Send strangers nothing, because any message would let them test password guesses. On an open edge, a
+    // Send nothing to peers outside the members' room, because any message would let them test password guesses. On an open edge, a
     // document without a password is protected by its roster alone.
     return this.#replica.membership.hasPassword || this.#host.links.isEdgeClosed ? undefined : 0
   }

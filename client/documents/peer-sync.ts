@@ -36,7 +36,7 @@ export interface PeerSyncOptions {
   readonly presence: DocumentPresence
   /** Returns false if the document has local edits that this client is not allowed to append. */
   mayShare(): boolean
-  /** Returns the date, by which invitations expire. */
+  /** Returns the current date, which is used to expire invitations. */
   dateMs(): number
   addRoster(entries: Uint8Array[], isAllowed: (entry: LogEntry) => boolean): Promise<unknown>
   apply(update: Uint8Array, from: SyncPeer): void

@@ -53,7 +53,7 @@ export class Replica {
   readonly log: LogSync
   readonly presence: DocumentPresence
   readonly peers: PeerSync
-  /** The number of other sockets at the edge. */
+  /** The number of other clients that are connected to this document at the edge. */
   others = 0
   /**
    * True once a Yjs transaction has failed to finish. Such a Y.Doc stops reporting edits, so they cannot be
@@ -270,7 +270,7 @@ export class Replica {
     this.others = others
     this.peers.setOffline(false)
     this.presence.announce()
-    // Send the newcomer the edits that are not in the log yet, because later live edits depend on them.
+    // Send the joining client the edits that are not in the log yet, because later live edits depend on them.
     const pending = this.device.pending.size > 0 ? this.device.nextEdit(Number.POSITIVE_INFINITY) : undefined
     if (pending !== undefined) this.#sendLive('edit', [pending])
     this.#sweepLater()

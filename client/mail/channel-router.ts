@@ -63,11 +63,11 @@ export interface MailHandler {
 
 /** How mail reaches the application. */
 export interface MessageOutlet {
-  /** Gives the application a message. Resolves to true when a listener has handled it, and to false if the client refuses it. */
+  /** Delivers a message to the application. Resolves to true when a listener has handled it, and to false if the client refuses it. */
   deliver(message: ReceivedMessage): Promise<boolean>
   /** Resolves to true if any tab of the identity has blocked the peer. */
   isBlocked(peer: PeerId): Promise<boolean>
-  /** Tells the application what became of a message that it sent. */
+  /** Reports the outcome of a sent message to the application. */
   report(receipt: MailReceipt): void
 }
 
@@ -100,7 +100,7 @@ class ChannelRouter implements MessageRouter {
     this.#host = host
   }
 
-  /** Mail calls this when it has loaded. */
+  /** Called by the mail implementation once it has loaded. */
   attach(mail: MailHandler): MessageOutlet {
     this.#mail = mail
     const { channels } = this.#host
@@ -119,7 +119,10 @@ class ChannelRouter implements MessageRouter {
     return this.#overdue + (this.#mail?.inherited ?? 0)
   }
 
-  /** `timeoutMs` limits the wait, but not the sending. An outcome that comes after the timeout is reported as a receipt. */
+  /**
+   * `timeoutMs` limits how long the caller waits, but does not cancel delivery. An outcome that comes after the timeout is reported as a
+   * receipt.
+   */
   async send(message: RoutedMessage): Promise<Via> {
     const { to, channel, options } = message
     const { timeoutMs = DEFAULT_TIMEOUT_MS } = options
@@ -137,7 +140,7 @@ class ChannelRouter implements MessageRouter {
         .finally(() => this.#overdue--)
         .then(
           (via) => via === 'mailbox' || this.#report({ to, id, state: 'delivered' }),
-          // After `closed`, the message is still in the outbox.
+          // If the client was closed, the message is still in the outbox, so it has not failed.
           ({ code }) => code === 'closed' || this.#report({ to, id, state: 'failed' }),
         )
     })

@@ -14,7 +14,7 @@ import type { MailServers } from './mailboxes.ts'
  */
 const MAIL_DEVICE_CACHE_MS = 60_000
 
-/** Undefined if the edge did not answer. */
+/** A peer's device addresses, or undefined if the edge did not answer. */
 type Addresses = readonly DeviceAddress[] | undefined
 
 interface Lookup {

@@ -45,7 +45,7 @@ const MAIL_HANDLING_MAX = 64
 
 interface IncompleteMessage {
   readonly from: string
-  /** Sizes of the parts, by index. */
+  /** The sizes of the parts, by index. */
   readonly sizes: Map<number, number>
 }
 
@@ -137,7 +137,7 @@ export interface InboxMessage extends Omit<InRecord, 'from'> {
  * order within a priority.
  */
 export class Inbox {
-  /** One for each priority, the most urgent first. */
+  /** One queue per priority, starting with the most urgent. */
   readonly #queues: readonly Queue<InboxMessage>[] = PRIORITIES.map(() => new Queue())
   #waiting = 0
   #handling = 0
@@ -368,7 +368,7 @@ export class EnvelopeReader {
 
   #add(message: Omit<InboxMessage, 'order'>, batch: Batch): void {
     this.#addDelivered(message.from, message.id, batch)
-    if (!this.#state.ids.add(message.from, message.id)) return // A duplicate, by link or by mail.
+    if (!this.#state.ids.add(message.from, message.id)) return // The message has already arrived by link or by mail.
     this.#waiting.add(keyOf(message.from, message.id))
     const order = this.#nextOrder++
     batch.changes.set(numbered(IN, order), packIn(message))

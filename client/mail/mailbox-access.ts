@@ -34,7 +34,7 @@ export class MailboxAccess {
   readonly #state: MailState
   readonly #network: string
   readonly #servers: () => MailServers
-  /** By edge, then by mailbox. */
+  /** The latest known challenges, keyed by edge and then by mailbox. */
   readonly #challenges = new WeakMap<MailboxApi, Map<DeviceAddress, KnownChallenge>>()
   readonly #closing = new AbortController()
 
@@ -70,7 +70,7 @@ export class MailboxAccess {
         return 'unreachable'
       }
       this.#challengesOf(api).set(to, { challenge: answer.challenge, receivedAtMs: nowMs() })
-      if (answer.bundle === undefined) return 'later' // A new mailbox, whose owner is about to publish.
+      if (answer.bundle === undefined) return 'later' // The mailbox is new, and its owner has not published prekeys yet.
       const bundle = await readBundle(this.#state.suite, answer.bundle, sessionRecord.peer, wallClockMs())
       return bundle.kind === 'bundle' ? bundle : invalidPrekeys(splitAddress(to).peer, bundle.reason)
     }

@@ -1,6 +1,5 @@
-// This client's mailboxes: one at each edge that the application named, all open at the same time. An
-// envelope is usually stored at only one edge. If it is at two, the client reads it once and deletes both
-// copies.
+// This client's mailboxes: one at each edge that the application configured, all open at the same time. An envelope is usually stored at
+// only one edge. If it is at two, the client reads it once and deletes both copies.
 
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
@@ -23,7 +22,7 @@ import { MailboxApi } from './mailbox-api.ts'
 import { PrekeyPublisher } from './prekeys.ts'
 import type { MailState } from './state.ts'
 
-/** How often a device that stays connected tells the edge that it is still in use. */
+/** How often a device that stays connected notifies the edge that it is still in use. */
 const MAIL_DEVICE_REFRESH_MS = 24 * 3_600_000
 
 /**

@@ -58,7 +58,7 @@ const DEVICES_WAIT_MS = 2_000
 interface Flow {
   readonly key: string
   readonly to: PeerId
-  /** Messages whose copy the outbox holds back, in order. */
+  /** Messages whose copy the outbox holds back, in the order in which they were sent. */
   readonly held: Set<string>
   /** Messages that were released to the mailbox and are not known to be read, in order. */
   unread: Set<string>
@@ -195,7 +195,7 @@ export class MessageSender {
     }
   }
 
-  /** A message that the peer has read or refused no longer keeps later ones off the link. */
+  /** Handles a receipt. Once the peer has read or refused a message, later messages may use the link again. */
   onReceipt({ to, id, state }: MailReceipt): void {
     if (state === 'delivered') return
     if (this.#read.size >= MAIL_PEERS_MAX) this.#read.clear()
@@ -236,7 +236,7 @@ export class MessageSender {
   fail(id: string, to: PeerId, why: OutboxFailure, cause: unknown): boolean {
     const isOurs = this.#sending.get(id)?.flow !== undefined
     const [code, message] = FAILURES[why]
-    // The message may be from an earlier run, in which case it has been keeping ours off the link.
+    // The message may be from an earlier run, in which case it has been preventing our messages from using the link.
     for (const flow of [...this.#flows.values()])
       if (!isOurs && flow.to === to && flow.unread.delete(id)) this.#advance(flow)
     const options = cause === undefined ? {} : { cause }

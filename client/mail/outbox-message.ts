@@ -14,7 +14,7 @@ import { MAIL_ENVELOPE_BYTES_MAX, MAIL_RECEIPTS_MAX } from '../../protocol/mail/
 import type { Storage } from '../core/index.ts'
 import { type Changes, OUT, type OutRecord, outName, packOut, unpackOut, unreadName } from './storage.ts'
 
-/** The largest part that fits in an envelope together with receipts and an access key. */
+/** Maximum size of a part, chosen so that it fits in an envelope together with receipts and an access key. */
 const PART_BYTES_MAX =
   (contentMax('first', MAIL_ENVELOPE_BYTES_MAX) as number) -
   PART_OVERHEAD_BYTES -

@@ -378,7 +378,7 @@ export class Outbox {
       throw problem
     }
     if (!this.#messages.has(id)) {
-      message.record = encrypted.record // Cancelled meanwhile: the queued deletion must cover all envelopes.
+      message.record = encrypted.record // The message was cancelled, and its deletion must cover all envelopes.
       return envelopes.length
     }
     this.#bytes += bytesOf(encrypted) - bytesOf(message)
@@ -387,8 +387,8 @@ export class Outbox {
   }
 
   /**
-   * Returns our access key if the peer needs it. A peer to whom we only ever send receipts does not get it,
-   * and so remains a stranger who needs a proof of work.
+   * Returns our access key if the peer needs it. A peer to whom we only ever send receipts does not get it, and so still needs a proof of
+   * work to write to our mailbox.
    */
   #accessKeyFor(to: DeviceAddress, isMessage: boolean): Uint8Array | undefined {
     const accessKey = this.#state.access?.keys[0]
@@ -448,7 +448,7 @@ export class Outbox {
       }
     } catch (problem) {
       this.#listener.error(problem)
-      retryLater() // The same envelope is put again.
+      retryLater() // The retry uploads the same envelope.
     }
   }
 

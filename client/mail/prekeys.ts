@@ -26,7 +26,7 @@ export interface PublishedPrekey {
 
 interface Publication {
   readonly bytes: Uint8Array
-  /** When its signed prekey was made, in hours since 1970. */
+  /** When the publication's signed prekey was created, in hours since 1970. */
   readonly hour: number
 }
 

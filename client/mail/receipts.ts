@@ -10,7 +10,7 @@ import type { Changes } from './storage.ts'
 export interface ReceiptSender {
   /** Resolves when the peer has received the content. Returns undefined if there is no link to the peer. */
   sendByLink(to: PeerId, content: Uint8Array): Promise<unknown> | undefined
-  /** Puts an envelope that has nothing but receipts into the peer's mailbox. */
+  /** Puts an envelope that contains only receipts into the peer's mailbox. */
   sendByMail(to: PeerId): void
 }
 
@@ -37,7 +37,7 @@ export class Receipts {
   }
 
   sendSoon(to: PeerId): void {
-    this.sendNow(to, false) // The peer may be holding back its next message until then.
+    this.sendNow(to, false) // The peer may be holding back its next message until it gets the receipt.
     this.#sendLater(to)
   }
 
@@ -59,7 +59,7 @@ export class Receipts {
     if (receipts.length === 0 || this.#sending.has(to) || this.#isClosed) return
     const sent = this.#sender.sendByLink(to, encodeContent({ receipts }))
     if (sent === undefined) {
-      // A peer that never gave us an access key has no open mailbox, or wants no mail.
+      // A peer that never gave us an access key has no open mailbox, or does not want to receive mail.
       if (byMail && this.#state.writersOf(to).length > 0) this.#sender.sendByMail(to)
       return
     }

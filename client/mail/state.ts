@@ -49,10 +49,10 @@ const MAIL_UNSENT_RECEIPTS_MAX = 256
  */
 const MAIL_IDS_REMEMBERED = 32_768
 
-/** How much of the sender's PeerId is stored. Matching another peer's 96-bit prefix is infeasible. */
+/** Number of leading bytes of the sender's PeerId that are stored. Matching another peer's 96-bit prefix is infeasible. */
 const SENDER_BYTES = 12
 const ENTRY_BYTES = SENDER_BYTES + MESSAGE_ID_BYTES
-/** Ids are stored in blocks of this many. Each commit rewrites the newest block, which is at most 7 KiB. */
+/** Number of ids per storage block. Each commit rewrites the newest block, which is at most 7 KiB. */
 const BLOCK_ENTRIES = 256
 const BLOCKS_MAX = MAIL_IDS_REMEMBERED / BLOCK_ENTRIES
 
@@ -140,7 +140,7 @@ export interface PeerState {
   readonly sessionRecord: SessionRecord
   /** The peer's access key, with which we can write to it without a proof of work. */
   readonly accessKey: Uint8Array | undefined
-  /** The access key of ours that we last sent to the peer. */
+  /** The access key to our own mailbox that we last sent to the peer. */
   readonly sentKey: Uint8Array | undefined
 }
 

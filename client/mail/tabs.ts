@@ -21,7 +21,7 @@ import type { OutgoingMessage, ReceivedMessage } from './channel-router.ts'
 export type MailedMessage = Omit<OutgoingMessage, 'link' | 'signal'>
 
 export type TabMessage =
-  /** A follower asks whether there is a leader, and the leader answers. */
+  /** A follower sends `ping` to check that there is a leader, and the leader replies with `pong`. */
   | { readonly kind: 'ping' | 'pong' }
   /** This tab is the new leader. The others send it their messages again. */
   | { readonly kind: 'elected' }
@@ -70,7 +70,7 @@ export function connectTabs(
     else if (from === echoId) draining.shift()?.()
   }
   echo.onmessage = () => {} // Node would otherwise keep every message for a later listener.
-  // A process in Node does not stay alive for this.
+  // In Node, these channels must not keep the process alive.
   for (const each of [channel, echo]) (each as { unref?: () => void }).unref?.()
   let isClosed = false
   return {
@@ -104,7 +104,8 @@ export interface ElectionListener {
 const LOCK = 'tab'
 const PING_INTERVAL_MS = 2_000
 /**
- * Counting pings instead of elapsed time keeps a follower that was suspended itself from blaming the leader.
+ * Number of unanswered pings after which the leader is presumed dead. We count pings rather than time, so that a follower that was itself
+ * suspended does not depose a healthy leader.
  */
 const UNANSWERED_PINGS_MAX = 3
 const RETRY_MS = 5_000
@@ -115,7 +116,7 @@ export class Election {
   readonly #watching = new AbortController()
   /** Aborting this releases the lock, or withdraws the pending request for it. */
   #term = new AbortController()
-  /** For the next ping, or the next attempt after a failure. */
+  /** The timer for the next ping, or for the next attempt after a failure. */
   #alarm: Alarm | undefined
   #unansweredPings = 0
 
@@ -182,7 +183,7 @@ export class Election {
     const resume = () => void (this.#term.signal.aborted && this.#campaign())
     document.addEventListener('freeze', () => this.#resign(), until)
     document.addEventListener('resume', resume, until)
-    // A page that is closing for good holds the lock until the end, so that its final commits succeed.
+    // A page that is closing permanently holds the lock until the end, so that its final commits succeed.
     addEventListener('pagehide', ({ persisted }) => persisted && this.#resign(), until)
     addEventListener('pageshow', resume, until)
   }

@@ -1,7 +1,8 @@
-// Audio and video between two endpoints. They have a connection of their own, which the two negotiate by messages over their link. The link is
+// Audio and video between two endpoints. A call uses its own RTCPeerConnection, which the endpoints negotiate over their link. The link is
 // encrypted, so no third party can join.
 //
-// Both sides may change their streams at any time. If two offers cross, the polite side gives up its own (W3C WebRTC, "perfect negotiation").
+// Both sides may change their streams at any time. If two offers collide, the polite side rolls back its own (W3C WebRTC, "perfect
+// negotiation").
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { type Endpoint, type FeatureHost, type RoomAccess, withCurrentRole } from '../core/index.ts'
@@ -10,7 +11,10 @@ import { type Endpoint, type FeatureHost, type RoomAccess, withCurrentRole } fro
 const VIDEO_BITS_PER_SECOND = 3_000_000
 /** Video is unusable below this rate. */
 const VIDEO_BITS_MIN = 150_000
-/** A call without a path for this long counts as blocked. A browser that has no candidates never reports a failure. */
+/**
+ * Timeout for connecting, after which a call counts as blocked. This is needed because a browser without ICE candidates never reports a
+ * failure.
+ */
 const CONNECT_MS_MAX = 10_000
 
 const NEEDS_TURN = 'No direct path to the peer, and calls do not use the relay. Set up a TURN server.'
@@ -20,7 +24,7 @@ export interface CallStatus {
   readonly peer: string
   readonly connectionId: string
   readonly state: 'connecting' | 'connected' | 'blocked'
-  /** Says what to do about a blocked call. */
+  /** Advice on how to fix a blocked call. */
   readonly problem?: string
 }
 
@@ -119,7 +123,7 @@ export class Call {
     return this.#senders.size + this.#remote.size > 0
   }
 
-  /** True if the endpoint is in none of the rooms where we shared something with each other. */
+  /** True if the endpoint is in none of the rooms in which either side has shared a stream. */
   get hasLeft(): boolean {
     return (
       this.#allRooms.size > 0 &&

@@ -1,4 +1,4 @@
-// Decides which endpoint gets which stream. Each pair of endpoints that share one has a call.
+// Decides which endpoints receive which media streams. There is one call for each pair of endpoints that share a stream.
 
 import { type Endpoint, type FeatureHost, type RoomAccess, type To, watchNetwork } from '../core/index.ts'
 import { Call } from './call.ts'
@@ -12,7 +12,7 @@ interface SharedStream {
 export class Calls {
   readonly #host: FeatureHost
   readonly #shared = new Set<SharedStream>()
-  /** By connection id. */
+  /** The active calls, keyed by connection id. */
   readonly #calls = new Map<string, Call>()
   readonly #stopWatching: () => void
 
@@ -47,7 +47,7 @@ export class Calls {
     this.#call(from).receive(bytes)
   }
 
-  /** Gives each member the streams that are meant for it, and ends calls with those who left. */
+  /** Sends each member the streams that are meant for it, and ends the calls with members who have left. */
   membersChanged(): void {
     const streams = new Map<
       string,

@@ -1,4 +1,4 @@
-// Calls as a feature: the audio and video that applications share in rooms.
+// The media feature, which carries the audio and video that applications share in rooms.
 
 import { accessOf, hostOf, type Waypost } from '../core/index.ts'
 import type { CallStatus } from './call.ts'
@@ -26,7 +26,7 @@ export function openMedia(waypost: Waypost): void {
     hasRealtimeTraffic: () => calls?.isActive === true,
   })
   host.rooms.onMembersChange(() => calls?.membersChanged())
-  // Imports of one module resolve in any order, but an offer must come before its candidates.
+  // Concurrent imports of one module can resolve in any order, so signals are chained to keep an offer ahead of its candidates.
   let received = Promise.resolve()
   host.onMessage((from, bytes) => {
     const receive = async () => (await open()).receive(from, bytes)

@@ -16,10 +16,10 @@ import { type Endpoint, type FeatureHost, hostOf, type RoomLink, type Waypost } 
 
 /** Reports are jittered by up to this fraction of the period, so that clients that joined together do not report together. */
 const REPORT_SPREAD = 0.25
-/** Shorter stays on a path are not counted, because every link starts out on the relay. */
+/** Minimum time that a link must spend on a path for it to be counted, because every link starts out briefly on the relay. */
 const PATH_SECONDS_MIN = 5
 
-/** The errors of all clients on this page, since any of them last reported. */
+/** Error counts for all clients on this page, accumulated since the last report by any of them. */
 let errors: Record<string, number> = {}
 
 /** Counts a client's offline time, its errors, and how long its links stay on each path. */
@@ -82,7 +82,7 @@ class ClientCounters {
  * immediately, because requesting the period would delay the first message.
  */
 const ALONE_MS = 5_000
-/** The first report comes within this time, even if the period is longer, so that short visits are reported too. */
+/** The first report comes within this time, even if the period is longer, so that short sessions are reported too. */
 const FIRST_REPORT_MS_MAX = 60_000
 
 export function openReports(waypost: Waypost): void {
@@ -135,7 +135,7 @@ class Reports {
     this.#reported = { delivered, failed }
     const isSilentPeriod = this.#period++ % REPORT_SILENT_PERIODS !== 0
     const native = Object.values(suite.status).every((backend) => backend === 'native')
-    // Both ends of a link report it in the same room: the first by name that they share.
+    // Both ends of a link report it in the same room, which is their first shared room in alphabetical order.
     const known = new Set<PeerId>()
     let isFirst = true
     for (const room of rooms) {

@@ -12,7 +12,7 @@ import { PortMapping } from './port-mapping.ts'
 import { loadRtcLibrary, type RtcLibrary } from './rtc-connection.ts'
 import { TcpListener } from './tcp-listener.ts'
 
-/** Most direct connections to the application's peers. Further peers are reached through the relay. */
+/** Maximum number of direct connections to the application's peers. Further peers are reached through the relay. */
 const NODE_CONNECTIONS_MAX = 256
 
 export class NodeConnector implements Connector, PathOwner {

@@ -125,9 +125,9 @@ class Dialler {
   }
 }
 
-/** Timeout of one query to a source. */
+/** Timeout for one query to a source. */
 const SOURCE_TIMEOUT_MS = 20_000
-/** Most peers per finder. Further peers are ignored. */
+/** Maximum number of peers per finder. Further peers are ignored. */
 const FOUND_PEERS_MAX = 256
 
 /** A connection that will be sent our proof as soon as its link works. */

@@ -6,7 +6,7 @@ import { KIB } from '../../protocol/core/base/units.ts'
 import { FrameReader, frameHeader, type TcpFrameKind } from '../../protocol/node/frames.ts'
 import { DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../protocol/node/limits.ts'
 
-/** The largest TCP frame, and the largest that an unidentified peer may send. A larger frame closes the socket. */
+/** Maximum size of a TCP frame, and the smaller limit for a peer that has not identified itself. A larger frame closes the socket. */
 const TCP_FRAME_BYTES_MAX = 128 * KIB
 const FIRST_FRAME_BYTES_MAX = 64
 /** TCP keep-alive interval, which also keeps NAT mappings open. */
@@ -27,7 +27,7 @@ export class FrameSocket {
     socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS)
     socket.on('data', (chunk: Buffer) => this.#read(chunk))
     socket.on('drain', () => this.#sendBulk())
-    socket.on('error', () => {}) // `close` follows.
+    socket.on('error', () => {}) // A `close` event always follows.
     socket.once('close', () => this.onClose(socket.errored ?? undefined))
   }
 

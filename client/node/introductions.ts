@@ -13,7 +13,7 @@ import type { NodeConnector } from './connector.ts'
 import { FrameSocket } from './frame-socket.ts'
 import { KEY_BYTES } from './tcp-listener.ts'
 
-/** Most sockets of peers that are not verified yet. Beyond this, the oldest is closed. */
+/** Maximum number of sockets from peers that are not verified yet. Beyond this, the oldest is closed. */
 const UNVERIFIED_MAX = 256
 
 export interface IntroductionsOwner {

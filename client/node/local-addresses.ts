@@ -1,4 +1,4 @@
-// The addresses of this machine, and which addresses a peer may make it dial.
+// Finds this machine's addresses, and decides which addresses a peer is allowed to make us dial.
 
 import { BlockList, isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
@@ -11,7 +11,7 @@ const ADDRESS_AWAITED_MS = 2_000
 
 export const LOOPBACK = '127.0.0.1'
 
-/** Loopback, link-local and multicast addresses, and the metadata services of clouds. */
+/** Loopback, link-local and multicast addresses, and cloud metadata services. */
 const FORBIDDEN = new BlockList()
 for (const range of [
   '0.0.0.0/8',
@@ -48,11 +48,11 @@ export function isOnLink(host: string): boolean {
   return subnets.check(host)
 }
 
-/** Tells whether a port is off limits. Browsers refuse the same ports for ICE. */
+/** Returns true if a port is off limits. Browsers refuse the same ports for ICE. */
 export const isSystemPort = (port: number) =>
   !((port >= 1_024 && port <= 65_535) || port === 80 || port === 443)
 
-/** Tells whether a peer may make us dial this address. Host names are refused, so that a peer cannot trigger DNS requests. */
+/** Returns true if a peer may make us dial this address. Host names are refused, so that a peer cannot trigger DNS requests. */
 export function mayDial({ host, port }: Address): boolean {
   if (isIP(host) === 0 || isSystemPort(port)) return false
   return !FORBIDDEN.check(host, familyOf(host)) || (host === LOOPBACK && interfaceHosts().includes(LOOPBACK))
@@ -70,7 +70,7 @@ export class PublicHost {
     this.#host = host
   }
 
-  /** Asks the edge for our address, unless it was asked recently. Never rejects. */
+  /** Requests our address from the edge, unless the cached one is still fresh. Never rejects. */
   async refresh(): Promise<void> {
     if (nowMs() >= this.#validUntilMs) {
       this.#validUntilMs = nowMs() + ADDRESS_VALID_MS

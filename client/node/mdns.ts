@@ -15,7 +15,7 @@ const TTL_MS = 4 * SOURCE_PERIOD_MS
 const ANSWER_SPACING_MS = 1_000
 /** New addresses are reported together, so that a flood of answers causes few dials. */
 const REPORT_DELAY_MS = 250
-/** Keeps a single host from filling the table. */
+/** Maximum number of ports per host, which keeps a single host from filling the table. */
 const PORTS_PER_HOST_MAX = 16
 
 export class Mdns implements PeerSource {
@@ -98,7 +98,7 @@ export class Mdns implements PeerSource {
     this.#answering ??= setTimeout(answer, Math.max(0, this.#answeredAtMs + ANSWER_SPACING_MS - nowMs()))
   }
 
-  /** Uses the address that the packet came from, which must be of the local network (RFC 6762, section 11). */
+  /** Uses the address that the packet came from, which must be on the local network (RFC 6762, section 11). */
   #read({ answers = [], additionals = [] }: ResponsePacket, host: string): void {
     const records = [...answers, ...additionals]
     const text = records.find((each) => each.type === 'TXT' && String(each.data) === `tag=${this.#tag}`)

@@ -8,7 +8,7 @@ import { DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../protocol/node/
 import { DATA_CHANNELS } from '../core/index.ts'
 import { mayDial } from './local-addresses.ts'
 
-/** Most ICE candidates accepted from a peer in one attempt. The rest are ignored. */
+/** Maximum number of ICE candidates accepted from a peer in one attempt. The rest are ignored. */
 const CANDIDATES_MAX = 32
 
 export type RtcLibrary = typeof PeerConnection
@@ -123,7 +123,7 @@ export class RtcConnection {
     channel.onOpen(() => this.#checkOpen())
     channel.onClosed(() => this.#fail())
     channel.onMessage((message) => {
-      this.#checkOpen() // A message can overtake the event of another channel.
+      this.#checkOpen() // A message can arrive before another channel's `open` event.
       if (this.#state === 'open' && Buffer.isBuffer(message))
         this.#listener.received(name, new Uint8Array(message.buffer, message.byteOffset, message.length))
     })
@@ -146,7 +146,7 @@ export class RtcConnection {
       if (this.#mid !== undefined && this.#state !== 'closed')
         this.#pc.addRemoteCandidate(candidate, this.#mid)
     } catch {
-      // Other candidates may work.
+      // Ignore an invalid candidate, because the others may still work.
     }
   }
 

@@ -10,7 +10,7 @@ import { mayDial } from './local-addresses.ts'
 
 /** Our DHT entries last an hour, and are renewed after half an hour. */
 const DHT_TTL_MS = 3_600_000
-/** Most addresses per peer in the DHT, so that a single peer cannot fill the whole list. */
+/** Maximum number of addresses per peer in the DHT, so that a single peer cannot fill the whole list. */
 const DHT_ADDRESSES_MAX = 3
 
 export function dnsSource(domain: string): PeerSource {

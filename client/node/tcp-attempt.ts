@@ -27,7 +27,7 @@ export interface TcpAttemptOptions {
 
 /** This range lies below the ephemeral ports that operating systems assign to outgoing sockets. */
 const PUNCH_PORTS = [10_000, 32_768] as const
-/** Leaves room for the sockets that either peer dials, including the simultaneous open. */
+/** Maximum number of sockets per attempt. It leaves room for the sockets that either peer dials, including the simultaneous open. */
 const SOCKETS_MAX = 2 * (ADDRESSES_MAX + 2)
 
 export class TcpAttempt {
@@ -35,7 +35,7 @@ export class TcpAttempt {
   peer: TcpDescription | undefined
   readonly #options: TcpAttemptOptions
   readonly #sockets = new Map<FrameSocket, Transport>()
-  /** The offerer's sockets on which the answerer has said hello. */
+  /** The offerer's sockets on which the answerer has sent its hello. */
   readonly #greeted = new Set<FrameSocket>()
   readonly #stopExpecting: () => void
   #punchTimer: ReturnType<typeof setTimeout> | undefined

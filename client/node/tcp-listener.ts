@@ -20,7 +20,7 @@ export class TcpListener {
   readonly #server = createServer((socket) => this.#accepted(socket))
   readonly #dropped: (reason: string) => void
   readonly #handlers = new Map<string, Handler>()
-  /** Sockets that have sent no frame, the oldest first, with their addresses. */
+  /** Sockets that have not sent a frame yet, oldest first, with their remote addresses. */
   readonly #silent = new Map<FrameSocket, string>()
 
   constructor(dropped: (reason: string) => void) {

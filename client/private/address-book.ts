@@ -15,7 +15,7 @@ import type { FeatureHost } from '../core/index.ts'
 interface OwnState {
   readonly salt: Uint8Array
   readonly accessKey: Uint8Array
-  /** Newest first. */
+  /** Our prekeys, newest first. */
   readonly prekeys: readonly { readonly seed: Uint8Array; readonly madeAtMs: number }[]
   readonly ranking: readonly PeerId[]
   readonly endSeconds: number
@@ -24,7 +24,7 @@ interface OwnState {
 const [OWN, CONTACT] = ['own', 'contact/']
 /** A prekey is retained until all mail to the last address that used it has expired. */
 const PREKEY_RETENTION_MS = MAIL_PREKEY_ROTATION_MS + ADDRESS_DAYS * DAY_MS + MAIL_TTL_MS
-/** The most contacts that are stored. Beyond that, the least recently used one is evicted. */
+/** Maximum number of stored contacts. Beyond that, the least recently used one is evicted. */
 const CONTACTS_MAX = 1_000
 
 export class AddressBook {

@@ -101,7 +101,7 @@ export class Directory {
     return keys?.find(({ period }) => period === Math.floor(tick / this.keyTicks))?.key
   }
 
-  /** Returns the hops that all users have in this tick. */
+  /** Returns the hops that every user's copy of the directory lists in this tick. */
   usable(tick = this.tick): readonly KeyedHop[] {
     return this.#viewAt(tick).hops.filter(({ id }) => this.keyOf(id, tick) !== undefined)
   }
@@ -125,7 +125,7 @@ export class Directory {
       !Number.isSafeInteger(list.atMs)
     )
       throw new RangeError('the edge returned an invalid list of hops')
-    // The edge read its clock between our request and its answer.
+    // The edge read its clock at some point between our request and its response, which bounds the offset.
     this.#aheadMs = Math.min(Math.max(this.#aheadMs, list.atMs - nowMs()), list.atMs - askedAtMs)
     this.#answeredAtMs = nowMs()
     this.#sinceMs = list.frozenAtMs

@@ -32,7 +32,7 @@ interface RoutesSetup extends Omit<RoutesContext, 'links'> {
   readonly trusted: readonly PeerId[]
   readonly wanted: Layer | undefined
   readonly sharesAddress: boolean
-  /** Undefined if this client does not forward. */
+  /** The hop implementation. Undefined if this client does not act as a hop. */
   readonly Hop: typeof RunningHop | undefined
 }
 

@@ -42,7 +42,7 @@ interface Item extends Outgoing {
 export class RunningUser {
   readonly machine: SenderMachine<Item>
   readonly runner: MachineRunner<SenderInput<Item>, SenderEffect<Item>>
-  /** A secret that marks our own loops, so that nobody else can forge one. */
+  /** A secret that marks the loop cells that we send to ourselves, so that nobody else can forge one. */
   readonly loopId: Uint8Array
   readonly #context: RoutesContext
   readonly #book: AddressBook
@@ -159,8 +159,7 @@ export class RunningUser {
     const { tick, delivery, middle } = order
     const [middleKey, deliveryKey] = [directory.keyOf(middle, tick), directory.keyOf(delivery, tick)]
     if (middleKey === undefined || deliveryKey === undefined) return
-    // Fall back on cover if the address has an invalid prekey, because an observer would notice a skipped
-    // tick.
+    // Send a cover cell instead if the address has an invalid prekey, because an observer would notice a skipped tick.
     const payload = (await this.#payloadOf(order).catch(host.reportFailure('sealing a message'))) ?? {
       kind: 'cover',
     }

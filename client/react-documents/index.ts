@@ -1,4 +1,4 @@
-// `useDocument` of `waypost/react`. It has a folder of its own, so the other hooks work without documents.
+// The `useDocument` hook of `waypost/react`. It has its own folder, so that the other hooks do not depend on the documents feature.
 
 import { loadFailed } from '../core/index.ts'
 import type { DocumentOptions, SharedDocument } from '../documents/index.ts'
@@ -16,8 +16,8 @@ const DOCUMENTS: Kind<SharedDocument, DocumentOptions> = {
 
 /**
  * Opens a document while the component is mounted. Returns undefined while opening. All components that name the same document share it.
- * The component renders again when the status changes, not at each edit. Temporary failures to open it are retried, and only a
- * permanent one reaches the nearest error boundary.
+ * The component re-renders when the status changes, but not on every edit. Temporary failures to open it are retried, and only a permanent
+ * one reaches the nearest error boundary.
  */
 export function useDocument(
   waypost: Waypost | Promise<Waypost>,

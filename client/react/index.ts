@@ -1,4 +1,4 @@
-// Rooms, presence and messages in React components.
+// React hooks for rooms, presence and messages.
 
 import { useCallback, useEffect, useRef, useSyncExternalStore } from 'react'
 import type { Fields, JoinOptions, On, Peer, Room, Waypost } from '../index.ts'
@@ -12,8 +12,8 @@ const ROOMS: Kind<Room, JoinOptions<Fields>> = {
 }
 
 /**
- * Joins a room while the component is mounted. Returns undefined while joining. All components that name the same room share it. A new
- * `password` joins again.
+ * Joins a room while the component is mounted. Returns undefined while joining. All components that name the same room share it. Changing
+ * `password` rejoins the room.
  *
  * While the edge or your token endpoint is down, the hook keeps trying and returns undefined. Only a permanent failure, such as
  * `not-allowed` or `wrong-password`, reaches the nearest error boundary.
@@ -30,7 +30,7 @@ export function useRoom<Presence extends object = Fields>(
   return useShared(ROOMS, waypost, name, options) as Room<Presence> | undefined
 }
 
-/** By room: the components that show our presence. */
+/** The listeners of the components that show our presence, keyed by room. */
 const presenceListeners = new WeakMap<object, Set<() => void>>()
 const NOTHING = {}
 
@@ -82,8 +82,8 @@ const NOBODY: never[] = []
 const EVENTS = ['join', 'leave', 'update', 'state'] as const
 
 /**
- * Returns everyone else in the room. With `select`, returns the selected value for each peer, and the component renders again only when one
- * of these values changes.
+ * Returns everyone else in the room. With `select`, returns the selected value for each peer, and the component re-renders only when one of
+ * these values changes.
  *
  * @example
  * const names = usePeers(room, (peer) => peer.presence.name)

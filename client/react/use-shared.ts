@@ -17,7 +17,7 @@ interface Options {
 /** How to open and watch one kind of resource, such as rooms. */
 export interface Kind<Resource extends Closable, OpenOptions extends Options> {
   open(waypost: Waypost, name: string, options: OpenOptions): Promise<Resource>
-  /** Calls `changed` when components must render again. Returns a function that unsubscribes. */
+  /** Calls `changed` when components must re-render. Returns a function that unsubscribes. */
   watch(resource: Resource, changed: (error?: unknown) => void): () => void
 }
 
@@ -29,10 +29,10 @@ interface Key {
 
 interface Entry extends Key {
   readonly opened: Promise<Closable>
-  /** Aborted when the last component is gone. */
+  /** Aborted when the last component has unmounted. */
   readonly wanted: AbortController
   users: number
-  /** Set when the last component is gone. */
+  /** Set when the last component has unmounted. */
   closed?: Promise<void>
 }
 
@@ -42,7 +42,9 @@ interface Shown<Resource> extends Key {
   readonly error?: unknown
 }
 
-/** Returns undefined while opening, and throws permanent failures. Only a new client, name or password opens again. */
+/**
+ * Returns undefined while opening, and throws permanent failures. The resource is reopened only when the client, name or password changes.
+ */
 export function useShared<Resource extends Closable, OpenOptions extends Options>(
   kind: Kind<Resource, OpenOptions>,
   waypost: Client,
@@ -76,7 +78,7 @@ export function useShared<Resource extends Closable, OpenOptions extends Options
     return () => {
       isMounted = false
       unsubscribe()
-      // Otherwise a quick return to this name would show the closed resource.
+      // Clear the resource. Otherwise, switching back to this name quickly would show the closed one.
       setShown(undefined)
       release()
     }
@@ -106,7 +108,7 @@ function acquire<Resource extends Closable>(
   entries.add(entry)
   entry.users++
   entry.opened.catch(() => entries.delete(entry)) // The next component tries again.
-  // In StrictMode, React removes each component once and mounts it again at once.
+  // Release in a timer, because in StrictMode React unmounts each component once and immediately mounts it again.
   const release = () =>
     setTimeout(() => {
       if (--entry.users > 0) return
@@ -119,10 +121,10 @@ function acquire<Resource extends Closable>(
   return { opened: entry.opened as Promise<Resource>, release }
 }
 
-/** Failures after which the same call may succeed. */
+/** Error codes that are worth retrying. */
 const TEMPORARY = ['edge-unreachable', 'timeout', 'rate-limited', 'quota']
 
-/** Repeats `open` with backoff until it succeeds or fails for good. `open` rejects once the signal has aborted. */
+/** Repeats `open` with backoff until it succeeds or fails permanently. `open` rejects once the signal has aborted. */
 async function keepTrying<Resource>(open: () => Promise<Resource>, signal: AbortSignal): Promise<Resource> {
   for (let capMs = RECONNECT_BASE_MS; ; capMs = Math.min(RECONNECT_MAX_MS, 2 * capMs)) {
     try {
@@ -139,7 +141,7 @@ async function keepTrying<Resource>(open: () => Promise<Resource>, signal: Abort
   }
 }
 
-/** A component that changes the password releases its old entry in a timer. The new one waits for that. */
+/** A component that changes the password releases its old entry in a timer. The new entry waits until the old one has closed. */
 async function whenClosed(earlier: readonly Entry[]): Promise<void> {
   if (earlier.length > 0) await new Promise((resolve) => setTimeout(resolve))
   await Promise.all(earlier.map(({ closed }) => closed))

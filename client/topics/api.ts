@@ -44,7 +44,7 @@ export interface TopicEvents<Message> {
   /** Each message is delivered once. A message that was recovered from a neighbour may arrive out of order. */
   message(message: Message, info: TopicMessageInfo): void
   /**
-   * Messages may have been lost to this subscriber, for example during a long outage. Reload whatever state you derive from them.
+   * This subscriber may have missed messages, for example during a long outage. Reload whatever state you derive from them.
    *
    * @example
    * scores.on('missed', async () => show(await fetchScores()))

@@ -26,8 +26,8 @@ import {
 import type { Contact, FeatureHost, Schema } from '../core/index.ts'
 
 /**
- * Rate limits count compressed bytes, so a body may inflate by this factor at bytesMax. Publishers pad bodies
- * that compress better.
+ * Maximum decompression ratio, which is limited because rate limits count compressed bytes. Publishers pad bodies that compress better than
+ * this.
  */
 const INFLATION_MAX = 32
 /** Compression must save at least this fraction to be worth decompressing at every subscriber. */

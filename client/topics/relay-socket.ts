@@ -11,7 +11,7 @@ export interface RelayListener {
   received(frames: readonly TopicFrame[]): void
   answered?(pingedAtMs: number): void
   lost(): void
-  /** The socket has closed for good. No further calls follow. */
+  /** The socket has closed permanently. No further calls follow. */
   ended(error: WaypostError): void
 }
 

@@ -24,8 +24,8 @@ import { Publisher } from './publisher.ts'
 import { RelaySocket } from './relay-socket.ts'
 
 /**
- * The most messages that are buffered until the first listener is added. Beyond that, the oldest is dropped
- * and the topic emits `missed`.
+ * Maximum number of messages that are buffered until the first listener is added. Beyond that, the oldest is dropped and the topic emits
+ * `missed`.
  */
 const WAITING_MAX = 100
 
@@ -42,7 +42,7 @@ class TopicHandle {
   readonly api: Topic
   readonly listeners = new Listeners<TopicEvents<unknown>>('topic', ['message', 'missed', 'size', 'state'])
   readonly #waiting: [message: unknown, info: TopicMessageInfo][] = []
-  /** Like messages, `missed` waits for its first listener. */
+  /** Like messages, the `missed` event is buffered until it has a listener. */
   #hasMissed = false
   #isClosed = false
 
@@ -65,7 +65,7 @@ class TopicHandle {
         this.#isClosed ? Promise.reject(closedError(shared.name)) : shared.send(message, options),
       on: (event, listener) => {
         const remove = this.listeners.add(event, listener)
-        // In a microtask, because the caller of `on()` may not be ready before it returns.
+        // Deliver in a microtask, because the caller of `on()` may not be ready before it returns.
         queueMicrotask(() => this.#deliverWaiting())
         return remove
       },

@@ -1,9 +1,9 @@
 // The client's clocks and their alarms.
 //
-// - `nowMs` is monotonic. Use it for every duration: timeouts, backoff, rate limits and round trips. It ignores the date of the device. On
-//   some platforms it stands still while the device sleeps, and on others it keeps running.
+// - `nowMs` is monotonic. Use it for every duration: timeouts, backoff, rate limits and round trips. It is not affected by changes to the
+//   system clock. On some platforms it stands still while the device sleeps, and on others it keeps running.
 // - `leaseClockMs` also counts sleep. Use it to renew something that another machine lets expire, such as TURN credentials.
-// - `wallClockMs` is the date of the device. Use it for timestamps that are stored. It may be wrong, and it may jump in either direction.
+// - `wallClockMs` is the device's system time. Use it for timestamps that are stored. It may be wrong, and it may jump in either direction.
 //   Features that sign or verify dates use `host.clock`, which is corrected by the edge (edge/edge-clock.ts).
 //
 // Never compare readings of different clocks. `watchClock` reports when the device has slept or its date was changed.
@@ -20,34 +20,34 @@ export interface Time {
   readonly setAlarm: (atMs: number, ring: () => void) => Alarm
 }
 
-// Starting from the date keeps the clock far from zero, which machines use for "long ago".
+// Starting at the current Unix time keeps the clock far from zero, which the state machines use to mean "long ago".
 let monotonicMs = Date.now()
 let lastReadingMs = performance.now()
 
-/** Monotonic time in whole milliseconds. Only the difference between two readings in the same page or process has a meaning. */
+/** Monotonic time in whole milliseconds. Only the difference between two readings in the same page or process is meaningful. */
 export function nowMs(): number {
   const readingMs = performance.now()
-  // Adding up the steps keeps the clock monotonic even when a test replaces `performance`.
+  // Summing the differences between readings keeps the clock monotonic even when a test replaces `performance`.
   monotonicMs += Math.max(0, readingMs - lastReadingMs)
   lastReadingMs = readingMs
-  // The extra microsecond makes up for the error that the additions accumulate.
+  // The extra microsecond compensates for the floating-point error that the additions accumulate.
   return Math.floor(monotonicMs + 0.001)
 }
 
-/** The date of the device, in milliseconds since 1970. */
+/** The device's wall-clock time, in milliseconds since 1970. */
 export function wallClockMs(): number {
   return Date.now()
 }
 
-/** A smaller disagreement between the date and monotonic time is routine time synchronization. */
+/** If the wall clock and the monotonic clock drift apart by less than this, we treat it as routine time synchronization. */
 const CLOCK_JUMP_MS = 5_000
 
 let sleptMs = 0
 let dateAheadMs = 0
 
 /**
- * Monotonic time plus the time that the device has slept. A date that is set forward cannot be told from a sleep and counts as one, so a
- * lease may be renewed early, but never late.
+ * Monotonic time plus the time that the device has slept. Setting the system clock forward is indistinguishable from sleep and is counted
+ * as sleep, so a lease may be renewed early, but never late.
  */
 export function leaseClockMs(): number {
   const atMs = nowMs()
@@ -59,7 +59,7 @@ export function leaseClockMs(): number {
   return atMs + sleptMs
 }
 
-/** The longest time that a timer can wait. */
+/** Maximum delay that `setTimeout` supports. */
 const TIMER_MAX_MS = 2 ** 31 - 1
 
 interface PendingAlarm extends Alarm {
@@ -95,8 +95,8 @@ const HIDDEN_TICKER = 'setInterval(() => postMessage(0), 1000)'
 let ticker: Worker | undefined
 
 /**
- * Browsers throttle the timers of a hidden page to one per minute, and peers would take such a page for gone. The timers of a Worker are
- * not throttled, so a Worker drives the alarms until the page is visible again or no alarm is left.
+ * Browsers throttle the timers of a hidden page to one per minute, and peers would conclude that the page has disconnected. The timers of a
+ * Worker are not throttled, so a Worker drives the alarms until the page is visible again or no alarm is left.
  */
 function tickIfHidden(): void {
   if (!document.hidden || ticker !== undefined) return
@@ -115,7 +115,7 @@ function tickIfHidden(): void {
   }
 }
 
-/** Returns false if no alarm is left. */
+/** Fires the alarms that are due. Returns false if no alarms remain. */
 function ringDue(): boolean {
   checkClock()
   for (const alarm of [...pending]) if (alarm.atMs <= nowMs() && pending.has(alarm)) fire(alarm)
@@ -125,7 +125,10 @@ function ringDue(): boolean {
 /** For each pending lease alarm, the function that sets its timer again. */
 const leaseAlarms = new Set<() => void>()
 
-/** Calls `ring` when `leaseClockMs` reaches `atMs`. If that happens during a sleep, it rings soon after waking, while a client is open. */
+/**
+ * Calls `ring` when `leaseClockMs` reaches `atMs`. If that happens during a sleep, the alarm fires soon after the device wakes, provided
+ * that a client is open.
+ */
 export function setLeaseAlarm(atMs: number, ring: () => void): Alarm {
   let alarm: Alarm | undefined
   const cancel = () => {
@@ -144,7 +147,7 @@ export function setLeaseAlarm(atMs: number, ring: () => void): Alarm {
   return { atMs, cancel }
 }
 
-/** How often the clocks are compared, and so the longest time until a wake-up is noticed. */
+/** How often the clocks are compared. This is also the maximum delay before a wake-up is detected. */
 const CLOCK_CHECK_MS = 2_000
 /** A longer gap between two checks means that we were suspended. A shorter one may only be a busy event loop. */
 const SUSPENDED_MS = 15_000
@@ -184,5 +187,5 @@ function checkClock(): void {
   for (const jumped of [...clockWatchers]) if (clockWatchers.has(jumped)) jumped()
 }
 
-/** Monotonic time, on which machines run unless they are given another. */
+/** The real monotonic clock, which state machines use unless they are given a different one. */
 export const REAL_TIME: Time = { nowMs, setAlarm }

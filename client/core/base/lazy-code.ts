@@ -1,4 +1,4 @@
-// Loads code on demand while the network may be down.
+// Helpers for loading code on demand, which can fail if the network is down.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 
@@ -20,7 +20,7 @@ export async function loadPersistently<Code>(
       const code = await load()
       return isUnneeded() ? undefined : code
     } catch {
-      // The browser has logged the failed download. Whatever waits for the code has a timeout of its own.
+      // The browser has logged the failed download. Retrying indefinitely is safe, because callers have their own timeouts.
       await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
     }
   }

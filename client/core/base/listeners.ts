@@ -5,7 +5,7 @@ import { refuseUnknown } from './options.ts'
 // biome-ignore lint/suspicious/noExplicitAny: listeners of all events are kept together
 type Listener = (...args: any[]) => unknown
 
-/** Stands for the result of a listener that threw or rejected. */
+/** A sentinel that replaces the result of a listener that threw or rejected. */
 export const FAILED = Symbol('failed')
 
 export class Listeners<Events extends object> {

@@ -1,4 +1,5 @@
-// Runs a state machine in a page or a process: feeds it inputs one at a time, performs its effects, and wakes it when it asks to be woken.
+// Runs a state machine in a page or a process: feeds it inputs one at a time, performs its effects, and wakes it at the time that it
+// requests.
 
 import type { Machine } from '../../../protocol/core/base/machine-interface.ts'
 import { type Alarm, REAL_TIME, type Time } from './clock.ts'
@@ -48,7 +49,9 @@ export class MachineRunner<Input, Effect> {
     this.#alarm = undefined
   }
 
-  /** An alarm that is set too early is left alone, because otherwise every frame would cancel one timer and set another. */
+  /**
+   * An existing alarm that would fire earlier than needed is left in place. Otherwise every frame would cancel one timer and set another.
+   */
   #setAlarm(): void {
     const atMs = this.#isStopped ? undefined : this.#machine.wakeAtMs
     if (this.#alarm !== undefined && atMs !== undefined && this.#alarm.atMs <= atMs) return

@@ -3,7 +3,7 @@
 
 import type { CallOptions } from '../api.ts'
 
-/** The longest time that timers can wait: 24 days. */
+/** Maximum delay that timers support, which is about 24 days. */
 const TIMER_MAX_MS = 2 ** 31 - 1
 
 /** Also checks `timeoutMs` and `signal`, which mean the same in all calls. */

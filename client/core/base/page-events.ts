@@ -2,7 +2,7 @@
 
 import { watchClock } from './clock.ts'
 
-/** Returns a function that stops watching. Node has no events for the network, so there it reports only wake-ups. */
+/** Returns a function that stops watching. Node has no network change events, so only wake-ups are reported there. */
 export function watchNetwork(changed: () => void): () => void {
   const stopWatchingClock = watchClock(changed)
   if (typeof window === 'undefined') return stopWatchingClock

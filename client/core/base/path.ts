@@ -1,4 +1,4 @@
-// A path carries bytes to one endpoint of a peer: through a room, or directly. A link uses all its paths alike.
+// A path carries bytes to one endpoint of a peer: through a room, or directly. A link uses both kinds through the same interface.
 
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'

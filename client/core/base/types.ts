@@ -1,4 +1,4 @@
-// Types that the parts of the client share, and what `status().report` holds.
+// Types that are shared within the client, including those of `status().report`.
 
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Algorithm, Backend } from '../../../protocol/core/crypto/suite.ts'
@@ -15,7 +15,7 @@ export interface Endpoint {
   readonly id: PeerId
   /** Unique among the endpoints of all peers. It stays the same across reconnects. */
   readonly connectionId: string
-  /** The user and rights that a closed edge has stated for this endpoint. Undefined on an open edge. */
+  /** The user and rights that a closed edge has assigned to this endpoint. Undefined on an open edge. */
   readonly access?: MemberAccess | undefined
 }
 
@@ -35,14 +35,14 @@ export type IdentityChoice =
 export interface WaypostStream extends ByteStream {
   readonly peer: PeerId
   readonly label: string
-  /** The class of traffic that this side writes. Default: `bulk`. */
+  /** The traffic class of the data that this side writes. Default: `bulk`. */
   share: Share
 }
 
 /** The state of the direct connection to a peer, with the reason if it failed. */
 export type DirectStatus =
   | { readonly state: 'idle' | 'attempting' }
-  /** `turnServer`: set if the connection goes through TURN. It is `any` unless the peers have measured several servers. */
+  /** `turnServer` is set if the connection goes through TURN. It is `any` unless the peers have measured several servers. */
   | { readonly state: 'open'; readonly turnServer?: string; readonly reason?: 'relay-better' }
   | { readonly state: 'failed'; readonly reason: FailureReason; readonly retryInMs: number }
   | { readonly state: 'declined'; readonly reason: DeclineReason }
@@ -56,7 +56,7 @@ export interface LinkStatus {
   readonly roundTripMs: { readonly direct: number | undefined; readonly relay: number | undefined }
   /** The variation of round-trip times on the direct path. */
   readonly jitterMs: number | undefined
-  /** The share of recent pings on the direct path that were not answered in time. */
+  /** The fraction of recent pings on the direct path that were not answered in time. */
   readonly loss: number | undefined
   readonly waitingMessages: number
   readonly unacknowledgedBytes: number
@@ -80,7 +80,7 @@ export interface TurnStatus {
   /** `idle`: no connection currently needs credentials. `failed`: the last request failed and will be retried. */
   readonly state: 'idle' | 'asking' | 'held' | 'failed'
   readonly expiresInMs: number | undefined
-  /** How many requests for credentials have succeeded, and how many have failed. */
+  /** The number of credential requests that have succeeded (`given`) and failed (`failures`). */
   readonly given: number
   readonly failures: number
 }
@@ -88,18 +88,21 @@ export interface TurnStatus {
 export interface EdgeStatus {
   readonly url: string
   /**
-   * `untried`: not tested yet. `doubted`: something failed, and a test is under way. `failed`: abandoned, but tested from time to time.
-   * `recovering`: answering again, but not back in use yet.
+   * `untried`: not tested yet. `doubted`: a connection failed, and a health check is in progress. `failed`: out of use, but checked
+   * periodically. `recovering`: answering again, but not back in use yet.
    */
   readonly state: 'untried' | 'healthy' | 'doubted' | 'failed' | 'recovering'
   readonly inUse: boolean
-  /** True if another edge or a peer named it, not the application. */
+  /** True if the edge was discovered through another edge or a peer, rather than configured by the application. */
   readonly learnt: boolean
 }
 
 /** Each feature adds its own status by declaring it here, from its own folder. */
 export interface FeatureStatus {
-  /** Background work of features that failed, by feature and activity, with the last error. Undefined while nothing has failed. */
+  /**
+   * Failures in the background work of features, keyed by feature and activity, each with its latest error. Undefined if nothing has
+   * failed.
+   */
   readonly failures?: Readonly<Record<string, { readonly count: number; readonly last: string }>>
 }
 
@@ -108,7 +111,7 @@ export interface ClientReport extends FeatureStatus {
   readonly id: PeerId
   /** The URL of the edge in use. */
   readonly edge: string
-  /** Undefined while the client knows one edge only. */
+  /** Undefined while the client knows only one edge. */
   readonly edges: readonly EdgeStatus[] | undefined
   readonly network: string
   /** Undefined if the edge offers no TURN servers, or if no direct connection has been tried. */

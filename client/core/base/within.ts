@@ -10,13 +10,13 @@ export interface CallLimits {
   readonly signal?: AbortSignal | undefined
   /** The call rejects with the reason of this signal. */
   readonly closed: AbortSignal
-  /** For long work: returns when it last made progress, as a reading of `nowMs`. */
+  /** For long operations: returns the time of the latest progress, as a reading of `nowMs`. */
   readonly progressAtMs?: (() => number) | undefined
-  /** Makes the error for the timeout, if the feature can name a better cause. */
+  /** Creates the timeout error, for features that can report a more specific cause. */
   readonly late?: () => Error
 }
 
-/** Runs the work. When the call ends early, the work's signal fires and the call rejects at once, whatever the work does. */
+/** Runs the work. When the call ends early, the work's signal fires and the call rejects at once, even if the work ignores the signal. */
 export async function within<Result>(
   what: string,
   { timeoutMs, signal, closed, progressAtMs, late }: CallLimits,

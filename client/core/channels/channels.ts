@@ -10,21 +10,7 @@ import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link
 import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/messages.ts'
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type {
-  ByteStream,
-  CallOptions,
-  ChannelEvents,
-  ChannelOptions,
-  Contact,
-  MailOptions,
-  MailReceipt,
-  Receipt,
-  RoomChannel,
-  Schema,
-  SendOptions,
-  To,
-  Transfer,
-} from '../api.ts'
+import type { ByteStream, CallOptions, ChannelEvents, ChannelOptions, Contact, MailOptions, MailReceipt, Receipt, RoomChannel, Schema, SendOptions, To, Transfer } from '../api.ts'
 import { nowMs, setAlarm } from '../base/clock.ts'
 import { FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
 import { checkChoice, checkDuration, checkOptions } from '../base/options.ts'
@@ -34,7 +20,7 @@ import { type ChannelMessage, type ChannelOwner, type ReceivedMessage, reject } 
 import type { IncomingStream } from './transfers.ts'
 
 interface SentRequest {
-  /** Only this endpoint can answer. */
+  /** The only endpoint whose reply is accepted. */
   readonly endpoint: Endpoint
   readonly number: number
   readonly sending: Promise<unknown>
@@ -88,7 +74,7 @@ class Requests {
   reply({ endpoint, values }: ReceivedMessage, results: readonly unknown[]): void {
     const reply = results.find((result) => result !== undefined && result !== FAILED)
     const hasFailed = reply === undefined && results.includes(FAILED)
-    // We cannot know how long the caller waits, so the reply waits for as long as any message can.
+    // We do not know the caller's timeout, so the reply is sent with the maximum timeout that a link allows.
     const options = { to: endpoint, timeoutMs: LINK_TTL_MS, isUnordered: true }
     const send = (items: readonly unknown[]) => {
       const bytes = encodeCbor([this.#owner.room, values[3], ...items], 'reply')
@@ -132,8 +118,8 @@ const MESSAGE_ID_BYTES = 16
 const WAITING_BYTES_OF_PEER_MAX = 20 * MIB
 const WAITING_BYTES_MAX = 64 * MIB
 /**
- * Peers can send to any channel name. A channel that the application has not opened counts this many bytes against the peer that first used
- * it.
+ * Peers can send to any channel name. A channel that the application has not opened is charged at this size to the waiting limit of the
+ * peer that first used it.
  */
 const CHANNEL_BYTES = 8_192
 /** Added to the size of each waiting message, to account for the memory of its bookkeeping. */
@@ -141,7 +127,7 @@ const WAITING_OVERHEAD_BYTES = 512
 
 /** How many streams and files may wait for a channel's first listener. Further ones are refused. */
 const WAITING_STREAMS_MAX = 16
-/** The longest `ttlMs`. No mailbox keeps a message for more than 30 days. */
+/** Maximum value of `ttlMs`. No mailbox keeps a message for more than 30 days. */
 const TTL_MAX_MS = 30 * DAY_MS
 const TRANSFER_OPTIONS = ['to', 'timeoutMs', 'signal', 'onProgress']
 
@@ -150,11 +136,11 @@ export function isReservedChannel(name: string): boolean {
 }
 
 /**
- * Messages have these values after the room's name:
+ * On the wire, the room's name is followed by these values:
  *
  * - a message: channel, id, message
  * - a request: channel, id, message, number
- * - a reply: number, reply. If the listener failed: number alone.
+ * - a reply: number, reply. If the listener failed, only the number is sent.
  */
 export class Channels<From extends Contact> {
   readonly #owner: ChannelOwner
@@ -163,12 +149,12 @@ export class Channels<From extends Contact> {
   /** Request numbers start at a random value, so that a late reply to an earlier page matches no request. */
   #lastRequest = Math.floor(Math.random() * 2 ** 32)
   #waitingBytes = 0
-  /** The channels that the application has not opened, each with the peer that pays for it. */
+  /** The channels that the application has not opened, each with the peer whose waiting limit it counts against. */
   readonly #namedBy = new Map<string, From>()
   readonly #waitingBytesOf = new Map<string, number>()
-  /** Messages whose listeners are still working. They occupy the window of their link. */
+  /** Messages whose listeners have not finished yet. They still occupy their link's flow control window. */
   readonly #busy = new Set<Handling>()
-  /** Number of reliable messages of the application whose `send()` has not settled. */
+  /** Number of the application's reliable messages whose `send()` has not settled. */
   unsent = 0
 
   constructor(owner: ChannelOwner) {
@@ -194,7 +180,7 @@ export class Channels<From extends Contact> {
     return channel.api as RoomChannel<Message, Reply, From>
   }
 
-  /** A channel that applications cannot open. */
+  /** Opens an internal channel, which applications cannot access. */
   openReserved(name: string): RoomChannel<unknown, unknown, From> {
     return this.#channel(RESERVED + name).api
   }
@@ -334,7 +320,7 @@ interface WaitingMessage<From> {
   readonly message: ChannelMessage<From>
   /** The schema that is validating the message, or has validated it. */
   schema?: Schema<unknown> | undefined
-  /** Undefined while an asynchronous schema is working. */
+  /** The result of validation. Undefined while an asynchronous schema is still running. */
   checked?: Validation | undefined
   /** The bytes that the message counts against the waiting limits. Undefined until it has to wait for a listener. */
   cost?: number
@@ -395,11 +381,11 @@ class NamedChannel<From> {
     else done(result)
   }
 
-  /** Keeps the message for the first listener. */
+  /** Buffers the message until the first listener is added. */
   #keep(waiting: WaitingMessage<From>): void {
     const { from, via, size, handling } = waiting.message
     this.#inWindow.delete(waiting)
-    // Mail has limits of its own, and its mailbox keeps it until a listener has handled it.
+    // Mail has its own limits, and a mailed message stays stored until a listener has handled it.
     if (via === 'mailbox') return
     const cost = size + WAITING_OVERHEAD_BYTES
     if (!this.#port.hold(from, cost)) return this.#reject(waiting, 'overloaded')
@@ -418,7 +404,7 @@ class NamedChannel<From> {
     if (waiting.cost !== undefined) this.#port.hold(waiting.message.from, -waiting.cost)
   }
 
-  /** Streams that wait for a listener hold little memory, because their senders wait as well. */
+  /** Streams that wait for a listener hold little memory, because their senders send no data until the stream is accepted. */
   receiveStream(incoming: IncomingStream, from: From): void {
     this.#deliverStreams()
     if (!this.listeners.has(incoming.file ? 'file' : 'stream') && this.#streams.length >= WAITING_STREAMS_MAX)
@@ -428,7 +414,7 @@ class NamedChannel<From> {
     this.#deliverStreams()
   }
 
-  /** Also forgets the streams and offers that their senders gave up while they waited. */
+  /** Delivers waiting streams and file offers, and discards those that their senders have cancelled in the meantime. */
   #deliverStreams(): void {
     for (const waiting of this.#streams.splice(0)) {
       const { incoming, from } = waiting

@@ -12,7 +12,7 @@ import type { PeerStream } from '../streams/stream.ts'
 
 export interface OwnerSendOptions extends SendOptions {
   readonly to?: To
-  /** The message waits neither for earlier room-wide ones nor for a slow listener. */
+  /** If true, the message does not wait for earlier room-wide messages or for a slow listener. */
   readonly isUnordered?: boolean
 }
 
@@ -23,19 +23,19 @@ export interface ChannelOwner {
   readonly isClosed?: boolean
   /** Sends to one peer, or to everyone in the room if `to` is missing. Resolves with the route that the message took. */
   send(bytes: Uint8Array, options: OwnerSendOptions, id?: Uint8Array, channel?: string): Promise<Via>
-  /** Returns the endpoint that answers a request, or gets a stream. Throws if the peer has none. */
+  /** Returns the endpoint to which a request or a stream for this peer is sent. Throws if the peer has no endpoint. */
   endpointOf(to: To): Endpoint
   /** Throws `not-allowed` if the user may not send on these channels. */
   checkRight(to: To | undefined): void
   /** Returns the endpoints that receive a file that is sent to everyone. Throws if they are not known right now. */
   audience(): readonly Endpoint[]
-  /** The message was rejected, because too many already wait for a listener. */
+  /** Called when a message is rejected because too many messages are already waiting for a listener. */
   overflowed?(message: ReceivedMessage): void
   openStream(endpoint: Endpoint): Promise<PeerStream>
   dropped(reason: DropReason): void
 }
 
-/** Resolves when the message has been handled or refused. This suits a transport that has no way to report the verdict. */
+/** Resolves when the message has been handled or refused. Use this for transports that cannot report the outcome to the sender. */
 export function whenHandled(receive: (handling: Handling) => void): Promise<void> {
   return new Promise((resolve) => receive({ accept() {}, refuse: () => resolve(), finish: () => resolve() }))
 }
@@ -45,7 +45,7 @@ export interface ReceivedMessage {
   readonly room: string
   /** The values after the room's name: see `Channels`. */
   readonly values: readonly unknown[]
-  /** Set for the reliable messages of a room. */
+  /** The message's position in its sender's sequence. Set only for reliable messages in a room. */
   readonly position: Position | undefined
   readonly via: Via
   readonly size: number

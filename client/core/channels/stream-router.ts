@@ -1,4 +1,4 @@
-// Keeps the streams of each link, and routes incoming ones to a channel or a feature. Loaded when either side opens the first stream.
+// Tracks the streams of each link, and routes incoming ones to a channel or a feature. Loaded when either side opens the first stream.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -15,7 +15,7 @@ import type { PeerStream } from '../streams/stream.ts'
 import type { Channels } from './channels.ts'
 import { type IncomingStream, notConnectedError, receiveStream } from './transfers.ts'
 
-/** How long `close()` waits for peers to learn that streams have ended. */
+/** How long `close()` waits for peers to be notified that their streams have ended. */
 const FLUSH_TIMEOUT_MS = 1_000
 
 /** The label of streams that belong to channels. Each feature has a label of its own. */
@@ -55,12 +55,12 @@ export class Streams {
     try {
       incoming = await receiveStream(stream)
     } catch (error) {
-      if (error instanceof WaypostError) return // The stream broke off, and the opener knows why.
+      if (error instanceof WaypostError) return // The stream failed, and the sender already knows the cause.
       dropped('malformed')
       return stream.refuse('malformed')
     }
     const view = views.get(incoming.room)
-    // A blocked peer gets the same answer as a stranger.
+    // A blocked peer gets the same refusal as a peer that shares no room with us.
     if (links.blocked.has(from.id) || !from.isVisible) stream.refuse('not-a-member')
     else if (view !== undefined) view.receiveStream(from, incoming)
     else if (incoming.room !== '') stream.refuse('not-a-member')
@@ -83,7 +83,7 @@ export class Streams {
     return this.#links.get(link)?.size ?? 0
   }
 
-  /** Fails the streams of a link that has given up. */
+  /** Fails the streams of a link that has abandoned its undelivered messages. */
   linkEnded(link: PeerLink): void {
     this.#links.get(link)?.abandoned()
     if (link.isClosed) this.#links.delete(link)
@@ -99,7 +99,7 @@ export class Streams {
     )
   }
 
-  /** Ends all streams. Resolves when the peers know, or after a second. Call it before the links close. */
+  /** Ends all streams. Resolves when the peers have been notified, or after a second. Call it before the links close. */
   async close(): Promise<void> {
     const open = [...this.#links].filter(([link]) => link.isReachable)
     await withDeadline(Promise.all(open.map(([, streams]) => streams.shutDown())), FLUSH_TIMEOUT_MS, () => {})
@@ -116,7 +116,8 @@ export class Streams {
       {
         send: async (message) => {
           const { length } = message
-          // One lost message would corrupt all streams of the link, so each stream has its own timeout instead.
+          // One lost message would corrupt every stream on the link, so these messages never time out. Each stream has its own timeout
+          // instead.
           await link.send('streams', message, { timeoutMs: Number.POSITIVE_INFINITY })
           this.#owner.features?.extensions.streamShaper?.moved(link, true, length)
         },

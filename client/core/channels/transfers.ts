@@ -1,8 +1,9 @@
 // Streams and files of channels. Loaded when the first one is sent or received.
 //
 // A stream begins with a header that names its room and channel: two bytes of length, then CBOR. The opener sends nothing else until the
-// peer's client has accepted the stream, which is its promise to hand the stream to the application. A file is a stream whose header also
-// describes the file. Its receiver answers that offer with one byte when the application accepts it, or with a reset when it declines.
+// peer's client has accepted the stream, which guarantees that the stream will be passed to the application. A file is a stream whose
+// header also describes the file. Its receiver answers that offer with one byte when the application accepts it, or with a reset when it
+// declines.
 
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -17,7 +18,7 @@ import type { ChannelOwner } from './messages.ts'
 const HEADER_BYTES_MAX = 4_096
 /** Some platforms read a file in one piece, so we write it in smaller parts to be able to report progress. */
 const PART_BYTES = 64 * 1_024
-/** The code of a reset that declines a file. */
+/** The reset code with which a receiver declines a file. */
 const DECLINED = 1
 const ACCEPTED = Uint8Array.of(1)
 
@@ -47,7 +48,10 @@ export async function openStream(
   return begin(owner, endpointOf(owner, to), [owner.room, channel], limits)
 }
 
-/** Sends to one peer, or to everyone. Resolves when all who accept the file have it. Rejects if one of them fails, or if nobody accepts. */
+/**
+ * Sends a file to one peer or to everyone. Resolves when every peer that accepted the file has received it. Rejects if any of those
+ * transfers fails, or if nobody accepts.
+ */
 export async function sendFile(
   owner: Owner,
   channel: string,
@@ -89,7 +93,7 @@ export async function sendFile(
   })
 }
 
-/** The usual advice for an absent peer is to leave mail, which is wrong for a transfer. */
+/** The usual hint for an offline peer is to send mail. That does not work for files and streams, so this error has its own hint. */
 export function notConnectedError(options: { readonly cause?: unknown } = {}): WaypostError {
   const hint = 'Files and streams need a peer that is online, and in a room with this client.'
   return new WaypostError('peer-unreachable', 'the peer is not connected', { ...options, hint })
@@ -162,7 +166,7 @@ async function sendContents(
         if (sent < file.size) onProgress(sent / file.size)
       }
     }
-    // If the stream has already failed, `close()` rejects with a TypeError, but `closed` with the real cause.
+    // If the stream has already failed, `close()` rejects with a TypeError, whereas `closed` rejects with the real cause.
     await Promise.all([writer.closed, writer.close()])
   } catch (error) {
     stream.reset() // The failure may be our own, and the peer must not wait for the rest.
@@ -192,7 +196,7 @@ export async function receiveStream(stream: PeerStream): Promise<IncomingStream>
   return { room, channel, stream, file: file === undefined ? undefined : incomingFile(stream, file) }
 }
 
-/** A fresh stream of the bytes after the header, because `new Response()` refuses a stream that has been read from. */
+/** Returns a new stream of the bytes after the header, because `new Response()` refuses a stream that has been read from. */
 function continued(reader: ReadableStreamDefaultReader<Uint8Array<ArrayBuffer>>): ByteStream['readable'] {
   return new ReadableStream(
     {
@@ -247,7 +251,7 @@ function receiveContents(
   checkOptions('file', options, ['timeoutMs', 'signal', 'onProgress'])
   const [reader, writer] = [stream.readable.getReader(), stream.writable.getWriter()]
   stream.limit(options)
-  // If the answer cannot be sent, the readable fails too, and says why.
+  // If the answer cannot be sent, the readable fails too, and its error reports the cause.
   Promise.all([writer.write(ACCEPTED), writer.close()]).catch(() => {})
   let received = 0
   return new ReadableStream({

@@ -3,7 +3,7 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Edge } from './edge.ts'
 
-/** A test socket must get its first message within this time. Enough for a slow mobile handshake. */
+/** Timeout for the first message on a probe socket. It allows for a slow handshake on a mobile network. */
 const SOCKET_PROBE_MS = 3_000
 
 /**

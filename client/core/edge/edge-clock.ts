@@ -1,13 +1,13 @@
-// A clock that follows the edge's date, so that peers agree on the time even if their devices do not. Signed records are dated by this clock
-// and expire by it.
+// A clock that follows the edge's date, so that peers agree on the time even if their devices do not. Signed records are timestamped and
+// checked for expiry with this clock.
 //
 // The clock starts at the device's date and runs on monotonic time. The first feature that depends on it calls `ready`, which synchronizes
 // it with the edge. It is synchronized again whenever the device has slept or its date was changed. Until the edge has answered, the clock
 // keeps running as before, so changing the device's date does not disturb it. If the edge does not answer, the clock follows the device,
 // with the last known correction.
 //
-// An edge that lies about the time could pass off expired records as valid. So only edges that the application named are asked, and
-// corrections are limited to CORRECTION_MAX_MS.
+// An edge that lies about the time could pass off expired records as valid. The client therefore only queries edges that the application
+// configured, and corrections are limited to CORRECTION_MAX_MS.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
@@ -19,15 +19,18 @@ import type { Edges } from './edges.ts'
  * arrive.
  */
 const TOLERANCE_MS = 30_000
-/** Covers every wrong time zone, and a date that is off by one day. A larger error is not corrected, and errors then name the clock. */
+/**
+ * Maximum clock correction. It covers any wrong time zone, and a date that is off by one day. A larger offset is not corrected, but error
+ * messages then mention the device's clock.
+ */
 const CORRECTION_MAX_MS = 48 * HOUR_MS
-/** How long the first call waits for the edge's time before it goes on with the device's. */
+/** How long the first call waits for the edge's time before it falls back on the device's clock. */
 const FIRST_ANSWER_MS = 1_000
 
 export class EdgeClock {
   readonly #edges: Pick<Edges, 'named' | 'current'>
   readonly #handlers = new Set<() => void>()
-  /** What to add to monotonic time to get the date. */
+  /** The offset that converts monotonic time to a date. */
   #offsetMs = wallClockMs() - nowMs()
   /** How far the edge was ahead of the device when it last answered. */
   #skewMs = 0
@@ -44,7 +47,7 @@ export class EdgeClock {
   /** Returns the current date in milliseconds since 1970, or converts a reading of monotonic time to a date. */
   readonly dateMs = (atMs = nowMs()): number => atMs + this.#offsetMs
 
-  /** Describes the error of the device's clock if it is too large to be corrected. */
+  /** Describes the problem if the device's clock is too far off to be corrected. */
   get problem(): string | undefined {
     if (Math.abs(this.#skewMs) <= CORRECTION_MAX_MS) return undefined
     const hours = Math.round(Math.abs(this.#skewMs) / HOUR_MS)
@@ -56,13 +59,13 @@ export class EdgeClock {
     this.#handlers.add(handler)
   }
 
-  /** Resolves when the clock has been set for the first time, or when the edge has taken too long for that. */
+  /** Resolves when the clock has been set for the first time, or after `FIRST_ANSWER_MS` if the edge has not responded. */
   ready(): Promise<void> {
     this.#ready ??= withDeadline(this.synchronize(), FIRST_ANSWER_MS, () => {})
     return this.#ready
   }
 
-  /** Asks the edge for its time. Also resolves if the edge does not answer. */
+  /** Requests the edge's time. Resolves even if the edge does not respond. */
   synchronize(): Promise<void> {
     this.#setting ??= this.#ask().then(() => {
       this.#setting = undefined
@@ -74,7 +77,7 @@ export class EdgeClock {
   async #ask(): Promise<void> {
     const { named, current } = this.#edges
     const edge = named.includes(current) ? current : named[0]
-    // An edge that does not answer is reported by the calls that need it.
+    // Ignore failures here. The calls that need the edge will report that it is unreachable.
     const info = await (edge?.info ? edge.refreshInfo() : edge?.fetchInfo())?.catch(() => undefined)
     if (info?.dateMs !== undefined) this.#skewMs = info.dateMs - wallClockMs()
   }

@@ -1,5 +1,5 @@
-// What the client learns about edges: each edge's description of itself from GET /v1/bootstrap, and the further edges that edges and peers
-// name.
+// Fetches and stores information about edges: each edge's own description from GET /v1/bootstrap, and the additional edges that other edges
+// and peers advertise.
 
 import { readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -36,20 +36,20 @@ export interface EdgeAddress {
 }
 
 export interface EdgeInfo {
-  /** True if the application decides who may enter. */
+  /** True for a closed edge, on which the application decides who is admitted. */
   readonly isClosed: boolean
   readonly iceServers: readonly IceServer[]
-  /** True if GET /v1/turn has more ICE servers, with credentials. */
+  /** True if GET /v1/turn provides additional ICE servers with credentials. */
   readonly turn: boolean
   readonly paths: PathInfo
   readonly attempts: AttemptInfo | undefined
-  /** How often the edge wants reports about links, or 0 if it wants none. */
+  /** The interval at which the edge expects link reports, or 0 if reporting is disabled. */
   readonly reportEveryMs: number
-  /** The region in which the edge locates this client. Empty if unknown. */
+  /** This client's region, as detected by the edge. Empty if unknown. */
   readonly region: string
-  /** Addresses of other edges, the best first. */
+  /** The URLs of other edges, in order of preference. */
   readonly others: readonly string[]
-  /** The edge's date when it answered, to the second. */
+  /** The edge's time when it responded, accurate to one second. */
   readonly dateMs?: number | undefined
 }
 
@@ -63,12 +63,12 @@ export function untilClosed(
   return AbortSignal.any([client?.closed, ...signals].filter((signal) => !!signal))
 }
 
-/** True for the statuses after which the same request may succeed. */
+/** Returns true for HTTP statuses that are worth retrying. */
 export const isTemporaryStatus = (status: number) => status >= 500 || status === 429 || status === 408
 
 /**
- * Requests the edge's description, and stores the other edges that it names in case this one fails. Rejects with `edge-unreachable` or `quota`, or with
- * `not-allowed` or `version-mismatch` if a retry would not help.
+ * Requests the edge's description, and stores the other edges that it lists as fallbacks. Rejects with `edge-unreachable` or `quota`, or
+ * with `not-allowed` or `version-mismatch` if a retry would not help.
  */
 export async function requestEdgeInfo(
   edge: EdgeAddress,
@@ -100,11 +100,11 @@ export async function requestEdgeInfo(
   if (info.others.length > 0)
     await storage
       .commit(new Map([[othersKey(url, network), utf8(JSON.stringify(info.others))]]))
-      .catch(() => {}) // The list is only a cache: the next answer brings it again.
+      .catch(() => {}) // The list is only a cache, and the next response includes it again.
   return info
 }
 
-/** Returns the other edges that this one named when it was last asked. */
+/** Returns the other edges that this edge listed in its last response. */
 export async function readOtherEdges(
   url: URL,
   { network, storage }: { readonly network: string; readonly storage: Storage },
@@ -129,7 +129,7 @@ const othersKey = (url: URL, network: string) => `other edges ${url.href} ${netw
 function parseInfo(body: unknown, { ok, status }: Response, url: URL): EdgeInfo {
   const { version, iceServers, turn, reportEveryMs, region, relays, error, access, paths, attempts } =
     (body ?? {}) as Record<string, unknown>
-  // A 404 without our error comes from another server.
+  // A 404 without Waypost's error body must come from some other server.
   if (!ok && (status !== 404 || error)) {
     const why = (error as { message?: unknown } | undefined)?.message ?? `status ${status}`
     throw new WaypostError('not-allowed', `${url.origin} refused: ${why}`)
@@ -156,7 +156,7 @@ function parseInfo(body: unknown, { ok, status }: Response, url: URL): EdgeInfo 
   }
 }
 
-/** Every answer has a fresh challenge for a pass, which states when it was made. */
+/** Reads the edge's time from the pass challenge, which is freshly generated and timestamped for every response. */
 function dateIn({ challenge }: { challenge?: unknown }): number | undefined {
   const bytes = typeof challenge === 'string' ? fromBase64url(challenge) : undefined
   return bytes && readChallenge(bytes)?.timeMs
@@ -182,7 +182,7 @@ function parseJson(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch {
-    return undefined // The caller treats it as any other unexpected content.
+    return undefined // The caller treats invalid JSON like any other unexpected content.
   }
 }
 
@@ -190,7 +190,10 @@ function parseJson(text: string): unknown {
 
 const storageKey = (network: string) => `referred edges ${network}`
 
-/** Returns false if the client may contact only edges that the application named. An edge sees the client's IP address and its token. */
+/**
+ * Returns false if the client may contact only edges that the application configured. This matters because an edge sees the client's IP
+ * address and its token.
+ */
 export function mayUseLearntEdges(client: {
   readonly notDirect?: string | undefined
   readonly tokens?: unknown
@@ -217,7 +220,7 @@ export async function readReferredEdges(
   })
 }
 
-/** Ignores a failure of the storage, because the list is only a cache and peers will send it again. */
+/** Ignores storage failures, because the list is only a cache and peers will send it again. */
 export async function storeReferredEdges(
   store: Pick<Storage, 'commit'>,
   network: string,
@@ -226,7 +229,10 @@ export async function storeReferredEdges(
   await store.commit(new Map([[storageKey(network), utf8(JSON.stringify(edges))]])).catch(() => {})
 }
 
-/** Ranks edges that several peers named above those that only one peer named. Otherwise an attacker could invent a URL that sorts first. */
+/**
+ * Ranks edges that several peers recommended above those that only one peer recommended. Otherwise an attacker could invent a URL that
+ * sorts first.
+ */
 export function rankReferredEdges(edges: readonly ReferredEdge[], network: string): readonly string[] {
   const ranked = (some: readonly ReferredEdge[]) =>
     rendezvousOrder(

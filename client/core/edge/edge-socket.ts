@@ -40,28 +40,28 @@ export interface EdgeSocketOptions {
 }
 
 const NORMAL = 1000
-/** The code of a socket that broke, or that could not be opened. */
+/** The WebSocket close code for a connection that broke or could not be opened. */
 const ABNORMAL = 1006
 
 export class EdgeSocket {
   /** The edge of the current attempt, or of the next one. */
   edge: Edge
   readonly #options: EdgeSocketOptions
-  /** Why the last attempt got no pass or no token. */
+  /** Why the last attempt failed to obtain a pass or a token. */
   #admissionError: unknown
-  /** Why the edge closed the last socket, if it said so. */
+  /** Why the edge closed the last socket, if it gave a reason. */
   #closeError: unknown
   #asking = new AbortController()
   #renewing = new AbortController()
   #socket: WebSocket | TunnelSocket | undefined
-  /** True until the newest socket has a message or a close code, and after the machine has given it up. */
+  /** True until the newest socket receives a message or a close code, and again once the machine has abandoned that socket. */
   #isSilent = false
   #isAccepted = false
   #isAdmitting = false
   #wasAccepted = false
   /** True if the edge has refused an expired token since it last accepted a socket. */
   #wasExpired = false
-  /** The key in `Edge.rejections`. Undefined for a room or topic that the application named. */
+  /** This socket's key in `Edge.rejections`. Undefined for a room or topic that the application opened itself. */
   readonly #work: string | undefined
 
   constructor(options: EdgeSocketOptions) {
@@ -72,19 +72,19 @@ export class EdgeSocket {
     else if (isReservedName(room)) this.#work = room.split('/', 2).join('/')
   }
 
-  /** The best explanation of why there is no socket. */
+  /** The most likely reason why the socket is not connected. */
   get cause(): unknown {
     const { edge } = this
     const tokenProblem = this.#isAdmitting ? edge.client.tokens?.problem(this.#options.room) : undefined
     return this.#admissionError ?? tokenProblem ?? this.#closeError ?? edge.problem
   }
 
-  /** For an owner that learns the reason from a frame, before the socket closes. */
+  /** Lets the socket's owner record a reason that it received in a frame before the socket closed. */
   set cause(error: unknown) {
     this.#closeError = error
   }
 
-  /** `offered` are the subprotocols, which hold the hello and the pass. */
+  /** Opens a socket. `offered` lists the WebSocket subprotocols, which carry the hello and the pass. */
   open(socket: number, offered: string[]): void {
     const { path, dispatch } = this.#options
     const url = this.edge.address(path)
@@ -180,7 +180,7 @@ export class EdgeSocket {
     this.#options.dispatch({ kind: 'pass', pass, renewAtMs: this.edge.renewAtMs })
   }
 
-  /** Opens no more sockets. */
+  /** Stops the socket from reconnecting. */
   stop(): void {
     this.#setAccepted(false)
     this.#asking.abort()
@@ -215,7 +215,7 @@ export class EdgeSocket {
     } catch (error) {
       if (signal.aborted) return
       this.#admissionError = error
-      // Network failures have the code `edge-unreachable`. Other exceptions, such as those from WebCrypto, would only happen again.
+      // Network failures have the code `edge-unreachable`. Other exceptions, such as those from WebCrypto, would recur on every retry.
       const isTemporary = error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)
       // Another edge may admit a client that this one refuses, but failover cannot help if the application itself refuses the user.
       const isFinal =

@@ -1,4 +1,4 @@
-// One edge, as the client uses it: its address, and the pass that admits the client there.
+// Represents one edge: its address, and the pass that admits this client to it.
 
 import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/challenge.ts'
 import { PASS_LIFETIME_MS, PASS_RENEWAL_MS } from '../../../protocol/core/admission/limits.ts'
@@ -31,20 +31,20 @@ export interface EdgeClient {
   readonly suite: Suite
   readonly storage: Storage
   readonly tokens?: Tokens | undefined
-  /** Set in Node, whose WebSockets need help to close. */
+  /** Set in Node, where closing a WebSocket on a dead connection needs a workaround. */
   readonly nodeSockets?: typeof import('./node-web-socket.ts') | undefined
   readonly passes?: PassStore | undefined
-  /** Aborts when the client has closed. It ends all requests to edges. */
+  /** Aborts when the client has closed. This cancels all requests to edges. */
   readonly closed?: AbortSignal
-  /** True for a persistent identity, which also stores the other edges that this edge names. */
+  /** True for a persistent identity, which also stores the other edges that this edge lists. */
   readonly isPersistent?: boolean
-  /** Returns the `traceparent` of the application's own trace (W3C Trace Context). The edge continues it. */
+  /** Returns the `traceparent` of the application's own trace (W3C Trace Context). The edge adds its spans to that trace. */
   readonly traceparent?: (() => string | undefined) | undefined
 }
 
 export interface PassOptions {
   readonly signal?: AbortSignal | undefined
-  /** The room whose socket the pass will open. For such a socket the client can sign its own request. */
+  /** The room whose socket the pass will open. When joining a room, the client can present a signed pass request in place of a pass. */
   readonly room?: string | undefined
 }
 
@@ -58,11 +58,14 @@ const MARGIN_MS = 300_000
 const REFUSAL_MS = 2 * RECONNECT_MAX_MS
 
 export class Edge {
-  /** Ends in a slash. */
+  /** The edge's base URL, which always ends in a slash. */
   readonly url: URL
-  /** The edge's last answer about itself. */
+  /** The edge's latest description of itself. */
   info: EdgeInfo | undefined
-  /** When to ask a room for the next pass, in monotonic time. The pass itself expires by the date, which also counts sleep. */
+  /**
+   * When to ask a room for the next pass, in monotonic time. The pass itself expires by wall-clock time, which keeps advancing during
+   * sleep.
+   */
   renewAtMs = Number.POSITIVE_INFINITY
   /**
    * Why the last request for `info` failed. It explains failed WebSockets, which give no reason. Cleared when the edge answers or accepts a
@@ -74,14 +77,14 @@ export class Edge {
   /** Resolves when the client knows why the last socket failed. The next socket waits for it. */
   diagnosis: Promise<unknown> | undefined
   /**
-   * Background work for which this edge has rejected a fresh token, with the edge's reason. Its further attempts fail without a request
-   * or a call of `token()`. Each kind of work has its own entry, because a token may lack just one right.
+   * The kinds of background work for which this edge has rejected a fresh token, with the edge's reason. Further attempts fail immediately,
+   * without sending a request or calling `token()`. Each kind of work has its own entry, because a token may lack just one right.
    */
   readonly rejections = new Map<string, WaypostError>()
   readonly client: EdgeClient
   #refusal: { readonly error: WaypostError; readonly untilMs: number } | undefined
   #held: HeldPass | undefined
-  /** Resolves when the pass that an earlier run of this identity stored has been loaded. */
+  /** Resolves when the pass stored by an earlier session of this identity has been loaded. */
   #restored: Promise<void> | undefined
   /** The edge's last challenge, as base64url. The next request for a pass must answer it. */
   #challenge = ''
@@ -91,7 +94,7 @@ export class Edge {
     this.client = client
   }
 
-  /** Returns the address of a path at this edge. The trace is a part of it, because a browser's WebSocket takes no headers. */
+  /** Returns the URL of a path on this edge. The trace context goes into the URL, because browsers cannot set headers on a WebSocket. */
   address(path: string): URL {
     const { network, traceparent } = this.client
     const address = new URL(path, this.url)
@@ -116,8 +119,8 @@ export class Edge {
   }
 
   /**
-   * Resolves to a pass for this edge. A first-time visitor has none yet. For a room's socket it gets a signed pass request to use instead,
-   * and otherwise it requests a pass over HTTP. Rejects with `aborted`, `edge-unreachable` or `not-allowed`.
+   * Resolves to a pass for this edge. If the client has no pass yet, it uses a signed pass request in its place for a room's socket, and
+   * requests a pass over HTTP in all other cases. Rejects with `aborted`, `edge-unreachable` or `not-allowed`.
    */
   async pass({ room, signal }: PassOptions = {}): Promise<string> {
     this.#restored ??= this.client.passes?.get(this.#name).then((held) => held && this.#hold(held))
@@ -154,7 +157,7 @@ export class Edge {
     this.client.passes?.set(this.#name, this.#held)
   }
 
-  /** The edge did not accept this pass, or this request for one. `challenge` is for the next request. */
+  /** Called when the edge has refused this pass or pass request. The next request must answer `challenge`. */
   refused(pass: string, challenge = ''): void {
     this.#challenge = challenge
     if (this.#held?.pass !== pass.split('.')[0]) return

@@ -1,5 +1,5 @@
-// The edges of one client, of which one is in use. The code for failover loads only when an edge fails or when the application has named
-// several.
+// Manages a client's edges, one of which is in use at a time. The failover code is loaded only when an edge fails or when the application
+// has configured several.
 
 import { EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
 import { Listeners } from '../base/listeners.ts'
@@ -12,20 +12,20 @@ export interface EdgeEvents {
   moved(): void
   /** An edge has failed, and no other one is known to work. */
   trouble(): void
-  /** A socket has opened or closed. `hadFailed` is true if no edge was known to work before that. */
+  /** A socket has opened or closed. `hadFailed` is true if no edge was known to work before this event. */
   online(isOnline: boolean, hadFailed: boolean): void
 }
 
 export class Edges {
   readonly client: EdgeClient
-  /** The edges that the application named. The client can be reached at each of them. */
+  /** The edges that the application configured. The client can be reached at each of them. */
   readonly named: readonly Edge[]
   /** The edge in use, at which rooms are joined. */
   current: Edge
-  /** Addresses that peers named, the best first. Used when no other edge answers. */
+  /** Edge URLs recommended by peers, in order of preference. They are used when no other edge responds. */
   referred: readonly string[] = []
   failover: Failover | undefined
-  /** What `status()` shows if peers have named other edges, but failover has not been loaded. */
+  /** What `status()` shows if peers have recommended other edges, but failover has not been loaded. */
   statusBeforeFailover: readonly EdgeStatus[] | undefined
   readonly events = new Listeners<EdgeEvents>('edges', ['moved', 'trouble', 'online'])
   /** True while no edge is known to work. */
@@ -43,12 +43,12 @@ export class Edges {
     if (urls.length > 1) void this.#load()
   }
 
-  /** Undefined while the client knows one edge only. */
+  /** Undefined while the client knows only one edge. */
   get status(): readonly EdgeStatus[] | undefined {
     return this.failover?.status ?? this.statusBeforeFailover
   }
 
-  /** Why requests without a room fail at the moment, if that is known. For the error of a call that timed out. */
+  /** Why requests outside a room are currently failing, if known. This is used to explain timeouts. */
   get problem(): Error | undefined {
     return this.client.tokens?.problem() ?? this.current.problem
   }
@@ -94,7 +94,7 @@ export class Edges {
         })
     if (this.failover !== undefined) return this.failover.socketEvent(edge, outcome, isSilent)
     if (outcome === 'accepted') {
-      if (this.client.isPersistent) edge.fetchInfo().catch(() => {}) // Whoever needs the answer asks again.
+      if (this.client.isPersistent) edge.fetchInfo().catch(() => {}) // Callers that need the info will retry.
       return
     }
     void this.#load().then((failover) => {
@@ -109,7 +109,7 @@ export class Edges {
     this.failover?.close()
   }
 
-  /** Resolves to undefined if there is no edge to fail over to. Then the next failure looks for one again. */
+  /** Resolves to undefined if there is no edge to fail over to. In that case, the search is repeated after the next failure. */
   #load(): Promise<Failover | undefined> {
     this.#loading ??= import('./failover.ts')
       .then(({ openFailover }) => openFailover(this))

@@ -1,5 +1,5 @@
 // A WebSocket to the edge that stays open for a feature. The feature reads and writes the frames. This class does everything else: it gets
-// passes, pings, reconnects with backoff, and follows changes of the network and of the edge in use.
+// passes, pings, reconnects with backoff, and reacts to network changes and to failover.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { NEVER, NO_BYTES } from '../../../protocol/core/base/units.ts'
@@ -23,17 +23,20 @@ export interface FeatureSocketOptions {
   readonly path: string
   /** The edge admits the socket as it would admit a member of this room, with the same token. */
   readonly room?: string
-  /** Returns the subprotocols for an attempt to connect. The default is those with which a client joins a room. */
+  /** Returns the subprotocols for a connection attempt. By default, they are the same as for joining a room. */
   subprotocols?(pass: string): string[]
   /** Receives each binary message. Call `accepted` here as soon as a frame shows that the edge has accepted the socket. */
   received(bytes: Uint8Array): void
   /** The edge answered the ping that we sent at this time, so everything that it wrote before then has arrived. */
   answered?(pingedAtMs: number): void
-  /** The pass expires soon. A feature whose protocol can ask for a new one does so here, and then calls `passRenewed`. */
+  /**
+   * Called shortly before the pass expires. If the feature's protocol can request a new pass, it does so here, and then calls
+   * `passRenewed`.
+   */
   passWanted?(): void
-  /** The connection was lost, or an attempt failed. The socket tries again by itself. */
+  /** Called when the connection is lost or an attempt fails. The socket reconnects automatically. */
   lost(): void
-  /** The edge has refused the socket for good, and the socket has closed itself. */
+  /** Called when the edge has permanently refused the socket, which is now closed. */
   ended(error: WaypostError, reason: SocketEnd): void
 }
 
@@ -43,7 +46,10 @@ type Input =
   | { readonly kind: 'reconnect' }
   | { readonly kind: 'sent'; readonly bytes: number }
 
-/** 64 kbit/s. A ping queues behind a large message, so the early ping waits until such a connection would have sent it. */
+/**
+ * The slowest upload rate that we allow for (64 kbit/s). A ping queues behind a large message, so the early ping is delayed by the time
+ * that the message needs at this rate.
+ */
 const SLOW_UPLOAD_BYTES_PER_MS = 8
 
 export class FeatureSocket {
@@ -106,12 +112,12 @@ export class FeatureSocket {
     return this.state === 'joined'
   }
 
-  /** The best explanation of why the socket is not connected. */
+  /** The most likely reason why the socket is not connected. */
   get cause(): unknown {
     return this.#socket.cause
   }
 
-  /** Returns the error for an application. Use `unreachable` when a caller has waited too long for the socket. */
+  /** Converts the reason into an error for the application. Use `unreachable` when a caller has waited too long for the socket. */
   errorOf(reason: SocketEnd): WaypostError {
     const { room, path } = this.#options
     return roomErrorOf(
@@ -122,7 +128,7 @@ export class FeatureSocket {
     )
   }
 
-  /** Begins to connect. Later calls do nothing. */
+  /** Starts connecting. Later calls do nothing. */
   start(): void {
     this.#runner.dispatch({ kind: 'start' })
   }
@@ -139,14 +145,17 @@ export class FeatureSocket {
     this.#socket.renewed(pass)
   }
 
-  /** Treats a refusal frame with this code as the close that will follow it. */
+  /** Handles a refusal frame as if the socket had already closed with this code. */
   refused(code: number): void {
     const { socket } = this.#connection
     if (socket !== undefined)
       this.#runner.dispatch({ kind: 'socketClosed', socket, code: CLOSE_CODE_BASE + code })
   }
 
-  /** Checks the connection now, or skips the backoff if there is none. The socket does this itself when the browser reports a change. */
+  /**
+   * Checks the connection now, or skips the backoff if the socket is disconnected. The socket does this automatically when the browser
+   * reports a network change.
+   */
   networkChanged(): void {
     this.#runner.dispatch({ kind: 'networkChanged' })
   }
@@ -156,7 +165,10 @@ export class FeatureSocket {
     this.#runner.dispatch({ kind: 'reconnect' })
   }
 
-  /** Drops the message unless the socket is accepted. If the edge then stays silent, an early ping finds out whether the socket is dead. */
+  /**
+   * Sends a message, or drops it if the edge has not accepted the socket. If the edge then stays silent, an early ping checks whether the
+   * socket is dead.
+   */
   send(message: Uint8Array): void {
     const { socket } = this.#connection
     if (socket === undefined) return

@@ -29,14 +29,16 @@ export interface ProofOfWorkOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-/** Half a frame of a 60 Hz screen, so that the page stays smooth. */
+/** Duration of one slice of work. It is half a frame at 60 Hz, so the page stays responsive. */
 const SLICE_MS = 8
-/** Up to this difficulty the work is done in slices. It takes 16,000 hashes, or about 10 ms. A Worker takes 30 ms to start. */
+/**
+ * Maximum difficulty that is solved on the main thread. It takes 16,000 hashes, or about 10 ms, whereas a Worker needs 30 ms just to start.
+ */
 const INLINE_BITS_MAX = 10
-/** Attempts between two looks at the clock. They take less than a millisecond, so that a slice ends on time. */
+/** Number of attempts between clock checks. They take less than a millisecond, so a slice ends on time. */
 const SLICE_TRIES = 512
 
-/** A challenge and its proof of work, which may still be being computed. */
+/** A challenge and its proof of work, which may still be in progress. */
 export interface ChallengeAnswer {
   readonly challenge: Challenge
   readonly proofOfWork: Uint8Array | Promise<Uint8Array>
@@ -94,7 +96,7 @@ function solveInWorker(
     signal?.addEventListener('abort', abort)
     worker = new Worker(url)
     worker.addEventListener('error', (event) => {
-      event.preventDefault() // The browser would report it as an error of the page.
+      event.preventDefault() // Otherwise the browser would report an uncaught error.
       resolve(undefined)
     })
     worker.addEventListener('message', ({ data }: MessageEvent<Uint8Array>) => resolve(data))
@@ -111,7 +113,10 @@ function solveInWorker(
     })
 }
 
-/** Runs in the Worker. It returns to its event loop often, because Chromium lets a busy Worker run on for two seconds after its end. */
+/**
+ * Runs in the Worker. It returns to its event loop often, because Chromium lets a busy Worker keep running for two seconds after it has
+ * been terminated.
+ */
 function workerLoop(
   block: () => Sha256Block,
   searcherOf: (
@@ -152,7 +157,7 @@ async function solveInSlices(task: ProofOfWorkTask, signal: AbortSignal | undefi
 
 /**
  * Resolves in the next turn of the event loop. Browsers delay timers to 4 ms, and to 1 s in a hidden tab, but not messages. Node delivers
- * up to a thousand messages in one turn, so there it takes `setImmediate`.
+ * up to a thousand messages in one turn, so we use `setImmediate` there.
  */
 function nextTurn(receiver: MessagePort, sender: MessagePort): Promise<void> {
   const { setImmediate } = globalThis as { setImmediate?: (run: () => void) => void }

@@ -1,4 +1,4 @@
-// Turns the reason why the socket of a room or a feature ended into an error for the application.
+// Converts the reason why a room's or a feature's socket ended into an error for the application.
 
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
@@ -7,13 +7,13 @@ export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edg
   const known = cause instanceof WaypostError ? cause : undefined
   const isTemporary = known?.code === 'edge-unreachable' || known?.code === 'quota'
   if (reason === 'unreachable' && isTemporary) return known
-  // With several edges, the refusal of one is not final.
+  // If there are several edges, a refusal by one of them is not final.
   if (reason === 'unreachable')
     return new WaypostError('edge-unreachable', `could not connect to ${edge}`, {
       cause,
       ...(cause instanceof Error && { hint: cause.message }),
     })
-  // The edge issues no pass, refuses this peer, or is not a compatible edge. The cause says which.
+  // The edge did not issue a pass, refused this peer, or is incompatible. The recorded cause says which of these happened.
   if (['no-pass', 'blacklisted', 'not-allowed'].includes(reason) && known && !isTemporary) return known
   if (reason === 'no-pass' && cause instanceof Error)
     return new WaypostError('unsupported', `could not prepare the connection: ${cause}`, {

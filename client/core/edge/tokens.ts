@@ -1,10 +1,11 @@
-// Gets tokens from the application's `token()`, and keeps the last one for each room.
+// Gets tokens from the application's `token()`, and caches the latest token for each room.
 //
 // A failure is temporary unless the application says otherwise: it rejects with `edge-unreachable`, and callers retry with their own
-// backoff. A refusal (status 401 or 403, or a `not-allowed` error) rejects with `not-allowed`, and ends the socket that asked.
+// backoff. A refusal (status 401 or 403, or a `not-allowed` error) rejects with `not-allowed`, and closes the socket that needed the token.
 //
-// Mail, documents, TURN and the hidden rooms of features all share the token without a room, and some of them retry by themselves. So a
-// refusal of that token is remembered, and the application's server is asked again only when there is a reason to.
+// Mail, documents, TURN and the hidden rooms of features all share one token that is not tied to a room, and some of them retry
+// automatically. So a refusal of that token is remembered, and the application's server is not called again until the user may have signed
+// in (see `forgetRefusal`).
 
 import { TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -24,7 +25,7 @@ export class Tokens {
   readonly #last = new Map<string | undefined, string>()
   /** Callers that need the same token at the same time share one call of `token()`. */
   readonly #calls = new Map<string | undefined, Promise<string>>()
-  /** Why the last call failed, until a call succeeds. */
+  /** Why the last call failed. Cleared when a call succeeds. */
   readonly #failures = new Map<string | undefined, WaypostError>()
   readonly #closing = new AbortController()
 
@@ -48,13 +49,13 @@ export class Tokens {
     return call
   }
 
-  /** Returns why there is no new token for this room at the moment, for the error of a call that timed out. */
+  /** Returns the reason why no token can currently be obtained for this room. This is used to explain timeouts. */
   problem(name?: string): WaypostError | undefined {
     const room = applicationRoom(name)
     return this.#failures.get(room) ?? (this.#calls.has(room) ? failed('it has not answered') : undefined)
   }
 
-  /** The user may have signed in since the token without a room was refused. */
+  /** Clears the remembered refusal of the token that is not tied to a room, because the user may have signed in since. */
   forgetRefusal(): void {
     if (this.#failures.get(undefined)?.code === 'not-allowed') this.#failures.delete(undefined)
   }
@@ -100,7 +101,7 @@ export class Tokens {
 async function tokenIn(response: Response): Promise<string> {
   const { ok, status } = response
   if (ok) return response.text()
-  void response.body?.cancel().catch(() => {}) // Frees the connection. The status is the error that counts.
+  void response.body?.cancel().catch(() => {}) // Frees the connection. Only the status is reported.
   if (status !== 401 && status !== 403) throw new Error(`status ${status}`)
   throw new WaypostError('not-allowed', `token() was refused with status ${status}`, {
     cause: response,

@@ -10,7 +10,7 @@ import {
 import { watchPageHide } from '../base/page-events.ts'
 import type { EdgeAddress } from './edge-info.ts'
 
-/** The shortest time between two requests of a tunnel. An office behind a proxy shares one rate limit. */
+/** Minimum interval between a tunnel's requests, because all clients behind one proxy share a rate limit. */
 const TUNNEL_POST_PERIOD_MS = 50
 
 const BROKEN = { code: 1006, reason: '' }
@@ -22,7 +22,7 @@ const RETRY_MS = 1_000
 
 const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 
-/** Has the part of WebSocket's interface that the client uses. */
+/** Implements the subset of the WebSocket interface that the client uses. */
 export class TunnelSocket {
   readyState: WebSocket['readyState'] = WebSocket.CONNECTING
   binaryType: BinaryType = 'arraybuffer'
@@ -37,7 +37,8 @@ export class TunnelSocket {
   constructor(edge: EdgeAddress, url: URL, subprotocols: readonly string[]) {
     this.#edge = edge
     const path = url.pathname.slice(edge.url.pathname.length) + url.search
-    // A failed request looks like a broken WebSocket, which has no cause either. The owner reconnects, and diagnoses an edge that stays silent.
+    // A failed request looks like a broken WebSocket, which does not report a cause either. The owner reconnects, and diagnoses an edge
+    // that stays silent.
     const end = () => this.#end(BROKEN)
     this.#receive(JSON.stringify({ path, subprotocols })).then(end, end)
   }
@@ -74,7 +75,8 @@ export class TunnelSocket {
       this.#key = event.key
       this.readyState = WebSocket.OPEN
       const stopWatching = watchPageHide(() => this.#sayGoodbye())
-      // Chromium aborts the requests of a page that navigates shortly before `pagehide`, and the edge has not noticed that yet.
+      // When a page navigates away, Chromium aborts its requests shortly before `pagehide`. The edge has not noticed by then, so keep
+      // listening for that event a little longer.
       if (typeof window !== 'undefined')
         this.#ended.signal.addEventListener('abort', () => setTimeout(stopWatching, FLUSH_TIMEOUT_MS))
     } else {
@@ -98,7 +100,7 @@ export class TunnelSocket {
       if (response?.status === 204) this.#unsent = this.#unsent.slice(body.length)
       else if (response?.status === 429) await sleep(await retryAfterMs(response))
       else {
-        // The answer may overtake the event that says why the socket closed.
+        // This response may arrive before the event that says why the socket closed, so wait for that event.
         if (response?.status === 410) await sleep(RETRY_MS)
         this.#end(BROKEN)
       }
@@ -114,7 +116,7 @@ export class TunnelSocket {
 
   /** A closing page cannot wait for the request in flight, so it sends its close event in a separate request that outlives the page. */
   #sayGoodbye(): void {
-    // If it fails, the room sees a lost connection and waits for the grace period.
+    // If this request fails, the room sees a lost connection and waits for the grace period.
     this.#request(encodeEvent({ code: 1000, reason: '' }), { keepalive: true }).catch(() => {})
   }
 
@@ -122,7 +124,7 @@ export class TunnelSocket {
     if (this.readyState === WebSocket.CLOSED) return
     this.readyState = WebSocket.CLOSED
     this.#ended.abort()
-    // Like a WebSocket, it reports a close after the call that caused it.
+    // Like a real WebSocket, emit `close` asynchronously, after the call that caused it has returned.
     queueMicrotask(() => this.onclose?.(event as CloseEvent))
   }
 }

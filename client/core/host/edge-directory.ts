@@ -18,16 +18,16 @@ import { FeatureSocket, type FeatureSocketOptions } from '../edge/feature-socket
 
 export interface EdgeAccess {
   readonly url: URL
-  /** Sends a request to a path of this edge, for this client's network. Rejects if the edge does not answer. */
+  /** Sends a request to the given path on this edge, scoped to this client's network. Rejects if the edge does not respond. */
   fetch(path: string, init?: EdgeRequest): Promise<Response>
   /** Like `host.createSocket`, but the socket stays with this edge when the client moves to another. */
   createSocket(options: FeatureSocketOptions): FeatureSocket
 }
 
 export interface EdgeDirectory {
-  /** The edges that the application named. The client can be reached at each of them. */
+  /** The edges that the application configured. The client can be reached at each of them. */
   readonly named: readonly EdgeAccess[]
-  /** Edges that work, the one in use first. */
+  /** The edges that are working, starting with the one in use. */
   readonly working: readonly EdgeAccess[]
   /** Why requests to the edge in use fail right now, if that is known. */
   readonly problem: Error | undefined
@@ -35,17 +35,17 @@ export interface EdgeDirectory {
   readonly on: On<EdgeEvents>
   /** Call this when the application opens something new, because the user may have signed in since `token()` or an edge refused it. */
   forgetRefusal(): void
-  /** Addresses at which other peers can meet this client. */
+  /** The URLs of the edges at which other peers can reach this client. */
   readonly own: readonly string[]
-  /** Resolves to the region in which the edge locates this client. Empty if unknown. */
+  /** Resolves to this client's region, as detected by the edge. Empty if unknown. */
   region(): Promise<string>
-  /** Resolves to how often the edge wants reports, or to 0 if it wants none. */
+  /** Resolves to the interval at which the edge expects reports, or to 0 if reporting is disabled. */
   reportEveryMs(): Promise<number>
   /** True if the edge in use has an https URL. In that case, edges on plain http must be ignored. */
   readonly isSecure: boolean
-  /** Returns the edges that peers named, also in earlier runs of the client. */
+  /** Returns the edges that peers have recommended, including in earlier sessions. */
   referred(): Promise<readonly ReferredEdge[]>
-  /** Replaces the edges that peers have named. They are used when no other edge answers. */
+  /** Replaces the edges that peers have recommended. They are used when no other edge answers. */
   learn(edges: readonly ReferredEdge[]): void
 }
 
@@ -85,7 +85,7 @@ export function edgeDirectory(edges: Edges): EdgeDirectory {
     },
     referred: () => readReferredEdges(storage, network, isSecure(), wallClockMs()),
     learn: (referred) => {
-      // A stranger's edge would admit everyone whom a closed edge refuses.
+      // Clients of a closed edge ignore recommendations, because a third party's edge would admit users whom the closed edge refuses.
       if (!mayUseLearntEdges(edges.client) || edges.named.some(({ info }) => info?.isClosed)) return
       storing = storing.then(() => storeReferredEdges(storage, network, referred))
       learnEdges(edges, rankReferredEdges(referred, network))
@@ -93,7 +93,7 @@ export function edgeDirectory(edges: Edges): EdgeDirectory {
   }
 }
 
-/** Sets the edges that peers name, the best first. */
+/** Sets the edges that peers recommend, in order of preference. */
 export function learnEdges(edges: Edges, urls: readonly string[]): void {
   edges.referred = urls.filter((url) => edges.named.every((edge) => edge.url.href !== url))
   const used = { url: edges.current.url.href, state: 'healthy', inUse: true, learnt: false } as const
@@ -120,7 +120,8 @@ function edgeAccess(edge: Edge, edges: Edges): EdgeAccess {
 }
 
 /**
- * Returns the edges at which this client is or may be connected. An edge below a URL path is left out, because peers exchange only origins.
+ * Returns the edges at which this client is or may be connected. An edge whose URL includes a path is left out, because peers exchange only
+ * origins.
  */
 export function ownEdges({ current, named }: Pick<Edges, 'current' | 'named'>): readonly string[] {
   return [...new Set([current, ...named].map(({ url }) => url.href))]

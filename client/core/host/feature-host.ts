@@ -24,13 +24,13 @@ import type { RoomAccess } from './room-access.ts'
 export interface FeatureHost {
   /** This client's identity, with a key for signing what the feature publishes. The key refuses to sign passes and handshakes. */
   readonly self: Omit<Identity, 'sessionSecret' | 'featureKey'>
-  /** Resolves to 32 secret bytes for this identity, network, feature and label. A restored backup gives the same bytes. */
+  /** Resolves to 32 secret bytes for this identity, network, feature and label. A restored backup yields the same bytes. */
   secret(label: string): Promise<Uint8Array>
   /** True if the identity is stored on this device. An ephemeral identity lasts only as long as the client. */
   readonly isPersistent: boolean
   readonly network: string
   readonly suite: Suite
-  /** The clock for dating signed records and checking their expiry. It is synchronized with the edge. */
+  /** The clock for timestamping signed records and checking their expiry. It is synchronized with the edge. */
   readonly clock: EdgeClock
   /** Aborted when the client closes. Its reason is the `closed` error that callers of the feature get. */
   readonly signal: AbortSignal
@@ -43,9 +43,9 @@ export interface FeatureHost {
    */
   onPeer(handler: (endpoint: Endpoint, isConnected: boolean) => void): void
   /**
-   * Sends bytes to the same feature of a connected peer: to one endpoint, or to the peer's latest endpoint.
-   * Resolves when the endpoint has them. Rejects with `queue-full` if too many messages wait for the peer.
-   * Hidden and large rooms make no links by themselves. With `mayHandshake`, a link is made through the room first.
+   * Sends bytes to the same feature on a connected peer: to one endpoint, or to the peer's latest endpoint. Resolves when the endpoint has
+   * them. Rejects with `queue-full` if too many messages wait for the peer. Hidden and large rooms do not create links automatically, so
+   * pass `mayHandshake` to establish a link through the room first.
    */
   send(
     to: Endpoint | PeerId,
@@ -55,11 +55,11 @@ export interface FeatureHost {
   /** Calls the handler for each message from the same feature on a peer. The handler may keep the bytes. */
   onMessage(handler: (from: Endpoint, bytes: Uint8Array) => void): void
   /**
-   * Ignores the messages and streams of peers that lack this right on a closed edge. A feature must call this if its links offer
-   * something that the edge would refuse.
+   * Ignores the messages and streams of peers that lack this right on a closed edge. A feature must call this if it offers a service over
+   * links that the edge would deny to such peers.
    */
   requireRight(right: 'mail' | 'dht'): void
-  /** Opens a stream to the same feature of a peer. Throws if the peer is unreachable. */
+  /** Opens a stream to the same feature on a peer. Throws if the peer is unreachable. */
   openStream(to: Endpoint | PeerId, options?: { readonly share?: Share }): WaypostStream
   onStream(handler: (stream: WaypostStream, from: Endpoint) => void): void
   /** Returns true if the application has blocked the peer. */
@@ -70,7 +70,7 @@ export interface FeatureHost {
   /** The feature's own storage for this identity and network. All endpoints of the identity share it. */
   readonly storage: Storage
 
-  /** Sends a request to a path of the edge in use. By default, only writes carry the pass. Rejects if the edge does not answer. */
+  /** Sends a request to the given path on the edge in use. By default, only writes carry the pass. Rejects if the edge does not answer. */
   fetch(path: string, init?: EdgeRequest): Promise<Response>
 
   /**
@@ -98,7 +98,7 @@ export interface FeatureHost {
    * storage.commit(changes).catch(host.reportFailure('storing a contact'))
    */
   reportFailure(activity: string): (error: unknown) => undefined
-  /** Shows what the function returns in `waypost.status()`, under the feature's name. */
+  /** Adds the function's result to `waypost.status()`, under the feature's name. */
   showStatus(read: () => unknown): void
 
   /** Supplies a part of the core's API. Throws if another feature has supplied the same part. */
@@ -122,7 +122,7 @@ export interface ChannelControl {
 }
 
 export interface RoomControl {
-  /** Joins a room that the application does not see, unless it joins the same room. */
+  /** Joins a room that stays hidden from the application, unless the application also joins it. */
   join(name: string, timeoutMs?: number): HiddenRoom
   /** Returns the application's room of this name, if it is in one. */
   get(name: string): RoomAccess | undefined
@@ -135,26 +135,26 @@ export type HiddenRoom = Pick<ActiveRoom, 'isHidden' | 'leave' | 'members' | 'st
 export interface LinkControl {
   /** False if the platform or the application allows no direct connections. */
   readonly canConnect: boolean
-  /** False behind a NAT or a firewall that most peers cannot pass. */
+  /** False if this client is behind a NAT or a firewall that most peers cannot traverse. */
   readonly isReachable: boolean
-  /** True if the edge checks access. In that case, a peer has no rights until a room has stated them. */
+  /** True if the edge checks access. In that case, a peer has no rights until a room's roster has reported them. */
   readonly isEdgeClosed: boolean
   readonly all: readonly LinkView[]
   /** Returns the link to an endpoint, or to the peer's latest endpoint. */
   of(endpoint: Endpoint | PeerId): LinkView | undefined
   /** Calls the handler when a link has changed its path, or has ended. */
   onChange(handler: (endpoint: Endpoint) => void): void
-  /** Makes a direct connection to an endpoint that a room or a circuit reaches. */
+  /** Opens a direct connection to an endpoint that is reachable through a room or a circuit. */
   connect(endpoint: Endpoint): void
-  /** Lets the application exchange messages with the endpoint, as if they had met in a room. */
+  /** Lets the application exchange messages with the endpoint, as if they shared a room. */
   reveal(endpoint: Endpoint): void
   /** Replaces the browser's WebRTC. Call it before the client has any link. */
   connectWith(connector: Connector): Promise<void>
   /** Ends the link, unless the application can see the endpoint. */
   close(endpoint: Endpoint): void
-  /** Sets the number of direct connections above which further ones that only features want are declined. */
+  /** Sets the limit on direct connections. Above it, connections that only features need are declined. */
   limit(connections: number): Promise<void>
-  /** Makes a link through another peer. Returns undefined if the endpoint is blocked, or has a path already. */
+  /** Opens a link through another peer. Returns undefined if the endpoint is blocked, or has a path already. */
   openCircuit(endpoint: Endpoint, forward: Forward): Pick<Circuit, 'receive' | 'close'> | undefined
   readonly activity: LinkActivity
   /** Resolves to the configuration for an `RTCPeerConnection`, with current TURN credentials. */
@@ -194,7 +194,7 @@ export interface LinkView {
 export interface RoomLinks {
   readonly name: string
   readonly links: readonly RoomLink[]
-  /** Sends bytes to the same feature in the room's Durable Object, batched with the other frames of this turn. */
+  /** Sends bytes to the same feature in the room's Durable Object, batched with the other frames of this event loop turn. */
   sendToEdge(bytes: Uint8Array): void
 }
 

@@ -202,7 +202,7 @@ class FeatureRegistry implements ClientFeatures {
     const { links } = this.#client
     const link = links.all.get(connectionId)
     const access = link?.featureAccess
-    // No room has stated the rights of an endpoint that was reached only through a circuit, or that was found with a key of the application.
+    // An endpoint has no known rights if it was reached only through a circuit, or was found with a key that the application supplied.
     const isAllowed = access ? !lacks({ access }, DENIED[right]) : link?.isVisible || !links.hasSeenRights
     if (!isAllowed) this.#client.dropped('not-allowed')
     return isAllowed
@@ -229,7 +229,7 @@ class FeatureRegistry implements ClientFeatures {
     else this.#early.hold(from, bytes, via, handling)
   }
 
-  /** Tells all features if an endpoint connected or disconnected. */
+  /** Notifies all features when an endpoint connected or disconnected. */
   linkChanged(link: PeerLink): void {
     if (link.isVisible) this.#early.release(link)
     for (const handler of this.#linkHandlers) handler(link)

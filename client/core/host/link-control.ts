@@ -65,7 +65,7 @@ export function linkControl(
         isRealtime: client.features?.extensions.hasRealtimeTraffic?.() === true,
       }
     },
-    // If the download fails, a call must not reveal the address of a client with `relayOnly`.
+    // If the WebRTC code fails to load, allow only relayed candidates, so that a call cannot reveal the address of a `relayOnly` client.
     rtcConfiguration: async () =>
       (await links.loadDirect())?.rtcConfiguration() ?? { iceTransportPolicy: 'relay' },
     joinRoom: (options) => new SelectiveRoom(options, client),

@@ -13,9 +13,15 @@ export interface RoomAccess {
   readonly password: string | undefined
   /** Throws `not-allowed` if this user lacks the right `send` in the room. */
   requireSend(): void
-  /** Hides the members for which `isExcluded` is true, now and when they arrive. Call it again when its answers change. */
+  /**
+   * Hides the members for which `isExcluded` is true, including those who join later. Call this again whenever the predicate's results
+   * change.
+   */
   exclude(isExcluded: (member: Endpoint) => boolean): void
-  /** Lets the feature emit a room event from a member, once the application has seen that member join. Does nothing if it may not send. */
+  /**
+   * Lets the feature emit a room event from a member, once the application has seen that member join. Does nothing if the member lacks the
+   * right to send.
+   */
   emitFrom(member: Endpoint, emit: (listeners: Listeners<RoomEvents<Fields>>, from: Peer) => void): void
 }
 
@@ -31,7 +37,7 @@ export function accessOf(room: Pick<Room, 'name' | 'state'>, caller: string): Ro
     throw new TypeError(`${caller}: the first argument must be a room, from await waypost.join()`)
   const client = clientOf(room)
   const { name } = room
-  // After the room has closed, its name may belong to a later join.
+  // After this room has closed, the application may have joined a new room with the same name.
   const view = () => (client.views.get(name)?.api === room ? client.views.get(name) : undefined)
   return {
     name,

@@ -24,20 +24,22 @@ export interface StoredIdentity {
 /** The storage of one identity on this device. All failures are `storage-failed`. */
 export interface Database {
   identity(): Promise<StoredIdentity | 'damaged' | undefined>
-  /** Stores the identity. Resolves to false if another tab or process was first. */
+  /** Stores the identity. Resolves to false if another tab or process stored one first. */
   add(identity: StoredIdentity): Promise<boolean>
-  /** Resolves to the rows from `from` until just before `to`, in the order of their places. */
+  /** Resolves to the rows from `from` (inclusive) to `to` (exclusive), ordered by row key. */
   read(from: string, to: string, limit?: number): Promise<readonly Row[]>
-  /** Changes all rows or none. They are on the disk when it resolves. Resolves to false, and changes nothing, if the fence is outdated. */
+  /**
+   * Applies all changes atomically, and resolves once they are on disk. Resolves to false, and changes nothing, if the fence is outdated.
+   */
   write(changes: Changes, fence?: Fence): Promise<boolean>
-  /** Makes this the only valid fence of its name. */
+  /** Makes this the only valid fencing token with its name. */
   raise(fence: Fence): Promise<void>
-  /** Resolves when no other tab or process has the lock. Rejects when the signal is aborted. */
+  /** Acquires a lock, waiting until no other tab or process holds it. Rejects when the signal is aborted. */
   lock(name: string, options: LockOptions & { readonly signal: AbortSignal }): Promise<() => void>
   close(): void
 }
 
-/** A fencing token. Its row has a place that begins with '~', which sorts after the places of all entries. */
+/** A fencing token. Its row key begins with '~', which sorts after the keys of all entries. */
 export interface Fence {
   readonly name: string
   readonly token: string
@@ -47,12 +49,12 @@ export interface Fence {
 export interface Device {
   /** The location for error messages, such as "in this browser" or "in /a/directory". */
   readonly where: string
-  /** True if keys must be written to a file. */
+  /** True if keys must be extractable, because they are written to a file. */
   readonly extractable: boolean
   names(): Promise<readonly string[]>
   /** Opens the database of this name, or creates it. */
   open(name: string): Promise<Database>
-  /** Deletes the database, also while other tabs use it. */
+  /** Deletes the database, even if other tabs are using it. */
   erase(name: string): Promise<void>
 }
 
@@ -61,7 +63,7 @@ export interface Row {
   readonly bytes: Uint8Array
 }
 
-/** Closing waits for commits, releases all locks and closes the database. */
+/** Opens the encrypted storage. Closing it waits for pending commits, releases all locks and closes the database. */
 export async function encryptedStorage(
   cryptography: StorageCrypto,
   storageKey: Uint8Array,
@@ -168,7 +170,9 @@ async function sealAll(encryption: EntryEncryption, changes: Changes): Promise<C
   return new Map(await Promise.all(sealed))
 }
 
-/** Places hold only letters, digits, '-', '_' and '/'. A space sorts before all of them. */
+/**
+ * Returns the lowest row key after this one. Row keys contain only letters, digits, '-', '_' and '/', and a space sorts before all of them.
+ */
 function after(place: string): string {
   return `${place} `
 }

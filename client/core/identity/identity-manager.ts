@@ -53,7 +53,7 @@ function checkChosen(what: string, choice: IdentityChoice): ChosenIdentity {
 
 function checkName(what: string, name: string): void {
   if (typeof name !== 'string') throw new TypeError(`${what} must be a string`)
-  // The characters of a network's name are safe in a file name.
+  // Identity names use the same characters as network names, which are safe in file names.
   if (name.length > IDENTITY_NAME_LENGTH_MAX || !isNetworkName(name))
     throw new RangeError(`${what} is not well formed: ${JSON.stringify(name)}`)
 }
@@ -75,7 +75,7 @@ function checkDirectory(what: string, directory: string | undefined): void {
   if (directory === '') throw new RangeError(`${what}: the directory must not be empty`)
 }
 
-/** Reads the only option of a call, which is a passphrase. */
+/** Reads a passphrase from an options object in which it is the only allowed option. */
 function takeOption<Name extends string>(
   what: string,
   option: Name,
@@ -217,7 +217,7 @@ async function read(device: Device, name: string): Promise<StoredIdentity | 'dam
   }
 }
 
-/** Resolves to the id, or to undefined if another tab or process was first. */
+/** Resolves to the id, or to undefined if another tab or process created the identity first. */
 async function add(
   device: Device,
   database: Database,

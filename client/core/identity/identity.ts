@@ -30,7 +30,7 @@ export interface Identity {
   readonly key: SigningKey
   /** Identifies this endpoint. It stays the same across reconnects, and changes with a reload. */
   readonly session: Uint8Array
-  /** The session as text. */
+  /** The session id, encoded as text. */
   readonly connectionId: string
   /** Proves to the edge that the session is ours. */
   readonly sessionSecret: Uint8Array
@@ -41,7 +41,7 @@ export interface Identity {
 /** Several tabs may have the same identity open. */
 export interface OpenIdentity {
   readonly identity: Identity
-  /** Lasts as long as the identity. */
+  /** Storage that has the same lifetime as the identity. */
   readonly storage: Storage
   /** Undefined unless the identity is persistent. */
   readonly passes?: PassStore

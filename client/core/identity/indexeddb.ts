@@ -8,7 +8,7 @@ import type { LockOptions } from './storage.ts'
 
 const PREFIX = 'waypost identity '
 const STORE = 'rows'
-/** Sorts after the places of all entries. */
+/** This row key sorts after the keys of all entries. */
 const IDENTITY = '~identity'
 const FENCE = '~fence '
 
@@ -61,7 +61,7 @@ class IndexedDb implements Database {
   /**
    * The fence is checked without reading it. Reading would keep the transaction open until this page has seen the result, and a page that
    * freezes just then would block all other tabs. Instead, each token has a row of its own, and a unique index allows one row per fence.
-   * Writing our row again succeeds while it is that one row, and otherwise aborts the transaction.
+   * Rewriting our row succeeds as long as our token is the current one, and otherwise aborts the transaction.
    */
   write(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
     const writing = this.#transact('readwrite', (store) => {
@@ -88,7 +88,8 @@ class IndexedDb implements Database {
         isGranted = true
         return new Promise<void>((release) => resolve(release))
       }
-      // The request also rejects after it was granted: if the lock is stolen, and in WebKit if the page enters the back/forward cache.
+      // The request can also reject after the lock was granted: when the lock is stolen, or in WebKit when the page enters the back/forward
+      // cache.
       navigator.locks
         .request(`${PREFIX}${this.#name} ${name}`, steal ? { steal } : { signal }, hold)
         .catch((problem) => (isGranted ? onLost?.() : reject(problem)))
@@ -99,7 +100,7 @@ class IndexedDb implements Database {
     this.#database.close()
   }
 
-  /** Resolves to the result of the request when the transaction is complete and on the disk. */
+  /** Resolves to the result of the request when the transaction is complete and on disk. */
   #transact<Result>(
     mode: IDBTransactionMode,
     act: (store: IDBObjectStore) => IDBRequest<Result> | undefined,

@@ -31,7 +31,7 @@ export function memoryStorage(): Storage {
       await earlier
       return resolve
     },
-    // No other tab shares this storage, so nobody can lose a lock.
+    // No other tab shares this storage, so there is nothing to fence against.
     fence: async () => storage.commit,
   }
   return storage

@@ -6,7 +6,7 @@ import type { Storage } from './storage.ts'
 
 export interface HeldPass {
   readonly pass: string
-  /** The expiry, by the device's date. */
+  /** When the pass expires, according to the device's wall clock. */
   readonly untilMs: number
 }
 
@@ -17,7 +17,7 @@ export class PassStore {
     this.#storage = storage
   }
 
-  /** `edge` names the edge and the network. Resolves to undefined if there is no pass that is still good. */
+  /** `edge` names the edge and the network. Resolves to undefined if there is no valid pass. */
   async get(edge: string): Promise<HeldPass | undefined> {
     // The storage is only a cache here: if it fails, the client asks the edge for a new pass.
     const bytes = await this.#storage.get(`pass ${edge}`).catch(() => undefined)
@@ -26,7 +26,7 @@ export class PassStore {
     return Date.now() < untilMs ? { pass, untilMs } : undefined
   }
 
-  /** If the device cannot store it, the next page asks the edge for a new pass. */
+  /** Ignores storage failures, because the next page load can request a new pass from the edge. */
   set(edge: string, held: HeldPass | undefined): void {
     const value = held && utf8(`${held.untilMs} ${held.pass}`)
     this.#storage.commit(new Map([[`pass ${edge}`, value]])).catch(() => {})

@@ -1,5 +1,5 @@
 // Identities in Node: one SQLite database for each, which only the user may read. The key is stored next to the data that it encrypts,
-// because Node has nowhere to hide it. A passphrase gives real protection.
+// because Node has nowhere to hide it. Only a passphrase really protects the key.
 //
 // Node's modules are taken from `process`, so that bundlers for web pages have nothing to resolve.
 
@@ -37,12 +37,12 @@ interface Process {
 
 const SUFFIX = '.sqlite'
 const KEY_BYTES = 32
-/** Sorts after the places of all entries. */
+/** This row key sorts after the keys of all entries. */
 const IDENTITY = '~identity'
 const FENCE = '~fence '
 /** How long a call waits for the transaction of another process. */
 const BUSY_TIMEOUT_MS = 5_000
-/** How often a process asks again for a lock that another one has. */
+/** How often a process retries a lock that another process holds. */
 const LOCK_RETRY_MS = 100
 /** SQLite's error codes for a corrupt file and for a file that is not a database. */
 const DAMAGED = [11, 26]
@@ -161,7 +161,7 @@ class SqliteDatabase implements Database {
     return this.#connection.prepare(sql).all(FENCE + name, utf8(token)).length > 0
   }
 
-  /** A lock is a transaction in a file of its own. It ends with the process. */
+  /** Each lock is an open transaction on a separate file, so it is released when the process exits. */
   async lock(name: string, { signal }: { readonly signal: AbortSignal }): Promise<() => void> {
     const connection = new this.#open(`${this.#path}-lock-${escapeName(name)}`)
     while (true) {
@@ -198,7 +198,7 @@ async function decodeIdentity(subtle: Subtle, bytes: Uint8Array): Promise<Stored
   }
 }
 
-/** File systems may ignore case, and forbid many characters. */
+/** Escapes a name for use as a file name, because file systems may ignore case and forbid many characters. */
 function escapeName(name: string): string {
   return name.replace(/[^a-z0-9_-]/g, (letter) => `%${letter.charCodeAt(0).toString(16)}`)
 }

@@ -5,13 +5,13 @@ export interface Storage {
   /** Resolves to undefined if there is no such entry, or if it was damaged. */
   get(key: string): Promise<Uint8Array | undefined>
   /**
-   * Resolves to the entries whose keys begin with `folder`, which is empty or ends in '/'. Numbers in keys are in numeric order. Other
-   * parts have a fixed order too, but no particular one.
+   * Resolves to the entries whose keys begin with `folder`, which is empty or ends in '/'. Numeric key segments are sorted numerically, and
+   * other segments are in a stable but arbitrary order.
    */
   list(folder: string, range?: EntryRange): Promise<readonly Entry[]>
-  /** Changes all of these entries or none, and deletes those without a value. They are on the disk when it resolves. */
+  /** Writes all entries atomically, deleting those whose value is undefined. Resolves once the changes are on disk. */
   commit(changes: Changes): Promise<void>
-  /** Resolves when no other tab or process has this lock. The lock is released with the tab, at the latest. */
+  /** Acquires a lock, waiting until no other tab or process holds it. The lock is released automatically when the tab closes. */
   lock(name: string, options?: LockOptions): Promise<() => void>
   /**
    * Resolves to a `commit` function that works until any tab or process calls `fence` with this name again. The database checks that in
@@ -22,7 +22,7 @@ export interface Storage {
 }
 
 export interface LockOptions {
-  /** Withdraws the request while it waits. */
+  /** Cancels the request if it is still waiting for the lock. */
   readonly signal?: AbortSignal
   /** Takes the lock away from the tab that has it. Only browsers can do that; elsewhere the call waits as usual. */
   readonly steal?: boolean
@@ -30,7 +30,7 @@ export interface LockOptions {
   readonly onLost?: () => void
 }
 
-/** The key is a path such as `outbox/carol/17`. On the disk, everything in it except numbers is encrypted. */
+/** The key is a path such as `outbox/carol/17`. On disk, everything in it except numbers is encrypted. */
 export type Entry = readonly [key: string, value: Uint8Array]
 export type Changes = ReadonlyMap<string, Uint8Array | undefined>
 
@@ -42,7 +42,7 @@ export interface EntryRange {
   readonly limit?: number
 }
 
-/** Returns the part of a storage below a folder. Its keys do not contain the folder. */
+/** Returns a view of the storage that is limited to one folder. Keys in the view are relative to that folder. */
 export function storageBelow(storage: Storage, folder: string): Storage {
   const below = (commit: Storage['commit']) => (changes: Changes) =>
     commit(new Map([...changes].map(([key, value]) => [folder + key, value])))

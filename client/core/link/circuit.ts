@@ -1,5 +1,5 @@
-// A circuit joins two endpoints through a third, without the edge. To the link it looks like a room of
-// two: it relays encrypted records, and the signals for a direct connection.
+// A circuit connects two endpoints through a third peer, without the edge. To the link it looks like a room with two members: it relays
+// encrypted records, and the signals for a direct connection.
 
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'

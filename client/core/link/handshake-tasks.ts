@@ -1,5 +1,5 @@
-// Performs the asynchronous cryptography that the key exchange machine requests, and holds the resulting sessions. All decisions are the
-// machine's.
+// Performs the asynchronous cryptography that the key exchange machine requests, and holds the resulting sessions. It makes no decisions
+// itself.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
@@ -26,7 +26,7 @@ export interface LiveSession {
   readonly role: Role
   readonly layer: RecordLayer
   readonly sinceMs: number
-  /** Loads the code for further keys when it is first needed. */
+  /** Loads the code for additional paths and key updates when it is first needed. */
   later(): Promise<LaterKeys>
 }
 
@@ -35,7 +35,7 @@ export interface HandshakeOptions {
   readonly identity: Identity
   /** The 32 bytes of the peer's id. */
   readonly peer: Uint8Array
-  /** Returns false if too many handshakes were answered lately. */
+  /** Returns false if too many handshakes were answered recently. */
   readonly admits: () => boolean
 }
 
@@ -45,7 +45,7 @@ export class HandshakeTasks {
   readonly #options: HandshakeOptions
   readonly #nowMs: () => number
   readonly #done: (task: number, result: TaskResult) => void
-  /** Each resolves when the task has received everything that was fed to it. */
+  /** One promise per task, which resolves once the task has processed every message fed to it so far. */
   readonly #tasks = new Map<number, Promise<Task | undefined>>()
   readonly #sessions = new Map<number, LiveSession & { close(): void }>()
 
@@ -73,7 +73,7 @@ export class HandshakeTasks {
   feed(id: number, bytes: Uint8Array): void {
     const begun = this.#tasks.get(id)
     if (begun === undefined) return
-    const copy = bytes.slice() // The bytes may be a view of a buffer that is used again.
+    const copy = bytes.slice() // The bytes may be a view of a buffer that will be reused.
     const received = begun.then(async (task) => {
       if (task !== undefined && this.#tasks.has(id))
         this.#report(id, await task.receive(copy).catch((): TaskResult => ({ kind: 'impossible' })))
@@ -105,7 +105,7 @@ export class HandshakeTasks {
     else if (result.kind === 'established') this.retire(id)
   }
 
-  /** Resolves to undefined if the task cannot be done. */
+  /** Resolves to undefined if the task cannot be started. */
   async #begin(effect: Begin, path: Path): Promise<Task | undefined> {
     const { task } = effect
     if (!('session' in effect))
@@ -141,7 +141,7 @@ export class HandshakeTasks {
         if (answer.kind === 'drop') return answer
         if (answer.kind === 'answer') return { kind: 'send', bytes: answer.m2 }
         if (equalBytes(answer.session.peer, peer)) return this.#established(id, answer.session, undefined)
-        // The peer proved its identity, but it is not the peer that the room named.
+        // The peer proved its identity, but it is not the peer that the room announced.
         eraseSession(answer.session)
         return { kind: 'drop', reason: 'wrong-peer' }
       },
@@ -173,7 +173,7 @@ export class HandshakeTasks {
 
 const TOTAL_RATE = { perSecond: HANDSHAKES_PER_SECOND, burst: HANDSHAKES_BURST }
 const PEER_RATE = { perSecond: HANDSHAKES_OF_PEER_PER_SECOND, burst: HANDSHAKES_OF_PEER_BURST }
-/** How many peers have their own token bucket. This exceeds the number of handshakes that can be answered while one bucket refills. */
+/** Maximum number of per-peer token buckets. This exceeds the number of handshakes that can be answered while one bucket refills. */
 const PEERS_MAX = 256
 
 /** Limits the rate at which handshakes are answered, both in total and for each peer, so that one peer cannot lock out the others. */
@@ -186,7 +186,7 @@ export class HandshakeLimit {
     this.#nowMs = nowMs
   }
 
-  /** Counts a handshake of a peer. Returns false if it must not be answered. */
+  /** Counts a handshake from a peer. Returns false if it exceeds the rate limit and must not be answered. */
   admits(peer: string): boolean {
     const nowMs = this.#nowMs()
     const one = take(this.#paidUntilMs.get(peer) ?? FULL, PEER_RATE, 1, nowMs)

@@ -83,7 +83,7 @@ class Deliveries {
     else delivery.reject(this.#errorOf(outcome))
   }
 
-  /** Messages that fail from now on fail because this client closes. */
+  /** Marks the client as closing, so that later delivery failures are attributed to that. */
   close(): void {
     this.#isClosing = true
   }
@@ -134,9 +134,9 @@ function rejectionError(cause: Rejection): WaypostError {
   }
 }
 
-/** Reports what became of a received message to the transport that brought it. Only the first verdict counts. */
+/** Reports the outcome of a received message to the transport that delivered it. Only the first outcome counts. */
 export interface Handling {
-  /** The application will get the message, so the sender may be told. */
+  /** The application will get the message, so it can be acknowledged to the sender. */
   accept(): void
   /** The application will not get the message, so the sender's call fails. */
   refuse(reason: Rejection): void
@@ -144,7 +144,7 @@ export interface Handling {
   finish(): void
 }
 
-/** For datagrams and frames, whose senders wait for no answer. */
+/** For datagrams and frames, whose senders do not wait for an acknowledgement. */
 export const UNACKNOWLEDGED: Handling = { accept() {}, refuse() {}, finish() {} }
 
 export interface PeerLinkOptions {
@@ -157,17 +157,17 @@ export interface PeerLinkOptions {
   makeSecure(listener: SecureLinkListener): SecureLink
   /** Loads the code for direct connections. Resolves to undefined if that fails. */
   loadDirect(): Promise<DirectConnections | undefined>
-  /** Set if this client never connects directly. */
+  /** The reason why this client never connects directly, if that is the case. */
   readonly notDirect: DeclineReason | undefined
 }
 
 export interface LinkListener {
   /** Receives a message or datagram of the application. */
   receive(from: PeerLink, bytes: Uint8Array, via: LinkVia, handling: Handling): void
-  /** Receives a message of the client itself. */
+  /** Receives an internal message, which belongs to a stream or a service rather than to the application. */
   receiveService(from: PeerLink, lane: 'streams' | 'service', bytes: Uint8Array, consumed: () => void): void
   pathChanged(link: PeerLink): void
-  /** `isDirectAlive` has changed. */
+  /** Called when `isDirectAlive` has changed. */
   directChanged(link: PeerLink): void
   dropped(reason: DropReason): void
 }
@@ -185,13 +185,13 @@ export class PeerLink implements Endpoint, ConnectableLink {
   isVisible = false
   /** The rights that apply while the endpoint is in none of the application's rooms. */
   #accessOutside: Endpoint['access']
-  /** The rights with which the endpoint left its last room of any kind. */
+  /** The rights that the endpoint had when it left its last room, including hidden rooms. */
   #lastAccess: Endpoint['access']
   readonly #options: PeerLinkOptions
   readonly #listener: LinkListener
-  /** True while only circuits have named this endpoint. */
+  /** True while the endpoint's id is known only from circuits, and has not been verified. */
   isUnverified = false
-  /** The rooms that the endpoint is in, each with the path through it while there is one. */
+  /** The rooms that the endpoint is in, each with the path through it if one is available. */
   readonly #rooms = new Map<Relay, RelayPath | undefined>()
   readonly #link: LinkMachine
   readonly #runner: MachineRunner<LinkInput, LinkEffect>
@@ -225,7 +225,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   /**
-   * Like `access`, but hidden rooms count too, and the rights remain after the endpoint has left, because the links of features do as well.
+   * Like `access`, but it also considers hidden rooms. The rights still apply after the endpoint has left, because features keep their
+   * links.
    */
   get featureAccess(): Endpoint['access'] {
     const stated = [...this.#rooms.keys()].map(({ machine }) => machine.roster.access.get(this.connectionId))
@@ -278,12 +279,12 @@ export class PeerLink implements Endpoint, ConnectableLink {
     if (path !== undefined) this.secure.removePath(path)
     this.#lastAccess = access ?? this.#lastAccess
     if (access === undefined || isReservedName(room.name)) return
-    // The edge is closed, so the endpoint may have left because it lost its access.
+    // On a closed edge, the endpoint may have left because it lost its access.
     this.#accessOutside = { denied: 255, user: '' }
     if (this.access === this.#accessOutside) this.closeDirect()
   }
 
-  /** Called when the socket or the members of a room changed, because the paths through it may have changed too. */
+  /** Called when a room's socket or members have changed, because the paths through it may have changed too. */
   roomChanged(): void {
     let isNew = false
     for (const [room, known] of this.#rooms) {
@@ -302,7 +303,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   // ---- sending ------------------------------------------------------------------------------------------------------
 
-  /** Resolves when the endpoint has the message. Rejects with `queue-full` if too many messages wait. */
+  /** Resolves when the endpoint has the message. Rejects with `queue-full` if too many messages are queued. */
   async send(lane: Lane, bytes: Uint8Array, options: LinkSendOptions = {}): Promise<LinkVia> {
     const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal } = options
     if (lane !== 'streams' && this.#link.waitingMessages >= LINK_QUEUE_MESSAGES_MAX)
@@ -337,7 +338,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.#runner.dispatch({ kind: 'wake' })
   }
 
-  /** Gives up all messages that the endpoint has not acknowledged. */
+  /** Abandons all messages that the endpoint has not acknowledged. */
   abandon(): void {
     this.#runner.dispatch({ kind: 'abandon' })
   }
@@ -399,7 +400,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       case 'unanswered':
         return this.secure.unanswered()
       case 'directSilent':
-        // If our network is gone, the sockets of our rooms are dead too, but may not have noticed yet.
+        // If we have lost our network, the sockets of our rooms are dead too, although that may not have been detected yet.
         for (const room of this.#rooms.keys()) room.dispatch({ kind: 'suspected' })
         return this.#negotiation?.dispatch({ kind: 'silent' })
       case 'directResponsive':
@@ -410,7 +411,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   #deliver({ lane, data, via, ticket }: Extract<LinkEffect, { kind: 'deliver' }>): void {
-    const bytes = data.length // The closures must not keep the data.
+    const bytes = data.length // Read the length now, so that the closures do not retain the data.
     const consumed = () => this.#runner.dispatch({ kind: 'consumed', lane, bytes })
     if (lane === 'streams' || lane === 'service')
       return this.#listener.receiveService(this, lane, data, consumed)
@@ -473,12 +474,12 @@ export class PeerLink implements Endpoint, ConnectableLink {
     })
   }
 
-  /** A direct connection waits until the relay has brought the first messages. */
+  /** Starts the deferred direct connection once the relay has delivered the first messages. */
   #relayWorks(): void {
     if (this.#connectSoon !== undefined && this.#link.idle) this.#connectBy(nowMs())
   }
 
-  /** Messages take the relay from now on. */
+  /** Closes the direct connection, so that messages go through the relay from now on. */
   closeDirect(): void {
     this.#negotiation?.dispatch({ kind: 'close' })
   }
@@ -512,7 +513,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
 let lastEpoch = 0
 
-/** A link that replaces a forgotten one to the same endpoint must have a greater number. A reloaded page is a new endpoint, so a counter is enough. */
+/**
+ * A link that replaces a forgotten one to the same endpoint must have a higher epoch number. A reloaded page is a new endpoint, so a
+ * counter is enough.
+ */
 function newEpoch(): number {
   return ++lastEpoch
 }

@@ -60,6 +60,6 @@ export class RelayPath implements Path {
     this.#room.expect?.(record)
   }
 
-  /** A room is allowed to lose and repeat frames, and the link retransmits them, so there is nothing to give up. */
+  /** A room is allowed to lose and repeat frames, and the link retransmits them, so there is nothing to do here. */
   giveUp(): void {}
 }

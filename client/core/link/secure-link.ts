@@ -40,7 +40,7 @@ export interface SecureLinkOptions extends HandshakeOptions {
 
 export interface SecureLinkListener {
   frame(via: PathName, bytes: Uint8Array): void
-  /** Frames can be sent this way from now on, until `pathDown`. */
+  /** Called when frames can be sent over this path, which remains true until `pathDown` is called. */
   pathUp(via: PathName): void
   pathDown(via: PathName): void
   dropped(reason: HandshakeDrop | RecordDrop | 'stale' | 'over-window'): void
@@ -54,7 +54,7 @@ const LANES: Readonly<Record<ChannelName, Omit<RecordChannel, 'path'>>> = {
 }
 /** A record of datagrams must fit into one packet, because losing any of its packets would lose all of its datagrams. */
 const GOSSIP_BODY_BYTES_MAX = 1_100
-/** First byte of every handshake message ('W'), and of no record. */
+/** The first byte ('W') of every handshake message. Records never start with this byte. */
 const HANDSHAKE_MARK = 0x57
 /** An unanswered key update is offered again after this time, if there is traffic. */
 const REKEY_AGAIN_MS = 5_000
@@ -64,7 +64,7 @@ interface PathState {
   readonly path: Path
   attached: { readonly session: LiveSession; readonly number: number } | undefined
   open: boolean
-  /** Channels on which a record of the current session came. */
+  /** The channels on which a record of the current session has arrived. */
   readonly receivedOn: Set<ChannelName>
   /** True if the path had another session before, whose records may still be in a channel's buffer. */
   inherited: boolean
@@ -84,7 +84,7 @@ export class SecureLink {
   readonly #runner: MachineRunner<KeyExchangeInput, KeyExchangeEffect>
   readonly #tasks: HandshakeTasks
   readonly #paths = new Map<Path, PathState>()
-  /** Records that came before their keys. */
+  /** Records that arrived before their keys. */
   #held: HeldRecord[] = []
   #heldBytes = 0
   /** Total size of the records that are being decrypted. */
@@ -119,7 +119,7 @@ export class SecureLink {
     this.#runner.dispatch({ kind: 'pathDown', path: state.id })
   }
 
-  /** Makes a handshake, unless there are keys already. */
+  /** Starts a handshake, unless the link already has keys. */
   want(): void {
     this.#runner.dispatch({ kind: 'wanted' })
   }
@@ -270,7 +270,7 @@ export class SecureLink {
     const { attached, path } = state
     if (attached?.session !== session) return
     const channel = channelOf(path, attached.number, 'control')
-    // Sealing fails only if the session has ended, and then the record has no more use.
+    // Sealing fails only if the session has ended, and then the record is no longer needed.
     const record = await session.layer.seal(channel, type, body, this.#time.nowMs()).catch(() => undefined)
     if (record !== undefined && state.attached === attached) path.send('control', record)
   }
@@ -290,7 +290,7 @@ export class SecureLink {
     })
   }
 
-  /** Returns undefined if the peer sends faster than we decrypt: its records must not fill our memory. */
+  /** Returns undefined if the peer sends faster than we decrypt, so that its records cannot fill our memory. */
   #decrypt(layer: RecordLayer, from: RecordChannel, bytes: Uint8Array) {
     const cost = bytes.length + OPENING_OVERHEAD_BYTES
     if (this.#openingBytes + cost > OPENING_BYTES_MAX) {
@@ -332,7 +332,7 @@ export class SecureLink {
     }
   }
 
-  /** Holds a record that the relay delivered before the handshake finished. A direct connection keeps the order, so it never needs this. */
+  /** Holds a record that the relay delivered before the handshake finished. A direct connection preserves order, so it never needs this. */
   #hold(path: Path, channel: ChannelName, bytes: Uint8Array): void {
     const isFull =
       this.#held.length >= HELD_RECORDS_MAX || this.#heldBytes + bytes.length > HELD_RECORDS_BYTES_MAX
@@ -353,7 +353,7 @@ function channelOf({ via }: Path, path: number, name: ChannelName): RecordChanne
   return via === 'relay' ? { path, lane: 0, ordered: false } : { path, ...LANES[name] }
 }
 
-/** Handshake messages are sent again, so the path gets a copy. */
+/** Copies a handshake message, because the path takes ownership of the bytes and the message may have to be resent. */
 function withFront(bytes: Uint8Array): Uint8Array {
   const copy = new Uint8Array(RECORD_FRONT_BYTES + bytes.length)
   copy.set(bytes, RECORD_FRONT_BYTES)

@@ -17,9 +17,11 @@ import { RoomConnection, type RoomListener, wrongPasswordError } from './room-co
 
 export interface RoomOwner extends BroadcastOwner {
   readonly streams: { closeRoom(room: string): Promise<void> } | undefined
-  /** We have begun to leave, so a later join of this name creates a new room. `leaving` resolves when our last messages have arrived. */
+  /**
+   * Called when we start leaving, so a later join of this name creates a new room. `leaving` resolves when our last messages have arrived.
+   */
   roomLeft(room: ActiveRoom, leaving: Promise<void>): void
-  /** The socket is closed and does not open again. */
+  /** Called when the socket has closed and will not reconnect. */
   roomEnded(room: ActiveRoom): void
 }
 
@@ -31,7 +33,7 @@ export interface RoomObserver {
   reachChanged(member: KnownMember): void
   /** The member's entry in the roster changed. */
   described(member: KnownMember): void
-  /** If the room closed without our leaving it, `error` gives the reason. */
+  /** If the room closed although we did not leave it, `error` gives the reason. */
   stateChanged(state: RoomState, error?: WaypostError): void
   readonly delivery: {
     receiveFrame(member: string, payload: Uint8Array): void
@@ -40,12 +42,12 @@ export interface RoomObserver {
   }
 }
 
-/** How long we wait for our last messages when leaving. This allows for a handshake over a slow relay. */
+/** How long we wait for our last messages to be delivered when leaving. This allows for a handshake over a slow relay. */
 const FLUSH_TIMEOUT_MS = 1_000
 
 export class ActiveRoom {
   readonly name: string
-  /** The default for `wait()`. */
+  /** The default timeout for `wait()`. */
   readonly #timeoutMs: number
   readonly password: string | undefined
   readonly connection: RoomConnection
@@ -80,7 +82,7 @@ export class ActiveRoom {
     this.#entering.promise.catch(() => {}) // Each caller of `wait()` gets the error.
   }
 
-  /** Begins to join. Later calls do nothing. */
+  /** Starts joining. Later calls do nothing. */
   start(): void {
     if (this.#isStarted) return
     this.#isStarted = true
@@ -92,7 +94,7 @@ export class ActiveRoom {
         .catch((error) => this.fail(error))
   }
 
-  /** Gives up joining. */
+  /** Abandons the join with the given error. */
   fail(error: unknown): void {
     this.#entering.reject(error)
     this.#become('closed')
@@ -109,7 +111,7 @@ export class ActiveRoom {
     return [...(this.connection.listener.proven ?? this.connection.machine.roster.members())]
   }
 
-  /** The application has joined the room. */
+  /** Attaches the application's view when the application joins the room. */
   show(view: RoomObserver): void {
     this.#view = view
     for (const member of this.members) {
@@ -119,7 +121,7 @@ export class ActiveRoom {
     if (this.state === 'joined' || this.state === 'reconnecting') view.stateChanged(this.state)
   }
 
-  /** Resolves when we are in the room. Each caller has its own timeout and signal, and if all callers give up, so does the join. */
+  /** Resolves when we are in the room. Each caller has its own timeout and signal, and the join is cancelled once no caller is waiting. */
   wait(signal?: AbortSignal, timeoutMs = this.#timeoutMs): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     const stop = () => {
@@ -153,7 +155,7 @@ export class ActiveRoom {
     return new WaypostError('timeout', `the members of '${this.name}' did not confirm the password`)
   }
 
-  /** Leaves when last messages have arrived and `sending` has settled, or after a second. */
+  /** Leaves the room once our last messages have arrived and `sending` has settled, or after one second at the latest. */
   leave(sending?: Promise<unknown>): Promise<void> {
     if (this.#leaving === undefined) {
       this.#leaving = this.#leave(sending)
@@ -162,7 +164,10 @@ export class ActiveRoom {
     return this.#leaving
   }
 
-  /** Stops reconnecting just to deliver our last messages, because the edge would replace the socket of the later join with this one. */
+  /**
+   * Called when the client joins the same room again. This instance stops reconnecting to deliver its last messages, because the edge would
+   * replace the new socket with the old instance's.
+   */
   giveWay(): void {
     this.#isReplaced = true
     if (this.connection.machine.state !== 'joined') this.connection.dispatch({ kind: 'leave' })
@@ -184,7 +189,7 @@ export class ActiveRoom {
     const { links, dropped } = this.#owner
     return {
       entered: (again) => {
-        // All members must have a password, because otherwise a single member could lock an open room.
+        // The room counts as password-protected only if every member has a password. Otherwise a single member could lock an open room.
         const isLocked =
           this.members.length > 0 && this.members.every(({ metadata }) => metadata[0] === PASSWORD_MARK)
         if (!again && this.password === undefined && isLocked) return this.fail(wrongPasswordError(this.name))
@@ -227,7 +232,7 @@ export class ActiveRoom {
       },
       dropped,
       ended: (end, cause, edge) => {
-        const reason = this.#isReplaced && end === 'superseded' ? 'left' : end // Our own later join took the socket.
+        const reason = this.#isReplaced && end === 'superseded' ? 'left' : end // Our own later join replaced the socket.
         this.#ended(reason, roomErrorOf(reason, this.name, cause, edge))
       },
     }

@@ -35,7 +35,7 @@ function setBlocked({ links, views }: BlockingClient, peer: string, isBlocked: b
   for (const view of views.values()) view.refilter()
 }
 
-/** Reads the storage, which all endpoints share. Returns false if that fails. */
+/** Checks whether a peer is blocked according to the storage, which all tabs of the identity share. Returns false if the read fails. */
 export async function isStoredAsBlocked(
   { parts }: Pick<BlockingClient, 'parts'>,
   peer: string,

@@ -14,7 +14,7 @@ export interface BroadcastOwner {
   dropped(reason: DropReason): void
 }
 
-/** Members are named by their connection ids. */
+/** Members are identified by their connection ids. */
 interface BroadcastPort {
   sendToMember(member: string, bytes: Uint8Array): void
   sendToRoom(payload: Uint8Array, token: number): void
@@ -60,7 +60,7 @@ export class Broadcasts {
     void this.#perform(this.#session.departed(member, nowMs()))
   }
 
-  /** Resolves when the frame has been given to the room, which confirms it with the token. */
+  /** Resolves once the frame has been handed to the room, which later confirms delivery using `token`. */
   send(bytes: Uint8Array, token: number): Promise<void> {
     return this.#perform(this.#session.broadcast(bytes, nowMs()), token)
   }
@@ -69,7 +69,7 @@ export class Broadcasts {
     void this.#perform(this.#session.receiveFrame(from, payload, nowMs()))
   }
 
-  /** Receives a message about keys from the link to a member. Resolves when the link may forget the message. */
+  /** Receives a key exchange message over the link to a member. Resolves when the link may forget the message. */
   receiveFromLink(from: string, bytes: Uint8Array): Promise<void> {
     return this.#perform(this.#session.receiveService(from, bytes, nowMs()))
   }
@@ -85,7 +85,7 @@ export class Broadcasts {
     this.#session.close()
   }
 
-  /** The session answers in the order of the calls. */
+  /** The session's calls resolve in the order in which they were made. */
   async #perform(call: Promise<readonly BroadcastEffect[]>, token = 0): Promise<void> {
     const effects = await call
     if (this.#isClosed) return
@@ -118,7 +118,7 @@ interface KeyReceiver extends Pick<BroadcastOwner, 'dropped'> {
   >
 }
 
-/** Gives a member's message about broadcast keys to the room that it names. */
+/** Routes a member's broadcast key message to the room that it refers to. */
 export async function receiveKey(client: KeyReceiver, from: Endpoint, bytes: Uint8Array): Promise<void> {
   const tag = roomOfService(bytes)
   for (const { delivery } of client.views.values()) {

@@ -1,9 +1,9 @@
 // Room passwords. The filter stands between a room's connection and its listener, and hides each
 // member until it has answered a challenge. A hidden member gets no link through this room.
 //
-// A newcomer enters if one earlier member proves the same password, or if no earlier member differs.
-// Until then it answers no challenge, so two newcomers with a wrong password cannot admit each other.
-// A client that has entered never leaves because of another member.
+// A joining peer enters if an earlier member proves that it has the same password, or if no earlier member has a different one. Until then
+// it answers no challenges, so two joining peers with the same wrong password cannot admit each other. A client that has entered never
+// leaves because of another member.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
@@ -42,16 +42,16 @@ interface ProtectedRoom {
 
 interface PasswordCheck {
   readonly member: KnownMember
-  /** The member was in the room before us. */
+  /** True if the member was in the room before us. */
   isEarlier: boolean
-  /** We lost our socket during the check, so the member may have sent messages that never reached us. */
+  /** True if we lost our socket during the check, so the member may have sent messages that never reached us. */
   wasInterrupted?: boolean
   readonly nonce: Uint8Array
   state: 'asked' | 'verifying' | 'same' | 'different'
   theirNonce?: Uint8Array
   nextAnswerAtMs: number
   retry?: Timer
-  /** Frames that came before the proof was verified. */
+  /** Frames that arrived before the proof was verified. */
   readonly held: Frame[]
   heldBytes: number
 }
@@ -72,7 +72,7 @@ export async function joinWithPassword(room: ProtectedRoom, owner: BroadcastOwne
   await connection.start()
 }
 
-/** A member sends its proof before any message. If we have none, it has sent nothing, unless we were cut off. */
+/** A member sends its proof before any message. So if no proof has arrived, the member has sent nothing, unless we were disconnected. */
 function mayHaveSent({ state, wasInterrupted, member }: PasswordCheck): boolean {
   return state === 'asked' ? Boolean(wasInterrupted || member.joinedWhileOffline) : state !== 'different'
 }
@@ -98,7 +98,7 @@ class PasswordFilter implements RoomListener {
 
   entered(): void {
     for (const check of this.#checks.values()) this.#challenge(check)
-    // If all members timed out while we were away, the room would look empty until they have proved the password again.
+    // If all members timed out while we were offline, the room would look empty until they have proved the password again.
     if (this.#state === 'inside' && this.proven.size > 0) return this.#listener.entered(true)
     if (this.#state === 'inside') this.#state = 'accepted'
     if (this.#state === 'connecting') this.#state = 'asking'
@@ -176,7 +176,7 @@ class PasswordFilter implements RoomListener {
     this.#listener.ended(...end)
   }
 
-  /** Repeats the challenge until a proof comes, because a room may lose signals. */
+  /** Repeats the challenge until a proof arrives, because a room may lose signals. */
   #challenge(check: PasswordCheck | undefined, retryMs = CHALLENGE_RETRY_MS): void {
     if (check?.state !== 'asked') return
     clearTimeout(check.retry)
@@ -210,14 +210,14 @@ class PasswordFilter implements RoomListener {
 
   async #verify(check: PasswordCheck, answer: Uint8Array): Promise<void> {
     if (check.state !== 'asked') return
-    // If we have left and joined again, this may answer a challenge of our earlier join. That says nothing about the member's password.
+    // If we have left and joined again, this may answer a challenge from our earlier join, which says nothing about the member's password.
     if (!equalBytes(answer.subarray(-PASSWORD_NONCE_BYTES), check.nonce)) return this.dropped('stale')
     const proof = answer.subarray(0, -PASSWORD_NONCE_BYTES)
     check.state = 'verifying'
     const { member, nonce } = check
     const { suite, identity } = this.#owner.parts
     const expected = await passwordProof(suite.hash, this.#key, member, identity, nonce)
-    // Compares hashes, so that the duration reveals nothing about the expected proof.
+    // Compares hashes, so that timing reveals nothing about the expected proof.
     const isSame = equalBytes(await suite.hash.sha256(expected), await suite.hash.sha256(proof))
     if (!this.#checks.has(member)) return
     check.state = isSame ? 'same' : 'different'
@@ -245,7 +245,7 @@ class PasswordFilter implements RoomListener {
     this.#proofTimer = setTimeout(() => this.#decide(true), ms)
   }
 
-  /** Waits for all earlier members, so that a fast attacker cannot refuse an honest newcomer. */
+  /** Waits for all earlier members, so that a fast attacker cannot get an honest peer refused by answering first. */
   #decide(isOverdue = false): void {
     const { machine, name } = this.#room.connection
     if (this.#state === 'connecting' || this.#state === 'inside' || machine.state !== 'joined') return

@@ -1,4 +1,4 @@
-// The connection to one room: its socket, and the machine that joins, reconnects and knows the members.
+// The connection to one room: its socket, and the machine that joins, reconnects and tracks the members.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -19,11 +19,11 @@ import type { Identity } from '../identity/identity.ts'
 import { type Relay, RelayPath } from '../link/relay-path.ts'
 
 export interface RoomListener {
-  /** The members that have proved the password. Undefined in a room without one. */
+  /** The members that have proved the password. Undefined in a room without a password. */
   readonly proven?: Iterable<KnownMember>
   entered(again: boolean): void
   interrupted(): void
-  /** `hello` is the newcomer's first handshake message. */
+  /** `hello` is the joining member's first handshake message. */
   arrived(member: KnownMember, hello?: Uint8Array): void
   departed(member: KnownMember, departure: Departure): void
   described(member: KnownMember): void
@@ -32,7 +32,7 @@ export interface RoomListener {
   broadcastReported?(report: BroadcastReport): void
   received(as: 'relay' | 'signal' | 'broadcast', from: KnownMember, payload: Uint8Array): void
   dropped(reason: DropReason): void
-  /** `cause` is the last failure before the end, if there was one. */
+  /** `cause` is the last failure before the connection ended, if there was one. */
   ended(reason: EndReason, cause: unknown, edge: URL): void
 }
 
@@ -46,7 +46,7 @@ export interface RoomConnectionOptions {
   readonly dropsLostMembers?: boolean
 }
 
-/** The frames of these inputs are batched into one WebSocket message for each turn. */
+/** The frames of these inputs are batched into one WebSocket message per event loop turn. */
 const COLLECTED: ReadonlySet<RoomClientInput['kind']> = new Set(['relay', 'signal', 'broadcast', 'describe'])
 
 export class RoomConnection implements Relay {
@@ -58,7 +58,7 @@ export class RoomConnection implements Relay {
   listener: RoomListener
   readonly #runner: MachineRunner<RoomClientInput, RoomClientEffect>
   readonly #socket: EdgeSocket
-  /** Undefined once the links have had the chance to use it. */
+  /** Our first handshake message. It is cleared once the links have had the chance to use it. */
   #hello: Hello | undefined
   /** True if the members have received the hello. */
   #isGreeted = false
@@ -94,13 +94,13 @@ export class RoomConnection implements Relay {
     return new RelayPath(this, { address, session: this.#options.identity.session }, member)
   }
 
-  /** Joins the room. Members of a small room get the hello with the join, and answer it at once. */
+  /** Joins the room. Members of a small room receive our hello together with the join notification, and answer it at once. */
   async start(hello?: Promise<Hello>): Promise<void> {
     this.#hello = await hello?.catch(() => undefined) // The hello only saves a round trip. Without it, each link makes its own.
     this.dispatch({ kind: 'start' })
   }
 
-  /** The best explanation of why there is no socket. */
+  /** The most likely reason why the socket is not connected. */
   get problem(): unknown {
     return this.#socket.cause
   }
@@ -139,8 +139,8 @@ export class RoomConnection implements Relay {
   }
 
   /**
-   * Sends the queued frames once the records that are being encrypted now have joined them. The copies of a room-wide message are
-   * encrypted separately and finish in different tasks, and the edge is billed for each WebSocket message.
+   * Sends the queued frames together with the records that are still being encrypted, once those are ready. The copies of a room-wide
+   * message are encrypted separately and finish in different tasks, and the edge is billed for each WebSocket message.
    */
   #collect(): void {
     if (this.#isCollecting) return

@@ -37,7 +37,7 @@ import { type LinkSendOptions, UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { BroadcastOwner, Broadcasts } from './broadcasts.ts'
 import type { RoomConnection } from './room-connection.ts'
 
-/** How many rooms have their message numbers remembered after we leave them. */
+/** Maximum number of rooms whose message sequence numbers are remembered after we leave them. */
 const FORMER_ROOMS_MAX = 16
 
 export interface DeliveryClient extends BroadcastOwner {
@@ -45,11 +45,11 @@ export interface DeliveryClient extends BroadcastOwner {
 }
 
 interface DeliveryListener {
-  /** A frame was decrypted. */
+  /** Receives a message from a frame that has just been decrypted. */
   receive(message: ReceivedMessage): void
   /** Receives a message when it is next in its sender's order. */
   deliver(message: ReceivedMessage): void
-  /** `member` is undefined if we never saw the sender. */
+  /** Reports that messages were lost. `member` is undefined if we never saw the sender. */
   missed(member?: string): void
 }
 
@@ -59,7 +59,7 @@ interface PendingSend {
   readonly options: TimedOptions
   readonly resolve: (via: Via) => void
   readonly reject: (error: unknown) => void
-  /** Why the last link copy failed. */
+  /** Why the last copy sent over a link failed. */
   error?: WaypostError
 }
 
@@ -69,7 +69,7 @@ interface RoomNumbers {
   readonly inbox: RoomInbox<ReceivedMessage>
 }
 
-/** Members may not notice that we left and joined again, so the numbers in both directions continue where they were. */
+/** Members may not notice that we left and joined again, so message numbers in both directions continue from where they stopped. */
 export class FormerRooms {
   readonly #rooms = new BoundedMap<string, RoomNumbers>(FORMER_ROOMS_MAX, ({ counts }) => {
     this.#floor = Math.max(this.#floor, ...counts)
@@ -100,7 +100,7 @@ export class RoomDelivery {
   readonly #inbox: MachineRunner<InboxInput<ReceivedMessage>, InboxEffect<ReceivedMessage>>
   readonly #members = new Map<string, Endpoint>()
   readonly #pending = new Map<number, PendingSend>()
-  /** Everything that should arrive before we leave. */
+  /** The sends that are still in progress and should finish before we leave. */
   readonly #unfinished = new Set<Promise<unknown>>()
   /** Undefined until the first frame is sent or received. */
   #broadcasts: Promise<Broadcasts | undefined> | undefined
@@ -133,7 +133,8 @@ export class RoomDelivery {
   removed(member: string, hasLeft: boolean): void {
     this.#members.delete(member)
     void this.#broadcasts?.then((broadcasts) => broadcasts?.departed(member))
-    // If the edge has thrown us out, the members depart before the room closes. That does not make the room empty.
+    // If the edge has removed us, all members are reported as departed before the room closes. The outbox must not mistake that for an
+    // empty room.
     if (this.#connection.machine.state === 'ended') this.#outbox.dispatch({ kind: 'online', isOnline: false })
     this.#outbox.dispatch({ kind: 'removed', member, hasLeft })
   }
@@ -194,14 +195,14 @@ export class RoomDelivery {
     })
   }
 
-  /** Resolves when the member has the message. It keeps its place among our room-wide messages. */
+  /** Resolves when the member has the message. The message stays in order relative to our room-wide messages. */
   sendTo(member: string, data: Uint8Array, options: TimedOptions): Promise<Via> {
     const { token, stream, sending } = this.#begin(options)
     this.#outbox.dispatch({ kind: 'sendTo', member, token, stream, data })
     return sending
   }
 
-  /** Like `sendTo`, but the message waits neither for room-wide ones nor for a slow listener. */
+  /** Like `sendTo`, but the message does not wait for room-wide messages or for a slow listener. */
   sendUnordered(
     member: string,
     bytes: Uint8Array,
@@ -288,7 +289,7 @@ export class RoomDelivery {
   #settle(pending: PendingSend | undefined, outcome: SendOutcome): void {
     switch (outcome) {
       case 'member':
-        return // `#sendByLink` resolves it, because it knows the path.
+        return // `#sendByLink` resolves the call, because it knows which path was used.
       case 'edge':
       case 'empty':
         return pending?.resolve('relay')
@@ -333,7 +334,8 @@ export class RoomDelivery {
     )
     const dispatch = () => this.#inbox.dispatch({ kind: 'status', member, status: [kind, alias, decoded] })
     if (kind === 'status' || this.#broadcasts === undefined) return dispatch()
-    // After an answer, all messages that we still lack count as lost. So the answer must not overtake frames that are still being decrypted.
+    // Once the answer has been processed, all messages that we still lack count as lost. So the answer must not overtake frames that are
+    // still being decrypted.
     void this.#broadcasts.then((broadcasts) => broadcasts?.drain()).then(dispatch)
   }
 
@@ -361,7 +363,7 @@ export class RoomDelivery {
       case 'missed':
         return this.#listener.missed(effect.member)
       case 'request':
-        // The inbox asks again until it has an answer.
+        // A failure can be ignored, because the inbox repeats the request until it gets an answer.
         return void this.#sendRepair(effect.member, effect.request).catch(() => {})
     }
   }
@@ -379,7 +381,7 @@ export class RoomDelivery {
       () => this.#hasEnded,
     ).then((code) =>
       code?.Broadcasts.open(parts, room, members, {
-        // A key that does not arrive makes the member ask for it, and for the messages that it could not read.
+        // If a key is lost, the member requests it again, along with the messages that it could not decrypt.
         sendToMember: (member, bytes) =>
           void this.sendUnordered(member, bytes, {}, 'service').catch(() => {}),
         sendToRoom: (payload, token) => this.#connection.dispatch({ kind: 'broadcast', token, payload }),
@@ -401,7 +403,7 @@ export class RoomDelivery {
 
   /** Resolves when everything that we sent has arrived, or never will. */
   async flush(): Promise<void> {
-    // Encrypting a frame can add keys to send.
+    // Loop, because encrypting a frame can queue further key messages.
     while (this.#unfinished.size > 0 && !this.#hasEnded) await Promise.allSettled(this.#unfinished)
   }
 
@@ -412,7 +414,7 @@ export class RoomDelivery {
     this.#client.formerRooms.keep(this.#connection.name, this.#numbers())
   }
 
-  /** The room's socket is closed for good. */
+  /** Called when the room's socket has closed permanently. */
   end(error: WaypostError): void {
     this.#hasEnded = true
     this.#outbox.stop()

@@ -61,14 +61,14 @@ class RoomPeer<Presence extends object> implements Peer<Presence> {
     this.#access = endpoint.access
   }
 
-  /** True if the endpoint's user or rights have changed since the peer was made. */
+  /** True if the endpoint's user or rights have changed since this object was created. */
   isOutdated({ access }: Endpoint): boolean {
     return this.#access?.user !== access?.user || this.#access?.denied !== access?.denied
   }
 
   get via(): Via | undefined {
     const link = this.#links.all.get(this.connectionId)
-    // Without a relay, a link keeps trying a direct path that has fallen silent.
+    // If no relay is available, a link keeps using an unresponsive direct path. Report the peer as unreachable in that case.
     return link?.via === 'direct' && !link.isDirectAlive ? undefined : link?.via
   }
 
@@ -77,7 +77,7 @@ class RoomPeer<Presence extends object> implements Peer<Presence> {
   }
 }
 
-/** Maximum size of a presence. It is sent in full with each change, and must fit into the room's roster. */
+/** Maximum size of a peer's presence data. It is sent in full with each change, and must fit into the room's roster. */
 const PRESENCE_BYTES_MAX = 960
 
 /** Merges changes into our presence. Throws if they are not an object, or if the result is too large. */
@@ -113,7 +113,7 @@ interface Member<Presence extends object> {
   heardAtMs: number
 }
 
-/** A message, stream or call that needs its sender to be a member. */
+/** An incoming message, stream or call that can only be processed once its sender is a member. */
 interface Arrival {
   readonly from: Endpoint
   readonly bytes: number
@@ -138,7 +138,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   readonly #endTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
   /** All members that the machine knows, in any state. */
   readonly #members = new Map<string, Member<Presence>>()
-  /** The members that the application has been told about. */
+  /** The members that have been announced to the application. */
   readonly #listed = new Set<Member<Presence>>()
   #peers: readonly Peer<Presence>[] | undefined
   readonly #listeners = new Listeners<RoomEvents<Presence>>('room', [
@@ -152,7 +152,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   readonly #channels = new Channels<Peer<Presence>>(this)
   #presence: Partial<Presence> = {}
   #version = 0
-  /** Undefined until the room has been large. */
+  /** Undefined until the room first becomes large. */
   #roster: Promise<RosterPresence | undefined> | undefined
   #isExcluded: (endpoint: Endpoint) => boolean = () => false
   #hasMissedVisitor = false
@@ -253,7 +253,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#readRoster(endpoint)
   }
 
-  /** Tells the roster whether a direct link keeps this member in the room. */
+  /** Tells the roster whether this member has a direct link, which keeps it listed in the room. */
   linkChanged(connectionId: string): void {
     const { connection } = this.#active
     const isLinked =
@@ -321,7 +321,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
 
   #missed(connectionId?: string): void {
     if (connectionId === undefined) {
-      // This can happen before `join()` resolves, so the event waits for its first listener.
+      // This can happen before `join()` resolves, so the event is deferred until it has a listener.
       this.#hasMissedVisitor = !this.#listeners.has('missed')
       return void (this.#state !== 'closed' && this.#listeners.emit('missed', undefined))
     }
@@ -352,11 +352,14 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#version = ++this.#client.presenceVersion
   }
 
-  /** Presence is a message on the channel '': version, presence, and whether the sender asks for ours. */
+  /**
+   * Presence is sent on the channel with the empty name. A message holds the version, the presence, and a flag that requests the receiver's
+   * presence.
+   */
   #sendPresence({ connectionId: member }: Endpoint, as: 'datagram' | 'message' | 'question'): void {
     const bytes = encodeCbor([this.room, '', this.#version, this.#presence, as === 'question'], 'presence')
     if (as === 'datagram') return this.#sendDatagram(member, bytes)
-    // Presence overtakes all other messages, so that peers know our name when our first message arrives.
+    // Presence is sent ahead of all other messages, so that peers know our name when our first message arrives.
     this.delivery
       .sendUnordered(member, bytes, { priority: 'critical', timeoutMs: DEFAULT_TIMEOUT_MS })
       .catch(({ cause }) =>
@@ -404,7 +407,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#admit({
       from: message.endpoint,
       bytes: message.size,
-      // Replies and our own channels do not wait, because a newcomer in a large room needs them to publish its presence.
+      // Replies and internal channels do not wait for the `join` event, because a peer that joins a large room needs them to publish its
+      // presence.
       followsJoin:
         message.position !== undefined ||
         (typeof channel === 'string' && !isPresence && !isReservedChannel(channel)),
@@ -414,7 +418,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     })
   }
 
-  /** Receives a request for repairs, or a status. */
+  /** Receives a repair request, which asks us to resend lost messages, or a sender's status message. */
   receiveRepair(from: Endpoint, value: unknown, bytes: number): void {
     const proceed = () => this.delivery.receiveRepair(from, value)
     this.#admit({ from, bytes, followsJoin: true, proceed, refuse: () => this.dropped('not-a-member') })
@@ -454,7 +458,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     if (this.#state === 'closed') return arrival.refuse('not-in-room')
     if (this.#isHidden(arrival.from)) return arrival.refuse('unwanted')
     const state = this.#machine.stateOf(member)
-    // If the edge has not told us about the sender, our socket may be dead.
+    // If the edge has not announced the sender, our socket may be dead.
     if (state === undefined) this.#active.connection.dispatch({ kind: 'suspected' })
     if (state === undefined || (state === 'arriving' && arrival.followsJoin))
       this.#dispatch({ kind: 'hold', member, message: arrival, bytes: arrival.bytes })
@@ -466,7 +470,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     const member = this.#members.get(message.endpoint.connectionId)
     if (member === undefined) return reject(this, message, 'not-in-room')
     if (this.#isHidden(member.endpoint)) return reject(this, message, 'unwanted')
-    // A member without the right to send may still answer requests, and ask for the presence key.
+    // A member without the right to send may still answer requests, and request the presence key.
     const [channel] = message.values
     if (lacks(member.endpoint, DENIED.send) && typeof channel === 'string' && !isReservedChannel(channel))
       return reject(this, message, 'not-allowed')
@@ -501,7 +505,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
     if (to === undefined) return this.delivery.sendAll(bytes, limits)
     const method = options.isUnordered ? 'sendUnordered' : 'sendTo'
-    // A peer's id can name several endpoints. All get the message, and the first to confirm it is enough.
+    // A peer id can refer to several endpoints. The message goes to all of them, and the first confirmation is enough.
     const sending = this.#endpointsOf(to).map(({ connectionId }) =>
       this.delivery[method](connectionId, bytes, limits),
     )
@@ -536,7 +540,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     )
   }
 
-  /** Of a peer's endpoints, returns the reachable one that we heard from last. */
+  /** Returns the peer's reachable endpoint from which we most recently received something. */
   endpointOf(to: To): Endpoint {
     const rank = (endpoint: KnownMember) =>
       reachOf(endpoint) === 'none' ? -1 : (this.#members.get(endpoint.connectionId)?.heardAtMs ?? 0)
@@ -564,25 +568,26 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   async close(sending?: Promise<void>): Promise<void> {
     if (this.#state === 'closed') return
     this.#sayGoodbye()
-    // The name must be free before a `state` listener joins the room again.
+    // Release the room's name first, because a `state` listener may join the room again.
     const leaving = this.#active.leave(Promise.all([this.delivery.flush(), sending]))
     this.stateChanged('closed')
     await leaving
   }
 
-  /** The page is being closed, or put into the back/forward cache. If it ever runs again, a newer presence cancels the goodbye. */
+  /** The page is being closed, or put into the back/forward cache. If it ever runs again, a newer presence update cancels the goodbye. */
   pageHidden(): void {
     this.#sayGoodbye()
     setTimeout(() => this.api.updatePresence({}), PAGE_GONE_MS)
   }
 
   /**
-   * Tells directly linked members that we are leaving. Otherwise the link would keep us in the room for a member that the edge cannot reach.
+   * Tells directly linked members that we are leaving. Otherwise a member that is disconnected from the edge would keep listing us for as
+   * long as the link lasts.
    */
   #sayGoodbye(): void {
     const goodbye = encodeCbor([this.room, '', ++this.#client.presenceVersion, null], 'presence')
     for (const { connectionId } of this.everyone.filter(({ isLinked }) => isLinked))
-      this.delivery.sendUnordered(connectionId, goodbye, {}).catch(() => {}) // This fails only if the link is gone, which tells the member the same.
+      this.delivery.sendUnordered(connectionId, goodbye, {}).catch(() => {}) // If the link is gone, the member notices that instead.
   }
 
   #stop(error: WaypostError): void {

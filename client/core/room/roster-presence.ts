@@ -1,5 +1,5 @@
-// Presence in large rooms. The edge stores it in the roster, encrypted with a key that the members pass to each other. A newcomer therefore
-// needs a link to only one member to see everyone's presence. Loaded when a room becomes large.
+// Presence in large rooms. The edge stores it in the roster, encrypted with a key that the members pass to each other. A joining peer
+// therefore needs a link to only one member to see everyone's presence. Loaded when a room becomes large.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -17,11 +17,11 @@ import type { RoomConnection } from './room-connection.ts'
 const KEY_ID_BYTES = 8
 const SEALED_AT = KEY_ID_BYTES + SIZES.nonce
 
-/** The first member makes the key. Others wait this long for it before they make their own. */
+/** The first member creates the key. Other members wait this long for it before creating their own. */
 const KEY_WAIT_MS = 3_000
-/** A member gets this long to give us a key before we ask another one. */
+/** Timeout for a key request, after which we try another member. */
 const KEY_ANSWER_MS = 10_000
-/** If no member gave us a key, we ask again after this time. */
+/** Delay before retrying after no member has provided the key. */
 const KEY_RETRY_MS = 5_000
 
 export interface RosterPresenceOwner {
@@ -30,7 +30,7 @@ export interface RosterPresenceOwner {
   isMember(endpoint: Endpoint): boolean
   askForKey(endpoint: Endpoint, id: string): Promise<unknown>
   publish(sealed: Uint8Array): void
-  /** A member's presence, decrypted. */
+  /** Receives a member's decrypted presence. */
   received(endpoint: Endpoint, presence: Uint8Array): void
 }
 
@@ -50,17 +50,17 @@ export class RosterPresence {
   readonly #self: Endpoint
   readonly #owner: RosterPresenceOwner
   readonly #keys = new Map<string, RoomKey>()
-  /** Ids of keys that a member is being asked for. */
+  /** The ids of the keys that we are currently requesting. */
   readonly #asked = new Set<string>()
-  /** By connection: presences whose key we do not have yet. */
+  /** Encrypted presence data whose key we do not have yet, keyed by connection id. */
   readonly #unread = new Map<string, SealedPresence>()
-  /** The same, for members that have failed to give us the key. They are asked again later. */
+  /** Like `#unread`, but for members that failed to provide the key. Those requests are retried later. */
   readonly #unanswered = new Map<string, SealedPresence>()
   #retry: ReturnType<typeof setTimeout> | undefined
   #isClosed = false
   #presence: Uint8Array | undefined
   #waiting: ReturnType<typeof setTimeout> | undefined
-  /** The key that we publish with. */
+  /** The key with which we encrypt our own presence. */
   #own: RoomKey | undefined
 
   constructor(suite: Suite, self: Endpoint, owner: RosterPresenceOwner) {
@@ -104,7 +104,7 @@ export class RosterPresence {
     this.#unread.set(endpoint.connectionId, { endpoint, sealed })
     if (this.#asked.has(id)) return
     this.#asked.add(id)
-    const answer = await this.#owner.askForKey(endpoint, id).catch(() => undefined) // We ask again below.
+    const answer = await this.#owner.askForKey(endpoint, id).catch(() => undefined) // The request is retried below.
     this.#asked.delete(id)
     const isKey = answer instanceof Uint8Array && answer.length === SIZES.aeadKey
     if (isKey && (await this.#learn(answer)) === id) return
@@ -125,7 +125,7 @@ export class RosterPresence {
       if (this.#owner.isMember(endpoint)) void this.receive(endpoint, sealed)
   }
 
-  /** Asks another member that uses the same key, after the last one failed to answer. */
+  /** Requests the key from another member that uses it, after the previous member failed to respond. */
   async #askNext(id: string): Promise<void> {
     const next = [...this.#unread.values()].find(({ sealed }) => keyIdOf(sealed) === id)
     if (next !== undefined) await this.receive(next.endpoint, next.sealed)

@@ -22,7 +22,7 @@ export interface LinkStreamsOptions {
 export interface StreamsListener extends Pick<StreamPort, 'turn' | 'isReachable'> {
   /** Resolves when the peer has the message. */
   send(message: Uint8Array): Promise<unknown>
-  /** The peer has opened a stream, which the listener must accept or refuse. */
+  /** Called when the peer has opened a stream, which the listener must accept or refuse. */
   opened(stream: PeerStream): void
   dropped(reason: DropReason): void
 }
@@ -49,7 +49,7 @@ export class LinkStreams {
       isReachable: listener.isReachable,
       progressAtMs: (stream, expectsData) => this.#machine.progressAtMs(stream, expectsData),
       over: (stream) => {
-        // A reloaded peer uses the same numbers again.
+        // Check that this is still the same stream, because a peer reuses stream numbers after a reload.
         if (this.#open.get(stream.id) === stream) this.#open.delete(stream.id)
       },
     }
@@ -79,14 +79,14 @@ export class LinkStreams {
     this.#runner.dispatch({ kind: 'abandoned' })
   }
 
-  /** Ends the streams of a room. Resolves when the peer knows this, and has our earlier confirmations. */
+  /** Ends the streams of a room. Resolves when the peer has been notified and has received our earlier confirmations. */
   async closeRoom(room: string): Promise<void> {
     for (const stream of this.#open.values())
       if (stream.room === room) stream.breakOff(new WaypostError('closed', `the room '${room}' is closed`))
     await this.#lastSending
   }
 
-  /** Ends all streams. Resolves when the peer knows this and has all earlier messages. */
+  /** Ends all streams. Resolves when the peer has been notified and has received all earlier messages. */
   async shutDown(): Promise<void> {
     this.#isClosing = true
     if (this.size > 0) this.abandoned()
@@ -180,7 +180,7 @@ const REFUSALS: Record<StreamRefusal, string> = {
   malformed: 'the peer could not read the header of the transfer, which holds at most 4,096 bytes of names',
 }
 
-/** Never 0, which stands for an unknown instance. */
+/** Returns a random instance id. It is never 0, because 0 stands for an unknown instance. */
 function newInstance(): number {
   return crypto.getRandomValues(new Uint32Array(1))[0] || 1
 }

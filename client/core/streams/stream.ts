@@ -1,7 +1,7 @@
 // Wraps one stream of the streams machine in a ReadableStream and a WritableStream, and times out waits that make no progress.
 //
-// A timer runs only while somebody waits for something that the peer owes, so an idle stream can stay open for ever. When the timer fires,
-// it asks the machine when the stream last made progress, and either waits on or fails the stream on both sides.
+// A timer runs only while an operation is waiting for the peer, so an idle stream can stay open indefinitely. When the timer fires, it
+// checks when the stream last made progress, and either keeps waiting or fails the stream on both sides.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { Queue } from '../../../protocol/core/base/queue.ts'
@@ -19,7 +19,10 @@ import type { WaypostStream } from '../base/types.ts'
 const SMALL_BYTES = 1_024
 const SHARED_BYTES = 4_096
 
-/** Received bytes that have not been read. Small pieces share a buffer, so that a stream of single bytes does not allocate thousands. */
+/**
+ * Received bytes that have not been read. Small pieces share a buffer, so that a stream of single bytes does not allocate thousands of
+ * buffers.
+ */
 class ByteQueue {
   readonly #pieces = new Queue<Uint8Array<ArrayBuffer>>()
   /** The last piece, while more bytes can be appended to it: its buffer, and the used length. */
@@ -58,9 +61,12 @@ class ByteQueue {
   }
 }
 
-/** How many written bytes may be queued. That is two messages, so that the next one is ready when the previous one has been sent. */
+/**
+ * Maximum number of written bytes in the queue. This is enough for two messages, so that the next one is ready when the previous one has
+ * been sent.
+ */
 const WRITE_AHEAD_BYTES = 128 * 1024
-/** The code of a reset that tells the peer that we timed out. Applications use the codes below it. */
+/** The reset code that tells the peer that we timed out. Applications use only lower codes. */
 export const TIMED_OUT = 2 ** 32 - 1
 const CODE_MAX = TIMED_OUT - 1
 
@@ -69,7 +75,7 @@ export interface StreamPort {
   isFull(stream: number): boolean
   progressAtMs(stream: number, expectsData: boolean): number
   isReachable(): boolean
-  /** Resolves to the number of bytes that may be written now. Returns undefined if all may. */
+  /** Resolves to the number of bytes that may be written now. Returns undefined if all of them may be written immediately. */
   turn(share: Share, bytes: number): Promise<number> | undefined
   /** Called when both directions have ended. */
   over(stream: PeerStream): void
@@ -87,7 +93,7 @@ export class PeerStream implements WaypostStream {
   share: Share = 'bulk'
   readable: ReadableStream<Uint8Array<ArrayBuffer>>
   readonly writable: WritableStream<Uint8Array>
-  /** The room that the stream belongs to. It ends when that room is closed. */
+  /** The room that the stream belongs to. The stream ends when that room is closed. */
   room: string | undefined
   /** True if writing and closing time out. Features that use streams have deadlines of their own. */
   hasWriteTimeout = false
@@ -100,7 +106,7 @@ export class PeerStream implements WaypostStream {
   #wanted = false
   #reader!: ReadableStreamDefaultController<Uint8Array<ArrayBuffer>>
   #writer!: WritableStreamDefaultController
-  /** A write that waits for room, or a close that waits to be confirmed. */
+  /** A write that is waiting for buffer space, or a close that is waiting for confirmation. */
   #waiting: Waiting | undefined
   #receiving: 'open' | 'ended' | 'over' | 'failed' = 'open'
   #sending: 'open' | 'over' = 'open'
@@ -146,12 +152,12 @@ export class PeerStream implements WaypostStream {
     this.#timeoutMs = timeoutMs
   }
 
-  /** True if the peer's direction has failed, so that there is nothing to read. */
+  /** True if the incoming direction has failed, so that there is nothing to read. */
   get hasFailed(): boolean {
     return this.#receiving === 'failed'
   }
 
-  /** Applies the options of a call to the rest of the stream's life. */
+  /** Applies a call's timeout and signal to the stream for the rest of its lifetime. */
   limit({ timeoutMs, signal }: CallOptions): void {
     this.#timeoutMs = timeoutMs
     if (signal === undefined) return
@@ -164,14 +170,15 @@ export class PeerStream implements WaypostStream {
   }
 
   /**
-   * Fails the stream with `timeout` if it makes no progress while `waiting` is pending. `waiting` must reject when the stream fails.
-   * `expectsData`: we wait for bytes that the peer has promised, and not for a decision of its application.
+   * Fails the stream with `timeout` if it makes no progress while `waiting` is pending. `waiting` must reject when the stream fails. Set
+   * `expectsData` when waiting for bytes that the peer has promised, rather than for a decision by its application.
    */
   watch<T>(waiting: Promise<T>, problem: string, expectsData = false): Promise<T> {
     const beganAtMs = nowMs()
     const check = () => {
       const progressAtMs = Math.max(beganAtMs, this.#port.progressAtMs(this.id, expectsData))
-      // The grace period of a reconnect begins later than the stall, so the default timeout alone would cut it short.
+      // The grace period for reconnecting starts some time after the stream stalls, so the default timeout alone would cut that period
+      // short.
       const isReconnecting = this.#timeoutMs === undefined && !this.#port.isReachable()
       const dueAtMs = progressAtMs + this.timeoutMs + (isReconnecting ? RECONNECT_GRACE_MS : 0)
       if (nowMs() < dueAtMs) alarm = setAlarm(dueAtMs, check)
@@ -191,7 +198,7 @@ export class PeerStream implements WaypostStream {
     await this.watch(accepting, 'the peer did not answer')
   }
 
-  /** Promises the peer that the application will get the stream. */
+  /** Accepts the stream, which guarantees to the peer that the application will receive it. */
   accept(): void {
     this.#port.dispatch({ kind: 'accept', stream: this.id })
   }
@@ -207,14 +214,17 @@ export class PeerStream implements WaypostStream {
     this.#discard(new WaypostError('reset', 'the stream was reset by this side', options), code)
   }
 
-  /** Aborts both halves, and tells the peer. A half that has arrived completely stays readable, because the peer was told that we have it. */
+  /**
+   * Aborts both directions and notifies the peer. If all incoming data has already arrived, it stays readable, because we have acknowledged
+   * it.
+   */
   breakOff(error: WaypostError, code = 0): void {
     this.#port.dispatch({ kind: 'reset', stream: this.id, code })
     this.#port.dispatch({ kind: 'stop', stream: this.id, code })
     this.failed('both', error)
   }
 
-  /** The application wants nothing more, not even data that has arrived completely. */
+  /** Aborts the stream at the application's request, and discards unread data even if all of it has already arrived. */
   #discard(error: WaypostError, code: number): void {
     if (this.#receiving === 'ended') this.#receiving = 'open'
     this.breakOff(error, code)
@@ -356,7 +366,7 @@ function bytesOf(chunk: unknown): Uint8Array {
   throw new TypeError('a stream takes bytes: a Uint8Array, another view, or an ArrayBuffer')
 }
 
-/** An abort or cancel may have any reason. The peer receives only numbers. */
+/** Converts the reason for an abort or cancel into a reset code. The reason can be any value, but only numbers can be sent to the peer. */
 function codeOf(reason: unknown): number {
   return isCode(reason) ? reason : 0
 }

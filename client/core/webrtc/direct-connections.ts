@@ -15,7 +15,7 @@ export interface ConnectableLink extends NegotiationLink {
 }
 
 export interface DirectOptions extends IceSource {
-  /** Set if this client never connects directly. */
+  /** The reason why this client never connects directly, if that is the case. */
   readonly notDirect: DeclineReason | undefined
   readonly links: ReadonlyMap<string, ConnectableLink>
   readonly blocked: ReadonlySet<string>
@@ -26,7 +26,7 @@ export class DirectConnections {
   readonly #servers: IceServers
   readonly #network: LocalNetwork
   readonly #negotiations = new WeakMap<ConnectableLink, Negotiation>()
-  /** Above this many connections, those that only features want are declined. */
+  /** Limit on direct connections, above which connections that only features need are declined. */
   featureLinksMax = FEATURE_LINKS_MAX
   connector = BROWSER_CONNECTOR
 
@@ -72,7 +72,7 @@ export class DirectConnections {
 
   /**
    * Returns the reason why the link may not have a direct connection now, if there is one. The application's connections have a separate
-   * limit, so that features cannot use it up.
+   * limit, so that features cannot crowd them out.
    */
   #declineReason({ id, isVisible }: ConnectableLink): DeclineReason | undefined {
     const { notDirect, links, blocked } = this.#options

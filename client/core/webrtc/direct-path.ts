@@ -33,17 +33,17 @@ export interface DirectPathListener {
   received(path: DirectPath, channel: ChannelName, bytes: Uint8Array): void
   /** Returns the host of the only TURN server to use, if the peers have chosen one. */
   turnServer(): string | undefined
-  /** The connection goes through a TURN server of either peer. */
+  /** Called when the connection turns out to use either peer's TURN server. */
   usesTurn(): void
   /** Abandons the attempt if it cannot succeed, and returns true in that case. */
   skipIfHopeless(): boolean
 }
 
-/** Makes the direct paths of a client. */
+/** Creates a client's direct paths. */
 export interface Connector {
   /** Maximum number of direct connections to the application's peers. Further peers are reached through the relay. */
   readonly connectionsMax: number
-  /** Returns false if the offer names no transport that this client has. */
+  /** Returns false if this client supports none of the transports in the offer. */
   accepts(offer: string): boolean
   create(id: number, servers: IceServers, listener: DirectPathListener): DirectPath
 }

@@ -1,4 +1,4 @@
-// Keeps the DTLS roles of a connection across ICE restarts.
+// Preserves the DTLS roles of a connection across ICE restarts.
 //
 // Firefox ESR 153 may change its role when it answers a restart (2026-12-25). Chromium refuses that answer with "Failed to set SSL role
 // for the transport". An offer that names its role leaves the answer no choice (RFC 4145, section 4.1).

@@ -19,7 +19,7 @@ import { fetchFromEdge } from '../edge/edge-fetch.ts'
 import type { Edges } from '../edge/edges.ts'
 
 const TURN_ANSWER_MS = 10_000
-/** Wait before the next request after a failure. It doubles up to the maximum. */
+/** Initial and maximum backoff after a failed request for credentials. */
 const TURN_FAILED_RETRY_MS = 2_000
 const TURN_FAILED_RETRY_MAX_MS = 120_000
 
@@ -161,7 +161,7 @@ export class IceServers {
     this.#schedule()
   }
 
-  /** Plans the next renewal. Credentials that were never needed are not renewed. */
+  /** Schedules the next renewal. Credentials that were never needed are not renewed. */
   #schedule(): void {
     this.#alarm?.cancel()
     this.#alarm = undefined
@@ -194,7 +194,7 @@ export class IceServers {
       const { retryAfterMs: requestedMs } = (body?.error ?? {}) as { retryAfterMs?: unknown }
       if (typeof requestedMs === 'number') retryAfterMs = Math.min(requestedMs, TURN_FAILED_RETRY_MAX_MS)
     } catch {
-      // Whatever the cause was, the request is retried with backoff below.
+      // Regardless of the cause, the request is retried with backoff below.
     }
     this.#failures++
     const delayMs = backoffMs(
@@ -207,7 +207,10 @@ export class IceServers {
     return 'failed'
   }
 
-  /** Uses the lifetime, not the time of expiry, because clocks differ. */
+  /**
+   * Stores credentials. Their expiry is computed from their lifetime rather than from a timestamp, because our clock may differ from the
+   * edge's.
+   */
   #take(body: Record<string, unknown> | null): boolean {
     const servers = parseIceServers(body?.iceServers)
     const lifetimeMs = body?.lifetimeMs ?? Number.POSITIVE_INFINITY

@@ -31,9 +31,9 @@ export function stunUrls(servers: readonly IceServer[]): string[] {
   return [...found]
 }
 
-/** Asks STUN servers for our addresses. Rejects if the browser cannot create a connection. */
+/** Queries STUN servers for our addresses. Rejects if the browser cannot create a connection. */
 export async function gather(servers: readonly IceServer[]): Promise<Gathered> {
-  // Many servers slow the browser down, and two are enough.
+  // Limit the number of servers, because many slow the browser down and two responses are enough.
   const urls = stunUrls(servers).slice(0, 3)
   const candidates: Candidate[] = []
   let errors = 0
@@ -50,7 +50,10 @@ export async function gather(servers: readonly IceServer[]): Promise<Gathered> {
   return { candidates, finished, errors, servers: urls.length }
 }
 
-/** Resolves to the time that the server needs to allocate a port: two round trips over UDP. Undefined if it does not. */
+/**
+ * Resolves to the time that the server needs to allocate a port, which is two round trips over UDP. Resolves to undefined if it allocates
+ * none.
+ */
 function timeTurnServer(server: IceServer): Promise<number | undefined> {
   return probe({ iceServers: [server as RTCIceServer], iceTransportPolicy: 'relay' }, (pc, done) => {
     pc.onicecandidate = ({ candidate }) => candidate?.type === 'relay' && done()
@@ -87,7 +90,7 @@ interface Measurement<Value> {
 }
 
 export class LocalNetwork {
-  /** The last result. Undefined before the first direct attempt. */
+  /** The most recently measured NAT type. Undefined before the first direct attempt. */
   nat: NatType | undefined
   readonly #edges: Edges
   readonly #servers: IceServers
@@ -104,7 +107,7 @@ export class LocalNetwork {
     this.#servers = servers
   }
 
-  /** What we tell peers about our network. Empty if this client never skips an attempt. */
+  /** The description of our network that we send to peers. Empty if this client never skips an attempt. */
   get profile(): Profile {
     if (!this.#maySkip) return {}
     if (this.#known === undefined) return this.#hasMoved ? {} : { site: this.#edges.current.info?.paths.site }
@@ -117,7 +120,7 @@ export class LocalNetwork {
     return this.#known?.info?.attempts?.hopeless ?? []
   }
 
-  /** Measures the NAT, unless that was done lately. Never rejects. */
+  /** Measures the NAT, unless there is a recent measurement. Never rejects. */
   measure(): Promise<void> {
     if (isFresh(this.#measurement)) return this.#measurement.done
     const done: Promise<void> = this.#probe().then((known) => {
@@ -144,7 +147,7 @@ export class LocalNetwork {
     return measurement.done
   }
 
-  /** Tells the edge how an attempt ended, if it can learn from that. */
+  /** Reports the outcome of a direct connection attempt to the edge, if it is useful for the edge's statistics. */
   report(peer: Profile, endpoint: string, opened: boolean): void {
     const kind = attemptKind(this.profile, peer)
     if (kind === undefined || this.#reported.has(kind) || this.#reported.size === ATTEMPT_REPORTS_MAX) return
@@ -158,7 +161,10 @@ export class LocalNetwork {
     fetchFromEdge(this.#edges.current, 'v1/attempts', { ...request, isBackground: true }).catch(() => {}) // A lost report affects only the edge's statistics.
   }
 
-  /** With TURN, no attempt is hopeless. The application's own servers may include one. */
+  /**
+   * Attempts are never skipped if TURN is available, because any of them could succeed. The application's own servers may include a TURN
+   * server.
+   */
   get #maySkip(): boolean {
     return !this.#servers.isCustom && !this.#servers.hasTurnForLinks
   }

@@ -1,4 +1,4 @@
-// Makes direct paths to one endpoint of a peer: runs the negotiation machine and the browser's connections.
+// Establishes direct paths to one endpoint of a peer. It runs the negotiation machine and manages the browser's connections.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
@@ -23,7 +23,7 @@ import { ProfileExchange } from './profile-exchange.ts'
 export interface NegotiationLink extends Endpoint {
   /** False if only features use the link. */
   readonly isVisible: boolean
-  /** The secure link, which gets the direct path while it is open, and everything that arrives on it. */
+  /** The secure link, which uses the direct path while it is open and receives everything that arrives on it. */
   readonly secure: {
     addPath(path: DirectPath): void
     removePath(path: DirectPath): void
@@ -71,7 +71,7 @@ export class Negotiation {
     })
   }
 
-  /** True if no connection exists, is being made, or has failed. */
+  /** True if there is no connection, no attempt in progress, and no failed attempt. */
   get isIdle(): boolean {
     return this.#machine.state.kind === 'idle'
   }
@@ -177,7 +177,10 @@ export class Negotiation {
     }
   }
 
-  /** An ICE restart would keep the old pair of candidates if its priority is higher. The relay carries messages meanwhile. */
+  /**
+   * Replaces the connection, because an ICE restart would keep the old candidate pair if its priority is higher. The relay carries messages
+   * in the meantime.
+   */
   #reconnect(): void {
     if (!this.#path?.usesTurn) return
     this.dispatch({ kind: 'close' })
@@ -195,7 +198,7 @@ export class Negotiation {
         received: (path, channel, bytes) => this.#link.secure.receive(path, channel, bytes),
       })
     } catch {
-      // The browser refused, because the page has too many connections or an ICE server is invalid.
+      // The browser refused to create the connection, because the page has too many connections or an ICE server is invalid.
       this.#runner.dispatch({ kind: 'broken', connection })
     }
   }

@@ -1,5 +1,5 @@
-// Exchanges profiles with one peer, and draws the conclusions: whether to skip a direct attempt, and which TURN server to use.
-// See protocol/core/webrtc/paths/README.md.
+// Exchanges network profiles with one peer, and uses them to decide whether to skip a direct attempt, and which TURN server to use. See
+// protocol/core/webrtc/paths/README.md.
 
 import { EXPLORED_SHARE } from '../../../protocol/core/webrtc/paths/limits.ts'
 import {
@@ -16,12 +16,12 @@ import type { LocalNetwork } from './local-network.ts'
 
 export interface ProfileListener {
   readonly connectionId: string
-  /** True on exactly one side, which makes the decisions that must not be made twice. */
+  /** True on exactly one side, which makes the decisions on behalf of both peers. */
   readonly leads: boolean
   signal(payload: Uint8Array): void
   isAttempting(): boolean
   skip(reason: SkipReason): void
-  /** Both peers have chosen `turnServer`. */
+  /** Called when both peers have chosen `turnServer`. */
   turnServerChosen(): void
 }
 
@@ -36,7 +36,7 @@ export class ProfileExchange {
   #turnScores: PerServer | undefined
   #turnMs: PerServer | undefined
   #turnState: 'unmeasured' | 'timing' | 'chosen' = 'unmeasured'
-  /** Whether the first attempt opened. Undefined until it has ended. */
+  /** Whether the first attempt succeeded. Undefined until it has ended. */
   #firstOpened: boolean | undefined
   #wasOpen = false
   #hasSent = false
@@ -47,7 +47,7 @@ export class ProfileExchange {
     this.#listener = listener
   }
 
-  /** Called before our offer or answer of an attempt is sent. The attempt does not wait for the measurement. */
+  /** Called before we send the offer or answer for an attempt. The attempt does not wait for the NAT measurement. */
   attempting(): void {
     const { nat } = this.#network.profile
     this.#send()
@@ -78,7 +78,7 @@ export class ProfileExchange {
     this.#decide()
   }
 
-  /** Skips the attempt and tells the peer, if the attempt is hopeless. Peers that were connected before always try again. */
+  /** Skips the attempt and notifies the peer if the attempt is expected to fail. Peers that were connected before always try again. */
   skipIfHopeless(): boolean {
     const hopeless = this.#listener.leads && !this.#explores ? this.#network.hopelessKinds : []
     const reason = this.#wasOpen ? undefined : skipReason(this.#network.profile, this.#peer, hopeless)
@@ -116,7 +116,7 @@ export class ProfileExchange {
   #send(skip?: SkipReason): void {
     const own = this.#network.profile
     const profile = { ...own, skip, turnScores: this.#turnScores, turnMs: this.#turnMs }
-    // An empty profile replaces the one of an earlier network.
+    // An empty profile is sent only to replace a profile that we sent from an earlier network.
     const isEmpty = own.site === undefined && this.#turnScores === undefined
     if (!isEmpty || this.#hasSent) this.#listener.signal(encodeProfile(profile))
     this.#hasSent ||= !isEmpty

@@ -33,7 +33,7 @@ class WebRtcPath implements DirectPath {
   readonly #servers: IceServers
   readonly #unfollow: () => void
   readonly #channels: Record<ChannelName, RTCDataChannel>
-  /** Records that wait for a channel's buffer to drain. The link's window limits them. */
+  /** Records that wait for a channel's buffer to drain. The link's window limits their total size. */
   readonly #waiting: Record<ChannelName, Uint8Array[]> = { control: [], bulk: [], gossip: [] }
   #work: Promise<void> = Promise.resolve()
   /** Our certificate's fingerprint, and the peer's. */
@@ -111,7 +111,7 @@ class WebRtcPath implements DirectPath {
     }
   }
 
-  /** Ordered channels keep what does not fit the browser's buffer. A datagram that does not fit is dropped. */
+  /** Ordered channels queue data that does not fit into the browser's buffer, whereas a datagram that does not fit is dropped. */
   send(name: ChannelName, bytes: Uint8Array): void {
     const channel = this.#channels[name]
     if (channel.readyState !== 'open') return
@@ -129,7 +129,7 @@ class WebRtcPath implements DirectPath {
     this.#pc.close()
   }
 
-  /** Sets the current servers with valid credentials. New candidates come from them. */
+  /** Configures the connection with the current ICE servers and valid credentials, which it uses to gather new candidates. */
   async #prepare(): Promise<void> {
     await this.#servers.ready('link')
     if (!this.#over) this.#configure()
@@ -146,7 +146,10 @@ class WebRtcPath implements DirectPath {
     }
   }
 
-  /** Applies new credentials. Only a path through our own TURN server needs an ICE restart, because it ends when the old ones expire. */
+  /**
+   * Applies new credentials. Only a path through our own TURN server needs an ICE restart, because that path stops working when the old
+   * credentials expire.
+   */
   #renewed(): void {
     this.#do(async () => {
       this.#configure()
@@ -223,7 +226,7 @@ class WebRtcPath implements DirectPath {
   }
 }
 
-/** Resolves to the types of our candidate and the peer's in the pair that is in use. Empty without a pair. */
+/** Resolves to the types of our candidate and the peer's in the pair that is in use. The list is empty if no pair is selected. */
 async function selectedTypes(pc: RTCPeerConnection): Promise<readonly unknown[]> {
   const report: unknown = await pc.getStats().catch(() => new Map())
   const stats = report as ReadonlyMap<unknown, Readonly<Record<string, unknown>>>

@@ -41,7 +41,10 @@ import type { DhtSource } from '../queries.ts'
 import { HELLO, type LocalNode, localNode } from './node-id.ts'
 import { PeerDiscovery } from './peer-discovery.ts'
 
-/** The longest provider list that is published in the mesh. Each key sends the 5 KB signed head to twenty nodes. */
+/**
+ * Maximum number of keys in a provider list that is published in the mesh. For each key, the list's 5 KB signed head is sent to twenty
+ * nodes.
+ */
 const MESH_PROVIDED_MAX = 16
 /**
  * How long an announcement waits for our node id before going out without one. The weekly proof of work takes about a second,
@@ -85,7 +88,7 @@ function ofProvided(head: Verified<ProvidedHead>, provided: ProvidedKey): Verifi
     bytes: encodeProvidedKey(head.bytes, provided),
     expiresAtMs: expiryOf(head),
     final: false,
-    // The newest announcement of a peer for a key wins.
+    // For each key, a peer's newest announcement wins.
     sequence: BigInt(head.createdMs),
     digest: head.id,
     peer: head.peer,
@@ -95,7 +98,7 @@ function ofProvided(head: Verified<ProvidedHead>, provided: ProvidedKey): Verifi
 export interface MeshStatus {
   /** Number of peers that exchange records with this client. */
   readonly neighbours: number
-  /** Records and providers that this client stores for others. */
+  /** Number of records and providers that this client stores for others. */
   readonly held: number
   /** The node id prefix of this client's neighbourhood, or undefined if it has not joined one. */
   readonly neighbourhood: string | undefined
@@ -272,7 +275,7 @@ export class Mesh implements DhtSource {
       case 'provide':
         return this.#provide(query.announcement, signal)
       case 'closest':
-        return undefined // Node ids are not PeerIds, so the mesh knows no peers close to one.
+        return undefined // Node ids are not PeerIds, so the mesh cannot find peers close to a PeerId.
     }
   }
 
@@ -293,7 +296,7 @@ export class Mesh implements DhtSource {
     }
   }
 
-  /** Stores the record at other nodes now, and publishes it again until it expires or the client closes. */
+  /** Stores the record at other nodes now, and republishes it until it expires or the client closes. */
   async #put(key: Uint8Array, bytes: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
     const dateMs = this.#host.clock.dateMs()
     const record = await verifyRecord(this.#host.suite, bytes, key, dateMs)
@@ -303,10 +306,7 @@ export class Mesh implements DhtSource {
     return { kind: 'stored', expiresAtMs: item.expiresAtMs, isNew: true }
   }
 
-  /**
-   * Publishes a provider list. Each key travels with the whole signed head, so long lists are refused here and stored only at
-   * the edge.
-   */
+  /** Publishes a provider list. Each key is sent with the whole signed head, so long lists are refused here and stored only at the edge. */
   async #provide(announcement: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
     const list = await verifyProvided(this.#host.suite, announcement, this.#host.clock.dateMs())
     if (typeof list === 'string') return refusal(list)

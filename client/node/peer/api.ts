@@ -12,7 +12,7 @@ export interface PeerOptions extends NodeOptions {
   readonly topics?: readonly string[]
   /** The password of all listed rooms and topics. */
   readonly password?: string
-  /** Documents to keep, as invite URLs from `members.invite('read')`. The peer can read these documents. */
+  /** Documents to store and keep in sync, as invite URLs from `members.invite('read')`. The peer can read these documents. */
   readonly documents?: readonly string[]
   /** CIDs of the content that the peer stores and provides. */
   readonly content?: readonly string[]

@@ -1,4 +1,5 @@
-// The tasks that need disk space, namely keeping documents and content, and the stored requests from admins that create them.
+// Implements the tasks that need disk space, which store documents and content. It also persists the admin requests that create these
+// tasks.
 
 import { CID } from 'multiformats/cid'
 import { encodeStateAsUpdate } from 'yjs'
@@ -12,10 +13,10 @@ import { type RunningTask, type Task, type Tasks, titleOf } from './tasks.ts'
 
 /** The DHT keeps content for seven days, so the peer stores it again well before then. */
 const CONTENT_RENEW_MS = 24 * 3_600_000
-/** The largest content item that is accepted, because a download is held in memory. */
+/** Maximum size of a content item, because a download is held in memory. */
 const CONTENT_MB_MAX = 128
 const CONTENT_TIMEOUT_MS = 3_600_000
-/** Most tasks that a peer accepts. Each open document needs its own socket to the edge. */
+/** Maximum number of tasks that a peer accepts. Each open document needs its own socket to the edge. */
 const TASKS_MAX = 500
 
 const FOLDER = 'requests/'

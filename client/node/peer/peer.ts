@@ -80,7 +80,7 @@ function roomTask(waypost: Waypost, name: string, secret: { readonly password?: 
 function topicTask(waypost: Waypost, name: string, secret: { readonly password?: string }): Task {
   const start = async () => {
     const topic = await openTopic(waypost, name, secret)
-    topic.on('message', () => {}) // Otherwise messages wait for a listener.
+    topic.on('message', () => {}) // Without a listener, messages would be buffered.
     return { isOver: () => topic.state === 'closed', stop: () => topic.close() }
   }
   return { kind: 'topic', name, start }
