@@ -22,7 +22,7 @@ function probe(world: OverlayWorld): void {
       world.give(peer, { kind: 'conduct', peer: other, conduct: isHostile(other) ? 'broken' : 'kept' })
 }
 
-describe('sybils', () => {
+describe('an overlay under a Sybil attack', () => {
   it('limits attackers from one network to two slots per peer, even when they outnumber honest peers ten to one', () => {
     const world = new OverlayWorld()
     const honest = world.add(60)
@@ -58,11 +58,11 @@ describe('sybils', () => {
   })
 })
 
-describe('eclipse', () => {
-  it('lets a victim choose two neighbours itself even if attackers took all its slots first', () => {
+describe('an overlay under an eclipse attack', () => {
+  it('lets the victim choose two neighbours itself, even if attackers took all its slots first', () => {
     const world = new OverlayWorld()
     const [victim = ''] = world.add(90)
-    // The attackers only visit the victim's group, so the victim never picks them itself.
+    // The attackers are only guests in the victim's group (their home group is another), so the victim never picks them itself.
     const hostile = world.add(50, undefined, true)
     const members = [...world.members.values()].filter(({ peer }) => !isHostile(peer))
     flood(world, hostile, [victim])
@@ -76,7 +76,7 @@ describe('eclipse', () => {
     expect(honest()).toEqual(expect.arrayContaining(chosen))
   })
 
-  it('a victim whose whole group is hostile finds honest neighbours in the group that it visits', () => {
+  it('lets a victim whose home group is entirely hostile find honest neighbours in its second group', () => {
     const world = new OverlayWorld()
     const [victim = '', ...honest] = world.add(100)
     world.announce()
@@ -116,7 +116,7 @@ describe('eclipse', () => {
   })
 })
 
-describe('misconduct', () => {
+describe('a peer with a misbehaving neighbour', () => {
   function pair() {
     const world = new OverlayWorld()
     const [peer = ''] = world.add(1)
@@ -166,7 +166,7 @@ it.each([
   ['forged', MINUTE_MS],
   ['kept', 1_000],
 ] as const)(
-  'prune and graft: a neighbour that %s its last message cannot start anew after %i ms',
+  'a neighbour cannot reset its record by pruning and grafting again (last conduct: %s, after %i ms)',
   (conduct, ms) => {
     const world = new OverlayWorld()
     const [victim = ''] = world.add(3)

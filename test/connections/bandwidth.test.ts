@@ -61,7 +61,7 @@ class Sender {
     this.nowMs = endMs
   }
 
-  /** Returns how many messages of each kind were granted since the last call, in percent. */
+  /** Returns the percentage of messages granted since the last call that belong to each kind. */
   percent<Field extends 'share' | 'priority'>(field: Field, kinds: readonly Request[Field][]): number[] {
     const all = this.granted.splice(0)
     return kinds.map((kind) =>
@@ -70,22 +70,25 @@ class Sender {
   }
 }
 
-describe('bandwidth: token buckets', () => {
+describe('the bandwidth limiter', () => {
   it('sends the client’s own messages immediately by default', () => {
     const sender = new Sender()
     sender.send(5_000)
     expect(sender.granted).toHaveLength(5_000)
   })
 
-  it.each(['uploadKbps', 'peerUploadKbps'])('%s allows a burst of one second, then the rate', (name) => {
-    const sender = new Sender({ [name]: 8_000 })
-    sender.send(5_000)
-    expect(sender.granted.length).toBeCloseTo(1_000, -1)
-    sender.run(2_000)
-    expect(sender.granted.length).toBeCloseTo(3_000, -1)
-  })
+  it.each(['uploadKbps', 'peerUploadKbps'])(
+    'allows a one-second burst when %s is set, and then enforces the rate',
+    (name) => {
+      const sender = new Sender({ [name]: 8_000 })
+      sender.send(5_000)
+      expect(sender.granted.length).toBeCloseTo(1_000, -1)
+      sender.run(2_000)
+      expect(sender.granted.length).toBeCloseTo(3_000, -1)
+    },
+  )
 
-  it("messages that one peer's bucket refuses leave the tokens for other peers", () => {
+  it('does not spend shared tokens on messages that a per-peer limit refuses', () => {
     const sender = new Sender()
     for (const peer of 'abc') sender.send(2_000, { peer, forOthers: true })
     const granted = [...'abc'].map((peer) => sender.granted.filter((each) => each.peer === peer).length)
@@ -114,7 +117,7 @@ describe('bandwidth: token buckets', () => {
   })
 })
 
-describe('bandwidth: shares and priorities', () => {
+describe('the bandwidth scheduler', () => {
   it('divides a saturated upload 40/40/10/5/5, and lends out unused capacity', () => {
     const sender = new Sender({ uploadKbps: 8_000, burstMs: 10 })
     for (const share of SHARES) sender.send(1_900, { share })
@@ -149,7 +152,7 @@ describe('bandwidth: shares and priorities', () => {
   })
 })
 
-describe('bandwidth: policies by link quality', () => {
+describe('the bandwidth policy', () => {
   it('batches for 100 ms on a slow link, and forwards only high and critical messages', () => {
     const sender = new Sender({ uploadKbps: 900 })
     for (const priority of ['normal', 'high', 'critical'] as const) {
@@ -171,7 +174,7 @@ describe('bandwidth: policies by link quality', () => {
   })
 })
 
-describe('bandwidth: streams', () => {
+describe('bandwidth control for streams', () => {
   it('limits only bulk streams, and only while one end has live traffic', () => {
     const sender = new Sender()
     const limits = () =>
@@ -186,7 +189,7 @@ describe('bandwidth: streams', () => {
     expect(limits()).toEqual([true, false])
   })
 
-  it('a receiver divides its download limit between its senders', () => {
+  it('divides a receiver’s download limit among its senders', () => {
     const receiver = new Sender({ downloadKbps: 1_000 })
     const moved = (peer: string) => receiver.give({ kind: 'moved', peer, isOurs: false, bytes: 1 })
     expect([...moved('a'), ...moved('a'), ...moved('b')]).toMatchObject([
@@ -201,9 +204,12 @@ describe('bandwidth: streams', () => {
     { kbps: 2_000, roundTripMs: 200, noiseMs: 5, peers: 1 },
     { kbps: 2_000, roundTripMs: 30, noiseMs: 5, peers: 3 },
     { kbps: 20_000, roundTripMs: 30, noiseMs: 5, peers: 1 },
-  ])('fills $kbps kbit/s at $roundTripMs ms to $peers peers, and keeps the queue short', (line) => {
-    const { use, p95Ms } = sendThrough({ ...line, kbps: () => line.kbps })
-    expect(use).toBeGreaterThan(0.8)
-    expect(p95Ms).toBeLessThan(75)
-  })
+  ])(
+    'fills a $kbps kbit/s link with a $roundTripMs ms round trip to $peers peers, and keeps the queue short',
+    (line) => {
+      const { use, p95Ms } = sendThrough({ ...line, kbps: () => line.kbps })
+      expect(use).toBeGreaterThan(0.8)
+      expect(p95Ms).toBeLessThan(75)
+    },
+  )
 })

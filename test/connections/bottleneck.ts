@@ -5,7 +5,7 @@ import { DEFAULTS } from '../../protocol/connections/settings.ts'
 import { Random } from '../sim/random.ts'
 
 export interface Bottleneck {
-  /** The fraction of the link's capacity that the call leaves free at a given time. */
+  /** The capacity of the link that is available to the streams at a given time, in kbit/s. */
   readonly kbps: (nowMs: number) => number
   readonly roundTripMs: number
   /** The mean of a random delay that is not caused by queueing, such as that of a busy page or a radio link. */

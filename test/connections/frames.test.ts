@@ -22,7 +22,7 @@ const introduce = (count: number): Frame => ({
   message: { kind: 'introduce', peers: Array(count).fill(peer) },
 })
 
-describe('frames', () => {
+describe('the connection frame codec', () => {
   it.each<Frame>([
     { kind: 'probe' },
     { kind: 'limit', isLive: true, kbps: Number.POSITIVE_INFINITY },
@@ -34,7 +34,7 @@ describe('frames', () => {
     introduce(INTRODUCTIONS_MAX),
     { kind: 'data', overlay: 0xffff_ffff, bytes },
     { kind: 'datagram', overlay: 7, number: 9, previous: bytes, bytes },
-  ])('$kind is decoded as it was encoded', (frame) => {
+  ])('round-trips a $kind frame', (frame) => {
     expect(tryDecodeFrame(encodeFrame(frame))).toEqual(frame)
   })
 
@@ -80,7 +80,7 @@ describe('configure', () => {
     expect(() => changedSettings(DEFAULTS, changes as Partial<ConnectionSettings>)).toThrow(message)
   })
 
-  it('keeps the settings that are left out', () => {
+  it('keeps the current value of any setting that is omitted', () => {
     const changes = { degreeHigh: 12, superLinks: 0, forwardKbps: Number.POSITIVE_INFINITY }
     expect(changedSettings(DEFAULTS, changes)).toEqual({ ...DEFAULTS, ...changes })
   })

@@ -66,8 +66,8 @@ class Pool {
   }
 }
 
-describe('pool: holds', () => {
-  it('two holders share one link, which closes a minute after the last release', () => {
+describe('the link pool', () => {
+  it('shares one link between two holders, and closes it a minute after the last release', () => {
     const pool = new Pool()
     pool.hold('mesh', 'a')
     pool.open('a')
@@ -111,7 +111,7 @@ describe('pool: holds', () => {
   })
 })
 
-describe('pool: faults', () => {
+describe('the link pool’s fault detection', () => {
   it('suspects a peer after 5 s of silence, and fails its link after 15 s', () => {
     const pool = new Pool()
     for (const peer of 'ab') {
@@ -139,7 +139,7 @@ describe('pool: faults', () => {
     expect(pool.run(2)).toEqual(['23 document up a', '23 document up b'])
   })
 
-  it('fails a link that stays silent a second time, after the connect timeout', () => {
+  it('fails a link after the connect timeout if it is held again but stays silent', () => {
     const pool = new Pool({ connectTimeoutMs: 10_000 })
     pool.open('a', 'document', true)
     pool.silent.add('a')
@@ -157,11 +157,11 @@ describe('pool: faults', () => {
   })
 })
 
-describe('pool: at its limit', () => {
+describe('a full link pool', () => {
   const closed = (log: readonly string[]) =>
     log.filter((line) => line.includes('close')).map((line) => line.split(' ')[2])
 
-  it('evicts an unheld link first, and then a link of the holder that has the most', () => {
+  it('evicts an unheld link first, and then a link of the holder with the most links', () => {
     const pool = new Pool({ linksMax: 6, linksMin: 1 })
     pool.open('t1', 'topic')
     for (const peer of ['m1', 'm2', 'm3']) pool.open(peer, 'mesh')
@@ -172,7 +172,7 @@ describe('pool: at its limit', () => {
     expect(closed(pool.run())).toEqual(['unheld', 'm1'])
   })
 
-  it('makes a new link wait, unless its holder has fewer than the minimum', () => {
+  it('makes a new link wait, unless its holder has fewer than the minimum number of links', () => {
     const pool = new Pool({ linksMax: 2, linksMin: 1 })
     for (const peer of 'ab') pool.open(peer, 'mesh')
     pool.run()

@@ -1,4 +1,4 @@
-// The edge states the origin of each member of a group, and no member can change it.
+// Tests that the edge reports the origin of each group member, and that members cannot forge it.
 
 import { exports } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
@@ -48,7 +48,7 @@ it('a group keeps the origin of a member that changes its metadata or reconnects
   expect(await shown()).toEqual([...origin, ...FORGED])
 })
 
-it("room: an application's room shows no origin", async () => {
+it('an application’s room does not reveal the origin of its members', async () => {
   await joinFrom('no group', BERLIN)
   expect((await joinFrom('no group', TOKYO)).roster.map(({ metadata }) => metadata)).toEqual([FORGED])
 })

@@ -105,7 +105,7 @@ export class OverlayWorld {
     return this.machine(peer).neighbours.map((other) => this.members.get(other) as Member)
   }
 
-  /** Returns the fraction of honest peers that a message from the first peer reaches through honest relay peers. */
+  /** Returns the fraction of honest peers that can be reached from the first peer through honest relay peers. */
   reach(): number {
     const reached = new Set([...this.machines.keys()].slice(0, 1))
     for (const peer of reached)

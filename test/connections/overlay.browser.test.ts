@@ -19,7 +19,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-it('overlay: three browsers link to each other, exchange messages, and close links after one leaves', {
+it('three browsers in an overlay link to each other, exchange messages, and close idle links after one leaves', {
   tags: ['slow'],
 }, async () => {
   const joining = { edge: edge.url, home: 'three', size: 3, settings: { idleMs: 200 } }
@@ -48,7 +48,7 @@ it('overlay: three browsers link to each other, exchange messages, and close lin
   await expect.poll(async () => (await alice.report()).links.map(({ peer }) => peer)).toEqual([bob.id])
 })
 
-/** Bob lives in one group and visits another, so he is the only peer that Alice and Carol both know. */
+/** Bob belongs to two groups, so he is the only peer that both Alice and Carol know. */
 async function chain(name: string): Promise<readonly [OverlayPage, OverlayPage, OverlayPage]> {
   const open = (home: string, visit?: string) =>
     OverlayPage.open(browser, { edge: edge.url, home, size: 20, ...(visit && { visit }) })
@@ -60,7 +60,7 @@ async function chain(name: string): Promise<readonly [OverlayPage, OverlayPage, 
   return [alice, bob, carol]
 }
 
-it('overlay: without the edge, two browsers connect directly through a shared neighbour', {
+it('without the edge, two browsers connect directly through a shared neighbour', {
   tags: ['slow'],
 }, async () => {
   const [alice, bob, carol] = await chain('direct')
@@ -99,7 +99,7 @@ it(
   async () => {
     await edge.kill()
     await edge.up()
-    // A low limit, so that a busy machine exceeds it too.
+    // The limit is low so that even a slow test machine can exceed it.
     const settings = { failMs: 7_000, messagesPerSecond: 5, messagesBurst: 50 }
     const open = () => OverlayPage.open(browser, { edge: edge.url, home: 'faults', size: 2, settings })
     const [alice, bob] = await Promise.all([open(), open()])

@@ -21,7 +21,7 @@ interface Entering {
   readonly settings: Partial<ConnectionSettings> | undefined
 }
 
-/** Resolves when the links to both others are direct. Only the unmanaged case imports the feature. */
+/** Resolves once the links to both other peers are direct. Only the unmanaged case imports the connections feature. */
 export async function enter({ edge, room: roomName, name, settings }: Entering): Promise<void> {
   const connections: RTCPeerConnection[] = []
   globalThis.RTCPeerConnection = class extends RTCPeerConnection {
@@ -83,7 +83,7 @@ export const showsVideo = () => (document.querySelector('video')?.videoWidth ?? 
 
 export const movedBytes = () => player.bytes
 
-/** A message without an echo counts as slower than all others. */
+/** A message that is never echoed counts as the slowest. */
 export async function measureGame(forMs: number) {
   const fromMs = performance.now()
   await new Promise((resolve) => setTimeout(resolve, forMs))
@@ -98,7 +98,7 @@ export async function measureGame(forMs: number) {
   }
 }
 
-/** The browser's own statistics of the call. Its round trips are those of RTCP and ICE. */
+/** Measures the call with the browser's own statistics, whose round-trip times come from RTCP and ICE. */
 export async function measureCall(forMs: number) {
   const call = player.connections.find(
     (each) => each.connectionState === 'connected' && each.getReceivers().length > 0,

@@ -21,7 +21,7 @@ const SHAPE = ['root', 'tbf', 'rate', `${LINE_KBPS}kbit`, 'burst', '3000', 'late
 /** Time for the call's bitrate to settle. The file then starts together with the measurement, so its ramp-up is included. */
 const SETTLE_MS = 6_000
 const MEASURE_MS = 12_000
-/** A file may add this much to the p95 round-trip time, and must get at least this fraction of the link. */
+/** Maximum delay that a file transfer may add to the p95 round-trip time, and the minimum fraction of the link that it must get. */
 const ADDED_MS_MAX = 75
 const FILE_PART_MIN = { game: 0.6, call: 0.25 }
 
@@ -33,7 +33,7 @@ interface Case {
   readonly settings?: Partial<ConnectionSettings>
 }
 
-/** Ada plays or talks with Eve. */
+/** In every case, Ada is in a game or a call with Eve. */
 const CASES: readonly Case[] = [
   { title: 'no file' },
   { title: 'Ada sends to Bob', file: ['ada', 'bob'] },

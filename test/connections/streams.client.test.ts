@@ -41,14 +41,14 @@ it('clients that only chat and send files do not load the connection manager', a
   expect([statusOf(ada), statusOf(bob)]).toEqual([undefined, undefined])
 })
 
-it("connections: is loaded at both ends when a file moves during the receiver's game", async () => {
+it('both ends load the connection manager when a file is sent while the receiver is playing a game', async () => {
   const { ada, bob, to, sendFile } = await pair()
   await to.channel('game').send('move', { to: ada.id, reliable: false })
   await sendFile(50_000)
   await expect.poll(() => [statusOf(ada)?.isLive, statusOf(bob)?.isLive]).toEqual([false, true])
 })
 
-it('uploadKbps: slows a file, and hold() shows its rate', async () => {
+it('uploadKbps slows down a file transfer, and hold() reports the rate', async () => {
   const { ada, bob, sendFile } = await pair()
   await configure(ada, { uploadKbps: 800, burstMs: 50 })
   using link = await hold(ada, bob.id)
@@ -56,14 +56,14 @@ it('uploadKbps: slows a file, and hold() shows its rate', async () => {
   expect(link.rateKbps).toBeLessThan(1_600)
 })
 
-it("downloadKbps: slows the peer's file", async () => {
+it('downloadKbps slows down a file that the peer sends', async () => {
   const { bob, sendFile } = await pair()
   await configure(bob, { downloadKbps: 800 })
-  // The first 64 KiB may leave before the sender knows the limit, and the next 100 kB are its burst.
+  // The first 64 KiB may be sent before the sender learns the limit, and the burst allowance covers the next 100 kB.
   expect(await sendFile(300_000)).toBeGreaterThan(1_000)
 })
 
-it('uploadKbps: a file that waits for its turn fails when it is aborted', async () => {
+it('a file transfer that is throttled by uploadKbps can be aborted', async () => {
   const { ada, from, to } = await pair()
   await configure(ada, { uploadKbps: 80, burstMs: 50 })
   const stop = new AbortController()

@@ -20,7 +20,7 @@ function settled(count: number, traits?: Parameters<OverlayWorld['add']>[1]) {
 
 const mean = (values: readonly number[]) => values.reduce((a, b) => a + b, 0) / values.length
 
-describe('topology: shapes', () => {
+describe('the overlay topology', () => {
   it('connects nine peers in a full mesh, even if they are light peers on one network', () => {
     expect(settled(9, () => ({ network: 1, isRelayPeer: false })).degrees).toEqual(Array(9).fill(8))
   })
@@ -30,7 +30,7 @@ describe('topology: shapes', () => {
     expect([Math.min(...degrees) >= 4, Math.max(...degrees) <= 8, world.reach()]).toEqual([true, true, 1])
     const links = peers.flatMap((peer) => world.neighboursOf(peer).map((other) => ({ peer, other })))
     for (const { peer, other } of links) expect(world.machine(other.peer).neighbours).toContain(peer)
-    // By chance, a quarter would be in the same place.
+    // With random neighbours, only a quarter would be in the same location.
     expect(
       mean(links.map(({ peer, other }) => Number(other.place === world.members.get(peer)?.place))),
     ).toBeGreaterThan(0.45)
@@ -41,7 +41,7 @@ describe('topology: shapes', () => {
     expect([Math.min(...degrees) >= 4, world.reach()]).toEqual([true, 1])
   })
 
-  it('makes the oldest tenth of long-lived, reachable peers supernodes for the leaves', () => {
+  it('promotes the oldest tenth of the long-lived, reachable peers to supernodes, and links the leaves to them', () => {
     const { world, peers } = settled(400, (i) => ({ joinedAtMs: i - HOUR_MS, isReachable: i % 2 === 0 }))
     const supers = peers.filter((peer) => world.machine(peer).role === 'super')
     expect(world.machine(peers[0] as string).shape).toBe('star')
@@ -70,7 +70,7 @@ describe('topology: shapes', () => {
     expect([supers.every((peer) => supernodes.includes(peer)), world.reach()]).toEqual([true, 1])
   })
 
-  it('forms one mesh without supernodes from recently joined peers in several groups', () => {
+  it('forms a single mesh without supernodes when the peers of several groups have all joined recently', () => {
     const { world, peers } = settled(400)
     expect(new Set(peers.map((peer) => `${world.machine(peer).shape} ${world.machine(peer).role}`))).toEqual(
       new Set(['random leaf']),
@@ -104,7 +104,7 @@ describe('topology: shapes', () => {
   })
 })
 
-describe('topology: maintenance', () => {
+describe('topology maintenance', () => {
   it('replaces neighbours that leave', () => {
     const { world, peers } = settled(90)
     for (const peer of peers.slice(45)) world.remove(peer)
@@ -146,7 +146,7 @@ describe('topology: maintenance', () => {
     expect(world.machine(peer).neighbours).toEqual([expect.anything(), expect.anything(), near])
   })
 
-  it('scores up to 50 points for latency, 30 for age and 20 for delivery ratio', () => {
+  it('awards a neighbour up to 50 points for latency, 30 for age and 20 for delivery ratio', () => {
     expect([scoreOf(0, 2 * HOUR_MS, 1), scoreOf(200, HOUR_MS / 2, 0.5), scoreOf(900, 0, 0)]).toEqual([
       100, 50, 0,
     ])

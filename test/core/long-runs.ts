@@ -1,4 +1,4 @@
-// The long runs of rooms and links.
+// Long-running tests for rooms and links. In the comments below, N is the size that is given on the command line.
 
 import { spawnSync } from 'node:child_process'
 import { globSync, readFileSync } from 'node:fs'
@@ -22,7 +22,7 @@ function vitest(args: readonly string[], variables: Record<string, number>): Lon
   return { faults: status === 0 ? [] : [`vitest run ${args.join(' ')} failed`], counts: {} }
 }
 
-/** Runs a test of `npm test` with a larger size. */
+/** Runs a test from `npm test` at a larger size. */
 function larger(file: string, variable: 'FUZZ_TIMES' | 'CROWD' | 'KILLS'): LongRun['run'] {
   return (size) => vitest([`test/core/${file}.test.ts`], { [variable]: size })
 }
@@ -40,27 +40,27 @@ function repeatProperties(times: number, firstSeed: number): LongRunResult {
 export const runs: LongRuns = {
   /** Random schedules of whole clients under faults, checked against docs/guarantees.md. */
   clients: clientSchedules,
-  /** Prints all that happens in the schedule of whole clients that has this seed. */
+  /** Prints a full trace of the whole-client schedule with the given seed. */
   'client-trace': clientTrace,
   /** Random schedules of encrypted links in one room and in several rooms, and of streams. */
   links: { size: 10_000, run: (count, options) => playSchedules('town', count, options) },
   rooms: { size: 10_000, run: (count, options) => playSchedules('rooms', count, options) },
   streams: { size: 10_000, run: (count, options) => playSchedules('streams', count, options) },
-  /** Runs the property tests of all machines this many times, each time with another seed. */
+  /** Runs the property tests of all machines N times, with a different seed each time. */
   properties: { size: 10, run: (times, { seed }) => repeatProperties(times, seed) },
-  /** Sends this many times as many hostile frames to a room as `npm test`. */
+  /** Sends a room N times as many hostile frames as `npm test` does. */
   fuzz: { size: 16, run: larger('fuzz.edge', 'FUZZ_TIMES') },
-  /** Joins this many members to one room. */
+  /** Joins N members to one room. */
   crowd: { size: 1_000, run: larger('rooms.edge', 'CROWD') },
-  /** Kills a process that writes to its storage, this many times. */
+  /** Kills a process N times while it writes to its storage. */
   storage: { size: 100, run: larger('storage.faults', 'KILLS') },
-  /** Floods an edge with this many hostile requests per second, while 500 clients use it. */
+  /** Floods an edge with N hostile requests per second, while 500 clients use it. */
   flood: { size: 1_500, run: (perSecond, { print }) => floodAsAProgram(perSecond, print) },
-  /** Kills and freezes the first of two edges under this many clients, and measures when they leave it. */
+  /** Kills and freezes the first of two edges while N clients use it, and measures how quickly they fail over. */
   outages: { size: 200, run: (clients, { print }) => playOutages(clients, print) },
-  /** Compares the choice of paths and TURN servers with baselines, for this many links. */
+  /** Compares the choice of paths and TURN servers with baselines, for N links. */
   routing: { size: 100_000, run: simulateRouting },
-  /** Compares strategies by which this many clients choose a relay. */
+  /** Compares strategies for choosing a relay, with N clients. */
   balancing: {
     size: 100_000,
     run: (clients, { seed }) => {

@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import { OrderedCalls } from '../../durable-objects/core/object-calls.ts'
 
-/** Returns calls whose stubs are numbered, and the stubs that `use` got. It throws the given errors first. */
+/** Returns a caller with numbered stubs, and the list of stubs that were passed to `use`. The first calls throw the given errors. */
 function failingWith(...errors: Error[]) {
   let made = 0
   const used: number[] = []
@@ -16,17 +16,17 @@ function failingWith(...errors: Error[]) {
   return { used, call: () => calls.call('object', use) }
 }
 
-it('object calls: repeat a failed call on a new stub, and keep that stub', async () => {
+it('a failed object call is retried on a new stub, which later calls reuse', async () => {
   const { used, call } = failingWith(new Error('reset'))
   expect([await call(), await call()]).toEqual(['answer', 'answer'])
   expect(used).toEqual([0, 1, 1])
 })
 
-it('object calls: reject with the second failure', async () => {
+it('an object call that fails twice rejects with the second error', async () => {
   await expect(failingWith(new Error('first'), new Error('second')).call()).rejects.toThrow('second')
 })
 
-it('object calls: do not repeat a call to an overloaded object, and replace its stub', async () => {
+it('a call to an overloaded object is not retried, but the stub is replaced', async () => {
   const { used, call } = failingWith(Object.assign(new Error('overloaded'), { overloaded: true }))
   await expect(call()).rejects.toThrow('overloaded')
   await call()

@@ -1,4 +1,4 @@
-// One member of a call, as it runs in a page of the long runs. The browser's own statistics say what arrives.
+// One participant of a call, running in a page during the long runs. Received media is measured with the browser's own statistics.
 
 import type { ConnectOptions, Room, Waypost } from '../../client/index.ts'
 import type { CallStatus } from '../../client/media/call.ts'

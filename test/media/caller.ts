@@ -36,7 +36,7 @@ export async function flowsTo(caller: Caller, senders = 1): Promise<void> {
   ] as const) {
     await eventually(total, async () => {
       const now = await caller('received')
-      // Firefox counts from zero after each offer.
+      // Firefox resets its counters after each offer.
       for (const [i, call] of before.entries())
         call[total] = Math.min(call[total], now[i]?.[total] ?? call[total])
       return before.every((call, i) => (now[i]?.[total] ?? 0) >= call[total] + more)

@@ -45,7 +45,7 @@ async function join(name: string, room: string, relayOnly = false): Promise<Page
         const video = document.createElement('video')
         document.body.append(Object.assign(video, { srcObject: stream, autoplay: true }))
         const sound = audio.createAnalyser()
-        sound.fftSize = 32_768 // Two thirds of a second. The fake microphone beeps once a second.
+        sound.fftSize = 32_768 // This covers two thirds of a second. The fake microphone beeps once per second.
         audio.createMediaStreamSource(stream).connect(sound)
         const entry = { from: String(from.presence.name), video, sound, pictures: 0, hasEnded: false }
         received.push(entry)
@@ -139,7 +139,7 @@ describe('a call', () => {
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [{ state: 'connected' }] })
   })
 
-  it('asks for a TURN server in its status after ten seconds without a path', async () => {
+  it('recommends a TURN server in its status after ten seconds without a path', async () => {
     const room = newRoom()
     const [ada, bob] = [await join('Ada', room), await join('Bob', room, true)]
     await share(ada)

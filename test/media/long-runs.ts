@@ -14,7 +14,7 @@ import { callOnSlowLine, callWithoutTurn, callWithTurn } from './nat-calls.ts'
 /** Video with a lower frame rate looks jerky. The fake camera produces 20 frames per second. */
 const FLUENT_PER_SECOND = 15
 
-/** The returned stack closes both. */
+/** Starts an edge and a browser. Disposing the returned stack closes both. */
 async function start() {
   const stack = new AsyncDisposableStack()
   const edge = stack.adopt(await LocalEdge.start(), (edge) => edge.stop())

@@ -6,7 +6,7 @@ import { TestBrowser } from '../support/browser.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { pageScript } from '../support/page-script.ts'
 
-it('components share a document, follow its status and name, and close it', {
+it('components share a document, re-render when its status or name changes, and close it when unmounted', {
   tags: ['slow'],
 }, async () => {
   const [edge, browser, script] = await Promise.all([

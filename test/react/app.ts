@@ -75,7 +75,7 @@ export function mount({ edge, room, name }: AppOptions): void {
   root.render(h(StrictMode, null, h(Boundary, null, h(Cursors), h(Names))))
 }
 
-/** Mounts a component that joins with the password in its input. */
+/** Mounts a component that joins the room with the password typed into its input field. */
 export function mountWithPassword({ edge, room, name }: AppOptions): void {
   const waypost = connect(edge)
 

@@ -55,7 +55,7 @@ describe('components in a room', () => {
     await shows(bob, 'peers', '')
   })
 
-  it('rejoin with a new password, and a wrong one reaches the error boundary', {
+  it('rejoin with a new password, and report a wrong password to the error boundary', {
     tags: ['slow'],
   }, async () => {
     const room = newRoom()
@@ -71,7 +71,7 @@ describe('components in a room', () => {
     expect(await ada.locator('#error').textContent()).toBe('wrong-password')
   })
 
-  it('render only when what they select changes', { tags: ['slow'] }, async () => {
+  it('re-render only when the value that they select changes', { tags: ['slow'] }, async () => {
     const name = newRoom()
     const [ada, bob] = [await open('Ada', name), await open('Bob', name)]
     await shows(ada, 'names', 'Bob')

@@ -6,7 +6,7 @@ import { expect, it } from 'vitest'
 import { connect } from '../../client/index.ts'
 import { usePeers, usePresence, useRoom } from '../../client/react/index.ts'
 
-it('a component renders as joining, and the server does not connect', () => {
+it('a server-rendered component shows the joining state, and does not connect', () => {
   const waypost = connect('/edge')
   function App() {
     const room = useRoom(waypost, 'lobby')

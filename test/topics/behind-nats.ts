@@ -8,8 +8,7 @@ import { converse, hasNeighbours, subscribeIn } from './pages.ts'
 const NATS = ['full-cone', 'restricted', 'port-restricted', 'symmetric']
 const PAGES_EACH = 3
 /**
- * The pages send one message per second in total. Without the edge, each message causes about a hundred sends
- * on one machine.
+ * The pages send one message per second in total. Without the edge, each message causes about a hundred sends, all on this one machine.
  */
 const ROUNDS = 3
 const ROUND_MS = 12_000

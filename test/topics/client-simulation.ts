@@ -12,7 +12,7 @@ import type { FeatureWorkload, SimulatedFeature } from '../sim/clients/feature.t
 import type { Stage } from '../sim/clients/realm.ts'
 import type { Random } from '../sim/random.ts'
 
-/** The share of schedules that use a topic. */
+/** The fraction of schedules that use a topic. */
 const SHARE = 0.2
 /** The timeout that this workload passes to `openTopic`. */
 const OPEN_TIMEOUT_MS = 20_000

@@ -158,7 +158,7 @@ it('sends a confirmed message to the neighbours if none of them announces it', (
   expect(sent()).toContain('unrelayed a')
 })
 
-it('sends over the links immediately while the relay is down, but resolves only once the relay confirms', () => {
+it('sends over the links immediately while the relay is down, but resolves the send only once the relay confirms', () => {
   const { publisherKey, clock, dispatch, receive, wait, reconnect, next, of, sent } = subscriber()
   const { message } = next()
   dispatch({ kind: 'relayLost' })

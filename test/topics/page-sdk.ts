@@ -1,4 +1,4 @@
-// Topics, for the pages of tests.
+// Exposes `openTopic` to test pages.
 
 import { openTopic } from '../../client/topics/index.ts'
 

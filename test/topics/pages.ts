@@ -1,4 +1,4 @@
-// Subscribers in Chromium pages, and a conversation between them during which the edge is killed.
+// Runs subscribers in Chromium pages, which exchange messages while the edge is killed.
 
 import type { Page } from 'playwright-core'
 import type { Waypost } from '../../client/index.ts'

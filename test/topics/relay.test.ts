@@ -10,7 +10,7 @@ import { Relay, type RelayInput } from '../../protocol/topics/relay/machine.ts'
 import { BEGAN_AT_MS } from '../sim/simulator.ts'
 import { type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
 
-/** Sockets are numbers. Socket 0 has introduced its publisher key. */
+/** Creates a relay whose sockets are identified by numbers. Socket 0 has already sent its publisher key. */
 function relayOf(sockets: number) {
   const unread = new Map<number, number>()
   const machine = new Relay<number>({

@@ -72,8 +72,8 @@ it('grows into a tree of relay objects that delivers to everyone, and is listed 
     }
     return topics.find((topic) => topic.name === name)
   }
-  // The Worker caches the last object for five seconds, so on a slower machine the subscribers spread over
-  // more objects.
+  // The Worker caches the most recently used relay object for five seconds, so on a slower machine the subscribers spread over more
+  // objects.
   const objects = expect.toBeOneOf([4, 5, 6, 7])
   await expect.poll(listed).toMatchObject({ size: 8, objects, hasPassword: false })
   for (const { topic } of all) await topic.close()

@@ -1,4 +1,4 @@
-// The bytes of topics: frames, signatures, passwords, groups and compression.
+// Tests the wire format of topics: frames, signatures, passwords, groups and compression.
 
 import { deflateRawSync } from 'node:zlib'
 import fc from 'fast-check'

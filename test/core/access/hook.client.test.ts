@@ -17,7 +17,7 @@ const setAnswer = (user: string, answer: unknown) =>
 const join = async (user: string, room: string) =>
   (await openClient(`${edge.url}/edge`, { token: () => user })).join(room)
 
-it('the authorize hook decides for each user and room', async () => {
+it('the authorize hook grants or denies access per user and room', async () => {
   await setAnswer('ada@kitchen', {})
   expect(await codeOf(join('ada', 'kitchen'))).toBe('none')
   expect(await codeOf(join('ada', 'cellar'))).toBe('not-allowed')
@@ -25,7 +25,7 @@ it('the authorize hook decides for each user and room', async () => {
 })
 
 it.each([true, { room: ['kitchen'] }, { rooms: 'kitchen' }])(
-  'the authorize hook refuses the user if it gives the invalid answer %j',
+  'a user is refused if the authorize hook returns the invalid value %j',
   async (answer) => {
     await setAnswer('typo', answer)
     await expect(join('typo', 'kitchen')).rejects.toThrow('authorize(): ')

@@ -1,4 +1,4 @@
-// A user loses its access while it has a direct connection to another member.
+// Tests revoking a user's access while the user has a direct connection to another member.
 
 import { expect, it, onTestFinished } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'

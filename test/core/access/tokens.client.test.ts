@@ -65,7 +65,7 @@ it.each([
   ['another purpose', signed('HS256', { exp, aud: 'password-reset' }), '`aud`'],
   ['rooms that are no list', signed('HS256', { exp, rooms: null }), 'rooms must be'],
   ['a server that refuses', () => new Response('', { status: 403 }), 'status 403'],
-])('join() rejects a token with %s, and says why', async (_, token, reason) => {
+])('join() rejects a token with %s, and reports the reason', async (_, token, reason) => {
   const joining = (await openClient(edge.url, { token })).join('team-7')
   await expect(joining).rejects.toMatchObject({
     code: 'not-allowed',
@@ -89,7 +89,7 @@ it.each([
   ['throws', 'token() failed: Failed to fetch'],
   ['hangs', 'token() failed: it has not answered'],
 ] as const)(
-  'token endpoint that keeps failing (%s): the timeout of join() names it',
+  'the timeout error of join() names the cause if the token endpoint keeps failing (%s)',
   async (status, cause) => {
     const waypost = await openClient(edge.url, { token: new TokenEndpoint(status).token })
     await expect(waypost.join(newRoom(), { timeoutMs: 300 })).rejects.toMatchObject({
@@ -152,7 +152,7 @@ it('members see each other’s user and claims', async () => {
   expect(await zoe.channel('who').request('', { to: bob.id })).toEqual({ id: zoe.id, ...user })
 })
 
-it('a spectator receives messages, but cannot send or show presence, even with a modified client', async () => {
+it('a spectator receives messages, but cannot send or publish presence, even with a modified client', async () => {
   const [player, spectator] = [
     await openClient(edge.url, withAccess({})),
     await openClient(edge.url, withAccess({ rights: ['join'] })),
@@ -253,7 +253,7 @@ it('a member whose token endpoint is down when its lease ends shows as reconnect
   expect(events).toEqual([])
 })
 
-it('a token that expires on its way to the edge is replaced', async () => {
+it('a token that expires before it reaches the edge is replaced', async () => {
   const expired = signed('HS256', { exp: Math.floor(Date.now() / 1_000) - 3_600 })
   let isFirst = true
   const token = (room?: string) => {

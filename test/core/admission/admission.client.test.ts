@@ -1,5 +1,5 @@
-// Admission to the rooms of a real edge. One pass is valid for all rooms, and rooms renew it. The
-// edge may require proof of work.
+// Tests admission to the rooms of a real edge. One pass is valid for all rooms and is renewed by them, and the edge may require proof
+// of work.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
 import { Edge } from '../../../client/core/edge/edge.ts'
@@ -22,14 +22,14 @@ afterEach(() => {
   vi.restoreAllMocks()
 })
 
-describe('pass', () => {
+describe('a pass', () => {
   let edge: LocalEdge
   beforeAll(async () => {
     edge = await LocalEdge.start({ vars: { NETWORK_VIEW: 'open' } })
   }, 90_000)
   afterAll(() => edge?.stop())
 
-  it('arrives with the first join, without a request, and is valid for all rooms', async () => {
+  it('arrives with the first join, without an HTTP request, and is valid for all rooms', async () => {
     const before = await passesGiven(edge)
     const requests = vi.spyOn(globalThis, 'fetch')
     const waypost = await openClient(edge.url, { relayOnly: true })
@@ -63,7 +63,7 @@ describe('proof of work for a pass', () => {
   }, 90_000)
   afterAll(() => edge?.stop())
 
-  it('makes join() reject if it is aborted or times out during the work, or if the client closes', async () => {
+  it('makes join() reject if the call is aborted, times out or the client closes while the work is running', async () => {
     const waypost = await openClient(edge.url)
     const abort = new AbortController()
     const aborted = codeOf(waypost.join(newRoom(), { signal: abort.signal }))
@@ -99,7 +99,7 @@ describe('rotation of PASS_SECRET', () => {
   }, 90_000)
   afterAll(() => edge?.stop())
 
-  it('lets clients rejoin, with at most one new pass per room if the previous secret is gone', async () => {
+  it('lets clients rejoin, with at most one new pass per room if the previous secret was removed', async () => {
     await edge.restart({ ...vars, PASS_SECRET: first })
     const [alice, bob] = [await openClient(edge.url), await openClient(edge.url)]
     const name = newRoom()

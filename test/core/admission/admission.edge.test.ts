@@ -1,5 +1,5 @@
-// Admission to rooms, in workerd. A room admits a peer with a valid pass of its own, for this
-// network and for rooms. Rooms also renew the passes of their members.
+// Tests admission to rooms in workerd. A room admits a peer only with a valid pass that was issued to that peer, for this network, and
+// that grants access to rooms. Rooms also renew the passes of their members.
 
 import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
@@ -64,7 +64,7 @@ describe('admission to a room', () => {
     expect([victim.closed, victim.frames.map(({ kind }) => kind)]).toEqual([undefined, ['welcome', 'roster']])
   })
 
-  it('refuses a pass of another network', async () => {
+  it('refuses a pass for another network', async () => {
     const join = joinOf()
     await expectRefused(await offerOf(join, { network: 'other' }), 'pass-foreign')
     await expectRefused(await offerOf(join), 'pass-foreign', '/v1/rooms/gate?network=other')
@@ -88,8 +88,7 @@ describe('admission to a room', () => {
     await expectRefused(await offerOf(joinOf(), { secret: SECRETS[0] }), 'pass-forged')
     const join = joinOf()
     const pass = await passFor(join.peer)
-    // One changed character in the version, the subject, the network, the capabilities, the expiry
-    // and the MAC.
+    // Changes one character in each field in turn: version, subject, network, capabilities, expiry and MAC.
     for (const [at, code] of [
       [0, 'pass-malformed'],
       [20, 'pass-forged'],
@@ -152,7 +151,7 @@ describe('rotation of PASS_SECRET', () => {
   })
 })
 
-describe('renewed pass', () => {
+describe('a renewed pass', () => {
   it('keeps its subject, network and rights, and lasts a full lifetime', async () => {
     const join = joinOf()
     const capabilities = CAPABILITY.rooms | CAPABILITY.records
@@ -182,7 +181,7 @@ describe('renewed pass', () => {
     await (await enters(joinOf(member.peer), joinSubprotocols(joinOf(member.peer), pass))).welcomed()
   })
 
-  it('has the rights of the newest socket if a session reconnects with fewer', async () => {
+  it('has the rights of the newest socket if a session reconnects with fewer rights', async () => {
     const join = joinOf()
     await (await enters(join, await offerOf(join))).welcomed()
     const again = await enters(join, await offerOf(join, { capabilities: CAPABILITY.rooms }))

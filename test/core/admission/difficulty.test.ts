@@ -11,7 +11,7 @@ import {
 } from '../../../protocol/core/admission/pass-issuer.ts'
 import { difficulty, PassLoad } from '../../../protocol/core/admission/proof-of-work.ts'
 
-describe('difficulty', () => {
+describe('the proof-of-work difficulty', () => {
   it.each([
     [0, 16],
     [64, 16],
@@ -21,7 +21,7 @@ describe('difficulty', () => {
     [1_024, 20],
     [4_096, 22],
     [1e9, 22],
-  ])('requires, at %i passes/s, %i bits', (perSecond, bits) => expect(difficulty(perSecond)).toBe(bits))
+  ])('for %i passes per second is %i bits', (perSecond, bits) => expect(difficulty(perSecond)).toBe(bits))
 
   it('never falls as the load rises, and stays within its bounds', () => {
     fc.assert(
@@ -38,7 +38,7 @@ describe('difficulty', () => {
   })
 })
 
-describe('load', () => {
+describe('the load estimate', () => {
   it('follows the rate of issued passes, and decays when they stop', () => {
     const load = new PassLoad()
     for (let ms = 0; ms < 120_000; ms += 10) load.note(ms)
@@ -48,7 +48,7 @@ describe('load', () => {
     expect(load.perSecond(300_000)).toBeLessThan(0.01)
   })
 
-  it('does not change when the clock goes back', () => {
+  it('does not change when the clock is set back', () => {
     const load = new PassLoad()
     load.note(50_000)
     load.note(40_000)
@@ -56,7 +56,7 @@ describe('load', () => {
   })
 })
 
-describe('replay cache', () => {
+describe('the replay cache', () => {
   const challenge = (i: number) => Uint8Array.from({ length: 32 }, (_, at) => (i >> (8 * (at & 3))) & 255)
 
   it('remembers a spent challenge for its lifetime', () => {

@@ -1,4 +1,4 @@
-// Fixtures for the admission tests: an edge with a secret, a peer with a key, and proofs of work.
+// Fixtures for the admission tests: an edge with a secret, a peer with a key, and helpers that compute proofs of work.
 
 import {
   type Challenge,
@@ -48,7 +48,7 @@ export interface Asked {
   readonly network?: string
 }
 
-/** Makes the request of an honest client, with a challenge from the edge at ORIGIN for NETWORK. */
+/** Builds the pass request of an honest client, using a challenge that the edge at ORIGIN issued for NETWORK. */
 export async function requestOf({ keys, key, nowMs = NOW_MS, bits = 4, origin, network }: Asked) {
   const resource = await audienceOf(hash, ORIGIN, NETWORK)
   const given = await makeChallenge(hash, keys, { scope: SCOPE.pass, resource }, bits, nowMs, random)

@@ -1,5 +1,4 @@
-// How a first visitor joins a room with one socket. It signs a request for a pass, and the room
-// issues the pass.
+// Tests that a first-time visitor needs only one socket to join a room: it signs a pass request, and the room issues the pass.
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
@@ -69,7 +68,7 @@ async function proofOfWorkOf(
   return searcher.proofOfWork()
 }
 
-/** Opens the socket of `lobby`, from the given address if there is one. */
+/** Opens a socket to the room `lobby`, optionally from the given IP address. */
 async function enter(join: JoinFrame, pass: string, address?: string): Promise<RoomSocket> {
   const headers = new Headers({
     Upgrade: 'websocket',
@@ -88,7 +87,7 @@ async function challengeOf(socket: RoomSocket): Promise<Challenge> {
   return challenge
 }
 
-describe('first visitor', () => {
+describe('a first-time visitor', () => {
   it('joins with a signed request, and gets its pass from the room', async () => {
     const { join, request } = await newVisitor()
     const first = await enter(join, await request())
@@ -128,7 +127,7 @@ describe('first visitor', () => {
     })
   })
 
-  it('must do a proof of work if no pass is free', async () => {
+  it('must do a proof of work if the edge issues no free passes', async () => {
     await deployedWith({ FREE_PASSES_PER_HOUR: '0', PROOF_OF_WORK_BITS: '2' }, async () => {
       const { join, request } = await newVisitor()
       const challenge = await challengeOf(await enter(join, await request()))
@@ -138,7 +137,7 @@ describe('first visitor', () => {
   })
 })
 
-describe('signed request', () => {
+describe('a signed pass request', () => {
   it('cannot be replayed to open a second socket', async () => {
     const { join, request } = await newVisitor()
     const signed = await request()
@@ -162,7 +161,7 @@ describe('signed request', () => {
     expect((await refusedFor(await enter(thief, await request()))).code).toBe('pass-malformed')
   })
 
-  it('gets no pass over HTTP', async () => {
+  it('cannot be exchanged for a pass over HTTP', async () => {
     const { request } = await newVisitor()
     const body = fromBase64url(await request()) as Uint8Array<ArrayBuffer>
     const response = await exports.default.fetch(`${ORIGIN}/v1/passes`, { method: 'POST', body })

@@ -72,7 +72,7 @@ describe('POST /v1/passes', () => {
     })
   })
 
-  it('gives a pass for a proof of work of the default difficulty', () =>
+  it('issues a pass in return for a proof of work of the default difficulty', () =>
     deployedWith({ FREE_PASSES_PER_HOUR: '0' }, async () => {
       const began = Date.now()
       const { status, headers, body } = await post(await requestOn(await challengeOf()))
@@ -144,13 +144,13 @@ describe('POST /v1/passes', () => {
     expect([status, headers.get('Allow')]).toEqual([405, 'POST, OPTIONS'])
   })
 
-  it('accepts a body without a type, which browsers send without a preflight', () =>
+  it('accepts a body without a content type, which browsers send without a preflight', () =>
     easily(async () => {
       const body = await requestOn(await challengeOf())
       expect((await fetchEdge('/v1/passes?network=demo', { method: 'POST', body })).status).toBe(200)
     }))
 
-  it('accepts a body in several parts', () =>
+  it('accepts a body that arrives in several chunks', () =>
     easily(async () => {
       const body = await requestOn(await challengeOf())
       const pieces = new ReadableStream<Uint8Array>({
@@ -181,7 +181,7 @@ describe('PASS_SECRET', () => {
     const check = async (pass: string, current: string, previous: string) =>
       checkPass(hash, await ringOf(current, previous), pass, { network: 'demo', subject: id }, Date.now())
     for (const pass of [old, renewed]) expect(await check(pass, second, first)).toMatchObject({ subject: id })
-    // After another rotation the new pass is still valid. The secret of the old one was removed.
+    // After a second rotation the new pass is still valid, but the secret that signed the old pass has been removed.
     expect(await check(renewed, third, second)).toMatchObject({ subject: id })
     expect(await check(old, third, second)).toBe('forged')
     await easily(() => expectRefusal(post(underWay), 403, 'forged'), {
@@ -203,20 +203,23 @@ describe('PASS_SECRET', () => {
     ['PASS_SECRET_PREVIOUS', 'short'],
     ['PROOF_OF_WORK_BITS', '23'],
     ['PROOF_OF_WORK_BITS', 'hard'],
-  ])('setting %s = "%s": is misconfigured, and the error names it', async (name, value) => {
-    await deployedWith({ [name]: value }, async () => {
-      for (const answer of [fetchEdge('/v1/bootstrap'), post(new Uint8Array(PASS_REQUEST_BYTES))]) {
-        const { status, body } = await answer
-        expect([status, body.error.code]).toEqual([500, 'misconfigured'])
-        expect(body.error.message).toContain(name)
-        if (name !== 'PROOF_OF_WORK_BITS') expect(body.error.message).not.toContain(value)
-      }
-    })
-  })
+  ])(
+    'with %s set to "%s", the edge reports a configuration error that names the setting',
+    async (name, value) => {
+      await deployedWith({ [name]: value }, async () => {
+        for (const answer of [fetchEdge('/v1/bootstrap'), post(new Uint8Array(PASS_REQUEST_BYTES))]) {
+          const { status, body } = await answer
+          expect([status, body.error.code]).toEqual([500, 'misconfigured'])
+          expect(body.error.message).toContain(name)
+          if (name !== 'PROOF_OF_WORK_BITS') expect(body.error.message).not.toContain(value)
+        }
+      })
+    },
+  )
 })
 
-describe('cost of a pass', () => {
-  it('the edge checks a request in less than 10 ms', async () => {
+describe('the cost of issuing a pass', () => {
+  it('is less than 10 ms of CPU time to verify the request', async () => {
     const challenge = readChallenge(await challengeOf())
     if (challenge === undefined) throw new Error('no challenge')
     const { place, audience } = await bidForPass(hash, ORIGIN, 'demo', key.publicKey)
@@ -231,7 +234,7 @@ describe('cost of a pass', () => {
     const proofOfWork = searcher.proofOfWork()
     const signature = await key.sign(audience, place)
     const times = { proofOfWork: 0, signature: 0 }
-    // In production the clock of a Worker stands still between I/O. In tests it does not.
+    // In production, a Worker's clock advances only during I/O. In tests it runs normally, so we can measure CPU time.
     for (let i = 0; i < 20; i++) {
       const began = performance.now()
       expect(await isValidProofOfWork(hash, challenge, place, proofOfWork)).toBe(true)
@@ -240,13 +243,13 @@ describe('cost of a pass', () => {
       times.proofOfWork += (between - began) / 20
       times.signature += (performance.now() - between) / 20
     }
-    // 10 ms is the whole CPU time of a request on the free plan. Measured on two busy cores: 0.3 ms
-    // for the proof of work, 0.15 ms for the signature.
+    // The free plan allows 10 ms of CPU time per request. Measured on two busy cores: 0.3 ms for the proof of work, 0.15 ms for the
+    // signature.
     expect(times.proofOfWork + times.signature).toBeLessThan(10)
   })
 })
 
-describe('origins of the edge', () => {
+describe('origin checks', () => {
   it('a proxy on another origin cannot get a pass by forwarding the request of a visitor', () =>
     deployedWith({ PROOF_OF_WORK_BITS: 0 }, async () => {
       const [proxy, own] = ['http://proxy.example.com', 'http://localhost:8787']
@@ -278,7 +281,7 @@ describe('origins of the edge', () => {
     ['http://192.168.1.7:5173', LISTED, {}, 403],
     ['https://app.example.com', LISTED, CLOUDFLARE, 403],
   ])(
-    'edge: at %s, with EDGE_ORIGINS "%s" and platform data %j, answers %i',
+    'a request to %s with EDGE_ORIGINS "%s" and platform data %j gets status %i',
     async (origin, EDGE_ORIGINS, cf, status) => {
       expect((await askWith({ EDGE_ORIGINS }, `${origin}/v1/bootstrap`, { cf })).status).toBe(status)
     },

@@ -22,7 +22,7 @@ interface Made {
   readonly proofOfWork: number[]
   readonly tookMs: number
   readonly frames: number
-  /** The longest time without a painted frame. */
+  /** The longest gap between two painted frames. */
   readonly longestMs: number
 }
 
@@ -56,7 +56,7 @@ function challengeOf(bits: number): number[] {
   return [...bytes]
 }
 
-/** Opens a page with solveChallenge. Workers are allowed, forbidden by the policy of the page, or missing. */
+/** Opens a page that has `solveChallenge`. Web Workers can be allowed, forbidden by the page's security policy, or unavailable. */
 async function open(workers: 'allowed' | 'forbidden' | 'missing' = 'allowed'): Promise<Page> {
   page = await browser.page()
   await page.evaluate((how) => {
@@ -106,7 +106,7 @@ const isGood = (made: Made, challenge: number[], bits: number) =>
     Uint8Array.from(made.proofOfWork),
   )
 
-describe('proof of work of the default difficulty', () => {
+describe('a proof of work at the default difficulty', () => {
   it.each(['allowed', 'forbidden', 'missing'] as const)(
     'lets the page keep painting (Workers %s)',
     async (workers) => {
@@ -125,7 +125,7 @@ describe('proof of work of the default difficulty', () => {
   )
 })
 
-describe('aborted proof of work', () => {
+describe('an aborted proof of work', () => {
   it.each(['allowed', 'forbidden'] as const)('stops at once (Workers %s)', async (workers) => {
     const page = await open(workers)
     let running = 0

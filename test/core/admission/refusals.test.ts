@@ -1,4 +1,4 @@
-// Tests every way in which admission can fail, and the reason that each one gives.
+// Tests every way in which admission can fail, and the reason reported for each.
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -40,7 +40,7 @@ const challengeAt = (nowMs: number) => makeChallenge(hash, keys, terms, 4, nowMs
 const changed = (bytes: Uint8Array, at: number, by = 1) =>
   bytes.map((byte, i) => (i === at ? byte ^ by : byte))
 
-describe('challenge', () => {
+describe('a challenge', () => {
   const check = (bytes: Uint8Array, nowMs = NOW_MS, ring = { current: keys }) =>
     checkChallenge(hash, ring, bytes, terms, nowMs)
 
@@ -56,7 +56,7 @@ describe('challenge', () => {
     const midnight = Date.UTC(2026, 10, 22)
     const bytes = await challengeAt(midnight - 1_000)
     expect(await check(bytes, midnight + 300_000)).toMatchObject({ timeMs: midnight - 1_000 })
-    // A challenge from a machine whose clock is ahead is valid before midnight.
+    // A challenge issued by a machine whose clock is already past midnight is also valid on a machine whose clock is not.
     expect(await check(await challengeAt(midnight), midnight - 5_000)).toMatchObject({ timeMs: midnight })
   })
 
@@ -97,7 +97,7 @@ describe('challenge', () => {
     expect(refusals).toEqual(new Set(['malformed', 'foreign', 'expired', 'forged']))
   })
 
-  it('is malformed with a wrong length, count or difficulty', async () => {
+  it('is malformed if it has the wrong length, count or difficulty', async () => {
     const bytes = await challengeAt(NOW_MS)
     for (const wrong of [new Uint8Array(), bytes.subarray(1), Uint8Array.of(...bytes, 0)])
       expect(await check(wrong)).toBe('malformed')
@@ -109,7 +109,7 @@ describe('challenge', () => {
   })
 })
 
-describe('pass', () => {
+describe('a pass', () => {
   const subject = counting(32)
   const expiresAtMs = NOW_MS + 3_600_000
   const mint = (of = keys) =>
@@ -146,7 +146,7 @@ describe('pass', () => {
     expect(await checkPass(hash, { current: third, previous: second }, pass, asked, NOW_MS)).toBe('forged')
   })
 
-  it('is refused if any character changed, and has only one valid spelling', async () => {
+  it('is refused if any character changed, and has only one valid encoding', async () => {
     const pass = await mint()
     const refusals = new Set<unknown>()
     for (let i = 0; i < pass.length; i++) {
@@ -172,7 +172,7 @@ describe('pass', () => {
   })
 })
 
-describe('pass request', () => {
+describe('a pass request', () => {
   const refusal = async (body: Uint8Array, wanted: AdmissionRefusal, nowMs = NOW_MS) =>
     expect(await decide(await deskWith(keys), body, nowMs)).toBe(wanted)
 
@@ -185,7 +185,7 @@ describe('pass request', () => {
     expect(await checkPass(hash, { current: keys }, pass, asked, NOW_MS)).toMatchObject({ capabilities: 7 })
   })
 
-  it('is malformed with a wrong length', async () => {
+  it('is malformed if it has the wrong length', async () => {
     const body = await requestOf({ keys, key })
     for (const wrong of [new Uint8Array(), body.subarray(1), Uint8Array.of(...body, 0)])
       await refusal(wrong, 'malformed')
@@ -193,13 +193,13 @@ describe('pass request', () => {
 
   it('is refused by the cheapest check that can detect the modification', async () => {
     const body = await requestOf({ keys, key, bits: 8 })
-    await refusal(changed(body, 3), 'forged') // time, by a second
-    await refusal(changed(body, 5), 'forged') // bits
+    await refusal(changed(body, 3), 'forged') // the timestamp, off by one second
+    await refusal(changed(body, 5), 'forged') // the difficulty
     await refusal(changed(body, 8), 'forged') // salt
     await refusal(changed(body, 12), 'foreign') // resource tag
     await refusal(changed(body, 31), 'forged') // MAC
     await refusal(changed(body, 32 + 1), 'wrong-proof-of-work') // a nonce
-    await refusal(changed(body, 32 + 64), 'wrong-proof-of-work') // the public key: the proof of work was made for another
+    await refusal(changed(body, 32 + 64), 'wrong-proof-of-work') // the public key, so the proof of work now belongs to a different key
     await refusal(changed(body, body.length - 1_000), 'wrong-signature')
     await refusal(body, 'expired', NOW_MS + 600_001)
   })
@@ -238,7 +238,7 @@ describe('pass request', () => {
     const again = await requestOf({ keys, key })
     const atOnce = await Promise.all(Array.from({ length: 20 }, () => decide(desk, again)))
     expect(atOnce.filter((answer) => answer === 'spent')).toHaveLength(20 - CHALLENGE_TRIES_MAX)
-    // The limit also holds for wrong signatures with one valid proof of work.
+    // The limit also holds for requests that reuse one valid proof of work with invalid signatures.
     const wrong = changed(await requestOf({ keys, key }), 4_000)
     const answers: unknown[] = []
     for (let i = 0; i <= CHALLENGE_TRIES_MAX; i++) answers.push(await decide(desk, wrong))
@@ -246,13 +246,13 @@ describe('pass request', () => {
     expect(answers.at(-1)).toBe('spent')
   })
 
-  it('a challenge from before a rotation of the secret is valid after it', async () => {
+  it('is accepted if its challenge was issued before the secret was rotated', async () => {
     const rotated = await deskWith(await keysOf(2), keys)
     expect(await decide(rotated, await requestOf({ keys, key }))).toMatchObject({ pass: expect.any(String) })
   })
 })
 
-describe('public key', () => {
+describe('a public key', () => {
   it('belongs only to the peer id that it hashes to', async () => {
     const id = await peerIdOf(hash, key.publicKey)
     expect(await isKeyOf(hash, id, key.publicKey)).toBe(true)
@@ -262,8 +262,8 @@ describe('public key', () => {
   })
 })
 
-describe('secret', () => {
-  it('has at least 32 bytes', async () => {
+describe('a secret', () => {
+  it('must be at least 32 bytes long', async () => {
     expect(parseSecret('A'.repeat(43))).toHaveLength(32)
     for (const wrong of [
       '',

@@ -6,7 +6,7 @@ import { Listeners } from '../../../client/core/base/listeners.ts'
 import { identitiesIn } from '../../../client/core/identity/identity-manager.ts'
 import { connect } from '../../../client/index.ts'
 
-/** For arguments that TypeScript refuses. */
+/** Bypasses the type checker, so that tests can pass invalid arguments. */
 const loosely = (value: unknown) => value as never
 const EDGE = 'http://127.0.0.1:9'
 
@@ -71,7 +71,7 @@ describe('connect', () => {
   })
 })
 
-describe('identities', () => {
+describe('the methods of identitiesIn()', () => {
   // This folder cannot be created, so any error that names an argument must come from validation.
   const kept = identitiesIn('/dev/null/nowhere')
 
@@ -100,13 +100,13 @@ describe('identities', () => {
   })
 })
 
-describe('listener', () => {
+describe('a listener', () => {
   interface Events {
     word(word: string): void
   }
   const make = () => new Listeners<Events>('waypost', ['word'])
 
-  it('must be a function, for an event that exists', () => {
+  it('must be a function, and must be registered for a known event', () => {
     expect(() =>
       make().add(
         loosely('wrod'),
@@ -128,7 +128,7 @@ describe('listener', () => {
     expect(heard).toEqual(['1 a', '2 a', '2 b'])
   })
 
-  it('is called from the next event on if another listener adds it', () => {
+  it('is not called for the current event if another listener adds it during that event', () => {
     const listeners = make()
     const heard: string[] = []
     listeners.add('word', () => listeners.add('word', (word) => heard.push(word)))

@@ -29,7 +29,7 @@ async function pair() {
   return { ada, bob, name, clients: clients as [Waypost, Waypost] }
 }
 
-describe('message', () => {
+describe('a message', () => {
   it('carries its sender, its route, and the id that send() returned', async () => {
     const { ada, bob, clients } = await pair()
     const heard: unknown[] = []
@@ -49,7 +49,7 @@ describe('message', () => {
     expect(heard).toEqual({ chat: numbers, moves: numbers })
   })
 
-  it('arrives unreliably if no packet is lost, and is refused if it is too large for that', async () => {
+  it('can be sent in unreliable mode, unless it is too large for that mode', async () => {
     const { ada, bob } = await pair()
     const heard: unknown[] = []
     bob.channel('moves').on('message', (move) => heard.push(move))
@@ -133,7 +133,7 @@ describe('message', () => {
   }, async () => {
     const { ada, clients } = await pair()
     const chat = ada.channel('chat')
-    // Together they are larger than a window, so they wait in the queue.
+    // Together the messages exceed the flow-control window, so they wait in the queue.
     const codes = Array.from({ length: LINK_QUEUE_MESSAGES_MAX + 2_000 }, () =>
       codeOf(chat.send('x'.repeat(2_000))),
     )
@@ -192,7 +192,7 @@ describe('messages that wait for a listener', () => {
     await expect.poll(() => heard).toEqual([1, 2, 3])
   })
 
-  it('do not block other channels after their listener has removed itself', async () => {
+  it('do not block other channels after a listener has removed itself', async () => {
     const { ada, bob } = await pair()
     const gate = Promise.withResolvers<void>()
     const validate = (value: unknown) =>
@@ -208,7 +208,7 @@ describe('messages that wait for a listener', () => {
     await Promise.all([...sending, ada.channel('other').send(new Uint8Array(1e6))])
   })
 
-  it('are rejected beyond the share of their sender, which leaves room for other senders', async () => {
+  it('are rejected once their sender exceeds its share of the buffer, which leaves room for other senders', async () => {
     const { rooms, clients } = await openRoom(edge.url, [{}, {}, {}])
     const to = clients[0]!.id
     const flood = Array.from({ length: 2_500 }, (_, name) =>
@@ -221,8 +221,8 @@ describe('messages that wait for a listener', () => {
   })
 })
 
-describe('request', () => {
-  it('is answered while the listener that made it fills the window of the link', async () => {
+describe('a request', () => {
+  it('is answered even while the listener that sent it is holding up the link’s whole receive window', async () => {
     const { ada, bob } = await pair()
     ada.channel('question').on('message', () => 'answer')
     bob.channel('large').on('message', (_, { from }) => bob.channel('question').request('', { to: from }))
@@ -288,7 +288,7 @@ describe('closing', () => {
     await expect.poll(() => heard).toEqual(others.map(() => ['hello', 'goodbye']))
   })
 
-  it('a client ends all its messages and rooms', async () => {
+  it('a client closes all its rooms and rejects its pending messages', async () => {
     const { ada, bob, clients } = await pair()
     const sending = codeOf(ada.channel('chat').send(new Uint8Array(15 * MIB)))
     await clients[0].close()

@@ -1,4 +1,4 @@
-// A client that connects while no edge answers.
+// Tests a client that connects while the edge is unreachable.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -38,10 +38,7 @@ async function createIdentity(name: string): Promise<string> {
   return waypost.id
 }
 
-/**
- * Returns all messages that wait for this identity. The last one proves that all others have
- * arrived.
- */
+/** Returns all messages in this identity's mailbox. A final marker message proves that all earlier ones have arrived. */
 async function readMail(name: string, from: Waypost): Promise<unknown[]> {
   const waypost = await openClient(edge.url, as(name))
   const texts: unknown[] = []
@@ -51,8 +48,8 @@ async function readMail(name: string, from: Waypost): Promise<unknown[]> {
   return texts
 }
 
-describe('client that connects while no edge answers', () => {
-  it('is online only while the edge answers', async () => {
+describe('a client that connects while the edge is unreachable', () => {
+  it('is online only while the edge is reachable', async () => {
     await edge.kill()
     const alice = await openClient(edge.url)
     const said: boolean[] = []
@@ -66,7 +63,7 @@ describe('client that connects while no edge answers', () => {
     await expect.poll(() => said.at(-1)).toBe(false)
   })
 
-  it('sends its messages and joins its rooms once the edge answers', async () => {
+  it('sends its messages and joins its rooms once the edge is reachable', async () => {
     const bob = await createIdentity('bob')
     const alices = await createIdentity('alice')
     await edge.kill()

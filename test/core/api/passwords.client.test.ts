@@ -79,7 +79,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     await expect(bob.join(newRoom(), { password: '' })).rejects.toThrow(TypeError)
   })
 
-  it('cannot lock an open room', async () => {
+  it('cannot be used to lock a room that was created without one', async () => {
     const { name } = await openRoom(edge.url, [{}])
     const bob = await openClient(edge.url)
     expect(await codeOf(bob.join(name, { password }))).toBe('wrong-password')
@@ -98,7 +98,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
   })
 
   it.each(['reflected', 'copied'])(
-    'give no link to a peer with a %s proof, which also cannot keep newcomers out',
+    'deny a link to a peer with a %s proof, and do not let that peer keep new members out',
     async (how) => {
       const name = newRoom()
       const members = [await enter(name, 'Ada'), await enter(name, 'Bob')]
@@ -145,7 +145,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const [ada, eve] = clients as [Waypost, Waypost]
     const name = newRoom()
     const room = await ada.join(name, { password, presence: { name: 'Ada' } })
-    // A member without the mark makes Eve's client stay in the room.
+    // A member that does not advertise a password makes Eve's client stay in the room.
     attackers.push(await NodeMember.join(edge.url, name))
     await attackers.at(-1)!.next('roster')
     const evesRoom = await eve.join(name, { presence: { name: 'Eve' } })
@@ -159,7 +159,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     expect(evesRoom.peers.find(({ id }) => id === ada.id)?.presence).toEqual({})
   })
 
-  it('do not let a peer take a member’s place after the edge gave it that member’s session', async () => {
+  it('do not let a peer impersonate a member, even if the edge assigns it that member’s session', async () => {
     const { clients, name: lobby } = await openRoom(edge.url, [{}, {}])
     const ada = clients[0]!
     const name = newRoom()
@@ -171,7 +171,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     await drops(ada, 'wrong-peer').toBe(1)
   })
 
-  it('are not needed to hide a member whose session the edge gave to another peer', async () => {
+  it('are not required for hiding a member whose session the edge has assigned to another peer', async () => {
     const { clients, name: lobby } = await openRoom(edge.url, [{}, {}])
     const other = await openRoom(edge.url, [{}])
     const { session, connectionId } = clientOf(other.clients[0]!).parts.identity

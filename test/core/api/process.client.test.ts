@@ -31,7 +31,7 @@ interface Run {
   readonly ended: Promise<number | null>
 }
 
-/** Runs a module in Node, as users do. `lines` has its output. */
+/** Runs a module in a separate Node process, as users would. Its output is collected in `lines`. */
 function program(source: string, url: string): Run {
   const head = `import { connect } from './test/support/relay-client.ts'
     const [url, room] = process.argv.slice(1)
@@ -51,8 +51,8 @@ function program(source: string, url: string): Run {
   return { lines, ended: new Promise((resolve) => child.once('close', resolve)) }
 }
 
-describe('process', () => {
-  it('ends after it has closed its clients', async () => {
+describe('a process that uses the client', () => {
+  it('exits after it has closed its clients', async () => {
     const { lines, ended } = program(
       `const [alice, bob] = [await connect(url), await connect(url)]
       const [ours, theirs] = [await alice.join(room), await bob.join(room)]
@@ -66,7 +66,7 @@ describe('process', () => {
     expect([await ended, lines]).toEqual([0, ['hello', 'closed']])
   }, 20_000)
 
-  it('ends even if a message waits for a peer that left and a listener is busy', async () => {
+  it('exits even if a listener is still busy and a message is waiting for a peer that has left', async () => {
     const { lines, ended } = program(
       `const [alice, bob] = [await connect(url), await connect(url)]
       const [ours, theirs] = [await alice.join(room), await bob.join(room)]
@@ -132,7 +132,7 @@ describe('process', () => {
   }, 20_000)
 })
 
-describe('unmodified partysocket', () => {
+describe('an unmodified partysocket', () => {
   it('joins a room, stays alive, is seen by clients, and returns as the same member', {
     tags: ['slow'],
     timeout: 20_000,

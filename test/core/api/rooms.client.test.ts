@@ -42,7 +42,7 @@ describe('joining a room', () => {
 })
 
 describe('presence', () => {
-  it('comes with the join, update and leave events', async () => {
+  it('is included in the join, update and leave events', async () => {
     const waypost = await openClient(edge.url)
     const room = await waypost.join<Person>('announced', { presence: { name: 'Ada' } })
     const events: string[] = []
@@ -71,7 +71,7 @@ describe('presence', () => {
     expect(bob.presence).toEqual({ name: 'Bob', cursor: { x: 200, y: 0 } })
     await expect.poll(() => ada.peers[0]?.presence).toEqual(bob.presence)
     expect(seen.length).toBeGreaterThan(5) // Updates arrive live.
-    expect(seen.length).toBeLessThan((performance.now() - beganAtMs) / 10) // At most 60 updates a second
+    expect(seen.length).toBeLessThan((performance.now() - beganAtMs) / 10) // at most 60 updates per second
     const xs = seen.map(({ presence }) => presence.cursor?.x ?? 0)
     expect(xs).toEqual([...xs].sort((a, b) => a - b))
   })
@@ -87,7 +87,7 @@ describe('presence', () => {
   })
 })
 
-describe('room', () => {
+describe('a room', () => {
   it('is the same object when it is joined again by name', async () => {
     const waypost = await openClient(edge.url)
     const name = newRoom()
@@ -121,7 +121,7 @@ describe('room', () => {
     expect(await codeOf(waypost.join('x', { presence }))).toBe('too-large')
   })
 
-  it('refuses a member above the limit of the edge', async () => {
+  it('refuses a new member once the edge’s member limit is reached', async () => {
     const small = await LocalEdge.start({ vars: { ROOM_PEERS_MAX: 1 } })
     try {
       await (await openClient(small.url)).join('full')
@@ -131,7 +131,7 @@ describe('room', () => {
     }
   })
 
-  it('16 peers that join at once see each other and receive all messages', {
+  it('lets 16 peers that join at once see each other and receive all messages', {
     tags: ['slow'],
   }, async () => {
     const name = newRoom()
@@ -151,7 +151,7 @@ describe('room', () => {
   })
 })
 
-describe('blocked peer', () => {
+describe('a blocked peer', () => {
   it('disappears from the room, and its messages are rejected until it is unblocked', async () => {
     const { ada, bob, clients } = await pair()
     const [waypost, other] = clients as [Waypost, Waypost]
@@ -216,11 +216,11 @@ describe('two tabs of one identity', () => {
   })
 })
 
-describe('large room', () => {
-  it('shows everyone to a new member that has a link to only one of them', async () => {
+describe('a large room', () => {
+  it('shows all members to a new member, although it has a link to only one of them', async () => {
     const people = Array.from({ length: 14 }, (_, i) => ({ name: `Person ${i}` }))
     const { name, rooms, clients } = await openRoom<Person>(edge.url, people)
-    // Slow members make several keys before they agree on one. A newcomer would need a link for each.
+    // Slow members create several presence keys before they converge on one, and a new member would need a link to fetch each key.
     const members = () => clients.flatMap((client) => clientOf(client).rooms.get(name)?.members ?? [])
     const keyIds = () => [...new Set(members().map(({ metadata }) => metadata.subarray(0, 8).join()))]
     await expect.poll(keyIds).toEqual([expect.stringContaining(',')])
@@ -241,7 +241,7 @@ describe('large room', () => {
   })
 })
 
-describe('channel', () => {
+describe('a channel', () => {
   it('delivers typed values to all peers or to one', async () => {
     const { rooms } = await openRoom<Person>(edge.url, [{ name: 'Ada' }, { name: 'Bob' }, { name: 'Cleo' }])
     const heard = rooms.map((room) => {
@@ -280,7 +280,7 @@ describe('channel', () => {
     expect(await ada.channel('later').request('done', { to: ada.peers[0]!.id })).toBe('done!')
   })
 
-  it('keeps messages for the first listener, in order', async () => {
+  it('buffers messages in order until the first listener is added', async () => {
     const { ada, bob } = await pair()
     for (const text of ['one', 'two', 'three']) await ada.channel('chat').send(text)
     const heard: unknown[] = []

@@ -1,5 +1,4 @@
-// Presence in the roster of a large room. The edge may change the roster, and members may give
-// false keys.
+// Tests presence in the roster of a large room, where the edge may tamper with the roster and members may hand out invalid keys.
 
 import { describe, expect, it } from 'vitest'
 import type { Endpoint, PeerId } from '../../../client/core/base/types.ts'
@@ -11,7 +10,7 @@ const suite = await suiteOf('mixed')
 const tabOf = (name: string): Endpoint => ({ id: name as PeerId, connectionId: name })
 const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes)
 
-/** The members, and the roster that the edge keeps of them. */
+/** Simulates the edge, which stores the roster of the members. */
 class Edge {
   readonly roster = new Map<string, Uint8Array>()
   readonly members = new Map<string, Member>()
@@ -69,7 +68,7 @@ describe('roster presence', () => {
     for (const sealed of edge.roster.values()) expect(text(sealed)).not.toContain('I am')
   })
 
-  it('cannot be shown as that of another member', async () => {
+  it('cannot be attributed to another member', async () => {
     const edge = new Edge()
     for (const name of ['ada', 'bob', 'cleo']) await edge.joins(name)
     await expect.poll(() => edge.roster.size).toBe(3)
@@ -79,7 +78,7 @@ describe('roster presence', () => {
     expect([...dan.seen.keys()].sort()).toEqual(['ada', 'cleo'])
   })
 
-  it('is read with the next member’s key if the first gives no valid one', async () => {
+  it('is decrypted with a key from the next member if the first member returns no valid key', async () => {
     for (const answer of [() => undefined, () => 'key', () => new Uint8Array(32)]) {
       const edge = new Edge()
       for (const name of ['ada', 'bob', 'cleo']) await edge.joins(name)
@@ -97,7 +96,7 @@ describe('roster presence', () => {
     await other.joins('bob')
     await expect.poll(() => one.roster.size + other.roster.size).toBe(2)
     const bob = other.members.get('bob') as Member
-    // The edge was split in two. Now both halves meet.
+    // The edge was partitioned, and the two partitions now merge.
     const [ada] = one.members.values() as Iterable<Member> as [Member]
     const sealedBy = (edge: Edge, name: string) => edge.roster.get(name)?.subarray(0, 8)
     one.members.set('bob', bob)

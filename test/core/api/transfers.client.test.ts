@@ -1,4 +1,4 @@
-// Files and streams on channels, between Node clients and a real edge. transfers.test.ts has the timeouts and hostile senders.
+// Files and streams on channels, between Node clients and a real edge. transfers.test.ts covers timeouts and hostile senders.
 
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import type { ByteStream, FileFailure, Room, Waypost, WaypostError } from '../../../client/index.ts'
@@ -19,7 +19,7 @@ const trio = async () => {
 }
 const bytesOf = (length: number) => Uint8Array.from({ length }, (_, i) => i * 7)
 
-describe('file', () => {
+describe('a file', () => {
   it('reaches each peer that accepts it, with progress on both sides', async () => {
     const [ada, bob, cleo] = await trio()
     const sent: number[] = []
@@ -67,7 +67,7 @@ describe('file', () => {
   })
 })
 
-describe('stream', () => {
+describe('a stream', () => {
   it('carries bytes in both directions', async () => {
     const [ada, bob] = await trio()
     const echoing = new Promise<void>((resolve) => {
@@ -82,7 +82,7 @@ describe('stream', () => {
   })
 })
 
-describe('success means delivery', () => {
+describe('a file or stream transfer', () => {
   const pair = async () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}])
     const [ada, bob] = rooms as [Room, Room]
@@ -91,7 +91,7 @@ describe('success means delivery', () => {
   const sendText = async (room: Room, to: string, text: string) =>
     new Blob([text]).stream().pipeTo((await room.channel('bytes').open({ to })).writable)
 
-  it('fails a tiny stream when too many already wait for a listener, and delivers all others after the sender has closed', async () => {
+  it('fails if too many streams are already waiting for a listener, and the waiting ones survive the sender closing', async () => {
     const { ada, bob, to, clients } = await pair()
     const texts = Array.from({ length: 16 }, (_, i) => `stream ${i}`)
     for (const text of texts) await sendText(ada, to, text)
@@ -103,7 +103,7 @@ describe('success means delivery', () => {
     await expect.poll(() => Promise.all(received)).toEqual(texts)
   })
 
-  it('forgets offers that were withdrawn while they waited for a listener', async () => {
+  it('is discarded if its offer is withdrawn while it waits for a listener', async () => {
     const { ada, bob, to } = await pair()
     const offer = (name: string, options = {}) =>
       ada.channel('files').sendFile(new File([], name), { to, ...options })
@@ -117,7 +117,7 @@ describe('success means delivery', () => {
     await expect.poll(() => names).toEqual(['fresh'])
   })
 
-  it('rejects a file to everyone if a peer that accepted it fails, and names that peer', async () => {
+  it('to the whole room rejects if a peer fails after accepting it, and the error names that peer', async () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
     const [ada, bob, eve] = rooms as [Room, Room, Room]
     const received = new Promise<File>((resolve) =>
@@ -143,7 +143,7 @@ describe('success means delivery', () => {
   })
 
   it.each(['room', 'client'])(
-    'confirms a file even if the receiver closes its %s as soon as it has it',
+    'is confirmed even if the receiver closes its %s as soon as it has the file',
     async (what) => {
       const { ada, bob, to, clients } = await pair()
       bob.channel('files').on('file', async (file) => {
@@ -154,7 +154,7 @@ describe('success means delivery', () => {
     },
   )
 
-  it('ends the streams of a room on both sides when the room is closed, including those that wait for a listener', async () => {
+  it('ends on both sides when the room is closed, even if it is still waiting for a listener', async () => {
     const { ada, bob, to, clients } = await pair()
     const waiting = await ada.channel('nobody listens').open({ to })
     const own = await bob.channel('bytes').open({ to: clients[0].id })
@@ -164,7 +164,7 @@ describe('success means delivery', () => {
     expect(await errors).toEqual(['reset', 'closed'])
   })
 
-  it('does not advise mail when a file is sent to a peer that is offline', async () => {
+  it('to an offline peer fails without suggesting mail', async () => {
     const [ada, bob] = [await openClient(edge.url), await openClient(edge.url)]
     const sending = ada.channel('files').sendFile(new Blob([]), { to: bob.id })
     await expect(sending).rejects.toMatchObject({
@@ -173,7 +173,7 @@ describe('success means delivery', () => {
     })
   })
 
-  it('finishes a file although the receiver reconnects in the middle of it', { tags: ['slow'] }, async () => {
+  it('completes even if the receiver reconnects in the middle of it', { tags: ['slow'] }, async () => {
     const proxy = await FlakyProxy.before(Number(new URL(edge.url).port))
     onTestFinished(() => proxy.close())
     const [sender, receiver, name] = [await openClient(edge.url), await openClient(proxy.url), newRoom()]

@@ -23,7 +23,7 @@ const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 
 /** Ada sends to Bob over a link that delivers in order, at a given rate, unless it is down. */
 class Pair {
-  /** `silent`: nothing arrives, but the link has not noticed. */
+  /** In the state `silent`, nothing arrives but the link has not noticed the failure. */
   state: 'up' | 'silent' | 'reconnecting' = 'up'
   bytesPerMs = 10_000
   readonly incoming: IncomingStream[] = []
@@ -41,7 +41,7 @@ class Pair {
     return openStream(this.#owner, 'bytes', { to: 'bob', ...options })
   }
 
-  /** Sends a file whose bytes need no real time to be read. */
+  /** Sends a file that can be read without any real time passing. */
   send(size: number, options: Transfer = {}) {
     const stream = () => streamOf(new Uint8Array(size))
     const file = Object.defineProperties(new Blob([]), { size: { value: size }, stream: { value: stream } })
@@ -101,7 +101,7 @@ function streamOf(...chunks: Uint8Array[]): ReadableStream<Uint8Array> {
   })
 }
 
-/** `is` is 'pending', 'resolved', or the code of the WaypostError. */
+/** Tracks a promise. The field `is` holds 'pending', 'resolved', or the code of the WaypostError. */
 function outcomeOf(promise: Promise<unknown>): { is: unknown } {
   const outcome: { is: unknown } = { is: 'pending' }
   promise.then(
@@ -224,7 +224,7 @@ describe('a stream', () => {
     expect([sending.is, receiving.is]).toEqual(['resolved', 'resolved'])
   })
 
-  it('times out when its reader has stopped, but keeps the half that it has confirmed', async () => {
+  it('times out when its reader has stopped, but still delivers the direction that was already confirmed', async () => {
     const [ours, theirs] = await new Pair().opened()
     const request = outcomeOf(streamOf(new Uint8Array(5)).pipeTo(ours.writable))
     theirs.timeoutMs = 60_000
@@ -237,7 +237,7 @@ describe('a stream', () => {
     expect((await theirs.readable.getReader().read()).value).toHaveLength(5)
   })
 
-  it('fails to close if the peer reset it while the last bytes were on their way', async () => {
+  it('fails to close if the peer reset it while the last bytes were in flight', async () => {
     const [ours, theirs] = await new Pair().opened()
     const writer = ours.writable.getWriter()
     await writer.write(new Uint8Array(5))
@@ -274,7 +274,7 @@ describe('a hostile sender', () => {
     await expect(accept(4)).rejects.toMatchObject({ code: 'unverified' })
   })
 
-  it('cannot put a folder into the name of a file', async () => {
+  it('cannot include a directory in a file name', async () => {
     for (const name of ['../../etc/passwd', 'C:\\windows\\passwd', 'passwd'])
       expect((await announce({ name, type: '', size: 0 })).name).toBe('passwd')
   })

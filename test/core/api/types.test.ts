@@ -12,7 +12,7 @@ interface Person {
   cursor?: Cursor | null
 }
 
-/** Never runs. The compiler checks it. */
+/** This function is only type-checked and never runs. */
 async function useTypes(waypost: Waypost): Promise<void> {
   const room = await waypost.join<Person>('lobby', { presence: { name: 'Ada' } })
   room.updatePresence({ cursor: { x: 1, y: 1 } })

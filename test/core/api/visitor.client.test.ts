@@ -1,4 +1,4 @@
-// A sender that comes and goes while a member is cut off, through a real edge.
+// Tests a sender that joins and leaves while another member is disconnected, using a real edge.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { newRoom, openClient } from '../../support/clients.ts'

@@ -1,4 +1,4 @@
-// Values of applications arrive unchanged, and bytes of a hostile peer do no harm.
+// Tests that application values survive encoding unchanged, and that malicious bytes are rejected safely.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -66,13 +66,13 @@ describe('a supported value', () => {
     expect(arriving(values)).toStrictEqual(values)
   })
 
-  it('a typed array that views part of a buffer sends only that part', () => {
+  it('is sent without the rest of its buffer if it is a typed array view', () => {
     const samples = new Float32Array([1, 2, 3, 4]).subarray(1, 3)
     expect(arriving(samples)).toStrictEqual(new Float32Array([2, 3]))
     expect((arriving(samples) as Float32Array).buffer.byteLength).toBe(8)
   })
 
-  it('values arrive unchanged, whatever their shape', () => {
+  it('arrives unchanged, whatever its shape', () => {
     const value = fc.anything({
       key,
       withBigInt: true,
@@ -88,7 +88,7 @@ describe('a supported value', () => {
     )
   })
 
-  it('CBOR has the bytes of the specification', () => {
+  it('is encoded as the CBOR specification requires', () => {
     expect(hex({ a: 1, b: [2, 3] })).toBe('a26161016162820203') // RFC 8949, appendix A
     expect(hex([false, true, null, undefined])).toBe('84f4f5f6f7')
     expect(hex(1.1)).toBe('fb3ff199999999999a')
@@ -96,7 +96,7 @@ describe('a supported value', () => {
   })
 })
 
-describe('an unsupported value', () => {
+describe('unsupported values', () => {
   const loop: Record<string, unknown> = { list: [] }
   loop.list = [{ back: loop }]
 
@@ -111,7 +111,7 @@ describe('an unsupported value', () => {
     [new DataView(new ArrayBuffer(1)), 'message is an instance of DataView'],
     [loop, 'message.list[0].back contains itself'],
     [{ a: JSON.parse('{"__proto__": {"isAdmin": true}}') }, 'message.a.__proto__ is not allowed'],
-  ])('is refused by the encoder (%#: %s)', (value, problem) => {
+  ])('the encoder refuses an unsupported value (%#: %s)', (value, problem) => {
     expect(() => encodeCbor([value], 'message')).toThrow(TypeError)
     expect(() => encodeCbor([value], 'message')).toThrow(problem)
   })
@@ -121,7 +121,7 @@ describe('an unsupported value', () => {
     expect(arriving([shared, { shared }])).toEqual([shared, { shared }])
   })
 
-  it('the nesting limit is the same at both ends', () => {
+  it('the encoder and the decoder have the same nesting limit', () => {
     const nested = (depth: number, wrap: (inner: unknown) => unknown) => {
       let value: unknown = 1
       for (let i = 0; i < depth; i++) value = wrap(value)
@@ -139,7 +139,7 @@ describe('an unsupported value', () => {
   })
 })
 
-describe('bytes of a hostile peer', () => {
+describe('untrusted input', () => {
   const bytes = (text: string) => new Uint8Array(Buffer.from(text, 'hex'))
 
   it.each([
@@ -160,7 +160,7 @@ describe('bytes of a hostile peer', () => {
     expect(() => decodeCbor(bytes(text))).toThrow(WireError)
   })
 
-  it('random bytes give a value or a WireError, and change no prototype', () => {
+  it('random bytes decode to a value or throw a WireError, and never modify a prototype', () => {
     const anyBytes = fc.uint8Array({ maxLength: 60 })
     const flipped = fc
       .tuple(

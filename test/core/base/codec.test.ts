@@ -16,7 +16,7 @@ const FRAME = t.union(
   { first: 0x10 },
 )
 
-describe('codec', () => {
+describe('the codec', () => {
   test.each<[string, t.Infer<typeof FRAME>]>([
     ['100000000701', { kind: 'ping', token: 7, isUrgent: true }],
     ['1102c3a9ff', { kind: 'chat', from: 'é', body: Uint8Array.of(255) }],

@@ -16,7 +16,7 @@ describe('backoffMs', () => {
 })
 
 describe('BoundedMap', () => {
-  test('evicts the entry that was set longest ago, and reports it', () => {
+  test('evicts the least recently set entry, and reports it', () => {
     const onEvict = vi.fn()
     const map = new BoundedMap<string, number>(2, onEvict).set('a', 1).set('b', 2).set('a', 3)
     map.get('b')

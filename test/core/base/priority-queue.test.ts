@@ -15,7 +15,7 @@ function filled(each: number): PriorityQueue<Item> {
   return queue
 }
 
-describe('priority queue', () => {
+describe('the priority queue', () => {
   it('serves backlogged priorities in the ratio 8 : 4 : 2 : 1', () => {
     const queue = filled(1_000)
     const served: Record<Priority, number> = { critical: 0, high: 0, normal: 0, low: 0 }
@@ -34,7 +34,7 @@ describe('priority queue', () => {
     expect(queue.length).toBe(0)
   })
 
-  it('an empty priority does not save up its share', () => {
+  it('does not let an idle priority accumulate credit', () => {
     const queue = new PriorityQueue<Item>()
     for (let n = 0; n < 1_000; n++) queue.push({ priority: 'critical', n })
     for (let n = 0; n < 500; n++) queue.shift()
@@ -43,7 +43,7 @@ describe('priority queue', () => {
     expect(next.filter((priority) => priority === 'low').length).toBeLessThanOrEqual(3)
   })
 
-  it('the item that first() returned stays first', () => {
+  it('keeps the item that first() returned at the front', () => {
     const queue = new PriorityQueue<Item>()
     queue.push({ priority: 'low', n: 0 })
     expect(queue.first()).toEqual({ priority: 'low', n: 0 })
@@ -52,7 +52,7 @@ describe('priority queue', () => {
     expect(queue.shift()).toEqual({ priority: 'critical', n: 1 })
   })
 
-  it('retain() removes exactly the items that do not match', () => {
+  it('removes exactly the items that do not match in retain()', () => {
     const queue = filled(3)
     queue.first()
     queue.retain(({ n }) => n !== 0)

@@ -22,7 +22,7 @@ function drain(ledger: Ledger, payer: number, cost: Cost, nowMs: number) {
 }
 
 describe('the ledger', () => {
-  it('refuses a payer at its daily budget, counts its own row, and still serves the others', () => {
+  it('refuses a payer that reaches its daily budget, including its own ledger row, and still serves other payers', () => {
     const ledger = new Ledger(1)
     expect(drain(ledger, 1, WRITE, DAY_MS)).toEqual({
       grants: PAYER_BUDGET.rows / 3,
@@ -32,7 +32,7 @@ describe('the ledger', () => {
     expect(ledger.exhausted(DAY_MS)).toBeUndefined()
   })
 
-  it("refuses everyone at the deployment's budget until the next day, also after a restart", () => {
+  it('refuses everyone until the next day once the deployment’s budget is reached, even after a restart', () => {
     const ledger = new Ledger(1)
     for (let payer = 0; payer < 12; payer++) drain(ledger, payer, WRITE, DAY_MS)
     expect(ledger.state.total.rows).toBeLessThanOrEqual(DEPLOYMENT_BUDGET.rows)
@@ -42,7 +42,7 @@ describe('the ledger', () => {
     expect(restarted.exhausted(2 * DAY_MS)).toBeUndefined()
   })
 
-  it('bounds the stored total, and still has room on every day of a year in which ten addresses store all they can', () => {
+  it('limits total storage, and still has capacity on every day of a year in which ten addresses store as much as they can', () => {
     const ledger = new Ledger(1)
     const large = { rows: 2, bytes: 500_000, keptDays: 180 }
     for (let day = 1; day <= 365; day++) {
@@ -54,7 +54,7 @@ describe('the ledger', () => {
     }
   })
 
-  it('says that stored data is the cause of a small budget, and has the full budget again when data is released', () => {
+  it('names stored data as the cause of a reduced budget, and restores the full budget when data is released', () => {
     const ledger = new Ledger(1)
     const large = { rows: 2, bytes: 100_000, keptDays: 180 }
     for (let day = 1; day <= 20; day++)
@@ -81,7 +81,7 @@ describe('allowances', () => {
     }
   }
 
-  it('let a payer use 98 % of its budget and never more, with few draws, however many requests overlap', async () => {
+  it('let a payer use at least 98% of its budget but never exceed it, with few ledger calls, even under concurrent requests', async () => {
     const { calls, newBudget } = start()
     const objects = [newBudget(), newBudget(), newBudget()]
     const results = await Promise.allSettled(
@@ -94,7 +94,7 @@ describe('allowances', () => {
     expect(quotaProblemOf((results.at(-1) as PromiseRejectedResult).reason)).toContain('this address')
   })
 
-  it('spend a refund without another draw, and charge nothing to a client without an address', async () => {
+  it('reuse a refund without calling the ledger again, and charge nothing to a client without an address', async () => {
     const { calls, newBudget } = start()
     const budget = newBudget()
     await budget.pay(1, WRITE)
@@ -111,7 +111,7 @@ describe('allowances', () => {
   })
 })
 
-it("recognises our quota errors and Cloudflare's, also as the cause of another error", () => {
+it("recognises our quota errors and Cloudflare's, even when they are wrapped in another error", () => {
   const cloudflare = new Error('Exceeded allowed rows written in Durable Objects free tier.')
   expect(quotaProblemOf(new Error('Failed query', { cause: cloudflare }))).toContain('rows written')
   expect(quotaProblemOf(quotaError('used up'))).toBe('used up')

@@ -31,8 +31,8 @@ function scene(objectsMax?: number) {
   return scene
 }
 
-describe('breaker table', () => {
-  it('one failing object does not open the breaker of its class', () => {
+describe('the breaker table', () => {
+  it('does not open the class breaker because of one failing object', () => {
     const one = scene()
     // All calls begin before the first one fails, so they are not probes of an open breaker.
     const calls = Array.from({ length: 500 }, () => one.begins('bad'))
@@ -46,7 +46,7 @@ describe('breaker table', () => {
     expect([one.refusedBy('bad'), one.table.state]).toEqual(['object', 'closed'])
   })
 
-  it('a refusal names its breaker, and a retry time with jitter', () => {
+  it('names the refusing breaker and gives a jittered retry time', () => {
     const table = new BreakerTable(() => 0)
     const fails = (name: string) => {
       const verdict = table.tryCall(name, START)
@@ -76,7 +76,7 @@ describe('breaker table', () => {
     expect(one.table.counts(one.nowMs)).toMatchObject({ calls: 2, failed: 0 })
   })
 
-  it('ignores a call whose caller went away', () => {
+  it('ignores a call that its caller abandoned', () => {
     const one = scene()
     const call = one.begins('slow') as ObjectCall
     one.nowMs += 60_000
@@ -98,7 +98,7 @@ describe('breaker table', () => {
     expect([one.table.state, one.refusedBy('fourth')]).toEqual(['closed', undefined])
   })
 
-  it('a refusal by the class does not use up the probe of an object', () => {
+  it('does not use up an object’s probe when the class breaker refuses the call', () => {
     const one = scene()
     for (let i = 0; i < 5; i++) one.call('bad', 'failed')
     for (let i = 0; i < 30; i++) one.call(`object ${i}`, 'failed')

@@ -1,5 +1,5 @@
-// The circuit breaker of a class of Durable Objects that all fail. test/mail/breakers.edge.test.ts
-// tests single objects.
+// Tests the circuit breaker of a Durable Object class in which every object fails. Single objects are tested in
+// test/mail/breakers.edge.test.ts.
 
 import { describe, expect, it, vi } from 'vitest'
 import { SignalingRoom } from '../../../durable-objects/core/signaling-room.ts'
@@ -15,8 +15,8 @@ async function joinRefusal(room: string) {
   return { code: (await refusedFor(socket)).code, frames: socket.frames }
 }
 
-describe('circuit breaker of a class', () => {
-  it('the circuit breaker refuses joins while a class of objects fails, but the health route still calls it', async () => {
+describe('the circuit breaker of an object class', () => {
+  it('refuses joins while the class is failing, but lets the health route call it', async () => {
     const failing = vi.spyOn(SignalingRoom.prototype, 'fetch').mockImplementation(() => {
       throw new Error('no room')
     })

@@ -45,7 +45,7 @@ function scene(config: Partial<typeof BREAKER> = {}) {
   return scene
 }
 
-describe('closed breaker', () => {
+describe('a closed breaker', () => {
   it('stays closed while fewer than half of the calls fail', () => {
     const one = scene()
     for (let i = 0; i < 100; i++) one.calls(i % 5 > 2 ? 'failed' : 'succeeded')
@@ -55,7 +55,7 @@ describe('closed breaker', () => {
     expect(half.breaker.state).toBe('open')
   })
 
-  it('opens at the fifth failure, not before, and says when to retry', () => {
+  it('opens at the fifth failure, not before, and reports when to retry', () => {
     const one = scene()
     one.calls('failed', 4)
     expect(one.breaker.state).toBe('closed')
@@ -86,7 +86,7 @@ describe('closed breaker', () => {
     expect(one.breaker.counts(one.nowMs)).toMatchObject({ calls: 4, failed: 4 })
   })
 
-  it('does not open when a successful call reaches the minimum count, only when a call fails', () => {
+  it('opens only on a failed call, not on a successful call that reaches the minimum call count', () => {
     const one = scene()
     one.calls('failed', 4)
     one.calls('succeeded')
@@ -95,7 +95,7 @@ describe('closed breaker', () => {
     expect(one.breaker.state).toBe('open')
   })
 
-  it('forgets calls gradually, and each call only once', () => {
+  it('expires old calls gradually, and subtracts each call only once', () => {
     const one = scene()
     const counts = () => one.breaker.counts(one.nowMs)
     one.calls('failed', 2, 0)
@@ -110,14 +110,14 @@ describe('closed breaker', () => {
     expect(counts()).toEqual({ calls: 2, failed: 0, bad: 0, late: 0 })
   })
 
-  it('ignores calls whose caller went away', () => {
+  it('ignores calls that their callers abandoned', () => {
     const one = scene()
     one.calls('inconclusive', 100)
     expect(one.breaker.counts(one.nowMs).calls).toBe(0)
   })
 })
 
-describe('open breaker', () => {
+describe('an open breaker', () => {
   it('allows exactly one probe once its open period is over', () => {
     const one = scene()
     one.opens()
@@ -149,7 +149,7 @@ describe('open breaker', () => {
     expect(one.refusal()).toBe(1_000)
   })
 
-  it('a slow probe counts as failed, and so does one that never ends', () => {
+  it('counts a probe as failed if it is slow or never finishes', () => {
     const slow = scene()
     slow.opens()
     slow.nowMs += 1_000
@@ -165,7 +165,7 @@ describe('open breaker', () => {
     expect(lost.breaker.state).toBe('open')
   })
 
-  it('closes after good probes in a row, and a failed one restarts the count', () => {
+  it('closes after consecutive successful probes, and restarts the count when one fails', () => {
     const one = scene()
     one.opens()
     one.nowMs += 1_000
@@ -176,7 +176,7 @@ describe('open breaker', () => {
     expect(one.breaker.state).toBe('half-open')
   })
 
-  it('allows the next probe if the caller of the last one went away', () => {
+  it('allows another probe if the previous one was abandoned by its caller', () => {
     const one = scene()
     one.opens()
     one.nowMs += 1_000
@@ -198,7 +198,7 @@ describe('open breaker', () => {
     expect(one.refusal()).toBe(2_000)
   })
 
-  it('after it closes, it still ignores calls that began before it opened', () => {
+  it('still ignores calls from before it opened once it has closed again', () => {
     const one = scene()
     const old = Array.from({ length: 20 }, () => one.begins())
     one.opens()
@@ -220,14 +220,14 @@ describe('open breaker', () => {
   })
 })
 
-describe('health', () => {
+describe('a breaker’s health', () => {
   const healthAfter = (...calls: readonly (readonly [CallOutcome, number, number])[]) => {
     const one = scene({ windowMs: 600_000, callsMin: 1_000 })
     for (const [outcome, times, tookMs] of calls) one.calls(outcome, times, tookMs)
     return one.breaker.health(one.nowMs)
   }
 
-  it('is healthy from 95 % fast successes, degraded from 80 %, and unhealthy below', () => {
+  it('is healthy if at least 95% of calls succeed quickly, degraded if at least 80% do, and unhealthy otherwise', () => {
     expect(healthAfter()).toBe('unknown')
     expect(healthAfter(['succeeded', 95, 10], ['failed', 5, 10])).toBe('healthy')
     expect(healthAfter(['succeeded', 94, 10], ['failed', 6, 10])).toBe('degraded')
@@ -251,7 +251,7 @@ describe('health', () => {
   })
 })
 
-it('for random calls, allows one probe at a time, no call while open, and recovers', () => {
+it('recovers after any sequence of calls, with one probe at a time and no calls while the breaker is open', () => {
   const step = fc.record({
     afterMs: fc.nat(5_000),
     outcome: fc.constantFrom<CallOutcome>('succeeded', 'failed', 'inconclusive'),

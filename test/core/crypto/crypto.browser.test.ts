@@ -1,5 +1,5 @@
-// Compares all implementations of the cryptography in real Chromium. Covers each primitive, and two
-// peers that connect and reconnect: one with the platform’s implementation, one with JavaScript’s.
+// Compares all cryptography implementations in real Chromium. Covers each primitive, as well as two peers that connect and reconnect
+// while one uses WebCrypto and the other pure JavaScript.
 
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -19,8 +19,8 @@ declare global {
 const SLOW = { timeout: 240_000 }
 
 /**
- * The algorithms that Chromium implements: all since version 150, before that SHA-256 and X25519.
- * The test compares each with JavaScript’s.
+ * The algorithms that Chromium implements natively: all of them since version 150, and only SHA-256 and X25519 before that. The test
+ * compares each with the JavaScript implementation.
  */
 const KNOWN = [
   { hash: 'native', aead: 'native', kem: 'native', signature: 'native' },
@@ -67,22 +67,25 @@ describe('cryptography in Chromium', () => {
   it.each([
     ['native', 'pure'],
     ['pure', 'native'],
-  ] as const)('peers: one with %s and one with %s cryptography exchange messages', async (one, other) => {
-    const found = await page.evaluate(
-      async ([one, other]) => {
-        const { compareMeetings, everySuite, Findings } = cryptography
-        const suites = await everySuite()
-        const findings = new Findings()
-        await compareMeetings(suites[one], suites[other], findings)
-        return { wrong: findings.wrong, checks: findings.checks }
-      },
-      [one, other] as const,
-    )
-    // A failed comparison ends early. This count shows that all checks ran.
-    expect(found).toEqual({ wrong: [], checks: 14 })
-  })
+  ] as const)(
+    'lets a peer with the %s implementation exchange messages with a peer with the %s one',
+    async (one, other) => {
+      const found = await page.evaluate(
+        async ([one, other]) => {
+          const { compareMeetings, everySuite, Findings } = cryptography
+          const suites = await everySuite()
+          const findings = new Findings()
+          await compareMeetings(suites[one], suites[other], findings)
+          return { wrong: findings.wrong, checks: findings.checks }
+        },
+        [one, other] as const,
+      )
+      // A failed comparison ends early. This count shows that all checks ran.
+      expect(found).toEqual({ wrong: [], checks: 14 })
+    },
+  )
 
-  it('has a comparison that detects a wrong implementation', async () => {
+  it('is checked by a comparison that detects a faulty implementation', async () => {
     const wrong = await page.evaluate(async () => {
       const { native } = await cryptography.everySuite()
       const aead = { key: (bytes: Uint8Array) => native.aead.key(bytes.toReversed()) }

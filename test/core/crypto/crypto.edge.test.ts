@@ -11,9 +11,9 @@ import { everySuite } from './suites.ts'
 const SLOW = { timeout: 240_000 }
 
 /**
- * The algorithms that workerd implements. ChaCha20-Poly1305 and X-Wing came with 1.20261102.1. The
- * edge needs neither until the pinned version has them. With an older version, the test compares
- * X-Wing from workerd’s X25519 and ML-KEM with noble’s, and ChaCha20-Poly1305 with nothing.
+ * The algorithms that workerd implements natively. ChaCha20-Poly1305 and X-Wing were added in 1.20261102.1, and the edge needs neither
+ * until the pinned version has them. On older versions, the test builds X-Wing from workerd’s X25519 and ML-KEM and compares it with
+ * noble’s, while ChaCha20-Poly1305 is not compared.
  */
 const KNOWN = [
   { hash: 'native', aead: 'pure', kem: 'mixed', signature: 'native' },
@@ -21,7 +21,7 @@ const KNOWN = [
 ] as const
 
 describe('cryptography in workerd', () => {
-  it('WebCrypto and noble give the same results in workerd', SLOW, async () => {
+  it('gives the same results with WebCrypto and with noble', SLOW, async () => {
     const report: Report = await differential(await everySuite())
     const { native } = report.status
     expect(KNOWN).toContainEqual(native)
@@ -35,7 +35,7 @@ describe('cryptography in workerd', () => {
     })
   })
 
-  it('the suite of the Worker gives the same results', async () => {
+  it('gives the same results with the suite that the Worker ships', async () => {
     const { pure } = await everySuite()
     const platform = await platformSuite(crypto.subtle as unknown as Subtle)
     const report = await differential({ pure, platform: { ...pure, ...platform } })

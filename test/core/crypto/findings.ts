@@ -6,7 +6,7 @@ type Bytes = Uint8Array | undefined
 
 export class Findings {
   readonly wrong: string[] = []
-  /** How many checks ran. An empty list of findings proves nothing if this is zero. */
+  /** Number of checks that ran. An empty list of findings proves nothing if no check ran. */
   checks = 0
 
   holds(what: string, good: boolean): void {

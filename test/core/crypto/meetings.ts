@@ -35,7 +35,7 @@ function compareSessions(of: string, alices: Session, bobs: Session, findings: F
 
 const CONTROL = { path: 0, lane: 0, ordered: true } as const
 
-/** Sends a record each way, updates the keys, and sends again. Consumes the secrets of the sessions. */
+/** Sends a record in each direction, updates the keys, and sends again. This consumes the sessions' secrets. */
 async function talk(one: Suite, other: Suite, alices: Session, bobs: Session, findings: Findings) {
   const [alice, bob] = [new RecordLayer(one, alices), new RecordLayer(other, bobs)]
   const [offering, answering] = [

@@ -1,6 +1,5 @@
-// The choice of implementations, and a comparison of each with the next, in Node.
-// test/core/crypto/crypto.edge.test.ts does the same in workerd, test/core/crypto/crypto.browser.test.ts in
-// Chromium.
+// Tests how implementations are chosen, and compares them with each other in Node. test/core/crypto/crypto.edge.test.ts does the same
+// in workerd, and test/core/crypto/crypto.browser.test.ts in Chromium.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -13,7 +12,7 @@ beforeAll(async () => {
   suites = await everySuite()
 })
 
-describe('choice of implementations', () => {
+describe('the default suite', () => {
   it('uses the platform for every algorithm that it supports, and reports which those are', () => {
     expect(suites.native.status).toMatchObject({ hash: 'native', aead: 'native', signature: 'native' })
     expect(['native', 'mixed']).toContain(suites.native.status.kem)
@@ -35,7 +34,7 @@ describe.each(SUITE_PAIRS)('%s with %s', (one, other) => {
 
 const spoil = (bytes: Uint8Array) => bytes.map((byte, i) => (i === 9 ? byte ^ 1 : byte))
 
-/** Suites that are wrong in one algorithm each, like a bug of a platform. */
+/** Suites that each have one faulty algorithm, simulating a platform bug. */
 const MISTAKES: Readonly<Record<string, (right: Suite) => Suite>> = {
   hash: (right) => ({
     ...right,

@@ -24,89 +24,86 @@ function cases(file: string): { group: Group; test: Case }[] {
   return testGroups.flatMap((group) => group.tests.map((test) => ({ group, test })))
 }
 
-describe.skipIf(!present)(
-  'public vectors (skipped where the folder with them is not beside the project)',
-  () => {
-    const suites = {} as Record<Backend, Suite>
-    beforeAll(async () => {
-      for (const backend of BACKENDS) suites[backend] = await suiteOf(backend)
-    })
+describe.skipIf(!present)('public test vectors (skipped if their folder is missing)', () => {
+  const suites = {} as Record<Backend, Suite>
+  beforeAll(async () => {
+    for (const backend of BACKENDS) suites[backend] = await suiteOf(backend)
+  })
 
-    it.each(BACKENDS)('ML-DSA-65 (%s) verifies the signatures of the test vectors', async (backend) => {
-      for (const { group, test } of cases('mldsa_65_verify_test')) {
-        const { verify } = suites[backend].signatures
-        const good = await verify(hex(group.publicKey), hex(test.ctx), hex(test.msg), hex(test.sig))
-        expect({ id: test.tcId, good }).toEqual({ id: test.tcId, good: test.result === 'valid' })
-      }
-    })
+  it.each(BACKENDS)('ML-DSA-65 (%s) verifies the signatures of the test vectors', async (backend) => {
+    for (const { group, test } of cases('mldsa_65_verify_test')) {
+      const { verify } = suites[backend].signatures
+      const good = await verify(hex(group.publicKey), hex(test.ctx), hex(test.msg), hex(test.sig))
+      expect({ id: test.tcId, good }).toEqual({ id: test.tcId, good: test.result === 'valid' })
+    }
+  })
 
-    it('ML-DSA-65 signs deterministically from a seed', () => {
-      let signed = 0
-      for (const { group, test } of cases('mldsa_65_sign_seed_test')) {
-        const seed = hex(group.privateSeed)
-        if (test.result !== 'valid' || test.msg === undefined || seed.length !== 32) continue
-        const signature = ml_dsa65.sign(hex(test.msg), ml_dsa65.keygen(seed).secretKey, {
-          context: hex(test.ctx),
-          extraEntropy: test.rnd === undefined ? false : hex(test.rnd),
-        })
-        expect({ id: test.tcId, same: Buffer.compare(signature, hex(test.sig)) }).toEqual({
-          id: test.tcId,
-          same: 0,
-        })
-        signed++
-      }
-      expect(signed).toBeGreaterThan(30)
-    })
+  it('ML-DSA-65 signs deterministically from a seed', () => {
+    let signed = 0
+    for (const { group, test } of cases('mldsa_65_sign_seed_test')) {
+      const seed = hex(group.privateSeed)
+      if (test.result !== 'valid' || test.msg === undefined || seed.length !== 32) continue
+      const signature = ml_dsa65.sign(hex(test.msg), ml_dsa65.keygen(seed).secretKey, {
+        context: hex(test.ctx),
+        extraEntropy: test.rnd === undefined ? false : hex(test.rnd),
+      })
+      expect({ id: test.tcId, same: Buffer.compare(signature, hex(test.sig)) }).toEqual({
+        id: test.tcId,
+        same: 0,
+      })
+      signed++
+    }
+    expect(signed).toBeGreaterThan(30)
+  })
 
-    it('ML-KEM-768 generates keys and decapsulates', () => {
-      for (const { test } of cases('mlkem_768_keygen_seed_test')) {
-        expect(lattice.keyPair(hex(test.seed)).publicKey).toEqual(hex(test.ek))
+  it('ML-KEM-768 generates keys and decapsulates', () => {
+    for (const { test } of cases('mlkem_768_keygen_seed_test')) {
+      expect(lattice.keyPair(hex(test.seed)).publicKey).toEqual(hex(test.ek))
+    }
+    for (const { test } of cases('mlkem_768_test')) {
+      const decapsulated = () => {
+        const { secretKey } = lattice.keyPair(hex(test.seed))
+        return lattice.decapsulate(hex(test.c), secretKey)
       }
-      for (const { test } of cases('mlkem_768_test')) {
-        const decapsulated = () => {
-          const { secretKey } = lattice.keyPair(hex(test.seed))
-          return lattice.decapsulate(hex(test.c), secretKey)
-        }
-        if (test.result === 'valid') expect(decapsulated()).toEqual(hex(test.K))
-        else expect(decapsulated).toThrow()
-      }
-    })
+      if (test.result === 'valid') expect(decapsulated()).toEqual(hex(test.K))
+      else expect(decapsulated).toThrow()
+    }
+  })
 
-    it('ML-KEM-768 encapsulates, and refuses invalid keys', () => {
-      for (const { test } of cases('mlkem_768_encaps_test')) {
-        const encapsulated = () => lattice.encapsulate(hex(test.ek), hex(test.m))
-        if (test.result === 'valid') {
-          expect(encapsulated()).toMatchObject({ cipherText: hex(test.c), sharedSecret: hex(test.K) })
-        } else expect(encapsulated).toThrow()
-      }
-    })
+  it('ML-KEM-768 encapsulates, and refuses invalid keys', () => {
+    for (const { test } of cases('mlkem_768_encaps_test')) {
+      const encapsulated = () => lattice.encapsulate(hex(test.ek), hex(test.m))
+      if (test.result === 'valid') {
+        expect(encapsulated()).toMatchObject({ cipherText: hex(test.c), sharedSecret: hex(test.K) })
+      } else expect(encapsulated).toThrow()
+    }
+  })
 
-    it.each(BACKENDS)('ChaCha20-Poly1305 (%s) encrypts and decrypts the test vectors', async (backend) => {
-      for (const { test } of cases('chacha20_poly1305_test')) {
-        if (hex(test.iv).length !== 12) continue
-        const key = await suites[backend].aead.key(hex(test.key))
-        const sealed = concat([hex(test.ct), hex(test.tag)])
-        const opened = await key.open(hex(test.iv), hex(test.aad), sealed)
-        expect({ id: test.tcId, opened }).toEqual({
-          id: test.tcId,
-          opened: test.result === 'valid' ? hex(test.msg) : undefined,
-        })
-        if (test.result === 'valid')
-          expect(await key.seal(hex(test.iv), hex(test.aad), hex(test.msg))).toEqual(sealed)
-      }
-    })
+  it.each(BACKENDS)('ChaCha20-Poly1305 (%s) encrypts and decrypts the test vectors', async (backend) => {
+    for (const { test } of cases('chacha20_poly1305_test')) {
+      if (hex(test.iv).length !== 12) continue
+      const key = await suites[backend].aead.key(hex(test.key))
+      const sealed = concat([hex(test.ct), hex(test.tag)])
+      const opened = await key.open(hex(test.iv), hex(test.aad), sealed)
+      expect({ id: test.tcId, opened }).toEqual({
+        id: test.tcId,
+        opened: test.result === 'valid' ? hex(test.msg) : undefined,
+      })
+      if (test.result === 'valid')
+        expect(await key.seal(hex(test.iv), hex(test.aad), hex(test.msg))).toEqual(sealed)
+    }
+  })
 
-    it.each(BACKENDS)('HKDF-SHA-256 (%s) derives the keys of the test vectors', async (backend) => {
-      const { hash } = suites[backend]
-      for (const { test } of cases('hkdf_sha256_test')) {
-        if (test.result !== 'valid') continue
-        const key = await hash.extract(hex(test.salt), hex(test.ikm))
-        expect(await hash.expand(key, hex(test.info), Number(test.size))).toEqual(hex(test.okm))
-      }
-    })
+  it.each(BACKENDS)('HKDF-SHA-256 (%s) derives the keys of the test vectors', async (backend) => {
+    const { hash } = suites[backend]
+    for (const { test } of cases('hkdf_sha256_test')) {
+      if (test.result !== 'valid') continue
+      const key = await hash.extract(hex(test.salt), hex(test.ikm))
+      expect(await hash.expand(key, hex(test.info), Number(test.size))).toEqual(hex(test.okm))
+    }
+  })
 
-    it('the folder of test vectors has a README', async () => {
-      expect(await pureHash.sha256(readFileSync(join(folder, 'README.md')))).toHaveLength(32)
-    })
-  },
-)
+  it('the folder of test vectors has a README', async () => {
+    expect(await pureHash.sha256(readFileSync(join(folder, 'README.md')))).toHaveLength(32)
+  })
+})

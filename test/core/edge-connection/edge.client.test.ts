@@ -1,5 +1,4 @@
-// How a client gets its pass, and how long it uses it. Runs with a real edge, and with servers that
-// misbehave.
+// Tests how a client obtains its pass and how long it uses it, against both a real edge and misbehaving servers.
 
 import { createServer, type IncomingMessage, type Server } from 'node:http'
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
@@ -29,7 +28,7 @@ const passOf = (subject: Uint8Array, expiresAtMs = Date.now() + PASS_LIFETIME_MS
 
 const challengeIn = (request: string) => readChallenge((fromBase64url(request) as Uint8Array).slice(0, 32))
 
-/** A server with the answers that a test sets. It counts the requests. */
+/** A fake edge that counts requests and returns the responses that a test configures. */
 class FalseEdge {
   asked = { challenges: 0, passes: 0 }
   bits = 2
@@ -85,7 +84,7 @@ afterEach(() => {
   for (const server of servers.splice(0)) server.stop()
 })
 
-describe('real edge', () => {
+describe('a client of a real edge', () => {
   let real: LocalEdge
   beforeAll(async () => {
     real = await LocalEdge.start({ vars: { FREE_PASSES_PER_HOUR: 0, PROOF_OF_WORK_BITS: 8 } })
@@ -101,7 +100,7 @@ describe('real edge', () => {
   })
 })
 
-describe('pass of a first visitor', () => {
+describe('the pass of a first-time visitor', () => {
   it('starts as a request that is signed for a room’s socket, without contacting the edge', async () => {
     const edge = edgeAt('http://127.0.0.1:9')
     vi.useFakeTimers({ toFake: ['Date'] })
@@ -111,7 +110,7 @@ describe('pass of a first visitor', () => {
     expect(await edge.pass({ room: 'lobby' })).not.toBe(request)
   })
 
-  it('answers the challenge from a refusal only once', async () => {
+  it('is requested with the challenge from a refusal only once', async () => {
     const edge = edgeAt('http://127.0.0.1:9')
     const server = new FalseEdge()
     const challenge = await server.challenge()
@@ -128,8 +127,8 @@ describe('pass of a first visitor', () => {
   })
 })
 
-describe('pass', () => {
-  it('is used for 55 minutes of the client’s clock, even if the clock of the edge differs', async () => {
+describe('a pass', () => {
+  it('is used for 55 minutes by the client’s clock, even if the clock of the edge differs', async () => {
     const edge = edgeAt('http://127.0.0.1:9')
     vi.useFakeTimers({ toFake: ['Date', 'performance'] })
     const startMs = Date.now()
@@ -143,7 +142,7 @@ describe('pass', () => {
     expect(await edge.pass({ room: 'lobby' })).not.toBe(pass)
   })
 
-  it('is stored for the next run of the identity, until the edge refuses it', async () => {
+  it('is stored for the next client with the same identity, until the edge refuses it', async () => {
     const storage = memoryStorage()
     const pass = await passOf(identity.bytes)
     edgeAt('http://127.0.0.1:9', storage).renewed(pass)
@@ -157,7 +156,7 @@ describe('pass', () => {
   })
 })
 
-describe('pass request over HTTP', () => {
+describe('a pass request over HTTP', () => {
   it('takes one round trip, or three if the edge requires proof of work', async () => {
     const server = await falseEdge()
     await edgeAt(server.url).pass()
@@ -179,7 +178,7 @@ describe('pass request over HTTP', () => {
     [403, 'blacklisted', 'not-allowed'],
     [429, 'rate-limited', 'edge-unreachable'],
     [500, 'misconfigured', 'edge-unreachable'],
-  ])('after %i %s rejects with %s, and can be repeated', async (status, code, told) => {
+  ])('that gets the response %i %s rejects with %s, and can be retried', async (status, code, told) => {
     const server = await falseEdge()
     server.refusals = [{ status, code }]
     const edge = edgeAt(server.url)

@@ -139,25 +139,28 @@ describe('join', () => {
     ['pass-expired', 3],
     ['pass-foreign', 1],
     ['pass-malformed', 1],
-  ] as const)('join: after %s rejects as not-allowed, with %i passes tried', async (refusal, shown) => {
-    const passes: unknown[] = []
-    const url = await withoutRooms((request, socket) => {
-      passes.push(offeredPass(request.headers['sec-websocket-protocol']))
-      const key = `${request.headers['sec-websocket-key']}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`
-      socket.write(
-        'HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n' +
-          `Sec-WebSocket-Accept: ${createHash('sha1').update(key).digest('base64')}\r\n` +
-          `Sec-WebSocket-Protocol: ${SUBPROTOCOL}\r\n\r\n`,
-      )
-      const code = Buffer.alloc(2)
-      code.writeUInt16BE(CLOSE_CODE_BASE + REFUSAL[refusal])
-      socket.end(Buffer.concat([Buffer.of(0x88, 2), code]))
-    })
-    const waypost = await openClient(url)
-    const error = await waypost.join('lobby').catch((each: unknown) => each)
-    expect(error).toMatchObject({ code: 'not-allowed', message: expect.stringContaining('pass-') })
-    expect(passes.map((pass) => typeof pass)).toEqual(Array.from({ length: shown }, () => 'string'))
-  })
+  ] as const)(
+    'rejects as not-allowed after the refusal %s, having tried %i passes',
+    async (refusal, shown) => {
+      const passes: unknown[] = []
+      const url = await withoutRooms((request, socket) => {
+        passes.push(offeredPass(request.headers['sec-websocket-protocol']))
+        const key = `${request.headers['sec-websocket-key']}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`
+        socket.write(
+          'HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n' +
+            `Sec-WebSocket-Accept: ${createHash('sha1').update(key).digest('base64')}\r\n` +
+            `Sec-WebSocket-Protocol: ${SUBPROTOCOL}\r\n\r\n`,
+        )
+        const code = Buffer.alloc(2)
+        code.writeUInt16BE(CLOSE_CODE_BASE + REFUSAL[refusal])
+        socket.end(Buffer.concat([Buffer.of(0x88, 2), code]))
+      })
+      const waypost = await openClient(url)
+      const error = await waypost.join('lobby').catch((each: unknown) => each)
+      expect(error).toMatchObject({ code: 'not-allowed', message: expect.stringContaining('pass-') })
+      expect(passes.map((pass) => typeof pass)).toEqual(Array.from({ length: shown }, () => 'string'))
+    },
+  )
 
   it('can be aborted without aborting other calls for the same room', async () => {
     const waypost = await openClient(await withoutRooms())

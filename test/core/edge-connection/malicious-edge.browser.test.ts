@@ -37,10 +37,7 @@ interface Talk {
   sends: Promise<unknown>[]
 }
 
-/**
- * Sends numbered messages, each reliably and unreliably, until it is stopped. Records all paths
- * that were used.
- */
+/** Sends numbered messages, each once reliably and once unreliably, until stopped. Records which paths were used. */
 async function talks(peer: PageClient, to: PageClient): Promise<void> {
   await peer.page.evaluate(
     ([to, secret]) => {
@@ -65,7 +62,7 @@ function vias(peer: PageClient): Promise<string[]> {
   return peer.page.evaluate(() => [...new Set((globalThis as unknown as { talk: Talk }).talk.vias)])
 }
 
-/** Stops, and resolves when all messages are acknowledged. */
+/** Stops sending, and resolves once all messages are acknowledged. */
 function stopsTalking(peer: PageClient): Promise<{ said: number; vias: string[] }> {
   return peer.page.evaluate(async () => {
     const { talk } = globalThis as unknown as { talk: Talk }
@@ -75,7 +72,7 @@ function stopsTalking(peer: PageClient): Promise<{ said: number; vias: string[] 
   })
 }
 
-/** Stops, and returns the numbers of the messages that were acknowledged. */
+/** Stops sending, and returns the numbers of the acknowledged messages. */
 function acknowledgedBy(peer: PageClient): Promise<number[]> {
   return peer.page.evaluate(async () => {
     const { talk } = globalThis as unknown as { talk: Talk }
@@ -90,7 +87,7 @@ async function numbersHeard(peer: PageClient): Promise<number[]> {
   return reliable.map((text) => Number(text.slice(SECRET.length)))
 }
 
-/** Expects all numbers in order, each once. */
+/** Asserts that every number arrived exactly once and in order. */
 async function heardOnce(peer: PageClient, said: number): Promise<void> {
   expect(await numbersHeard(peer)).toEqual(Array.from({ length: said }, (_, n) => n))
 }
@@ -112,7 +109,7 @@ async function dropsOf(...peers: PageClient[]): Promise<Record<string, number>> 
 const hearsNumber = (peer: PageClient, n: number) => peer.hears(`${SECRET} ${n}`, 45_000)
 const overheardBy = (mallory: Page): Promise<Overheard> => mallory.evaluate(() => overheard)
 
-describe('malicious edge', () => {
+describe('a malicious edge', () => {
   it('lets two pages connect directly when it does not attack', async () => {
     const room = newRoom()
     const mallory = await openAccomplice(browser, edge, room)
@@ -122,7 +119,7 @@ describe('malicious edge', () => {
     expect(await overheardBy(mallory)).toEqual({ opened: {}, heard: [] })
   })
 
-  it('cannot read anything by diverting WebRTC connections, because clients do not use them', async () => {
+  it('cannot read anything by diverting WebRTC connections, because clients refuse the diverted connections', async () => {
     const room = newRoom()
     const mallory = await openAccomplice(browser, edge, room)
     await order(edge, room, { do: 'divert' })
@@ -154,13 +151,13 @@ describe('malicious edge', () => {
   })
 })
 
-describe('malicious relay', () => {
+describe('a malicious relay', () => {
   const relayOnly = true
 
   it.each([
     ['repeats messages', 'double', 'replayed'],
     ['reorders messages', 'swap', undefined],
-  ] as const)('malicious relay: %s, but all arrive once and in order', async (_, lie, drop) => {
+  ] as const)('that %s cannot prevent them from arriving once and in order', async (_, lie, drop) => {
     const room = newRoom()
     const [alice, bob] = await pair(room, relayOnly)
     await Promise.all([talks(alice, bob), talks(bob, alice)])
@@ -177,7 +174,7 @@ describe('malicious relay', () => {
     if (drop !== undefined) expect((await dropsOf(alice, bob))[drop]).toBeGreaterThan(10)
   })
 
-  it('misdelivers messages, but the wrong member cannot read them', async () => {
+  it('can deliver messages to the wrong member, but that member cannot read them', async () => {
     const room = newRoom()
     const [alice, bob] = await pair(room, relayOnly)
     const carol = await PageClient.open(browser)
@@ -195,7 +192,7 @@ describe('malicious relay', () => {
   })
 
   it.each(['alice', 'bob'] as const)(
-    'replaces the tab of a peer, as %s sees it, but loses no acknowledged message',
+    'causes no loss of acknowledged messages by telling %s that the other peer has a new tab',
     async (who) => {
       const room = newRoom()
       const [alice, bob] = await pair(room, relayOnly)
@@ -208,7 +205,7 @@ describe('malicious relay', () => {
       await order(edge, room, { do: 'nothing' })
       const said = await other.page.evaluate(() => (globalThis as unknown as { talk: Talk }).talk.said)
       await Promise.all([hearsNumber(alice, said + 20), hearsNumber(bob, said + 20)])
-      // Messages to the false tab may fail. All others have arrived once and in order.
+      // Messages to the fake tab may fail. All others have arrived once and in order.
       const [byAlice, byBob] = await Promise.all([acknowledgedBy(alice), acknowledgedBy(bob)])
       for (const [peer, acknowledged] of [
         [alice, byBob],
@@ -221,7 +218,7 @@ describe('malicious relay', () => {
     },
   )
 
-  it('gives a member the id of another, but no message reaches either of them', async () => {
+  it('cannot get a message delivered by announcing a member under another peer’s id', async () => {
     const room = newRoom()
     const [alice, bob, carol] = await Promise.all([1, 2, 3].map(() => PageClient.open(browser)))
     if (alice === undefined || bob === undefined || carol === undefined) throw new Error('three were opened')

@@ -1,4 +1,4 @@
-// Clients behind a proxy that refuses every upgrade. Their sockets run over HTTP.
+// Tests clients behind a proxy that refuses all WebSocket upgrades, so that their sockets are tunnelled over HTTP.
 
 import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'
@@ -24,7 +24,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/** Returns a client behind the proxy, and one beside it, in one room. */
+/** Returns two clients in the same room, one behind the proxy and one connected directly. */
 async function openInsideAndOutside() {
   const name = newRoom()
   const [inside, outside] = [await openClient(proxy.url), await openClient(edge.url)]
@@ -46,7 +46,7 @@ it('two pages behind a proxy chat through the tunnel, connect directly, and noti
     transport: 'http',
   })
   await bob.dies()
-  // Sooner than the room's presence timeout.
+  // The crash must be noticed before the room's presence timeout.
   await expect.poll(() => alice.page.evaluate(() => tab.room.peers[0]?.state)).toBe('reconnecting')
   await browser.closePages()
 })

@@ -55,7 +55,7 @@ export class Crowd {
     this.#members.push({ waypost, room, others, heard })
   }
 
-  /** Each client writes to its room until `pause`. */
+  /** Makes each client send messages to its room until `pause` is called. */
   talk(): void {
     const say = (member: Member, at: number, inMs: number) => {
       this.#timers[at] = setTimeout(() => {
@@ -73,7 +73,7 @@ export class Crowd {
     await Promise.all(this.#sending)
   }
 
-  /** Returns the times until the first and the last client chose this edge, and until all were in their rooms there. */
+  /** Returns how long it took for the first and the last client to choose this edge, and for all clients to rejoin their rooms on it. */
   async timeToUse(edge: LocalEdge) {
     const beganMs = performance.now()
     const until = async (isDone: () => boolean) => {

@@ -117,7 +117,7 @@ describe('two edges', () => {
   }, async () => {
     const [alice, bob] = [await openClient(both(), as('alice')), await openClient(both(), as('bob'))]
     await Promise.all([isOpen(alice), isOpen(bob)])
-    // Mail needs the prekeys of a mailbox. By then both edges have them.
+    // Sending mail requires the recipient's prekeys, so wait until both edges have them.
     await expect
       .poll(() => edgesOf(alice).concat(edgesOf(bob)))
       .toEqual(['healthy, in use', 'healthy', 'healthy, in use', 'healthy'])

@@ -1,4 +1,4 @@
-// A room of twelve sends broadcasts, which are not acknowledged individually. A frozen edge swallows some, and members must request them
+// In a room of twelve, broadcasts are not acknowledged individually. A frozen edge loses some of them, and members must request them
 // again.
 
 import { expect, it } from 'vitest'

@@ -67,7 +67,7 @@ class Scene {
 
 const two = (seed?: number, phaseMs?: number) => new Scene([false, false], seed, phaseMs).start()
 
-describe('several edges', () => {
+describe('the failover machine', () => {
   it('runs no health checks while the first edge works', () => {
     const scene = two().pass(3_600_000)
     expect([scene.looks, scene.uses, scene.states]).toEqual([[], [], ['healthy', 'untried']])
@@ -120,7 +120,7 @@ describe('several edges', () => {
     }
   })
 
-  it('waits longer before returning each time that an edge fails again', () => {
+  it('waits longer before returning to an edge each time it fails again', () => {
     const scene = two()
     const returns: number[] = []
     for (let round = 0; round < 3; round++) {
@@ -221,7 +221,7 @@ describe('several edges', () => {
     expect([contacts(), scene.machine.current]).toEqual([1, 1])
   })
 
-  it('learned edges are used only while no other works', () => {
+  it('uses learned edges only while no configured edge works', () => {
     const scene = new Scene([false, false, true]).start()
     scene.there[0] = false
     scene.there[1] = false
@@ -234,7 +234,7 @@ describe('several edges', () => {
     expect(scene.machine.order).toEqual([1])
   })
 
-  it('random events break no invariant', () => {
+  it('maintains its invariants under random events', () => {
     for (let seed = 1; seed <= 300; seed++) {
       const random = seeded(seed)
       const scene = new Scene([false, false, true], seed, 3_000).start()

@@ -1,4 +1,4 @@
-// Kills and freezes the first of two edges. Clients must leave it in time, and lose no message.
+// Kills or freezes the first of two edges. Clients must fail over in time, without losing a message.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { LongRunResult } from '../../support/long-run.ts'

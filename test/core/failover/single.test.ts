@@ -26,7 +26,7 @@ class Alone {
     return this.machine.receive(input, this.nowMs).map(({ kind, edge }) => `${kind} ${edge}`)
   }
 
-  /** Waits until the edge is due for a test, gives the result, and returns the effects. */
+  /** Waits until the edge is due for a health check, reports the given result to the machine, and returns the effects. */
   looks(edge: number, answered: boolean): string[] {
     this.nowMs = Math.max(this.nowMs, this.machine.wakeAtMs ?? this.nowMs)
     const looked = this.give({ kind: 'wake' })
@@ -48,7 +48,7 @@ class Alone {
   }
 }
 
-describe('start', () => {
+describe('at startup', () => {
   it('no edge is tested while the first accepts sockets', () => {
     expect(new Alone([false, false]).machine.wakeAtMs).toBe(undefined)
   })
@@ -70,8 +70,8 @@ describe('start', () => {
   })
 })
 
-describe('edge', () => {
-  it('has at most one test in progress, and is suspect until it answers', () => {
+describe('an edge', () => {
+  it('has at most one health check in progress, and is suspect until it answers', () => {
     const one = new Alone([false, false, true])
     expect(one.give({ kind: 'lost', edge: 1 })).toEqual(['test 1'])
     expect(one.give({ kind: 'lost', edge: 1 })).toEqual([])
@@ -114,7 +114,7 @@ describe('edge', () => {
     expect([shut(), one.states[0]]).toEqual([[], 'failed'])
   })
 
-  it('a failed edge is tested less and less often, and at once when the network changes', () => {
+  it('that has failed is checked at growing intervals, and immediately when the network changes', () => {
     const one = new Alone([false, false])
     one.give({ kind: 'lost', edge: 0 })
     one.give({ kind: 'tested', edge: 1, answered: true })
@@ -132,7 +132,7 @@ describe('edge', () => {
   })
 })
 
-describe('failed edge', () => {
+describe('a failed edge', () => {
   it('is used again after several answers in a row, and a failed test resets the count', () => {
     const one = new Alone([false, false])
     one.give({ kind: 'lost', edge: 0 })
@@ -149,7 +149,7 @@ describe('failed edge', () => {
   })
 })
 
-describe('no working edge', () => {
+describe('when no edge works', () => {
   it('all listed edges are tested, and the first that answers is used', () => {
     const one = new Alone([false, false])
     one.give({ kind: 'learnt', edge: 2, rank: NEVER, isNew: true })
@@ -175,8 +175,8 @@ describe('no working edge', () => {
   })
 })
 
-describe('unanswered pings', () => {
-  it('one failed test is enough if the next edge answers', () => {
+describe('after unanswered pings', () => {
+  it('one failed health check triggers a failover if the next edge answers', () => {
     const client = new Alone([false, false])
     client.give({ kind: 'tested', edge: 1, answered: true })
     client.nowMs++
@@ -185,7 +185,7 @@ describe('unanswered pings', () => {
     expect(client.give({ kind: 'tested', edge: 0, answered: false })).toEqual(['use 1'])
   })
 
-  it('one failed test is not enough while no edge answers', () => {
+  it('one failed health check does not trigger a failover while no other edge answers', () => {
     const client = new Alone([false, false])
     client.give({ kind: 'tested', edge: 1, answered: true })
     client.nowMs++

@@ -37,7 +37,7 @@ async function answerTo(protocols: readonly string[]): Promise<string> {
   return String(head).split('\r\n\r\n')[0] as string
 }
 
-describe('WebSocket', () => {
+describe('a WebSocket', () => {
   it('is not compressed, whether the room accepts or refuses it', async () => {
     const join = {
       kind: 'join',

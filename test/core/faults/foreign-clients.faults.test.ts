@@ -1,5 +1,5 @@
-// Third-party clients, over a real socket. The wire protocol is documented, so any WebSocket client can be a member. This file tests Node’s
-// own client and an unmodified partysocket.
+// Tests third-party clients over a real socket. The wire protocol is documented, so any WebSocket client can be a member. This file
+// uses Node’s own client and an unmodified partysocket.
 
 import { WebSocket as PartyWebSocket } from 'partysocket'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -26,7 +26,7 @@ function member(socket: SocketLike): NodeMember {
   return made
 }
 
-describe('unmodified partysocket', () => {
+describe('an unmodified partysocket', () => {
   const party = async (room: string) =>
     member(
       new PartyWebSocket(roomUrl(edge.url, room), await offerOf(newJoin()), {
@@ -64,12 +64,12 @@ describe('unmodified partysocket', () => {
   })
 })
 
-describe('WebSocket that checks like a browser', () => {
+describe('a WebSocket that validates handshakes like a browser', () => {
   it.each([
     ['of another version', ['waypost.2'], { code: 4007, reason: 'version-mismatch' }],
     ['without any protocol', [], { code: 4007, reason: 'version-mismatch' }],
     ['without a hello', [SUBPROTOCOL], { code: 4010, reason: 'bad-request' }],
-  ] as const)('client %s: receives the reason of the refusal', async (_, protocols, close) => {
+  ] as const)('receives the reason for its refusal (client %s)', async (_, protocols, close) => {
     const refused = member(new WebSocket(roomUrl(edge.url, 'refused'), [...protocols]))
     expect(await refused.next('refusal')).toMatchObject({ code: close.reason })
     expect(await refused.closed()).toEqual(close)

@@ -10,7 +10,7 @@ import { LocalEdge } from '../../support/local-edge.ts'
 interface Member {
   readonly waypost: Waypost
   readonly room: Room
-  /** Ids of the peers that left. */
+  /** Ids of the peers that have left the room. */
   readonly left: string[]
 }
 
@@ -31,8 +31,8 @@ beforeAll(async () => {
 })
 afterAll(() => Promise.all((edges ?? []).map((edge) => edge.stop())))
 
-describe('peer whose network goes silent', () => {
-  /** Returns how long it takes until three others show the peer as reconnecting. */
+describe('a peer whose network goes silent', () => {
+  /** Returns how long it takes for three other members to show the peer as reconnecting. */
   async function measure(edge: LocalEdge): Promise<number> {
     const proxy = await FlakyProxy.before(edge.port)
     const name = newRoom()
@@ -65,7 +65,7 @@ describe('peer whose network goes silent', () => {
   })
 })
 
-describe('client whose network fails', () => {
+describe('a client whose network fails', () => {
   it('returns as the same peer after a lost connection, and after a silent period', {
     tags: ['slow'],
   }, async () => {
@@ -91,7 +91,7 @@ describe('client whose network fails', () => {
     await proxy.close()
   })
 
-  it('has its presence again when it returns to a room that had dropped it', {
+  it('restores its presence when it returns to a room that had removed it', {
     tags: ['slow'],
   }, async () => {
     const proxy = await FlakyProxy.before(edges[1].port)

@@ -1,5 +1,5 @@
-// A member that stops reading from its socket to a real edge. The edge queues data for it only up to a limit, and then gives senders an
-// error. The other members are not delayed. When the member reads again, it has missed only the refused messages.
+// A member that stops reading from its socket to a real edge. The edge queues data for it only up to a limit, and then returns an error
+// to senders. The other members are not delayed. When the member reads again, it has missed only the refused messages.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -55,7 +55,7 @@ it('a slow member delays no other member, and receives data only up to the limit
     waits.push(performance.now() - beganAtMs)
   }
   expect(await alice.member.next('undeliverable')).toEqual({ kind: 'undeliverable', address, reason: 'slow' })
-  // This message arrives after all answers to the chunks.
+  // This message arrives after the room's responses to all chunks.
   alice.member.send({ kind: 'relay', address: alice.address, payload: utf8('done') })
   await alice.member.next('relay')
   const refused = alice.member.frames.filter(({ kind }) => kind === 'undeliverable').length
@@ -70,7 +70,7 @@ it('a slow member delays no other member, and receives data only up to the limit
   expect(chunks().map(({ payload }) => payload[0])).toEqual(Array.from({ length: taken }, (_, n) => n))
   const bytes = relayed().reduce((sum, frame) => sum + encode(frame).length, 0)
   slow.send(encode({ kind: 'drained', bytes }))
-  // After it reports the bytes that it has read, it receives messages again.
+  // Once the slow member reports how many bytes it has read, it receives messages again.
   alice.member.send({ kind: 'relay', address: alice.address, payload: utf8('and') })
   await alice.member.next('relay')
   alice.member.send({ kind: 'relay', address, payload: utf8('welcome back') })

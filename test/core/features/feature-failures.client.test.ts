@@ -1,11 +1,11 @@
-// Errors of background work have no caller, so they appear in the client's report.
+// Errors in background work have no caller to reject, so they are recorded in the client's status report.
 
 import { expect, it } from 'vitest'
 import { hostOf } from '../../../client/core/host/feature-registry.ts'
 import { openClient } from '../../support/clients.ts'
 import { reportOf } from '../../support/report.ts'
 
-it('counts the background failures of a feature, except those that closing the client causes', async () => {
+it('counts the background failures of a feature, except those caused by closing the client', async () => {
   const waypost = await openClient('http://127.0.0.1:1')
   const report = hostOf(waypost, 'test').reportFailure('saving')
   report(new Error('first'))

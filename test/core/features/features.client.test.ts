@@ -15,8 +15,8 @@ beforeAll(async () => {
 }, 90_000)
 afterAll(() => edge.stop())
 
-describe('feature', () => {
-  it('receives only messages with its name', async () => {
+describe('a feature', () => {
+  it('receives only the messages that are addressed to it by name', async () => {
     const [alice, bob] = (await openRoom(edge.url, [{}, {}])).clients as [Waypost, Waypost]
     openEcho(bob)
     const [echo, other] = [hostOf(alice, 'echo'), hostOf(alice, 'other')]
@@ -37,7 +37,7 @@ describe('feature', () => {
     expect(self).not.toHaveProperty('sessionSecret')
   })
 
-  it('has one host for each client, which ends when the client closes', async () => {
+  it('has one host per client, which is shut down when the client closes', async () => {
     const waypost = await openClient(edge.url)
     const { signal } = hostOf(waypost, 'echo')
     expect(hostOf(waypost, 'echo').signal).toBe(signal)

@@ -9,7 +9,7 @@ import type { Tally } from './tally.ts'
 export interface FloodTerms {
   readonly people: number
   readonly connections: number
-  /** Actions per second of all attackers together. */
+  /** Total number of actions per second across all attackers. */
   readonly perSecond: number
   readonly calmMs: number
   readonly floodMs: number

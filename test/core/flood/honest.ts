@@ -31,8 +31,8 @@ const NEWCOMER_EVERY_MS = 500
 /** A request without an answer in this time counts as failed. */
 const LATE_MS = 5_000
 /**
- * A visitor that has not joined in this time counts as failed. `connect()` has the same timeout. Failed and unanswered joins are repeated
- * after `AGAIN_MS`.
+ * A visitor that has not joined in this time counts as failed. `connect()` uses the same timeout. Failed and unanswered joins are
+ * repeated after `AGAIN_MS`.
  */
 const ARRIVE_LATE_MS = 30_000
 const AGAIN_MS = 1_000
@@ -58,7 +58,7 @@ function counts(): Counting {
   return { waits: [], arrivals: [], asked: 0, came: 0, comers: 0, closed: 0, left: 0 }
 }
 
-/** Each person has its own address. */
+/** Each simulated user has a separate IP address. */
 const addressOf = (person: number) => `10.0.${person >> 8}.${person & 255}`
 
 class Member {
@@ -196,7 +196,7 @@ async function settle(port: number, people: number): Promise<void> {
   setInterval(() => void arrive(port, person++), NEWCOMER_EVERY_MS)
 }
 
-/** Returns the counts of a phase, after its open requests had time to finish. */
+/** Returns the counts for a phase, once its pending requests have had time to finish. */
 async function ended(of: Counting): Promise<Tally> {
   const untilMs = performance.now() + LATE_MS
   const isOver = () => of.came === of.asked || performance.now() > untilMs

@@ -11,21 +11,21 @@ import { decode, encode } from '../../../protocol/core/wire/frames.ts'
 import { newJoin } from '../../support/node-member.ts'
 import { offerOf } from '../../support/passes.ts'
 
-/** Number of connections for each kind of attack, out of a hundred. */
+/** Percentage of connections that perform each kind of attack. */
 const KINDS = {
   forged: 39, // sockets with passes from another secret
   bootstrap: 25, // repeated requests for a challenge
   passes: 20, // random bodies of the right length
-  // Valid passes, and far more frames than a member may send. Only one, because here a single
-  // thread reads the frames of all rooms. At Cloudflare each room has its own.
+  // Has a valid pass and sends far more frames than a member may. There is only one such attacker, because locally a single thread
+  // reads the frames of all rooms, whereas on Cloudflare each room has its own.
   frames: 1,
   oversize: 10, // messages and bodies far above the size limit
-  'slow-reader': 5, // in the rooms of honest people, without reading
+  'slow-reader': 5, // joins the rooms of honest users and never reads
 } as const
 type Kind = keyof typeof KINDS
 
 const ADDRESSES = 100
-/** The attackers use one program, so their requests have one pattern. */
+/** All attackers run the same program, so their requests share one user agent. */
 const AGENT = 'flood/1.0'
 const FRAMES_AT_ONCE = 1_500
 // Created once, so that the attackers do not run out of CPU time.
@@ -50,7 +50,7 @@ interface Attacker {
   readonly port: number
   readonly number: number
   readonly kind: Kind
-  /** The same peer and pass for all attempts. Another pass would cost another proof of work. */
+  /** Every attempt uses the same peer and pass, because a new pass would cost another proof of work. */
   readonly offered: string
   socket: Socket | undefined
   /** True once the attacker has connected, after which it stops reading. */

@@ -3,7 +3,7 @@
 import { flood } from './flood.ts'
 
 const TERMS = { people: 500, connections: 5_000, calmMs: 20_000, floodMs: 30_000 }
-/** The smallest acceptable share of requests answered within five seconds, and of visitors that join. */
+/** Minimum fraction of requests that must be answered within five seconds, and of visitors that must manage to join. */
 const SHARE_LEAST = 0.99
 
 export async function floodAsAProgram(perSecond: number, print: (line: string) => void) {

@@ -48,7 +48,7 @@ async function sealedHello(): Promise<{ readonly members: Six; readonly frame: U
   return { members, frame: first(alice.frames) }
 }
 
-describe('new member', () => {
+describe('joining a room', () => {
   it('a new member cannot decrypt earlier broadcasts, even with all frames and the keys it gets', async () => {
     const members = await six()
     const [alice, bob] = members
@@ -85,7 +85,7 @@ describe('new member', () => {
   })
 })
 
-describe('former member', () => {
+describe('leaving a room', () => {
   it('a former member cannot decrypt later broadcasts, even with all frames', async () => {
     const members = (await company(suite, 8)) as Six
     const [alice, bob, , , , frank] = members
@@ -102,7 +102,7 @@ describe('former member', () => {
     expect(alice.drops).toEqual(['unwanted'])
   })
 
-  it('a former member that got its key only by asking cannot decrypt later broadcasts', async () => {
+  it('a former member that got its key only by requesting it cannot decrypt later broadcasts', async () => {
     const members = await six()
     const [alice] = members
     await alice.says('before')
@@ -183,7 +183,7 @@ describe('a malicious edge', () => {
     { ...PLACE, room: 'other' },
     { ...PLACE, network: 'other' },
     { network: 'demol', room: 'obby' },
-  ])('cannot move a broadcast to $network/$room, even if its key is known there', async (place) => {
+  ])('cannot move a broadcast to $network/$room, even if the key is known there', async (place) => {
     const members = await six()
     const [alice] = members
     await alice.says('hello')
@@ -202,7 +202,7 @@ describe('a malicious edge', () => {
     expect(here.said).toEqual(['hello'])
   })
 
-  it('forged counters cost the receiver a limited number of hashes', async () => {
+  it('can make the receiver compute only a limited number of hashes by forging counters', async () => {
     let hashes = 0
     const expand: Suite['hash']['expand'] = (key, info, length) => {
       hashes++
@@ -223,10 +223,10 @@ describe('a malicious edge', () => {
       expect(await forge(reach)).toBe('unopened')
     hashes = 0
     for (let ahead = 0; ahead <= BROADCAST_STEPS_MAX; ahead++) await forge(ahead)
-    expect(hashes).toBe(45) // 0 to 8 steps, and one message key each time
+    expect(hashes).toBe(45) // 0 to 8 chain steps, plus one message key for each frame
   })
 
-  it('a valid frame restores the step limit that forgeries lowered', async () => {
+  it('cannot lower the step limit permanently with forgeries, because a valid frame restores it', async () => {
     const { members, frame } = await sealedHello()
     const [alice, bob] = members
     for (let time = 0; time < 8; time++) await bob.hears(alice.id, flipped(frame, 300))
@@ -246,7 +246,7 @@ describe('a malicious edge', () => {
     expect(alice.service.map(({ bytes }) => bytes.length - 45)).toEqual([64, 64, 64, 64, 64])
   })
 
-  it('equal messages have different ciphertexts', async () => {
+  it('cannot tell from the ciphertexts that two messages are equal', async () => {
     const [alice] = await six()
     for (let time = 0; time < 20; time++) await alice.says('the same')
     const bodies = alice.frames.map((frame) => String(frame.subarray(SEALED_HEADER_BYTES)))
@@ -254,7 +254,7 @@ describe('a malicious edge', () => {
   })
 })
 
-describe('a malicious member', () => {
+describe('attacks by members', () => {
   it('a member cannot send the broadcast of another member as its own', async () => {
     const members = await six()
     const [alice, bob, mallory] = members
@@ -329,7 +329,7 @@ describe('a malicious member', () => {
   })
 })
 
-describe('random bytes', () => {
+describe('fuzzing', () => {
   it('random bytes from any sender cause no exception', async () => {
     const { members, frame } = await sealedHello()
     const [alice, bob] = members

@@ -27,7 +27,7 @@ beforeAll(async () => {
 type Six = [Member, Member, Member, Member, Member, Member]
 const six = async () => (await company(suite, 6)) as Six
 
-describe('buffer budget', () => {
+describe('the buffer budget', () => {
   const id = new Uint8Array(8).fill(1)
   const frame = { id, counter: 0, sealed: new Uint8Array(80) }
   const key = { kind: 'key', id, counter: 9, body: new Uint8Array(32) } as const
@@ -57,7 +57,7 @@ describe('buffer budget', () => {
   })
 })
 
-describe('erased chain', () => {
+describe('an erased key chain', () => {
   it('decrypts nothing, because keys derived from zeros are public', async () => {
     const id = new Uint8Array(8)
     const chain = new ReceiverChain(suite, { id, counter: 0 }, new Uint8Array(32).fill(1))
@@ -115,7 +115,7 @@ describe('waiting frames', () => {
     expect(bob.drops.length).toBe(2 * dropped)
   })
 
-  it('the bytes that wait for decryption are limited', async () => {
+  it('are limited in bytes while they wait for decryption', async () => {
     const [alice, bob] = await six()
     const frame = new Uint8Array(BROADCAST_OPENING_BYTES_MAX / 64).fill(0xb1)
     await Promise.all(Array.from({ length: 65 }, () => bob.hears(alice.id, frame)))
@@ -124,7 +124,7 @@ describe('waiting frames', () => {
     expect(bob.drops.at(-1)).toBe('malformed')
   })
 
-  it('a key from an unknown sender is accepted once the room announces that sender, and dropped otherwise', async () => {
+  it('include keys from an unknown sender, which are accepted if the room announces the sender and dropped otherwise', async () => {
     const [alice, bob, carol] = [
       await Member.of(suite, 1),
       await Member.of(suite, 2),
@@ -141,7 +141,7 @@ describe('waiting frames', () => {
     expect([carol.drops, carol.sealed.wakeAtMs]).toEqual([['not-a-member'], undefined])
   })
 
-  it('the number of keys held for an unknown sender is limited', async () => {
+  it('include only a limited number of keys from an unknown sender', async () => {
     const [alice, bob] = [await Member.of(suite, 1), await Member.of(suite, 2)]
     await alice.sees(bob.id)
     await alice.says('hello')
@@ -150,7 +150,7 @@ describe('waiting frames', () => {
     expect(bob.drops).toEqual(['too-much-held'])
   })
 
-  it('frames from a former member are delivered for a limited time after it left', async () => {
+  it('from a former member are delivered for a limited time after it has left', async () => {
     const [alice, bob] = await six()
     await alice.says('goodbye')
     await bob.misses(alice.id)
@@ -173,9 +173,9 @@ async function recover(sender: Member, receiver: Member): Promise<void> {
   await carryService(sender, [receiver])
 }
 
-describe('member that departs and arrives again', () => {
+describe('a member that leaves and rejoins', () => {
   it.each([0, BROADCAST_DEPARTED_MS - 1, BROADCAST_DEPARTED_MS])(
-    'member that only one side saw depart for %i ms: exchanges broadcasts with it again',
+    'exchanges broadcasts again after only one side saw it leave for %i ms',
     async (absentMs) => {
       const [alice, bob] = await six()
       await recover(alice, bob)
@@ -194,7 +194,7 @@ describe('member that departs and arrives again', () => {
   )
 })
 
-describe('key request', () => {
+describe('a key request', () => {
   it('is answered with the current key, which decrypts later broadcasts', async () => {
     const members = await six()
     const [alice, bob] = members
@@ -307,7 +307,7 @@ describe('key request', () => {
     expect([bob.said, bob.drops]).toEqual([['first', 'back'], ['too-far']])
   })
 
-  it('is ignored from a former member, and while the sender has no key', async () => {
+  it('is ignored if it comes from a former member, or if the sender has no key', async () => {
     const members = (await company(suite, 7)) as Six
     const [alice, bob, , , , frank] = members
     await alice.says('1')

@@ -49,7 +49,7 @@ describe.each(BACKENDS)('with %s cryptography', (backend) => {
   )
 })
 
-describe('broadcast', () => {
+describe('a broadcast', () => {
   it('is not sent if there is no other member', async () => {
     const alice = await Member.of(suite, 1)
     await alice.says('anybody?')
@@ -94,7 +94,7 @@ describe('broadcast', () => {
     expect(bob.said).toEqual(numbers)
   })
 
-  it('a service message names its room, so another room drops it', async () => {
+  it('is dropped by any other room, because its service messages name the room', async () => {
     const [alice, bob] = (await company(suite, 2)) as Six
     const elsewhere = await Member.of(suite, 2, { network: 'demo', room: 'other' })
     await alice.says('hello')
@@ -107,7 +107,7 @@ describe('broadcast', () => {
     expect([elsewhere.said, elsewhere.drops]).toEqual([[], ['wrong-room']])
   })
 
-  it('a session sends and receives nothing after close()', async () => {
+  it('is neither sent nor received after close()', async () => {
     const members = await six()
     const [alice, bob] = members
     await alice.says('hello')
@@ -119,7 +119,7 @@ describe('broadcast', () => {
   })
 })
 
-describe('effects', () => {
+describe('the effects of a broadcast', () => {
   it('send the keys before the frame that needs them', async () => {
     const [alice] = await six()
     const effects = await alice.sealed.broadcast(utf8('hello'), 0)
@@ -127,7 +127,7 @@ describe('effects', () => {
   })
 })
 
-describe('order', () => {
+describe('broadcast order', () => {
   it('is preserved across key generations, whether the keys or the frames arrive first', async () => {
     const members = await six()
     const [alice, bob, carol, , , frank] = members
@@ -140,7 +140,7 @@ describe('order', () => {
     for (const member of [bob, carol]) expect([member.said, member.drops]).toEqual([['1', '2'], []])
   })
 
-  it('repeated frames, and frames older than the last one, are dropped', async () => {
+  it('is preserved by dropping repeated frames and frames older than the last one', async () => {
     const members = await six()
     const [alice, bob] = members
     for (const number of ['1', '2', '3']) await alice.says(number)
@@ -153,7 +153,7 @@ describe('order', () => {
     ])
   })
 
-  it('frames that waited for their key are delivered in counter order', async () => {
+  it('follows the counters for frames that had to wait for their key', async () => {
     const members = await six()
     const [alice, bob] = members
     for (const number of ['1', '2', '3']) await alice.says(number)
@@ -162,7 +162,7 @@ describe('order', () => {
     expect(bob.said).toEqual(['1', '2', '3'])
   })
 
-  it('a sender that has restarted is not delayed', async () => {
+  it('does not hold back a sender that has restarted', async () => {
     const members = await six()
     const [alice, bob] = members
     await alice.says('before')
@@ -219,7 +219,7 @@ describe('key generations', () => {
   })
 
   it('a generation ends after BROADCAST_GENERATION_MAX broadcasts', async () => {
-    // Replaces the cryptography. Real encryption of this many messages takes seconds.
+    // Uses stub cryptography, because really encrypting this many messages takes seconds.
     const expand: Suite['hash']['expand'] = async (_key, _info, length) => new Uint8Array(length).fill(1)
     const key = { seal: async () => new Uint8Array(80), open: async () => undefined }
     const free = { ...suite, hash: { ...suite.hash, expand }, aead: { key: async () => key } }

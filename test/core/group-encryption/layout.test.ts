@@ -25,7 +25,7 @@ const counters = fc.nat(0xffff_ffff)
 const tag = new Uint8Array(32).fill(7)
 
 describe('padding', () => {
-  it('is reversible, and uses the smallest class that fits', () => {
+  it('is reversible, and uses the smallest size class that fits', () => {
     fc.assert(
       fc.property(lengths, (length) => {
         const bytes = new Uint8Array(length).fill(0xff)
@@ -41,14 +41,14 @@ describe('padding', () => {
       expect(pad(new Uint8Array(length)).length).toBeLessThanOrEqual(Math.max(64, 2 * (length + 2)))
   })
 
-  it('the largest broadcast fills a frame of the room exactly', () => {
+  it('makes the largest broadcast fill a room frame exactly', () => {
     const largest = pad(new Uint8Array(BROADCAST_BYTES_MAX))
     const frame = writeFrame({ id: new Uint8Array(8), counter: 0 }, new Uint8Array(largest.length + 16))
     expect(frame.length).toBe(MESSAGE_BYTES_MAX - PAYLOAD_AT)
     expect(() => pad(new Uint8Array(BROADCAST_BYTES_MAX + 1))).toThrow(RangeError)
   })
 
-  it('is invalid with nonzero bytes, a wrong length or a wrong class', () => {
+  it('is invalid if it contains nonzero bytes, or has the wrong length or size class', () => {
     const good = pad(new Uint8Array(10))
     const changed = (at: number, to: number) => good.map((byte, index) => (index === at ? to : byte))
     expect(unpad(changed(63, 1))).toBeUndefined()
@@ -62,7 +62,7 @@ describe('padding', () => {
   })
 })
 
-describe('frame', () => {
+describe('a broadcast frame', () => {
   it('decodes to what was encoded', () => {
     fc.assert(
       fc.property(ids, counters, fc.constantFrom(...CLASSES), (id, counter, size) => {
@@ -73,7 +73,7 @@ describe('frame', () => {
     )
   })
 
-  it('is invalid with another type or size', () => {
+  it('is invalid if it has the wrong type or size', () => {
     const frame = writeFrame({ id: new Uint8Array(8), counter: 1 }, new Uint8Array(80))
     expect(readFrame(frame)).toBeDefined()
     expect(readFrame(frame.subarray(0, -1))).toBeUndefined()
@@ -83,7 +83,7 @@ describe('frame', () => {
   })
 })
 
-describe('service message', () => {
+describe('a service message', () => {
   const bodies: Readonly<Record<ServiceKind, Uint8Array>> = {
     key: new Uint8Array(32).fill(2),
     want: new Uint8Array(),
@@ -110,7 +110,7 @@ describe('service message', () => {
     expect(readService(writeService(tag, kind, position, new Uint8Array(31)))).toBeUndefined()
   })
 
-  it('random bytes decode to a message or to undefined, without an exception', () => {
+  it('of random bytes decodes to a message or to undefined, and never throws', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: SERVICE_HEADER_BYTES + 130 }), (bytes) => {
         readService(bytes)

@@ -102,7 +102,7 @@ export async function carryFrames(from: Member, to: readonly Member[]): Promise<
     for (const member of to) if (member !== from) await member.hears(from.id, frame)
 }
 
-/** Delivers everything that a member sent, over links first. */
+/** Delivers everything that a member has sent, starting with the messages on its links. */
 export async function carry(from: Member, members: readonly Member[]): Promise<void> {
   await carryService(from, members)
   await carryFrames(from, members)

@@ -19,7 +19,7 @@ type Told =
   | { readonly kind: 'left'; readonly who: Participant }
   | { readonly kind: 'frame'; readonly from: Participant; readonly bytes: Uint8Array; readonly said: Said }
 
-/** One broadcast and its readers: the members that its sender had seen join and not leave. */
+/** A broadcast and its intended readers, which are the members that the sender knew to be in the room. */
 interface Said {
   readonly text: string
   readonly by: Participant
@@ -33,10 +33,10 @@ interface Participant {
   readonly number: number
   /** The other participants that this one can see. */
   readonly sees: Map<string, Participant>
-  /** Events from the room that it has not received yet, and messages on its links by sender. */
+  /** Room events that this participant has not received yet, and the pending messages on its links, by sender. */
   readonly inbox: Told[]
   readonly links: Map<Participant, Uint8Array[]>
-  /** Frames that arrived while it was in the room. */
+  /** The frames that arrived while this participant was in the room. */
   readonly came: Set<Said>
   gone: boolean
 }
@@ -140,7 +140,7 @@ class Course {
       if (other !== participant) other.inbox.push({ kind: 'frame', from: participant, bytes, said })
   }
 
-  /** A link belongs to two particular stays, so messages to a peer that has left are lost. */
+  /** A link connects two particular sessions, so messages to a peer that has left are lost. */
   #collect(participant: Participant): void {
     for (const { to, bytes } of participant.member.service.splice(0)) {
       const other = [...this.here.values()].find(({ member }) => member.id === to)
@@ -258,7 +258,7 @@ function expectAccountedFor(course: Course): void {
   }
 }
 
-/** Expects that a new member, which all others see, decrypts no frame that the room ever relayed. */
+/** Asserts that a new member cannot decrypt any frame that the room relayed earlier, even after all members have seen it join. */
 async function expectNothingForNewcomers(course: Course): Promise<void> {
   const late = await Member.of(fixedSuite('late'), 50)
   for (const participant of course.here.values()) {
@@ -293,7 +293,7 @@ describe('random schedules', () => {
       }),
       { numRuns: 80 },
     )
-    // A busy machine does fewer runs.
+    // Use the average, because a busy machine completes fewer runs.
     expect(delivered / runs).toBeGreaterThan(5)
   })
 

@@ -1,4 +1,5 @@
-// Identities in Chromium: after a reload, in two tabs, in another browser, and what any script of the page finds in IndexedDB.
+// Tests identities in Chromium: across reloads, in two tabs and in another browser. Also checks what a script in the page can read from
+// IndexedDB.
 
 // @module-tag slow
 
@@ -26,7 +27,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/** Connects, with the client in the global `waypost`. Returns its id, or the code of the error. */
+/** Connects and stores the client in the global `waypost`. Returns the client's id, or the error code. */
 function connects(page: Page, identity: string | { name: string; passphrase: string }): Promise<string> {
   return page.evaluate(
     async ([url, identity]) => {
@@ -48,7 +49,7 @@ async function reloads(page: Page): Promise<void> {
   await page.waitForFunction('globalThis.ready === true')
 }
 
-/** Returns the result, or the code of the error. */
+/** Calls a method of the identities API in the page. Returns the result, or the error code. */
 function identitiesOf(page: Page, call: string, ...args: readonly unknown[]): Promise<unknown> {
   return page.evaluate(
     async ([call, args]) => {
@@ -104,8 +105,8 @@ function everythingKept(page: Page): Promise<string[]> {
 
 const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex')
 
-describe('identity', () => {
-  it('is the same after a reload, also for other peers', async () => {
+describe('an identity', () => {
+  it('is the same after a reload, and other peers see the same id', async () => {
     const [alice, bob] = await Promise.all([browser.page(), browser.page()])
     const id = await connects(alice, 'alice')
     expect(id).toMatch(/^b[a-z2-7]{55}$/)
@@ -161,8 +162,8 @@ describe('two tabs', () => {
   })
 })
 
-describe('backup', () => {
-  it('brings an identity to another browser', async () => {
+describe('a backup', () => {
+  it('transfers an identity to another browser', async () => {
     const [here, there] = await Promise.all([browser.page(), browser.page()])
     const id = await connects(here, 'alice')
     const backup = await identitiesOf(here, 'export', 'alice', 'correct horse')
@@ -174,11 +175,11 @@ describe('backup', () => {
   })
 })
 
-describe('IndexedDB', () => {
+describe('an identity in IndexedDB', () => {
   const ROOT = Uint8Array.from({ length: 32 }, (_, i) => i * 7 + 1)
 
   it.each([undefined, 'correct horse'])(
-    'has a key that cannot be exported, and no seed (lock: %s)',
+    'is stored with a non-extractable key, and without a plaintext seed (lock: %s)',
     async (lock) => {
       const subtle = crypto.subtle as unknown as Subtle
       const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
@@ -204,7 +205,7 @@ describe('IndexedDB', () => {
     },
   )
 
-  it('opens a locked identity only with its passphrase', async () => {
+  it('opens only with its passphrase if it is locked', async () => {
     const page = await browser.page()
     const id = await connects(page, { name: 'alice', passphrase: 'correct horse' })
     await reloads(page)
@@ -213,7 +214,7 @@ describe('IndexedDB', () => {
     expect(await connects(page, { name: 'alice', passphrase: 'correct horse' })).toBe(id)
   })
 
-  it('reports an identity as damaged if its record was changed', async () => {
+  it('is reported as damaged if its record was modified', async () => {
     const page = await browser.page()
     await connects(page, 'alice')
     await reloads(page)
@@ -244,7 +245,7 @@ describe('IndexedDB', () => {
   })
 })
 
-describe('page', () => {
+describe('a page', () => {
   const bootstrap = { version: { software: '1', wire: WIRE_VERSION }, network: 'default', iceServers: [] }
 
   /** Opens the page over HTTP, at an address that the browser does not treat as local. */
@@ -269,7 +270,7 @@ describe('page', () => {
       return { code, message, listing, id: id as string }
     })
 
-  it('page without crypto.subtle: cannot store an identity, but can connect', async () => {
+  it('without crypto.subtle cannot store an identity, but can connect', async () => {
     const page = await browser.page()
     await onPlainHttp(page)
     expect(await page.evaluate(() => isSecureContext)).toBe(false)
@@ -293,7 +294,7 @@ describe('page', () => {
       `for (const name of ['open', 'databases'])
         IDBFactory.prototype[name] = () => { throw new DOMException('not here', 'SecurityError') }`,
     ],
-  ])('%s cannot keep an identity, but can connect', async (_, code, without) => {
+  ])('%s cannot store an identity, but can connect', async (_, code, without) => {
     const page = await browser.page()
     await page.route('**/v1/bootstrap*', (route) => route.fulfill({ json: bootstrap }))
     await page.evaluate(without)

@@ -12,7 +12,7 @@ import { as, create, directory, here, kill, program, url } from './identity-dire
 /** Starting a process takes a second, and much longer on a busy machine. */
 const SLOWLY = { timeout: 120_000 }
 
-describe('identity', () => {
+describe('an identity', () => {
   it('is created at first use, and stays the same', async () => {
     const first = await openClient(url, as('alice'))
     const { id } = first
@@ -30,7 +30,7 @@ describe('identity', () => {
     const [one, other] = [await openClient(url), await openClient(url)]
     expect(new Set([...made.map(({ id }) => id), one.id, other.id]).size).toBe(names.length + 2)
     expect((await here().list()).map(({ name }) => name)).toEqual([...names].sort())
-    // An identity whose name begins with the name of another does not affect it.
+    // An identity is not affected by another identity whose name starts with its own.
     await openClient(url, as('alice-2-3'))
     expect((await openClient(url, as('alice-2'))).id).toBe(made[4]?.id)
   })
@@ -119,7 +119,7 @@ describe('several processes', () => {
   })
 })
 
-describe('passphrase', () => {
+describe('a passphrase', () => {
   it('locks and opens an identity', { tags: ['slow'] }, async () => {
     const { id } = await create('alice', 'correct horse')
     expect(await here().list()).toEqual([{ name: 'alice', id, locked: true }])
@@ -137,8 +137,8 @@ describe('passphrase', () => {
   })
 })
 
-describe('backup', () => {
-  it('brings an identity to another folder, with another name and lock', {
+describe('a backup', () => {
+  it('transfers an identity to another folder, under a new name and passphrase', {
     tags: ['slow'],
   }, async () => {
     const there = identitiesIn(join(directory, 'elsewhere'))
@@ -164,7 +164,7 @@ describe('backup', () => {
     expect(await here().import('copy', await here().export('alice', 'p'), 'p')).toBe(id)
   })
 
-  it('gives the reason and changes nothing if the import fails', async () => {
+  it('reports the reason and changes nothing if it cannot be imported', async () => {
     const { id } = await create('alice')
     const backup = await here().export('alice', 'p')
     expect(await codeOf(here().import('alice', backup, 'p'))).toBe('identity-taken')

@@ -1,5 +1,4 @@
-// For tests of identities in Node: a folder for each test, processes that use it, and a server with
-// the minimum that `connect()` needs.
+// Fixtures for identity tests in Node: a folder per test, processes that use that folder, and a minimal server for `connect()`.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'

@@ -1,4 +1,4 @@
-// Tests the text form of peer ids. Each id has exactly one spelling, and invalid text throws.
+// Tests the text form of peer ids. Each id has exactly one encoding, and invalid text throws.
 
 import { createHash } from 'node:crypto'
 import fc from 'fast-check'
@@ -7,7 +7,7 @@ import { isPeerId, PEER_ID_BYTES, parsePeerId, peerIdText } from '../../../proto
 
 const ids = fc.uint8Array({ minLength: PEER_ID_BYTES, maxLength: PEER_ID_BYTES })
 
-describe('peer id', () => {
+describe('a peer id', () => {
   it('is written like a SHA-256 multihash in IPFS tools', () => {
     // The multibase prefix b, then the lowercase base32 (RFC 4648) of 0x12 0x20 and the hash of an
     // empty input.

@@ -9,7 +9,7 @@ export interface Opened {
 }
 
 export interface StorageHost {
-  /** Opens the identity of this name. Creates it on first use. */
+  /** Opens the identity with this name, creating it on first use. */
   open(name: string): Promise<Opened>
   forget(name: string): Promise<void>
 }

@@ -37,7 +37,7 @@ afterAll(async () => {
   await browser?.close()
 })
 
-/** Opens a page in a browser profile of its own, or a tab beside another. */
+/** Opens a page in a separate browser profile, or in a new tab of the same profile as `beside`. */
 async function page(beside?: Page): Promise<Page> {
   const made = beside === undefined ? await browser.page() : await browser.tabBeside(beside)
   pages.push(made)
@@ -80,7 +80,7 @@ describe('storage in IndexedDB', () => {
     }, name)
   })
 
-  it('outlives a reload, and hides keys and values', async () => {
+  it('survives a reload, and does not store keys or values in plaintext', async () => {
     const tab = await page()
     await opens(tab)
     expect(await commits(tab, { 'outbox/carol': 1, 'inbox/7': 2 })).toBe('done')
@@ -140,7 +140,7 @@ describe('storage in IndexedDB', () => {
     expect(await commits(tab, { b: 1 })).toBe('done')
   })
 
-  it('keeps each acknowledged commit when its tab is killed, and the next one completely or not at all', async () => {
+  it('preserves every acknowledged commit when its tab is killed, and applies the pending one atomically', async () => {
     let beside = await page()
     let said = 0
     for (let round = 0; round < 4; round++) {

@@ -32,7 +32,7 @@ describe('storage in SQLite', () => {
 
   it.each(Object.entries({ ...STORAGE_CHECKS, ...KEPT_CHECKS }))('%s', (_, check) => check(host))
 
-  it('hides keys and values in its files', async () => {
+  it('does not write keys or values to its files in plaintext', async () => {
     const { storage, release } = await open()
     await storage.commit(new Map([['outbox/carol', new TextEncoder().encode('a message to carol')]]))
     const files = readdirSync(directory).map((file) => readFileSync(`${directory}/${file}`, 'latin1'))
@@ -86,7 +86,7 @@ describe('storage in SQLite', () => {
   })
 })
 
-it('a storage below a folder shows only its own keys, without the folder', async () => {
+it('storageBelow() shows only the keys under its prefix, with the prefix removed', async () => {
   const { storage } = await newIdentity(await openSuite())
   const part = storageBelow(storage, 'dht/default/')
   await part.commit(changesOf({ 'log/1': bytesOf(1, 1), 'log/2': bytesOf(2, 1), 'log/3': bytesOf(3, 1) }))

@@ -1,16 +1,15 @@
-// Kills a process at random times while it commits. Each acknowledged commit is kept, and the next
-// one completely or not at all. The file system outlives the process, so this does not simulate a
-// power cut.
+// Kills a process at random times while it commits. Every acknowledged commit must survive, and the pending one must be atomic. The
+// file system outlives the process, so this does not simulate a power cut.
 
 import { describe, expect, it } from 'vitest'
 import { openPersistentIdentity } from '../../../client/core/identity/identity-manager.ts'
 import { create, directory, kill, program } from './identity-directory.ts'
 import { bytesOf } from './storage-suite.ts'
 
-/** `npm run test:long -- core --storage` kills it more often. */
+/** `npm run test:long -- core --storage` runs more rounds. */
 const ROUNDS = Number(process.env.KILLS ?? 8)
 
-describe('process that is killed while it commits', () => {
+describe('a process that is killed while it commits', () => {
   const source = `const { openPersistentIdentity } = await import('./client/core/identity/identity-manager.ts')
     const { bytesOf } = await import('./test/core/storage-suite.ts')
     const { storage } = await openPersistentIdentity({ name: 'alice', directory })
@@ -42,7 +41,7 @@ describe('process that is killed while it commits', () => {
     return number
   }
 
-  it('keeps each acknowledged commit, and the next one completely or not at all', {
+  it('loses no acknowledged commit, and applies the pending one atomically', {
     tags: ['slow'],
     timeout: 600_000,
   }, async () => {

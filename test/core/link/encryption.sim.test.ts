@@ -1,6 +1,6 @@
-// Encrypted links under all network conditions. Messages on each lane arrive once and in order
-// within a session. When the network recovers, both ends have a path. These tests run some
-// schedules, and all that ever failed. `npm run test:long -- core --links` runs any number.
+// Encrypted links under all network conditions. Messages on each lane arrive once and in order within a session. When the network
+// recovers, both ends have a path. These tests run a sample of schedules, plus every schedule that has ever failed. `npm run test:long
+// -- core --links` runs any number.
 
 import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
@@ -42,7 +42,7 @@ describe('encrypted links', () => {
     expect(words).toBeGreaterThan(15 * SCHEDULES)
   })
 
-  it('schedules are reproducible from their seed', async () => {
+  it('behave identically in schedules with the same seed', async () => {
     const hashes = [await schedule('told twice'), await schedule('told twice'), await schedule('told once')]
     const [first, second, other] = hashes.map(({ hash }) => hash)
     expect((await roomsSchedule('twice')).hash).toBe((await roomsSchedule('twice')).hash)

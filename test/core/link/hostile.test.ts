@@ -68,7 +68,7 @@ const delivered = (effects: readonly LinkEffect[]) =>
 const transmitted = (effects: readonly LinkEffect[]) =>
   effects.filter(({ kind }) => kind === 'transmit').length
 
-describe('forged acknowledgement', () => {
+describe('a forged acknowledgement', () => {
   it('settles no message if it covers unsent fragments', () => {
     const victim = new Victim()
     victim.sends(10 * MIB)
@@ -94,7 +94,7 @@ describe('forged acknowledgement', () => {
 })
 
 describe('forged data', () => {
-  it('endless fragments are dropped at the size limit of a message, and counted once', () => {
+  it('cannot grow a message past the size limit with endless fragments, and the drop is counted once', () => {
     for (const size of [FRAGMENT_BYTES_MAX, 1, 0]) {
       const lane = newLane()
       let dropped = 0
@@ -110,7 +110,7 @@ describe('forged data', () => {
     }
   })
 
-  it('repeated fragments are dropped and counted, and use no window', () => {
+  it('is dropped and counted if it repeats a fragment, and does not consume the window', () => {
     const lane = newLane()
     expect(lane.take({ ...DATA, fragment: new Uint8Array(100) }).messages).toHaveLength(1)
     const { windowBytes } = lane
@@ -123,13 +123,13 @@ describe('forged data', () => {
     expect(lane.windowBytes).toBe(windowBytes)
   })
 
-  it('fragments far ahead are dropped', () => {
+  it('is dropped if its sequence number is far ahead', () => {
     const victim = new Victim()
     victim.hears(DATA)
     expect(drops(victim.hears({ ...DATA, seq: 1_000_000 }))).toEqual(['over-window'])
   })
 
-  it('fragments after a gap are kept only up to a window', () => {
+  it('is buffered after a gap only up to the window size', () => {
     const lane = newLane()
     let kept = 0
     for (let seq = 1; seq < 70_000; seq++) {
@@ -140,7 +140,7 @@ describe('forged data', () => {
     expect(lane.windowBytes).toBeLessThan(KIB)
   })
 
-  it('small parts of large frames do not keep the frames in memory', () => {
+  it('cannot keep large frames in memory through small slices of them', () => {
     const message = new Uint8Array(64 * KIB)
     const lane = newLane()
     lane.take({ ...DATA, seq: 1, fragment: message.subarray(0, 10) })
@@ -148,7 +148,7 @@ describe('forged data', () => {
     for (const { data } of messages) expect(data.buffer.byteLength).toBeLessThan(KIB)
   })
 
-  it('a new epoch gets no new window', () => {
+  it('cannot obtain a fresh window by starting a new epoch', () => {
     const victim = new Victim()
     let held = 0
     const fragment = new Uint8Array(FRAGMENT_BYTES_MAX)
@@ -160,7 +160,7 @@ describe('forged data', () => {
     expect(held).toBeLessThanOrEqual(LINK_WINDOW_BYTES + FRAGMENT_BYTES_MAX)
   })
 
-  it('is dropped with an old epoch, or with a base after its own number', () => {
+  it('is dropped if its epoch is old, or if its base is greater than its sequence number', () => {
     const victim = new Victim()
     victim.hears({ ...DATA, epoch: 9 })
     expect(drops(victim.hears({ ...DATA, epoch: 8, seq: 1 }))).toEqual(['stale'])
@@ -169,13 +169,13 @@ describe('forged data', () => {
     expect(delivered(victim.hears({ ...DATA, epoch: 9, seq: 1 }))).toEqual([0])
   })
 
-  it('incorrect first and last flags do not merge two messages', () => {
+  it('cannot merge two messages by using incorrect first and last flags', () => {
     const lane = newLane()
     const take = (seq: number, first: boolean, last: boolean) =>
       lane
         .take({ ...DATA, seq, first, last, fragment: Uint8Array.of(seq) })
         .messages.map(({ data }) => [...data])
-    expect(take(0, false, true)).toEqual([]) // a fragment with no first one before it
+    expect(take(0, false, true)).toEqual([]) // a continuation fragment without a first fragment
     expect(take(1, true, false)).toEqual([])
     expect(take(2, true, false)).toEqual([]) // a new first fragment in the middle of a message
     expect(take(3, false, true)).toEqual([[2, 3]])
@@ -183,7 +183,7 @@ describe('forged data', () => {
     expect(take(5, true, true)).toEqual([[5]])
   })
 
-  it('a new epoch before an acknowledgement causes no endless wakes', () => {
+  it('cannot cause a wake-up loop by starting a new epoch before an acknowledgement', () => {
     const victim = new Victim()
     victim.hears(DATA)
     victim.hears({ ...DATA, seq: 1 })
@@ -226,7 +226,7 @@ describe('random frames', () => {
     }),
   )
 
-  it('cause no error, no endless wakes, and no message above the size limit', () => {
+  it('cause no error, no wake-up loop, and no message above the size limit', () => {
     fc.assert(
       fc.property(fc.array(input, { maxLength: 80 }), fc.boolean(), (inputs, direct) => {
         const victim = new Victim()

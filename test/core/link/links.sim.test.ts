@@ -56,7 +56,7 @@ interface Story {
   readonly messageEveryMs: number
 }
 
-/** Random messages between random clients, with random failures. No client stays away for long. */
+/** Sends random messages between random clients while injecting random failures. No client stays offline for long. */
 function talk(town: Town, { minutes, incidentEveryMs, messageEveryMs }: Story): Paths {
   const { world, random } = town
   const paths = new Paths(town)
@@ -97,9 +97,9 @@ function expectAllDelivered(town: Town): void {
     expect([outcome, deliveries], text.slice(0, 20)).toEqual(['acknowledged', 1])
 }
 
-describe('two clients', () => {
+describe('between two clients', () => {
   it.each([1, 2, 3, 4, 5, 6, 7, 8])(
-    'two people: all messages arrive while connections break and paths change (seed %i)',
+    'all messages arrive while connections break and paths change (seed %i)',
     (seed) => {
       const town = gathered(seed, 2, FINE)
       talk(town, { minutes: 10, incidentEveryMs: 5_000, messageEveryMs: 500 })
@@ -115,15 +115,14 @@ describe('two clients', () => {
   })
 })
 
-describe('message to a peer that seems gone', () => {
+describe('a message to a peer that appears to be gone', () => {
   it.each([1, 2, 3, 4, 5, 6, 7, 8, 9, 10])(
-    'message to a peer that seems gone: waits until the sender itself is reconnected (seed %i)',
+    'waits until the sender itself has reconnected (seed %i)',
     (seed) => {
       const town = gathered(seed, 2, FINE)
       const [alice, bob] = [town.alive.get('person 0')!, town.alive.get('person 1')!]
       town.runs(seed * 1_000) // Each seed lands at a different point between two pings.
-      // Bob’s socket breaks, and he reconnects at once. Alice’s own socket fails before she learns
-      // of that.
+      // Bob’s socket breaks, and he reconnects at once. Alice’s own socket fails before she learns of this.
       bob.line?.breaks()
       expect(town.tells(alice, bob, 'control')).toBe(true)
       town.world.runsUntil('noticed', () => !alice.present.has(bob.id), 1_000, 10)
@@ -134,7 +133,7 @@ describe('message to a peer that seems gone', () => {
   )
 })
 
-describe('many clients', () => {
+describe('with many clients', () => {
   it.each([
     [5, 31],
     [10, 32],

@@ -13,7 +13,7 @@ import { FAIR, World } from './simulation.ts'
 
 const dataFrames = (world: World) => world.a.sent.filter(({ kind }) => kind === 'linkData').length
 
-describe('message', () => {
+describe('a message', () => {
   it('arrives once and in order, and is then acknowledged', () => {
     const world = new World()
     world.opens('relay')
@@ -35,7 +35,7 @@ describe('message', () => {
     expect(world.b.texts('control')).toEqual(['early'])
   })
 
-  it('is split into fragments and joined again, up to the largest size', () => {
+  it('is fragmented and reassembled, up to the maximum size', () => {
     const world = new World()
     world.opens('relay')
     const token = world.sends(world.a, 'large', { bytes: LINK_MESSAGE_BYTES_MAX })
@@ -63,8 +63,8 @@ describe('message', () => {
   })
 })
 
-describe('lost fragment', () => {
-  it('is sent again after a timeout', () => {
+describe('retransmission', () => {
+  it('a lost fragment is sent again after a timeout', () => {
     const world = new World()
     world.opens('relay')
     let lost = 0
@@ -76,7 +76,7 @@ describe('lost fragment', () => {
     expect(dataFrames(world)).toBe(3)
   })
 
-  it('are repaired in a few round trips, even for 5,000 small messages', () => {
+  it('losses are repaired within a few round trips, even for 5,000 small messages', () => {
     const world = new World()
     world.opens('relay')
     world.passes = () => false
@@ -107,7 +107,7 @@ describe('lost fragment', () => {
     world.after(100)
     world.sends(world.a, 'two')
     world.after(100)
-    const frame = Uint8Array.from([0x31, 0, 0, 0, 100, 0, 0, 0, 0, 1, 0, 0, 0, 0]) // next 1, window 0
+    const frame = Uint8Array.from([0x31, 0, 0, 0, 100, 0, 0, 0, 0, 1, 0, 0, 0, 0]) // an acknowledgement with `next` 1 and a window of 0
     world.give(world.a, { kind: 'frame', path: 'relay', bytes: frame })
     world.sends(world.a, 'three')
     world.sends(world.a, 'four')
@@ -115,8 +115,8 @@ describe('lost fragment', () => {
   })
 })
 
-describe('timeout', () => {
-  it('fails a message without affecting later ones', () => {
+describe('timeouts', () => {
+  it('a timeout fails one message without affecting later ones', () => {
     const world = new World()
     const brief = world.sends(world.a, 'brief', { ttlMs: 1_000 })
     const lasting = world.sends(world.a, 'lasting')
@@ -130,7 +130,7 @@ describe('timeout', () => {
     expect(world.a.outcomes.get(lasting)).toBe('acknowledged')
   })
 
-  it('is exact to the millisecond, even at the end of a long queue', () => {
+  it('a timeout is exact to the millisecond, even at the end of a long queue', () => {
     const world = new World()
     for (let i = 0; i < 500; i++) world.sends(world.a, `${i}`)
     const brief = world.sends(world.a, 'brief', { ttlMs: 250 })
@@ -148,7 +148,7 @@ describe('timeout', () => {
     expect(dataFrames(world)).toBe(0)
   })
 
-  it('the rest of a partly sent message still follows, so that later messages arrive', () => {
+  it('the rest of a partly sent message is still sent, so that later messages arrive', () => {
     const world = new World()
     world.opens('relay')
     world.passes = (_, { kind }) => kind !== 'linkAck'
@@ -173,8 +173,8 @@ describe('timeout', () => {
   })
 })
 
-describe('cancelling', () => {
-  it('a message that was not sent yet is never sent', () => {
+describe('cancellation', () => {
+  it('a cancelled message that is still queued is never sent', () => {
     const world = new World()
     const token = world.sends(world.a, 'no')
     world.sends(world.a, 'yes')
@@ -236,7 +236,7 @@ describe('cancelling', () => {
   })
 })
 
-describe('slow reader', () => {
+describe('a slow reader', () => {
   it('applies backpressure to the sender, and receives everything when it reads again', () => {
     const world = new World()
     world.b.holding = []
@@ -252,7 +252,7 @@ describe('slow reader', () => {
     expect(world.b.texts('control')).toEqual(Array.from({ length: 100 }, (_, i) => `${i}`))
   })
 
-  it('is protected from many tiny messages', () => {
+  it('is protected from a flood of tiny messages', () => {
     const world = new World()
     world.b.holding = []
     world.opens('relay')
@@ -289,7 +289,7 @@ describe('slow reader', () => {
   })
 })
 
-describe('many messages', () => {
+describe('with many queued messages', () => {
   /** Returns the CPU time per message, from sending to delivery. */
   function costOfEach(count: number): number {
     const world = new World()

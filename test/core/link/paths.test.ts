@@ -52,7 +52,7 @@ describe('streams', () => {
   })
 })
 
-describe('direct path', () => {
+describe('a direct path', () => {
   it('is used only after it has delivered something', () => {
     const world = new World()
     world.opens('relay')
@@ -120,7 +120,7 @@ describe('direct path', () => {
     expect(world.b.texts('control')).toHaveLength(100)
   })
 
-  it('stays on probation for longer each time that it fails', () => {
+  it('stays on probation for longer each time it fails', () => {
     const world = bothPaths()
     const backAfterMs: number[] = []
     for (let flap = 0; flap < 4; flap++) {
@@ -136,7 +136,7 @@ describe('direct path', () => {
     expect(backAfterMs[3] as number).toBeGreaterThan(8 * PATH_PROVING_MS)
   })
 
-  it('is used even when silent if there is no other', () => {
+  it('is used even while silent if there is no other path', () => {
     const world = new World()
     world.opens('webrtc')
     world.after(1_000)
@@ -159,7 +159,7 @@ describe('direct path', () => {
     expect(world.b.datagrams).toEqual(['relayed'])
   })
 
-  it('a late acknowledgement of some messages causes no endless wakes', () => {
+  it('a late acknowledgement of some messages causes no wake-up loop', () => {
     const world = new World()
     world.opens('relay')
     world.sends(world.a, 'one')
@@ -170,13 +170,13 @@ describe('direct path', () => {
     expect([...world.a.outcomes.values()]).toEqual(['acknowledged'])
   })
 
-  it('closing a path before an acknowledgement does not cause endless wakes', () => {
+  it('closing a path before an acknowledgement does not cause a wake-up loop', () => {
     const world = new World()
     world.opens('relay')
     world.sends(world.a, 'one')
     world.sends(world.a, 'two')
     world.give(world.a, { kind: 'pathDown', path: 'relay' })
-    world.after(60_000) // the acknowledgement of the first arrives with no path up
+    world.after(60_000) // the first acknowledgement arrives while no path is up
     expect(world.b.texts('control')).toEqual(['one', 'two'])
   })
 })

@@ -134,8 +134,7 @@ class Story {
     this.reloads++
     world.breaks('relay')
     world.breaks('webrtc')
-    // A link belongs to one page. So both sides start again, and messages to the previous page need
-    // no outcome.
+    // A link belongs to one page, so both sides start over, and messages to the previous page need no outcome.
     for (const side of [world.a, world.b]) {
       side.begins(++this.#epochs)
       if (side.holding !== undefined) side.holding = []
@@ -184,7 +183,7 @@ describe('two links', () => {
     )
   }, 60_000)
 
-  it('a receiver holds at most a window and a message for each lane', () => {
+  it('buffer at most one window plus one message per lane at the receiver', () => {
     fc.assert(
       fc.property(
         fc.array(step, { minLength: 10, maxLength: 80, size: 'max' }),

@@ -11,7 +11,7 @@ import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { decode, encode, type Lane, type LinkFrame } from '../../../protocol/core/wire/frames.ts'
 import { World as Clock } from '../../sim/simulator.ts'
 
-/** More wakes than this at the same time count as an endless loop. */
+/** Maximum number of wake-ups at the same instant. Any more are treated as an endless loop. */
 const WAKES_AT_ONCE_MAX = 4
 
 export interface Weather {
@@ -59,7 +59,7 @@ export class Side {
     this.machine = new LinkMachine(epoch)
   }
 
-  /** Simulates a reload of the page. The machine is new, and the recorded messages stay. */
+  /** Simulates a page reload, which replaces the machine but keeps the recorded messages. */
   begins(epoch: number): void {
     this.machine = new LinkMachine(epoch)
   }
@@ -82,7 +82,7 @@ export class World {
   readonly up: Record<PathName, boolean> = { relay: false, webrtc: false }
   weather: Record<PathName, Weather> = { relay: FAIR, webrtc: FAIR }
   cents: Record<PathName, number> = { webrtc: 0, relay: RELAY_CENTS }
-  /** Called for each frame before it leaves. Returns false to lose it. */
+  /** Called for each frame before it is sent. Return false to drop the frame. */
   passes: (from: Side, frame: LinkFrame, path: PathName) => boolean = () => true
   readonly #random: () => number
   readonly #clock = new Clock(0)

@@ -50,8 +50,8 @@ class Pair {
   }
 }
 
-describe('verdicts', () => {
-  it('settles each message according to its own verdict, and never before it', () => {
+describe('a link that waits for verdicts', () => {
+  it('settles each message according to its own verdict, and never before the verdict is known', () => {
     const pair = new Pair()
     for (const token of [1, 2, 3]) pair.send(token)
     pair.decide(1, 'invalid')

@@ -1,4 +1,4 @@
-// How clients choose a server: by rendezvous hashing if they must meet, and by a score otherwise.
+// Tests how clients choose a server: by rendezvous hashing if they must all pick the same one, and by score otherwise.
 
 import { describe, expect, it } from 'vitest'
 import { hash, rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
@@ -7,11 +7,11 @@ import { type RelayFacts, relayScore } from '../../../protocol/core/edge/relay-s
 describe('rendezvous hashing', () => {
   const ten = Array.from({ length: 10 }, (_, i) => `https://edge-${i}.example/`)
 
-  it('rendezvous hashing: does not depend on the order of the servers', () => {
+  it('does not depend on the order of the servers', () => {
     expect(rendezvousOrder(ten.toReversed(), 'lobby')).toEqual(rendezvousOrder(ten, 'lobby'))
   })
 
-  it('rendezvous hashing: removing a server moves only its own keys', () => {
+  it('moves only the keys of a server that is removed', () => {
     for (let i = 0; i < 1_000; i++) {
       const order = rendezvousOrder(ten, `key ${i}`)
       const left = ten.filter((id) => id !== ten[4])
@@ -19,7 +19,7 @@ describe('rendezvous hashing', () => {
     }
   })
 
-  it('rendezvous hashing: gives each server about the same number of keys', () => {
+  it('gives each server about the same number of keys', () => {
     const counts = new Map(ten.map((id) => [id, 0]))
     for (let i = 0; i < 10_000; i++) {
       const [first = ''] = rendezvousOrder(ten, `${i}`)
@@ -28,13 +28,13 @@ describe('rendezvous hashing', () => {
     for (const count of counts.values()) expect(Math.abs(count - 1_000)).toBeLessThan(150)
   })
 
-  it('rendezvous hashing: gives the same values in all versions, so that clients can meet', () => {
+  it('produces the same hashes in every version, so that all clients pick the same server', () => {
     expect(['', 'a', 'foobar'].map(hash)).toEqual([2_872_998_923, 444_641_715, 202_221_276])
   })
 })
 
-describe('relay score', () => {
-  it('relay score: is 100 for the best possible relay, and 50 for an unknown one', () => {
+describe('the relay score', () => {
+  it('is 100 for the best possible relay, and 50 for an unknown one', () => {
     const best = { latencyMs: 0, bandwidthMbps: 1e9, region: 'weur', load: 0, reliability: 1 } as const
     expect(relayScore(best, 'weur')).toBeCloseTo(100, 3)
     expect(relayScore({}, undefined)).toBe(50)
@@ -43,7 +43,7 @@ describe('relay score', () => {
     expect([-3, 3].map((load) => relayScore({ load }, undefined))).toEqual([55, 45])
   })
 
-  it('relay score: gives each figure its number of points', () => {
+  it('weights each metric with the expected number of points', () => {
     const base = { latencyMs: 100, bandwidthMbps: 50, region: 'oc', load: 1, reliability: 0 } as const
     const gain = (better: RelayFacts) => relayScore({ ...base, ...better }, 'weur') - relayScore(base, 'weur')
     const gains = [

@@ -1,6 +1,5 @@
-// Simulated clients choose relays one after another, each by a strategy. They know what real
-// clients could know: the relays in the order of a bootstrap, pings of the first few, and slightly
-// old loads.
+// Simulates clients that choose relays one after another, using a given strategy. They know only what real clients could know: the
+// relay order from the bootstrap response, ping times for the first few relays, and slightly stale loads.
 
 import type { Region } from '../../../protocol/core/edge/regions.ts'
 import { peopleIn, seededLatency, seededRegion } from '../../sim/latency.ts'
@@ -11,15 +10,15 @@ export interface CrowdTerms {
   readonly clients: number
   readonly relays: number
   readonly seed: number
-  /** Clients learn the loads with a delay of up to this many clients. */
+  /** Maximum staleness of the reported loads, measured in the number of clients that have chosen since. */
   readonly stale: number
 }
 
 /** Number of relays that a client pings before it chooses, from the start of the list. */
 export const PINGED = 6
 /**
- * The bootstrap lists a relay last if it has more than this multiple of its share. The value is
- * below the goal, because the loads are old.
+ * The bootstrap response lists a relay last if its load exceeds its fair share by this factor. The factor is below our target, because
+ * the reported loads are stale.
  */
 const OVERLOADED = 1.15
 
@@ -43,14 +42,11 @@ export const WAYS: readonly Way[] = [
 
 export interface CrowdOutcome {
   readonly way: Way
-  /** Clients of the fullest relay, divided by its fair share. */
+  /** Number of clients on the busiest relay, divided by that relay's fair share. */
   readonly maxOverMean: number
   readonly p50Ms: number
   readonly p90Ms: number
-  /**
-   * Round trip to the chosen relay, divided by that to the nearest one. 90th percentile of all
-   * clients.
-   */
+  /** The p90, over all clients, of the round-trip time to the chosen relay divided by that to the nearest relay. */
   readonly p90OfRatios: number
 }
 
@@ -74,7 +70,7 @@ export class Crowd {
     const [latency, region] = [seededLatency(random), seededRegion(random)]
     this.#regionOf = (client) => region(`client ${client}`)
     const regions = Array.from({ length: relays }, (_, i) => region(`relay ${i}`))
-    // The operators know where their users are. The relays of a region share its users.
+    // Operators know where their users are, so the relays of a region are sized to share that region's users.
     this.#relays = regions.map((own) => ({
       region: own,
       weight: (relays * peopleIn(own)) / regions.filter((other) => other === own).length,

@@ -1,6 +1,5 @@
-// A large number of clients with two edges, of which the first fails for a while. Each uses the
-// real failover machine (protocol/core/failover/). Measures how fast all clients move and return,
-// and how many arrive in one second.
+// Simulates many clients with two edges, the first of which fails for a while. Each client runs the real failover machine
+// (protocol/core/failover/). Measures how quickly the clients fail over and return, and the peak arrivals per second.
 
 import type { FailoverEffect, FailoverInput } from '../../../protocol/core/failover/machine.ts'
 import { FailoverMachine } from '../../../protocol/core/failover/machine.ts'
@@ -15,16 +14,13 @@ export interface HerdTerms {
 }
 
 export interface HerdOutcome {
-  /** Time from the failure of the first edge until this share of clients used the other. */
+  /** Percentiles of the time from the first edge's failure until a client uses the second edge. */
   readonly movedMs: { readonly p50: number; readonly p99: number; readonly last: number }
-  /** Time from the return of the first edge until this share of clients used it again. */
+  /** Percentiles of the time from the first edge's recovery until a client uses it again. */
   readonly returnedMs: { readonly p50: number; readonly p99: number; readonly last: number }
-  /** The largest numbers in one second: of clients that move, of clients that return, and of tests. */
+  /** Peak per-second counts of clients failing over, clients returning, and health checks. */
   readonly busiestSecond: { readonly moving: number; readonly returning: number; readonly looking: number }
-  /**
-   * Time between the first and the last return within a network: the median of all networks, and
-   * the longest.
-   */
+  /** Time between the first and the last client of a network returning, as the median and the maximum over all networks. */
   readonly apartMs: { readonly p50: number; readonly most: number }
 }
 

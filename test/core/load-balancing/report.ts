@@ -1,5 +1,4 @@
-// Prints the load balancing figures of test/sim/README.md: `npm run test:long -- core --balancing
-// 100000`.
+// Prints the load balancing results shown in test/sim/README.md: `npm run test:long -- core --balancing 100000`.
 
 import { Crowd, WAYS } from './clients.ts'
 import { herd } from './failover-clients.ts'

@@ -1,6 +1,5 @@
-// Load balancing with a few thousand clients: a comparison of strategies, and clients that move to
-// another edge and return. `npm run test:long -- core --balancing` uses many more.
-// test/sim/README.md has its results.
+// Load balancing with a few thousand clients: a comparison of strategies, and clients that move to another edge and return. `npm run
+// test:long -- core --balancing` uses many more. Its results are in test/sim/README.md.
 
 import { describe, expect, it } from 'vitest'
 import { Crowd } from './clients.ts'
@@ -9,19 +8,19 @@ import { herd } from './failover-clients.ts'
 describe('clients that choose relays', () => {
   const crowd = new Crowd({ clients: 3_000, relays: 24, seed: 1, stale: 5 })
 
-  it('pinging the six best relays: spreads clients evenly, with short round trips', () => {
+  it('spread evenly and get short round trips if they ping the six best relays', () => {
     const [ours, best] = [crowd.play('nearest-of-six'), crowd.play('oracle, bounded')]
     expect(ours.maxOverMean).toBeLessThan(1.25)
     expect(best.maxOverMean).toBeLessThan(1.3)
     expect(ours.p90Ms / best.p90Ms).toBeLessThan(1.15)
   })
 
-  it('unknown loads: lead to overloaded relays', () => {
+  it('overload some relays if they do not know the loads', () => {
     expect(crowd.play('nearest-of-six, loads unknown').maxOverMean).toBeGreaterThan(2)
     expect(crowd.play('oracle').maxOverMean).toBeGreaterThan(2)
   })
 
-  it('strategies by load only: spread clients evenly, but with long round trips', () => {
+  it('spread evenly but get long round trips if they choose by load alone', () => {
     const [turns, idlest] = [crowd.play('round-robin'), crowd.play('least-connections')]
     expect(turns.maxOverMean).toBeLessThan(1.05)
     expect(idlest.maxOverMean).toBeLessThan(1.1)
@@ -32,17 +31,17 @@ describe('clients that choose relays', () => {
 describe('clients whose edge fails and returns', () => {
   const all = herd({ clients: 2_000, seed: 1, awayMs: 60_000, networks: 1 })
 
-  it('failed edge: all clients use the other within five seconds', () => {
+  it('all switch to the other edge within five seconds', () => {
     expect(all.movedMs.last).toBeLessThan(5_000)
   })
 
-  it('returned edge: clients return within 90 seconds, and not all at once', () => {
+  it('return within 90 seconds of its recovery, but not all at once', () => {
     expect(all.returnedMs.p50).toBeGreaterThan(5_000)
     expect(all.returnedMs.last).toBeLessThan(90_000)
     expect(all.busiestSecond.returning).toBeLessThan(2_000 / 5)
   })
 
-  it('clients of one network: return within 45 seconds of each other', () => {
+  it('return within 45 seconds of each other if they belong to the same network', () => {
     expect(all.apartMs.most).toBeLessThan(45_000)
     const many = herd({ clients: 2_000, seed: 2, awayMs: 60_000, networks: 100 })
     expect(many.apartMs.most).toBeLessThan(45_000)

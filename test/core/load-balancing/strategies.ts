@@ -1,6 +1,5 @@
-// Strategies of load balancing, for comparison in the simulation. The product uses only the score
-// and rendezvous hashing. Edges of one application share nothing, so a request cannot go to just
-// any edge.
+// Load balancing strategies, for comparison in the simulation. The product uses only the score and rendezvous hashing. Edges of one
+// application share nothing, so a request cannot go to just any edge.
 
 import type { Random } from '../../../protocol/core/base/machine-interface.ts'
 import { hash } from '../../../protocol/core/base/rendezvous-hash.ts'
@@ -11,14 +10,14 @@ export interface Target extends RelayFacts {
   readonly id: string
   /** Capacity relative to the other targets. */
   readonly weight: number
-  /** If false, the target is chosen only if no target is well. */
+  /** An unhealthy target is chosen only if there is no healthy one. */
   readonly isWell: boolean
   readonly inFlight: number
 }
 
 export interface Client {
   readonly region: Region | undefined
-  /** Clients with the same key should come to the same target. */
+  /** Clients with the same key should be sent to the same target. */
   readonly key: string
 }
 
@@ -63,7 +62,7 @@ export function byScore<Each extends Target>(targets: readonly Each[], { region 
   return targets.toSorted((one, other) => worth(other) - worth(one))
 }
 
-/** Returns the index of the cheapest target that is well. */
+/** Returns the index of the cheapest healthy target. */
 export function least(targets: readonly Target[], costOf: (target: Target) => number): number {
   const costs = targets.map((target) => costOf(target) + (target.isWell ? 0 : 1e9))
   return costs.indexOf(Math.min(...costs))
@@ -81,7 +80,7 @@ function draw(targets: readonly Target[], random: Random, shareOf: (target: Targ
   return found < 0 ? shares.findLastIndex((share) => share > 0) : found
 }
 
-/** Targets take turns. A heavy one is not chosen several times in a row. */
+/** Weighted round robin, smoothed so that a target with a high weight is not chosen several times in a row. */
 function roundRobin(): Strategy {
   const owed = new Map<string, number>()
   return (targets) => {
@@ -93,7 +92,7 @@ function roundRobin(): Strategy {
   }
 }
 
-/** A target may have this multiple of its share. Above it, the key goes to the next target. */
+/** Maximum load of a target, as a multiple of its fair share. Beyond that, keys go to the next target. */
 export const BOUNDED_LOAD = 1.25
 
 function boundedHash(targets: readonly Target[], { key }: Client): number {

@@ -24,7 +24,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-describe('page', () => {
+describe('a page', () => {
   it('shows as reconnecting while its laptop sleeps, and gets its messages when it wakes', {
     tags: ['slow'],
   }, async () => {
@@ -65,7 +65,7 @@ describe('page', () => {
       globalThis.setTimeout = (() => 0) as unknown as typeof setTimeout
       document.dispatchEvent(new Event('visibilitychange'))
     })
-    // Only the timers of a Web Worker keep it in the room.
+    // Only the timers of a Web Worker keep the page in the room.
     const untilMs = Date.now() + 3 * PRESENCE_TIMEOUT_MS
     while (Date.now() < untilMs) {
       expect(await bob.page.evaluate(() => tab.room.state)).toBe('joined')

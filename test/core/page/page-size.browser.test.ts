@@ -1,5 +1,4 @@
-// The data that a page loads until its first message arrives, if an application bundles the package
-// with Vite.
+// Measures how much data a page loads before its first message arrives, when the application bundles the package with Vite.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { bundlePageClient } from '../../../scripts/client-bundle.ts'

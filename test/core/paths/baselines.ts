@@ -1,4 +1,5 @@
-// Other ways to choose a route, to compare ours with. The two learners see the round trip of each route that they chose.
+// Baseline routing strategies to compare ours with. The two learning strategies observe the round-trip time of each route that they
+// choose.
 
 import type { Random } from '../../sim/random.ts'
 import { least } from './internet.ts'
@@ -6,7 +7,7 @@ import { least } from './internet.ts'
 export interface Route {
   /** Routes with the same key share what was learned. */
   readonly key: string
-  /** From the regions alone. */
+  /** The round-trip time as estimated from the regions alone. */
   readonly expectedMs: number
   readonly trueMs: number
 }
@@ -17,7 +18,7 @@ export function gaussian(random: Random): number {
   return Math.sqrt(-2 * Math.log(1 - random.unit())) * Math.cos(2 * Math.PI * random.unit())
 }
 
-/** Returns what one measurement of a round trip shows. */
+/** Returns one noisy measurement of a round-trip time. */
 export function measured(ms: number, random: Random): number {
   return Math.max(1, ms * (1 + 0.06 * gaussian(random)))
 }
@@ -32,7 +33,7 @@ export function baselines(random: Random): Record<string, Strategy> {
   }
 }
 
-/** Means of measurements in which old ones fade. The expected time counts like two measurements. */
+/** Moving averages in which older measurements decay. The expected time acts as a prior with the weight of two measurements. */
 class Means {
   readonly #sums = new Map<string, { count: number; ms: number }>()
 

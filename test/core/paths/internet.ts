@@ -20,7 +20,7 @@ export class Internet {
   constructor(latency: Latency) {
     const all = Array.from({ length: HOSTS }, (_, index) => index)
     this.#roundTripMs = all.map((one) => all.map((other) => 2 + 2 * latency(`${one}`, `${other}`)))
-    // Each new centre shortens the ways of all hosts to their nearest centre most (greedy k-median).
+    // Greedy k-median: each new centre is the one that most reduces the total distance from hosts to their nearest centre.
     let nearestMs = all.map(() => Number.POSITIVE_INFINITY)
     while (this.#centres.length < AREAS) {
       const before = nearestMs
@@ -42,7 +42,7 @@ export class Internet {
     return this.#toCentre(host.index, region)
   }
 
-  /** All that an edge knows without measuring. */
+  /** The round-trip time between two regions, which is all that an edge knows without measuring. */
   betweenRegions(one: number, other: number): number {
     return this.#toCentre(this.#centres[one] ?? 0, other)
   }

@@ -1,4 +1,4 @@
-// A client answers the profile and the offer of a peer that has no UDP.
+// Tests how a client responds to the profile and the offer of a peer that cannot use UDP.
 
 import { expect, it } from 'vitest'
 import type { Edges } from '../../../client/core/edge/edges.ts'
@@ -26,7 +26,7 @@ function answersOf(notDirect: 'relay-only' | undefined): unknown[] {
   return answers
 }
 
-it('a client refuses a hopeless offer without creating a connection', () => {
+it('a client refuses an offer that cannot succeed, without creating a connection', () => {
   expect(answersOf(undefined)).toEqual([{ site: 'ours', skip: 'udp-blocked' }])
 })
 

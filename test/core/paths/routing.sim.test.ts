@@ -3,6 +3,6 @@
 import { expect, it } from 'vitest'
 import { simulateRouting } from './routing.ts'
 
-it('routing: paths and TURN servers are almost as fast as those of an oracle', () => {
+it('the chosen paths and TURN servers are almost as fast as an oracle’s choices', () => {
   expect(simulateRouting(4_000, { seed: 1, print: () => {} }).faults).toEqual([])
 })

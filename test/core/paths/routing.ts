@@ -11,13 +11,13 @@ import type { LongRunOptions, LongRunResult } from '../../support/long-run.ts'
 import { baselines, measured, type Route } from './baselines.ts'
 import { type Host, Internet, REGIONS } from './internet.ts'
 
-/** What is slow changes this many times in a run. */
+/** Number of phases in a run. Different routes are slow in each phase. */
 const PHASES = 4
-/** Assumed shares: of pairs that need TURN, and of direct and relayed routes between two areas that are slow in a phase. */
+/** Assumed fractions of the peer pairs that need TURN, and of the direct and relayed routes between areas that are slow in a phase. */
 const NEEDS_TURN = 0.2
 const SLOW_DIRECT = 0.15
 const SLOW_RELAYED = 0.02
-/** In each phase, one TURN server adds this to a round trip. */
+/** Extra round-trip time of the one TURN server that is slow in each phase. */
 const SLOW_SERVER_MS = 150
 /** Pairs of areas between which links are made. With few of them, the learners have enough data. */
 const AREA_PAIRS = 60
@@ -28,7 +28,7 @@ const WEBRTC = 'always WebRTC'
 /** Round trips of all links, by strategy. */
 class Results {
   readonly #ms = new Map<string, number[]>()
-  /** Links that have a direct path, and chose one that is more than 2 % slower. */
+  /** Number of links that had a direct path but chose a path that is more than 2% slower. */
   slowerThanDirect = 0
 
   add(strategy: string, { trueMs }: Route): void {
@@ -60,7 +60,7 @@ class Results {
   }
 }
 
-/** Answers the pings of a new link until it has no more questions. */
+/** Answers the pings of a new link until it stops probing, and returns the route that it chose. */
 function choosePath(routes: Record<PathName, Route>, webrtcCents: number, random: Random): Route {
   const choice = new PathChoice(() => ({ webrtc: webrtcCents, relay: RELAY_CENTS }))
   for (let nowMs = 0; Number.isFinite(nowMs); nowMs = Math.max(nowMs, choice.wakeAtMs)) {
@@ -142,7 +142,7 @@ function simulateTurn(internet: Internet, links: number, random: Random): Result
   return results
 }
 
-/** Uses measured round trips if their file is beside the project, and else the simulator's map. */
+/** Uses measured round-trip times if their data file exists next to the project, and the simulator's map otherwise. */
 export function simulateRouting(links: number, { seed, print }: LongRunOptions): LongRunResult {
   const random = new Random(seed)
   const real = measuredLatency(random)

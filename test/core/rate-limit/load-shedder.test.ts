@@ -13,7 +13,7 @@ import {
 
 const AT = 1_000_000
 
-it('an overload begins after one second above the limit, and lasts a few seconds longer', () => {
+it('an overload begins when the limit is exceeded within one second, and lasts for a few more seconds', () => {
   const shedder = new LoadShedder()
   const asked = (nowMs: number) => shedder.countArrival(3, nowMs)
   expect([AT, AT, AT + 999, AT + 1_000, AT + 1_001, AT + 1_999].map(asked)).toEqual(Array(6).fill(false))
@@ -33,7 +33,7 @@ it('an overload never begins if the limit is disabled', () => {
   for (let n = 0; n < 1_000; n++) expect(shedder.countArrival(0, AT)).toBe(false)
 })
 
-it('an overloaded isolate allows each address the requests of one page load, and more over time', () => {
+it('an overloaded isolate allows each address enough requests for one page load, and refills the allowance over time', () => {
   const shedder = new LoadShedder()
   const waits = () => Array.from({ length: OVERLOAD_ADDRESS_BURST }, () => shedder.addressWaitMs('one', AT))
   expect(waits()).toEqual(Array(OVERLOAD_ADDRESS_BURST).fill(0))
@@ -51,7 +51,7 @@ it('an overloaded isolate limits each peer separately', () => {
   expect(shedder.peerWaitMs('peer 2', AT)).toBe(0)
 })
 
-it('the proof of work costs one more bit for each eighth of the burst above a quarter, up to four', () => {
+it('the proof of work gets up to four bits harder as an address uses up more than a quarter of its burst allowance', () => {
   const shares = [0, 0.25, 0.26, 0.375, 0.38, 0.625, 0.75, 1]
   expect(shares.map(extraWorkBits)).toEqual([0, 0, 1, 1, 2, 3, 4, 4])
 })
@@ -63,7 +63,7 @@ describe('load shedding', () => {
       for (const priority of PRIORITIES) expect(shedder.enter(priority, false, 0, 1_000)).toBe(0)
   })
 
-  it('refuses more requests the lower their priority, and never refuses critical ones', () => {
+  it('refuses more requests at lower priorities, and never refuses critical ones', () => {
     const shedder = new LoadShedder()
     const shed = { critical: 0, high: 0, normal: 0, low: 0 }
     for (let i = 0; i < 750; i++)

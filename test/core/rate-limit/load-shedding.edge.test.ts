@@ -15,11 +15,11 @@ import { deployedWith } from '../signaling-room/rooms.edge.ts'
 beforeEach(() => void vi.spyOn(Date, 'now').mockReturnValue(Date.now()))
 afterEach(() => vi.restoreAllMocks())
 
-describe('overloaded isolate', () => {
+describe('an overloaded isolate', () => {
   const PRESSED = { OVERLOAD_REQUESTS_PER_SECOND: 4 }
   const earlyCount = () => counters.refusals.values.get('code="rate-limited",over="early"') ?? 0
 
-  it('allows each address the requests of one page load, and refuses the rest', () =>
+  it('allows each address enough requests for one page load, and refuses the rest', () =>
     deployedWith(PRESSED, async () => {
       // Moves to a new second, so that earlier requests do not count.
       vi.mocked(Date.now).mockReturnValue(Date.now() + 1_000)
@@ -36,7 +36,7 @@ describe('overloaded isolate', () => {
       expect(refused.status).toBe(429)
       expect(refused.headers.get('Retry-After')).toBe('1')
       expect(refused.error.retryAfterMs).toBeGreaterThan(0)
-      // Pages can read the reason.
+      // The CORS header lets pages read the reason for the refusal.
       expect(refused.headers.get('Access-Control-Allow-Origin')).toBe('*')
       expect(refused.headers.get('Access-Control-Expose-Headers')).toContain('Retry-After')
       expect(refused.headers.get('X-Request-Id')).toMatch(/^[0-9a-f-]{36}$/)
@@ -45,7 +45,7 @@ describe('overloaded isolate', () => {
       expect((await ask('/v1/bootstrap')).status).toBe(200)
     }))
 
-  it('answers preflights, because browsers send the pass after them', () =>
+  it('answers preflights, because a browser sends its pass only after the preflight succeeds', () =>
     deployedWith({ ...PRESSED, ORIGINS: 'https://app.example' }, async () => {
       const from = newAddress()
       const preflight = (Origin: string) =>
@@ -103,7 +103,7 @@ describe('overloaded isolate', () => {
   it('refuses nothing if the limit is off', () =>
     deployedWith({ OVERLOAD_REQUESTS_PER_SECOND: 0 }, async () => {
       const from = newAddress()
-      // Below the limit of Cloudflare’s own rate limiter.
+      // Stay below the limit of Cloudflare’s own rate limiter.
       const asked = await codes(() => ask('/v1/bootstrap', { from }), OVERLOAD_ADDRESS_BURST * 2)
       expect(asked).not.toContain('rate-limited')
     }))

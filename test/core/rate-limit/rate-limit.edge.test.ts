@@ -1,4 +1,5 @@
-// The rate limits and request filters of the Worker, and the count of refusals. The clock is frozen, so a slow machine earns no tokens.
+// The rate limits and request filters of the Worker, and the count of refusals. The clock is frozen, so token buckets do not refill on
+// a slow machine.
 
 import { exports } from 'cloudflare:workers'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
@@ -23,7 +24,7 @@ beforeEach(() => {
 })
 afterEach(() => vi.restoreAllMocks())
 
-describe('address', () => {
+describe('an IP address', () => {
   it('can spend half of its burst on reads, and all of it on critical requests', () =>
     deployedWith(ONE, async () => {
       const from = newAddress()
@@ -40,7 +41,7 @@ describe('address', () => {
       expect((await reads()).status).toBe(200)
     }))
 
-  it('an IPv6 address is counted by its first 64 bits', () =>
+  it('is identified by its first 64 bits if it is an IPv6 address', () =>
     deployedWith(ONE, async () => {
       await codes(() => ask('/v1/bootstrap', { from: '2001:db8:1:2::1' }), 5)
       expect((await ask('/v1/bootstrap', { from: '2001:0db8:1:2:ffff::9' })).code).toBe('rate-limited')
@@ -57,13 +58,13 @@ describe('address', () => {
     ['127.0.0.1', undefined],
     ['::1', undefined],
     ['', undefined],
-  ])('address %s: counts as %s', (address, counted) => {
+  ])('such as %s is counted as %s', (address, counted) => {
     expect(
       addressOf(new Request('https://edge.example', { headers: { 'CF-Connecting-IP': address } }) as never),
     ).toBe(counted)
   })
 
-  it('an unknown address is limited if RATE_LIMIT_LOCAL is on', () =>
+  it('that is unknown is limited if RATE_LIMIT_LOCAL is on', () =>
     deployedWith({ ...ONE, RATE_LIMIT_LOCAL: 'on' }, async () => {
       expect((await codes(() => ask('/v1/bootstrap'), 6)).at(-1)).toBe('rate-limited')
     }))
@@ -93,7 +94,7 @@ describe('address', () => {
   it('gets edge-busy and a retry delay when it exceeds SOCKETS_PER_ADDRESS_MAX', () =>
     deployedWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, async () => {
       const from = { 'CF-Connecting-IP': newAddress() }
-      for (let n = 0; n < 3; n++) await ask('/v1/bootstrap', { headers: from }) // These open no sockets.
+      for (let n = 0; n < 3; n++) await ask('/v1/bootstrap', { headers: from }) // The requests above open no sockets, so they do not count.
       for (let n = 0; n < 2; n++) await (await enters(`many-${n}`, from)).welcomed()
       const third = await enters('many-2', from)
       expect(await third.next('refusal')).toMatchObject({ code: 'edge-busy', retryAfterMs: 30_000 })
@@ -106,7 +107,7 @@ describe('address', () => {
       await (await enters('unlimited', from)).welcomed()
     }))
 
-  it('is also limited by the room', () =>
+  it('has its socket limit enforced by the room as well', () =>
     deployedWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, async () => {
       const comes = async (address: string) => {
         const join = newJoin()
@@ -146,7 +147,7 @@ describe('address', () => {
     }))
 })
 
-describe('network and peer', () => {
+describe('per-network and per-peer limits', () => {
   it('a network has its own limit, so a busy one does not delay others', () =>
     deployedWith(
       { RATE_NETWORK_PER_SECOND: 1, RATE_ADDRESS_PER_SECOND: 0, RATE_LIMIT_LOCAL: 'on' },
@@ -176,7 +177,7 @@ describe('network and peer', () => {
 })
 
 describe('Cloudflare’s rate limiter', () => {
-  it('is asked first if there is one, except for critical requests', () =>
+  it('is consulted first if it is configured, except for critical requests', () =>
     deployedWith({ RATE_ADDRESS_PER_SECOND: 0 }, async () => {
       const from = newAddress()
       const got = await codes(() => ask('/v1/bootstrap', { from }), 52)
@@ -186,7 +187,7 @@ describe('Cloudflare’s rate limiter', () => {
     }))
 })
 
-describe('request filter', () => {
+describe('the request filter', () => {
   it('refuses an invalid or too large Content-Length without reading the body', async () => {
     const put = (length: string) =>
       ask('/v1/passes', { method: 'POST', headers: { 'Content-Length': length } })
@@ -196,7 +197,7 @@ describe('request filter', () => {
     expect((await ask('/health', { method: 'PATCH' })).code).toBe('method-not-allowed')
   })
 
-  it('allows only pages of the origins in ORIGINS, and names the origin to browsers', () =>
+  it('allows only the origins listed in ORIGINS, and echoes the allowed origin in the CORS header', () =>
     deployedWith({ ORIGINS: 'https://app.example, https://other.example' }, async () => {
       const page = (Origin: string) => ask('/v1/bootstrap', { headers: { Origin } })
       const ours = await page('https://app.example')
@@ -218,7 +219,7 @@ describe('request filter', () => {
 
   const from = (country?: string, asn?: number) => ask('/v1/bootstrap', { cf: { country, asn } })
 
-  it('allows or denies countries, and an allow-list refuses unknown ones', async () => {
+  it('allows or denies countries, and refuses unknown countries if there is an allow-list', async () => {
     await deployedWith({ COUNTRIES: 'DE,FR' }, async () => {
       expect((await from('DE')).status).toBe(200)
       expect((await from('US')).code).toBe('country-denied')
@@ -239,8 +240,8 @@ describe('request filter', () => {
     }))
 })
 
-describe('refusal', () => {
-  it('refusals are counted by code, over HTTP and on sockets', async () => {
+describe('refusals', () => {
+  it('are counted by code, over HTTP and on sockets', async () => {
     const of = (code: string, over: string) =>
       counters.refusals.values.get(`code="${code}",over="${over}"`) ?? 0
     const all = () => [of('not-found', 'http'), of('bad-request', 'socket')]

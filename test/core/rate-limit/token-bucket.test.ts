@@ -12,8 +12,8 @@ const steps = fc.array(fc.record({ afterMs: fc.nat(5_000), cost: fc.integer({ mi
   maxLength: 60,
 })
 
-describe('token bucket', () => {
-  it('token bucket: grants exactly as much as a level that refills', () => {
+describe('the token bucket', () => {
+  it('grants exactly the same requests as the textbook model', () => {
     fc.assert(
       fc.property(rates, steps, (rate, taken) => {
         let nowMs = 1_000
@@ -35,7 +35,7 @@ describe('token bucket', () => {
     )
   })
 
-  it('token bucket: gives the retry time to the millisecond', () => {
+  it('reports the retry time to the millisecond', () => {
     fc.assert(
       fc.property(rates, steps, (rate, taken) => {
         let nowMs = 1_000
@@ -57,20 +57,20 @@ describe('token bucket', () => {
     )
   })
 
-  it('token bucket: grants a cost above its burst from a full bucket, and is then in debt', () => {
+  it('grants a cost above the burst size if it is full, and then goes into debt', () => {
     const rate = { perSecond: 100, burst: 200 }
     const first = take(FULL, rate, 500, 10_000)
     expect(first).toEqual({ ok: true, paidUntilMs: 15_000 })
     expect(take(15_000, rate, 1, 10_000)).toEqual({ ok: false, retryAfterMs: 3_010 })
   })
 
-  it('token bucket: a cost above its burst can be retried when the bucket is full', () => {
+  it('grants a refused cost above the burst size once it has refilled completely', () => {
     const rate = { perSecond: 100, burst: 200 }
     expect(take(15_000, rate, 500, 10_000)).toEqual({ ok: false, retryAfterMs: 5_000 })
     expect(take(15_000, rate, 500, 15_000).ok).toBe(true)
   })
 
-  it('token bucket: stays correct when the clock goes back', () => {
+  it('stays correct when the clock is set back', () => {
     const rate = { perSecond: 100, burst: 200 }
     const first = take(FULL, rate, 200, 10_000)
     expect(first.ok && take(first.paidUntilMs, rate, 1, 9_000).ok).toBe(false)

@@ -34,7 +34,7 @@ export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, I
   readonly opened: number[] = []
   readonly openedAtMs: number[] = []
   closed: number[] = []
-  /** Whether the machine gets each pass automatically, or from the test. */
+  /** Whether passes are given to the machine automatically, or the test has to supply them. */
   passes: 'given' | 'awaited' = 'given'
   passesWanted = 0
   renewAtMs = Number.POSITIVE_INFINITY

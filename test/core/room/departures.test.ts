@@ -7,7 +7,7 @@ import { Person, Room } from './server/members.ts'
 
 const welcomeOf = (person: Person) => person.hears('welcome').at(-1) as WelcomeFrame
 
-it('tells a member that reconnects about a visitor, although the room has hibernated since', () => {
+it('tells a reconnecting member that someone joined and left in the meantime, even if the room has hibernated since', () => {
   const room = new Room()
   const alice = new Person('alice').joins(room)
   const { departures } = welcomeOf(alice)

@@ -49,7 +49,7 @@ describe('GET /health', () => {
 })
 
 describe('GET /v1/bootstrap', () => {
-  it('has everything that a client needs before its first socket', async () => {
+  it('returns everything that a client needs before it opens its first socket', async () => {
     const { status, headers, body } = await ask('/v1/bootstrap')
     expect(status).toBe(200)
     // Features add fields of their own.
@@ -103,7 +103,7 @@ describe('GET /v1/bootstrap', () => {
     ['[{"urls":"https://stun.example"}]', 'ICE_SERVERS must be a list'],
     ['[{"urls":[]}]', 'ICE_SERVERS must be a list'],
     ['[{"urls":"stun:a","credential":5}]', 'ICE_SERVERS must be a list'],
-  ])('explains the problem of ICE_SERVERS = %s', async (ICE_SERVERS, problem) => {
+  ])('returns an explanatory error if ICE_SERVERS is %s', async (ICE_SERVERS, problem) => {
     await deployedWith({ ICE_SERVERS }, async () => {
       const { status, body } = await ask('/v1/bootstrap')
       expect([status, body.error.code]).toEqual([500, 'misconfigured'])
@@ -126,7 +126,7 @@ describe('GET /v1/bootstrap', () => {
   })
 })
 
-describe('refusal', () => {
+describe('a refused request', () => {
   it.each([
     ['GET', '/nothing', 404, 'not-found'],
     ['GET', '/v1/rooms', 404, 'not-found'],
@@ -137,7 +137,7 @@ describe('refusal', () => {
     ['GET', '/v1/rooms/a', 426, 'upgrade-required'],
     ['GET', '/v1/rooms/a%0Ab', 400, 'bad-name'],
     ['GET', '/v1/rooms/a?network=%20', 400, 'bad-name'],
-  ])('%s %s: is refused with %i %s, in the common error format', async (method, path, wanted, code) => {
+  ])('%s %s gets the response %i %s, in the common error format', async (method, path, wanted, code) => {
     const { status, headers, body } = await ask(path, { method })
     expect(status).toBe(wanted)
     expect(body).toEqual({ error: { code, message: expect.any(String) } })
@@ -147,9 +147,9 @@ describe('refusal', () => {
   })
 })
 
-describe('all responses', () => {
+describe('response headers', () => {
   it.each(['/health', '/v1/bootstrap', '/nothing', '/v1/rooms/a'])(
-    'response of %s: can be read from any origin, and cannot be shown in a frame',
+    'the response to %s can be read from any origin, and cannot be embedded in a frame',
     async (path) => {
       const { headers } = await ask(path, { headers: { Origin: 'https://app.example' } })
       expect(headers.get('Access-Control-Allow-Origin')).toBe('*')
@@ -158,12 +158,12 @@ describe('all responses', () => {
       expect(headers.get('X-Frame-Options')).toBe('DENY')
       expect(headers.get('Referrer-Policy')).toBe('no-referrer')
       expect(headers.get('Cross-Origin-Resource-Policy')).toBe('cross-origin')
-      // The edge often shares its host with a site, whose policy this header would replace.
+      // The edge often shares its host with a website, and this header would override that site's policy.
       expect(headers.get('Strict-Transport-Security')).toBeNull()
     },
   )
 
-  it('a response has a request id, which is the client’s if it sent a valid one', async () => {
+  it('every response has a request id, which is taken from the request if that has a valid one', async () => {
     const first = (await ask('/health')).headers.get('X-Request-Id')
     const second = (await ask('/health')).headers.get('X-Request-Id')
     expect(first).toMatch(/^[\w-]{8,}$/)

@@ -98,7 +98,7 @@ describe('GET /metrics', () => {
     expect(made(figures) - made(before)).toBe(1)
   })
 
-  it('shows the health of each class of objects, and only its own request in progress', async () => {
+  it('shows the health of each object class, and counts only the metrics request itself as in progress', async () => {
     await (await RoomSocket.join('healthy')).welcomed()
     const figures = await Metrics.read()
     const [{ labels } = {}] = figures
@@ -116,13 +116,16 @@ describe('GET /metrics', () => {
     [{ TRACE_HEADERS: '{"A b":"secret"}' }, 'TRACE_HEADERS'],
     [{ TRACE_HEADERS: '["secret"]' }, 'TRACE_HEADERS'],
     [{ IN_FLIGHT_MAX: '0' }, 'IN_FLIGHT_MAX'],
-  ])('deployment with %j: is misconfigured, and the error names the setting', async (vars, name) => {
-    await deployedWith(vars, async () => {
-      const { status, body } = await ask('/health')
-      expect([status, body.error.code]).toEqual([500, 'misconfigured'])
-      expect(body.error.message).toContain(name)
-      expect(body.error.message).not.toContain('secret')
-    })
-    expect(env).not.toHaveProperty(name, 'secret')
-  })
+  ])(
+    'with the settings %j, the edge reports a configuration error that names the setting',
+    async (vars, name) => {
+      await deployedWith(vars, async () => {
+        const { status, body } = await ask('/health')
+        expect([status, body.error.code]).toEqual([500, 'misconfigured'])
+        expect(body.error.message).toContain(name)
+        expect(body.error.message).not.toContain('secret')
+      })
+      expect(env).not.toHaveProperty(name, 'secret')
+    },
+  )
 })

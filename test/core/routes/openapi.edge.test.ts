@@ -17,7 +17,7 @@ describe('GET /openapi.json', () => {
   })
 })
 
-describe('response that differs from its description', () => {
+describe('checking responses against the OpenAPI document', () => {
   const answer =
     (body: unknown, status = 200, type = 'application/json') =>
     () => {
@@ -46,11 +46,11 @@ describe('response that differs from its description', () => {
     ['a status nobody described', answer(health, 202)],
     ['a type nobody described', answer(health, 200, 'text/html')],
     ['a refusal that is none of this route’s', answer(refusal('spent'), 503)],
-  ])('the OpenAPI check detects %s', (_, check) => {
+  ])('detects %s', (_, check) => {
     expect(check).toThrow('GET /health')
   })
 
-  it('the response check accepts correct responses', () => {
+  it('accepts correct responses', () => {
     expect(answer(health)).not.toThrow()
     expect(answer(health, 503)).not.toThrow()
     expect(answer(refusal('overloaded'), 503)).not.toThrow()

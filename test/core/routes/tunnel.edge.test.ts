@@ -18,7 +18,7 @@ import { joinOf } from '../../support/edge/socket.ts'
 import { offerOf } from '../../support/passes.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'
 
-/** Returns a function that reads up to the next event with this field. It returns undefined at the end. */
+/** Returns a function that reads events until one matches a predicate. That function returns undefined when the stream ends. */
 function readerOf(stream: ReadableStream | null) {
   const reader = (stream as ReadableStream).pipeThrough(new TextDecoderStream()).getReader()
   const splitter = new LineSplitter()
@@ -55,7 +55,7 @@ const post = async (key: string, body: string) =>
     .status
 const isClose = (event: TunnelEvent) => 'code' in event
 
-it('an event may continue in the next request', async () => {
+it('a tunnel event can be split across two requests', async () => {
   const { next, key } = await join('split')
   const ping = encodeEvent({ message: KEEP_ALIVE_PING })
   expect([await post(key, ping.slice(0, 5)), await post(key, ping.slice(5))]).toEqual([204, 204])
@@ -90,7 +90,7 @@ it.each([
   '{"path":"v1/../compat/y-webrtc","subprotocols":[]}',
   '{"path":"v1/bootstrap","subprotocols":[]}',
   '{"path":"v1/rooms/a","subprotocols":["a\\nb"]}',
-])('refuses to open a tunnel as malformed: %s', async (body) => {
+])('refuses to open a tunnel with the malformed request %s', async (body) => {
   expect((await ask('/v1/tunnels', { method: 'POST', body })).body.error.code).toBe('malformed')
 })
 
@@ -110,7 +110,7 @@ it('a tunnel closes after a malformed event, and after an endless one', async ()
   expect(await endless.next(isClose)).toMatchObject({ code: 1006 })
 })
 
-it('a client that does not read is closed, and a client that reads is not', async () => {
+it('a tunnel is closed if its client does not read, and stays open if it does', async () => {
   const [slow, fast] = [new WebSocketPair(), new WebSocketPair()]
   for (const pair of [slow, fast]) pair[1].accept()
   new Tunnel(slow[0])

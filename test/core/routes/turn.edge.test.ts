@@ -45,7 +45,7 @@ describe('GET /v1/turn', () => {
     expect((await bootstrap()).body).not.toHaveProperty('turn')
   })
 
-  it('TURN servers in ICE_SERVERS are given only to a peer with a pass', async () => {
+  it('returns the TURN servers in ICE_SERVERS only to a peer with a pass', async () => {
     const login = { username: 'user', credential: 'password' }
     const servers = [
       STUN,
@@ -60,7 +60,7 @@ describe('GET /v1/turn', () => {
     })
   })
 
-  it('gives credentials that coturn accepts, with the lifetime that is set and without the peer id', async () => {
+  it('returns valid coturn credentials that have the configured lifetime and do not reveal the peer id', async () => {
     await deployedWith({ ...COTURN, TURN_LIFETIME_MS: '60000' }, async () => {
       const subject = someone()
       const beforeMs = Date.now()
@@ -87,7 +87,7 @@ describe('GET /v1/turn', () => {
     })
   })
 
-  it('needs a valid pass of this network that allows rooms', async () => {
+  it('requires a valid pass for this network that grants access to rooms', async () => {
     const bare = await exports.default.fetch('https://edge.example/v1/turn')
     expect([bare.status, (await bare.json<{ error: { code: string } }>()).error.code]).toEqual([
       401,
@@ -105,7 +105,7 @@ describe('GET /v1/turn', () => {
     expect((await ask(someone(), { network: 'demo' }, '/v1/turn?network=demo')).status).toBe(200)
   })
 
-  it('limits the requests of each pass, and says when to retry', async () => {
+  it('rate-limits requests per pass, and reports when to retry', async () => {
     await deployedWith(COTURN, async () => {
       const subject = someone()
       for (let asked = 0; asked < TURN_REQUESTS_BURST; asked++) expect((await ask(subject)).status).toBe(200)
@@ -128,7 +128,7 @@ describe('GET /v1/turn', () => {
     [{ ...COTURN, TURN_LIFETIME_MS: '4999' }, /TURN_LIFETIME_MS must/],
     [{ ...COTURN, TURN_LIFETIME_MS: 'long' }, /TURN_LIFETIME_MS must/],
     [{ ...COTURN, TURN_LIFETIME_MS: '172800001' }, /TURN_LIFETIME_MS must/],
-  ])('explains the problem of %j, without a secret', async (settings, problem) => {
+  ])('explains what is wrong with the settings %j, without revealing a secret', async (settings, problem) => {
     await deployedWith(settings, async () => {
       // The health route matters most, because operators check it first.
       for (const { status, body } of [await ask(), await bootstrap(), await health()]) {
@@ -140,7 +140,7 @@ describe('GET /v1/turn', () => {
   })
 })
 
-describe('TURN secret without its other setting', () => {
+describe('a TURN secret without its companion setting', () => {
   it.each<GivenSettings>([{ TURN_SECRET: 'hush-hush' }, { TURN_KEY_API_TOKEN: 'hush-hush' }])(
     'TURN secret without its other setting: does not stop the edge (%j)',
     (settings) =>
@@ -153,7 +153,7 @@ describe('TURN secret without its other setting', () => {
 })
 
 describe('credentials from a shared secret', () => {
-  it('TURN credentials agree with RFC 2202 and with another implementation', async () => {
+  it('agree with RFC 2202 and with another implementation', async () => {
     const hex = (bytes: Uint8Array) => [...bytes].map((byte) => byte.toString(16).padStart(2, '0')).join('')
     const text = new TextEncoder().encode('what do ya want for nothing?')
     expect(hex(await hmac('SHA-1', 'Jefe', text))).toBe('effcdf6ae5eb2fa2d27416d5f184df9c259a7c79')
@@ -166,7 +166,7 @@ describe('credentials from a shared secret', () => {
   })
 })
 
-describe('limit of TURN requests', () => {
+describe('the TURN rate limit', () => {
   it('refills over time, and evicts the least recently used peer', () => {
     const buckets = new BucketTable(2)
     const rate = { perSecond: TURN_REQUESTS_PER_SECOND, burst: TURN_REQUESTS_BURST }
@@ -178,13 +178,13 @@ describe('limit of TURN requests', () => {
     expect(take('a', 1_000 + waitMs - 1)).toBeGreaterThan(0)
     expect(take('a', 1_000 + waitMs)).toBe(0)
     expect(take('a', 1_000 + waitMs)).toBeGreaterThan(0)
-    // `b` made its request before `a`, so it is forgotten first.
+    // `b` made its request before `a`, so it is evicted first.
     expect(take('c', 1_000 + waitMs)).toBe(0)
     expect(take('a', 1_000 + waitMs)).toBeGreaterThan(0)
   })
 })
 
-describe('several TURN servers', () => {
+describe('with several TURN servers', () => {
   const urls = ['a', 'b', 'c', 'd'].flatMap((name) => [
     `turn:${name}.example:3478`,
     `turns:${name}.example:443?transport=tcp`,
@@ -220,7 +220,7 @@ describe('several TURN servers', () => {
       expect(hostsFor(`${i}`, urls.slice(2))).toEqual(hostsFor(`${i}`).filter((host) => host !== 'a.example'))
   })
 
-  it('addresses with the same host are one server', () => {
+  it('URLs with the same host count as one server', () => {
     const few = ['turn:a.example', 'turns:A.example:443', 'turn:[2001:db8::1]:3478?transport=udp']
     expect(hostsFor('peer', few).sort()).toEqual(['[2001:db8::1]', 'a.example'])
   })

@@ -1,5 +1,5 @@
-// The client's clocks, when the date of the device is changed and when the device sleeps. To the client, a sleep during which
-// monotonic time stops is the same as a date that is set forward.
+// Tests the client's clocks when the device's date is changed and when the device sleeps. To the client, a sleep that stops monotonic
+// time looks the same as setting the date forward.
 
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { leaseClockMs, nowMs, setAlarm, setLeaseAlarm } from '../../../client/core/base/clock.ts'
@@ -34,7 +34,7 @@ describe('clocks', () => {
     expect(ring).toHaveBeenCalledOnce()
   })
 
-  it('a lease alarm that became due during sleep rings soon after waking, unless it was cancelled', () => {
+  it('a lease alarm that became due during sleep fires soon after waking, unless it was cancelled', () => {
     watch()
     const [due, cancelled] = [vi.fn(), vi.fn()]
     setLeaseAlarm(leaseClockMs() + HOUR_MS, due)
@@ -60,18 +60,21 @@ describe('clocks', () => {
     expect(second).toHaveBeenCalledOnce()
   })
 
-  it.each(['stops', 'keeps running'])('a wake-up is reported once if monotonic time %s in sleep', (kind) => {
-    const changed = watch()
-    vi.advanceTimersByTime(HOUR_MS)
-    expect(changed).not.toHaveBeenCalled()
-    const awakeMs = performance.now.bind(performance)
-    if (kind === 'keeps running') vi.spyOn(performance, 'now').mockImplementation(() => awakeMs() + 60_000)
-    shiftDate(60_000)
-    vi.advanceTimersByTime(2_000)
-    expect(changed).toHaveBeenCalledOnce()
-    vi.advanceTimersByTime(HOUR_MS)
-    expect(changed).toHaveBeenCalledOnce()
-  })
+  it.each(['stops', 'keeps running'])(
+    'a wake-up is reported once if monotonic time %s during sleep',
+    (kind) => {
+      const changed = watch()
+      vi.advanceTimersByTime(HOUR_MS)
+      expect(changed).not.toHaveBeenCalled()
+      const awakeMs = performance.now.bind(performance)
+      if (kind === 'keeps running') vi.spyOn(performance, 'now').mockImplementation(() => awakeMs() + 60_000)
+      shiftDate(60_000)
+      vi.advanceTimersByTime(2_000)
+      expect(changed).toHaveBeenCalledOnce()
+      vi.advanceTimersByTime(HOUR_MS)
+      expect(changed).toHaveBeenCalledOnce()
+    },
+  )
 
   it('no timer is left when the last watcher stops', () => {
     watchNetwork(() => {})()

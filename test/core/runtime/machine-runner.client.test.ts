@@ -38,7 +38,7 @@ function hosted(afterMs: number) {
   return { clock, machine, host, passes }
 }
 
-describe('machine runner', () => {
+describe('the machine runner', () => {
   it('does not set a new timer for each input that postpones the wake-up, and still wakes on time', () => {
     const { clock, machine, host, passes } = hosted(500)
     for (let i = 0; i < 1_000; i++) {

@@ -1,4 +1,4 @@
-// The limits that features put on their calls, in virtual time.
+// Tests the timeouts and abort signals that features apply to their calls, in virtual time.
 
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { nowMs } from '../../../client/core/base/clock.ts'

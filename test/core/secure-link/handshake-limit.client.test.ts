@@ -1,4 +1,4 @@
-// The limit for answered handshakes.
+// Tests the rate limit on answering handshakes.
 
 import { describe, expect, it } from 'vitest'
 import { HandshakeLimit } from '../../../client/core/link/handshake-tasks.ts'
@@ -7,8 +7,8 @@ import {
   HANDSHAKES_OF_PEER_BURST,
 } from '../../../protocol/core/session/key-exchange/limits.ts'
 
-describe('handshake limit', () => {
-  it('does not let one peer use up the answers for others', () => {
+describe('the handshake rate limit', () => {
+  it('does not let one peer use up the allowance of other peers', () => {
     const limit = new HandshakeLimit(() => 1_000)
     const answered = Array.from({ length: 1_000 }, () => limit.admits('mallory')).filter(Boolean)
     expect(answered.length).toBe(HANDSHAKES_OF_PEER_BURST)

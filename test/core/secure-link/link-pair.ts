@@ -28,7 +28,7 @@ export interface Carried {
   readonly bytes: Uint8Array
 }
 
-/** Returns the messages that arrive instead of this one. */
+/** Returns the messages to deliver in place of the given one. */
 export type Carrier = (carried: Carried) => readonly Carried[]
 
 interface Alarm {
@@ -68,7 +68,7 @@ export class Party {
   heard: string[] = []
   drops: string[] = []
   up = new Set<PathName>()
-  /** How often a path closed, and how often the link gave one up. */
+  /** How many times a path has closed, and how many times the link has abandoned a path. */
   downs = 0
   givenUp = 0
 
@@ -97,7 +97,7 @@ export class Two {
   readonly b: Party
   readonly carried: Carried[] = []
   carrier: Carrier = (carried) => [carried]
-  /** The handshake message that a sent with its join, if the room reports its delivery to b. */
+  /** The handshake message that party `a` sent with its join, if the room reports having delivered it to party `b`. */
   hello: Hello | undefined
   #queue: Carried[] = []
 
@@ -180,7 +180,7 @@ export class Two {
     party.link.addPath(path)
   }
 
-  /** Opens a direct connection. If `swapped`, an attacker sits in between. */
+  /** Opens a direct connection. If `swapped`, a man in the middle intercepts it. */
   connects(swapped = false): void {
     const [ofA, ofB, foreign] = [3, 4, 5].map((byte) => new Uint8Array(32).fill(byte)) as [
       Uint8Array,

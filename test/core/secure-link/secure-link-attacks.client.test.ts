@@ -26,7 +26,7 @@ async function connected(): Promise<Two> {
   return two
 }
 
-/** Connects both parties, reloads the page of a, and connects them again. */
+/** Connects both parties, reloads the page of party `a`, and connects them again. */
 async function reloaded(): Promise<Two> {
   await met()
   two.reloads(two.a)
@@ -39,13 +39,13 @@ async function reloaded(): Promise<Two> {
   return two
 }
 
-describe('room that lies', () => {
+describe('a dishonest room', () => {
   it.each([
     ['to one about its own address', { ...HONEST, addresses: [12, 22] as const }, HONEST],
     ["to one about the other's address", HONEST, { ...HONEST, addresses: [12, 22] as const }],
     ['to one about a life', HONEST, { ...HONEST, lives: [9, 2] as const }],
     ['to both about lives', { ...HONEST, lives: [1, 9] as const }, { ...HONEST, lives: [9, 2] as const }],
-  ])('prevents the handshake with a lie %s, until it becomes honest', async (_, toA, toB) => {
+  ])('blocks the handshake by lying %s, but only until it stops lying', async (_, toA, toB) => {
     two = await Two.of(suite)
     two.room(toA, toB)
     two.a.link.want()
@@ -59,7 +59,7 @@ describe('room that lies', () => {
   })
 })
 
-describe('attacker in a direct connection', () => {
+describe('an attacker on a direct connection', () => {
   it('is detected, so the connection is closed and the relay takes over', async () => {
     await met()
     two.connects(true)
@@ -74,7 +74,7 @@ describe('attacker in a direct connection', () => {
     expect(await two.talk('webrtc')).toBe(true)
   })
 
-  it('ends only that connection by swapping two ordered records', async () => {
+  it('can only close that connection by swapping two ordered records', async () => {
     await connected()
     const kept: Carried[] = []
     two.carrier = (carried) => {
@@ -134,7 +134,7 @@ describe('attacker in a direct connection', () => {
   })
 })
 
-describe('room that repeats', () => {
+describe('a room that replays or reorders messages', () => {
   it.each([
     ['a handshake', met],
     ['a second handshake', reloaded],
@@ -204,7 +204,7 @@ describe('room that repeats', () => {
   })
 })
 
-/** Party a enters the room of b. The room gives b these messages as the hello of a. */
+/** Makes party `a` join the room of party `b`. The room delivers the given messages to `b` as the hello from `a`. */
 async function greeted(heard: readonly Uint8Array[] = [hello.m1]): Promise<void> {
   two.hello = hello
   two.room()
@@ -221,7 +221,7 @@ function changedAt(at: number): Uint8Array {
   return hello.m1.map((byte, i) => (i === at ? byte ^ 1 : byte))
 }
 
-describe('hello in the join', () => {
+describe('a hello that is sent with the join', () => {
   it('is answered at once, and no other first message is sent', async () => {
     two = await Two.of(suite)
     await greeted()
@@ -269,8 +269,8 @@ describe('hello in the join', () => {
   })
 })
 
-describe('impostor', () => {
-  it('cannot answer in place of a peer, or keep that peer from answering', async () => {
+describe('an impostor', () => {
+  it('cannot answer on behalf of a peer, or prevent that peer from answering', async () => {
     two = await Two.of(suite)
     const thief = { id: two.b.identity.id, key: (await identityOf(suite, 3)).key }
     two.reloads(two.b, thief)
@@ -284,7 +284,7 @@ describe('impostor', () => {
     expect(await two.talk()).toBe(true)
   })
 
-  it('cannot dial in place of a peer', async () => {
+  it('cannot dial on behalf of a peer', async () => {
     two = await Two.of(suite)
     two.reloads(two.a, await identityOf(suite, 3))
     await two.meet()

@@ -1,4 +1,4 @@
-// Floods of a link by its relay, and messages with one flipped bit, with real cryptography.
+// Tests a link with real cryptography against floods from its relay, and against messages with a flipped bit.
 
 import { afterEach, describe, expect, it } from 'vitest'
 import { Initiator } from '../../../protocol/core/session/handshake/initiator.ts'
@@ -28,7 +28,7 @@ async function met(): Promise<Two> {
   return two
 }
 
-describe('flood', () => {
+describe('a flood', () => {
   it('of first messages gets only the allowed number of answers, and the link stays up', async () => {
     await met()
     let left = 5
@@ -80,7 +80,7 @@ describe('flood', () => {
   })
 })
 
-describe('flipped bit', () => {
+describe('a flipped bit', () => {
   /**
    * Returns copies with one flipped bit each: in all header bytes, throughout the message, and at
    * the end.
@@ -129,7 +129,7 @@ describe('flipped bit', () => {
       two.a.link.want()
       await spoils(kind)
       expect(await two.talk()).toBe(true)
-      // Each damaged M1 gets an answer, which does not open.
+      // Each corrupted M1 is answered, but the initiator cannot decrypt the answer.
       if (kind !== 'm1') expect(two.of('m2').length).toBe(1)
       expect([two.of('m1').length, two.of('m3').length]).toEqual([1, 1])
       expect(two.a.heard.length + two.b.heard.length).toBe(2)

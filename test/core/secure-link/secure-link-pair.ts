@@ -13,7 +13,7 @@ export interface End {
   up: number
   /** The path through the room that both are in. */
   path: Path | undefined
-  /** The end that receives its messages. */
+  /** The opposite end, which receives this end's messages. */
   other: End
 }
 
@@ -64,7 +64,7 @@ export function meet(ends: readonly [End, End]): void {
       },
       send: (channel, bytes) => {
         const copy = bytes.slice()
-        // A network never answers within the call.
+        // Deliver asynchronously, as a real network would.
         setImmediate(() => end.other.path && end.other.link.receive(end.other.path, channel, copy))
       },
       giveUp: () => {},

@@ -29,7 +29,7 @@ async function connected(): Promise<{ alice: End; bob: End }> {
   return { alice, bob }
 }
 
-describe('encryption of a link', () => {
+describe('link encryption', () => {
   it('delivers messages in both directions', async () => {
     const { alice, bob } = await connected()
     alice.link.transmit('relay', 'control', [frame('hello')])
@@ -58,7 +58,7 @@ describe('encryption of a link', () => {
     await vi.advanceTimersByTimeAsync(STEP_MS)
     alice.link.transmit('relay', 'control', [frame('two')])
     await expect.poll(() => bob.frames.length).toBe(2)
-    // Alice erases her old keys at each step. Only Bob keeps his, for late records.
+    // Alice erases her old keys at each step. Only Bob retains his old keys, for late records.
     const erased = vi.spyOn(EpochKeys.prototype, 'erase')
     await vi.advanceTimersByTimeAsync(OLD_EPOCH_MS - 2_000)
     expect(erased).not.toHaveBeenCalled()

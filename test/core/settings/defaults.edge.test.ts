@@ -20,7 +20,7 @@ async function errorOf(settings: object, path: string, method = 'GET') {
   return body.error
 }
 
-it('every route refuses a network that is not listed, and names the line to add', async () => {
+it('every route refuses a network that is not listed, and names the configuration line to add', async () => {
   for (const { at, method, path } of routes)
     expect(await errorOf({ NETWORKS: '' }, `${path}?network=invented`, method), at).toEqual({
       code: 'network-denied',
@@ -58,7 +58,7 @@ it('a misspelt name in FEATURES is a configuration error', async () => {
   expect(await errorOf({ FEATURES: 'pearjs' }, '/v1/bootstrap')).toMatchObject({ code: 'misconfigured' })
 })
 
-it('reports the configuration entries that a feature exported by a custom Worker still needs', async () => {
+it('reports which configuration entries are missing for a feature that a custom Worker exports', async () => {
   exportedFeatures.extra = { name: 'extra', objects: { EXTRAS: 'Extra' } }
   onTestFinished(() => void delete exportedFeatures.extra)
   expect(await errorOf({ FEATURES: undefined }, '/v1/bootstrap')).toEqual({

@@ -12,7 +12,7 @@ import {
 } from '../../../protocol/core/edge/settings/filter-lists.ts'
 import { integer, json, oneOf, secret, text } from '../../../protocol/core/edge/settings/setting-types.ts'
 
-describe('setting', () => {
+describe('setting types', () => {
   it('an integer setting accepts whole numbers in its range, or uses the default', () => {
     const setting = integer('how many', { default: 5, min: 0, max: 9 })
     expect([undefined, '', 0, '0', '9', 7].map((given) => setting.read('MANY', given))).toEqual([
@@ -39,7 +39,7 @@ describe('setting', () => {
       )
   })
 
-  it('a text setting is parsed, and so is its default', () => {
+  it('a text setting parses both its value and its default', () => {
     const setting = text('pairs', '1,2', 'must be pairs', (given) =>
       given.includes(',') ? given.split(',') : undefined,
     )
@@ -86,7 +86,7 @@ describe('lists', () => {
     for (const wrong of ['AS64496', '0', '-1', '1e3']) expect(parseAllowed(wrong, isAsn)).toBeUndefined()
   })
 
-  it('a list of origins accepts the form that browsers send', () => {
+  it('a list of origins accepts origins only in the form that browsers send', () => {
     for (const good of [
       'https://app.example',
       'http://localhost:8787',

@@ -33,7 +33,7 @@ const WRONG: Readonly<Record<string, string>> = {
 }
 const WRONG_SECRETS = ['PASS_SECRET', 'PASS_SECRET_PREVIOUS', 'ADMIN_TOKEN', 'TOKEN_SECRET'] as const
 
-describe('edge with invalid settings', () => {
+describe('an edge with invalid settings', () => {
   it.each(
     Object.entries(SETTINGS)
       .filter(([, { isSecret }]) => !isSecret)
@@ -49,7 +49,7 @@ describe('edge with invalid settings', () => {
     })
   })
 
-  it.each(WRONG_SECRETS)('invalid secret %s: is named, without its value', async (name) => {
+  it.each(WRONG_SECRETS)('names the invalid secret %s without revealing its value', async (name) => {
     await deployedWith({ [name]: 'hunter2-is-too-short' }, async () => {
       const { status, code, message } = await ask('/health')
       expect([status, code]).toEqual([500, 'misconfigured'])
@@ -58,7 +58,7 @@ describe('edge with invalid settings', () => {
     })
   })
 
-  it('sockets are refused with the reason', async () => {
+  it('refuses sockets and reports the reason', async () => {
     await deployedWith({ NETWORK_VIEW: 'everybody' }, async () => {
       const { code } = await refusedFor(await RoomSocket.join('a room of a wrong edge'))
       expect(code).toBe('misconfigured')

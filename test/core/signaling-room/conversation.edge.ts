@@ -19,7 +19,7 @@ export type FrameStep =
 
 export const PEOPLE = 4
 
-/** Peers and sessions have numbers, so two runs of a conversation are equal byte by byte. */
+/** Peers and sessions are derived from numbers, so two runs of a conversation are identical byte for byte. */
 function peerOf(who: number): Uint8Array {
   return new Uint8Array(32).fill(who + 1)
 }
@@ -76,7 +76,7 @@ export class Conversation {
     this.sockets.push(socket)
     this.#present[who] = socket
     this.#addresses[who] = (await socket.welcomed()).address
-    // A reloaded page closes its old socket. If a session reconnects, the room closes it.
+    // A reloaded page closes its old socket. If a session reconnects, the room closes the old socket.
     if (afresh) before?.close()
     await before?.closing()
   }

@@ -1,6 +1,6 @@
-// Thousands of hostile frames, the same in each run, against a room in which honest members
-// exchange messages. `npm run test:long -- core --fuzz` sends many more. The room may refuse and
-// remove hostile members. The messages of honest members arrive completely and in order.
+// Sends thousands of hostile frames, the same in every run, to a room in which honest members exchange messages. `npm run test:long --
+// core --fuzz` sends many more. The room may refuse and remove hostile members, but every message from an honest member must arrive, in
+// order.
 
 import { runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -15,7 +15,7 @@ import { newPeer, RoomSocket } from '../../support/edge/socket.ts'
 import { Hostile } from './hostile-member.edge.ts'
 import { deployedWith, roomObject, UNLIMITED } from './rooms.edge.ts'
 
-// This tests the room alone, because the blacklist would ban the attackers after fifty malformed frames.
+// Test the room without its features, because the blacklist would ban the attackers after fifty malformed frames.
 EdgeObject.features.length = 0
 
 const SEED = 'waypost 2026-11'
@@ -26,10 +26,7 @@ const TIMES = Number((env as unknown as { FUZZ_TIMES?: string }).FUZZ_TIMES ?? 1
 /** Multiplied by `TIMES`. */
 const TIMEOUT_MS = 180_000
 
-/**
- * An honest member. It reads its frames, reports the bytes as clients do, and keeps the messages of
- * honest members.
- */
+/** An honest member. It reads its frames, reports the bytes read as real clients do, and records the messages from honest members. */
 class Honest {
   readonly socket: RoomSocket
   readonly said: Uint8Array[] = []
@@ -39,7 +36,7 @@ class Honest {
     this.socket = socket
   }
 
-  /** Keeps the received messages of one honest member, and drops all other frames. */
+  /** Records the messages received from one honest member, and discards all other frames. */
   reads(from: number): void {
     const { frames, bytesRead } = this.socket
     for (const frame of frames)

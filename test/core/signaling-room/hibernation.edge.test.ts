@@ -152,7 +152,7 @@ describe('hibernation', () => {
     })
   })
 
-  it('the room still answers pings', async () => {
+  it('does not stop the room from answering pings', async () => {
     const alice = await RoomSocket.join('asleep and pinged')
     await alice.welcomed()
     await evictDurableObject(roomObject('asleep and pinged'))
@@ -160,7 +160,7 @@ describe('hibernation', () => {
     expect(await alice.nextText()).toBe('pong')
   })
 
-  it('restores no former members and no replaced sockets', async () => {
+  it('does not bring back former members or replaced sockets', async () => {
     const alice = await RoomSocket.join('ghosts')
     await alice.welcomed()
     for (let round = 0; round < 10; round++) {
@@ -180,7 +180,7 @@ describe('hibernation', () => {
   })
 })
 
-describe('busy room', () => {
+describe('a busy room', () => {
   it('writes nothing to storage and sets no alarm', async () => {
     const stored = (room: string) =>
       runInDurableObject(roomObject(room), async (_, state) => ({

@@ -7,7 +7,7 @@ import { slotOf } from '../../../protocol/core/wire/member-address.ts'
 import { allSettled, newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
 import { deployedWith } from './rooms.edge.ts'
 
-describe('reconnecting peer', () => {
+describe('a reconnecting peer', () => {
   it('keeps its address if it uses the same session, and the others notice nothing', async () => {
     const alice = await RoomSocket.join('resume')
     await alice.welcomed()
@@ -53,7 +53,7 @@ describe('reconnecting peer', () => {
     expect((await second.next('relay')).payload).toEqual(utf8(`${after.address}`))
   })
 
-  it('a new member does not receive frames for the previous one', async () => {
+  it('does not receive frames that were addressed to the previous member in its slot', async () => {
     const alice = await RoomSocket.join('slots')
     await alice.welcomed()
     const bob = await RoomSocket.join('slots')
@@ -69,7 +69,7 @@ describe('reconnecting peer', () => {
     expect((await carol.next('relay')).payload).toEqual(utf8('for carol'))
   })
 
-  it('a peer can have 16 connections in a room', async () => {
+  it('can have at most 16 connections in a room', async () => {
     const alice = await RoomSocket.join('crowd of one')
     await alice.welcomed()
     const peer = newPeer()
@@ -88,7 +88,7 @@ describe('reconnecting peer', () => {
     expect(alice.view.members.size).toBe(16)
   })
 
-  it('a replaced socket is closed as superseded, even while it sends', async () => {
+  it('has its old socket closed as superseded, even while that socket is sending', async () => {
     const alice = await RoomSocket.join('late words')
     await alice.welcomed()
     const before = await RoomSocket.join('late words')
@@ -104,7 +104,7 @@ describe('reconnecting peer', () => {
   })
 })
 
-describe('connection of a peer', () => {
+describe('a peer’s connection', () => {
   it('cannot be taken over by another peer with the same session', async () => {
     const [alice, bob] = [await RoomSocket.join('taken'), await RoomSocket.join('taken')]
     await alice.welcomed()
@@ -132,30 +132,33 @@ describe('connection of a peer', () => {
   })
 })
 
-describe('socket that a client closes', () => {
+describe('a socket that a client closes', () => {
   it.each([
     [undefined, undefined, 1000, ''],
     [1000, 'done', 1000, 'done'],
     [3000, '', 3000, ''],
     [4999, 'my own reason', 4999, 'my own reason'],
     [4001, 'é'.repeat(61), 4001, 'é'.repeat(61)],
-  ])('echoes the close %s %s at once, and removes the member', async (code, reason, seen, said) => {
-    const room = `close ${code} ${reason?.length}`
-    const alice = await RoomSocket.join(room)
-    await alice.welcomed()
-    const bob = await RoomSocket.join(room)
-    const { address } = await bob.welcomed()
-    bob.close(code, reason)
-    expect(await bob.closing()).toEqual({ code: seen, reason: said, wasClean: true })
-    expect(await alice.next('left')).toEqual({ kind: 'left', address, reason: 'closed' })
-  })
+  ])(
+    'with code %s and reason %s is answered with a close at once, and its member is removed',
+    async (code, reason, seen, said) => {
+      const room = `close ${code} ${reason?.length}`
+      const alice = await RoomSocket.join(room)
+      await alice.welcomed()
+      const bob = await RoomSocket.join(room)
+      const { address } = await bob.welcomed()
+      bob.close(code, reason)
+      expect(await bob.closing()).toEqual({ code: seen, reason: said, wasClean: true })
+      expect(await alice.next('left')).toEqual({ kind: 'left', address, reason: 'closed' })
+    },
+  )
 })
 
-describe('member that stops pinging', () => {
+describe('a member that stops pinging', () => {
   // The shortest timeout that a deployment can set. The tests have to wait for it.
   const PRESENCE_TIMEOUT_MS = 1_000
 
-  it('a silent member is removed at the first sweep after the timeout, and members that ping stay', async () => {
+  it('is removed at the first sweep after the timeout, while members that ping stay', async () => {
     await deployedWith({ PRESENCE_TIMEOUT_MS }, async () => {
       const alice = await RoomSocket.join('vanish')
       const { keepAliveMs, presenceTimeoutMs } = await alice.next('welcome')
@@ -182,7 +185,7 @@ describe('member that stops pinging', () => {
     })
   })
 
-  it('a silent member is not shown to members that join after the timeout', async () => {
+  it('is not shown to members that join after the timeout', async () => {
     await deployedWith({ PRESENCE_TIMEOUT_MS }, async () => {
       const ghost = await RoomSocket.join('ghost')
       await ghost.welcomed()

@@ -36,7 +36,7 @@ async function pair(room: string): Promise<[RoomSocket, RoomSocket]> {
   return [alice, bob]
 }
 
-describe('upgrade is refused with a reason that a browser can read', () => {
+describe('refused upgrades', () => {
   it.each([
     ['without any subprotocol', '/v1/rooms/r', undefined, 'version-mismatch'],
     ['in another version', '/v1/rooms/r', ['waypost.2', 'waypost.join.AA'], 'version-mismatch'],
@@ -63,14 +63,17 @@ describe('upgrade is refused with a reason that a browser can read', () => {
     ],
     ['with a network’s name that is none', '/v1/rooms/r?network=a%2Fb', hello, 'bad-request'],
     ['with an empty network’s name', '/v1/rooms/r?network=', hello, 'bad-request'],
-  ] as const)('upgrade %s: is refused with a readable reason', async (_, path, offered, code) => {
-    const response = await upgrade(path, offered)
-    // A browser fails a socket if the response names a subprotocol that it did not offer, or if the
-    // response names no subprotocol.
-    const answered = response.headers.get('Sec-WebSocket-Protocol')
-    expect(answered).toBe(offered === undefined ? null : offered[0])
-    expect(await refusedFor(RoomSocket.of(response))).toEqual(fatal(code))
-  })
+  ] as const)(
+    'an upgrade %s is refused with a reason that a browser can read',
+    async (_, path, offered, code) => {
+      const response = await upgrade(path, offered)
+      // A browser fails a socket if the response names a subprotocol that it did not offer, or if the
+      // response names no subprotocol.
+      const answered = response.headers.get('Sec-WebSocket-Protocol')
+      expect(answered).toBe(offered === undefined ? null : offered[0])
+      expect(await refusedFor(RoomSocket.of(response))).toEqual(fatal(code))
+    },
+  )
 
   it('an upgrade is refused if the join has another version', async () => {
     expect(await refusedFor(await RoomSocket.join('v', newPeer(), { version: 2 }))).toEqual(
@@ -112,7 +115,7 @@ describe('upgrade is refused with a reason that a browser can read', () => {
   })
 })
 
-describe('frame is refused, and the socket stays open', () => {
+describe('refused frames', () => {
   it.each([
     ['when it is none', Uint8Array.of(0xee), { code: 'malformed', refusedType: 0xee }],
     ['when it is cut', Uint8Array.of(FRAME.drained, 0), { code: 'malformed', refusedType: FRAME.drained }],
@@ -128,7 +131,7 @@ describe('frame is refused, and the socket stays open', () => {
       new Uint8Array(MESSAGE_BYTES_MAX + 1).fill(FRAME.relay),
       { code: 'too-large', refusedType: FRAME.relay },
     ],
-  ] as const)('room: refuses a frame and keeps the socket (%s)', async (name, message, refusal) => {
+  ] as const)('a frame is refused and the socket stays open (%s)', async (name, message, refusal) => {
     const [alice, bob] = await pair(`frame ${name}`)
     alice.sendBytes(message)
     expect(await alice.next('refusal')).toEqual({ kind: 'refusal', retryAfterMs: 0, ...refusal })
@@ -136,7 +139,7 @@ describe('frame is refused, and the socket stays open', () => {
     expect((await bob.next('relay')).payload).toEqual(utf8('still here'))
   })
 
-  it('metadata is refused above the limit, and the others do not receive it', async () => {
+  it('metadata above the size limit is refused, and the other members do not receive it', async () => {
     const [alice, bob] = await pair('metadata')
     alice.send({ kind: 'metadata', address: 0, metadata: new Uint8Array(METADATA_BYTES_MAX + 1) })
     expect(await alice.next('refusal')).toMatchObject({ code: 'too-large', refusedType: FRAME.metadata })
@@ -164,8 +167,8 @@ describe('frame is refused, and the socket stays open', () => {
   })
 })
 
-describe('member that ignores refusals', () => {
-  it('a flooding member is removed with a reason, and the others see it leave', async () => {
+describe('a member that ignores refusals', () => {
+  it('is removed with a reason, and the others see it leave', async () => {
     await deployedWith(FEW_TOKENS, async () => {
       const [alice, bob] = await pair('flood')
       const { address } = bob.view

@@ -1,4 +1,4 @@
-// The setting ROOM_REGION. The local runtime has one region, so the test watches the hint that the Worker gives.
+// Tests the ROOM_REGION setting. The local runtime has only one region, so the test checks the location hint that the Worker passes.
 
 import { expect, it } from 'vitest'
 import { ORIGIN } from '../../support/edge/request.ts'
@@ -9,7 +9,7 @@ import { askWith, roomObject } from './rooms.edge.ts'
 it.each([
   ['apac', { locationHint: 'apac' }],
   ['', undefined],
-])('ROOM_REGION = "%s": the room is requested with %j', async (ROOM_REGION, expected) => {
+])('with ROOM_REGION set to "%s", the room is requested with %j', async (ROOM_REGION, expected) => {
   const asked: unknown[] = []
   const getByName = (_: string, options: unknown) => asked.push(options) && roomObject('region')
   const headers = { Upgrade: 'websocket', 'Sec-WebSocket-Protocol': (await offerOf(joinOf())).join(', ') }

@@ -23,7 +23,7 @@ async function together(room: string, count: number): Promise<RoomSocket[]> {
   return members
 }
 
-describe('room', () => {
+describe('a room', () => {
   it('gives its first member an empty roster', async () => {
     const alice = await RoomSocket.join('one')
     expect(await alice.welcomed()).toMatchObject({ resumed: false, roster: [] })
@@ -58,7 +58,7 @@ describe('room', () => {
     expect(carol.frames.some(({ kind }) => kind === 'relay' || kind === 'signal')).toBe(false)
   })
 
-  it('sends changed metadata to all members, and to later ones', async () => {
+  it('sends changed metadata to all members, including those who join later', async () => {
     const [alice, bob] = (await together('metadata', 2)) as [RoomSocket, RoomSocket]
     alice.send({ kind: 'metadata', address: 0, metadata: utf8('away') })
     const { address } = alice.view
@@ -102,7 +102,7 @@ describe('room', () => {
   })
 })
 
-describe('room with fifty members', () => {
+describe('a room with fifty members', () => {
   it('shows each join, broadcast and leave to all of them', async () => {
     const members = await together('fifty', 50)
     await allSettled(members)
@@ -124,8 +124,8 @@ describe('room with fifty members', () => {
   })
 })
 
-describe('room with hundreds of members', () => {
-  it('sends its roster in parts, and broadcasts and leaves to all', {
+describe('a room with hundreds of members', () => {
+  it('sends its roster in parts, and delivers broadcasts and leave events to every member', {
     tags: ['slow'],
     timeout: 180_000,
   }, async () => {
@@ -151,7 +151,7 @@ describe('room with hundreds of members', () => {
       await Promise.all([alice.next('left'), ...crowd.map((member) => member.counted(FRAME.left, 1))])
       await alice.settled()
       expect(alice.view.members.size).toBe(CROWD - 2)
-      // Each member learned of each other exactly once, from the roster or from `joined`.
+      // Each member learned about every other member exactly once, either from the roster or from a `joined` frame.
       expect(new Set(crowd.map((member) => member.shown + member.count(FRAME.joined)))).toEqual(
         new Set([CROWD - 1]),
       )

@@ -17,8 +17,8 @@ export function roomObject(room: string, network = 'default'): DurableObjectStub
 }
 
 /**
- * Gives the deployment these settings while `run` runs. Durable Objects read them when they are
- * created, and the Worker with each request. So each such test needs rooms of its own.
+ * Applies these settings to the deployment while `run` runs. The Worker reads settings on every request, but Durable Objects read them
+ * only when they are created, so each test that uses this needs its own rooms.
  */
 export async function deployedWith<T>(
   settings: Readonly<Record<string, unknown>>,
@@ -35,11 +35,11 @@ export async function deployedWith<T>(
 
 function rebind(values: Readonly<Record<string, unknown>>): void {
   Object.assign(bindings, values)
-  // The Worker keeps the settings of the last environment that it saw. Reading another one clears them.
+  // The Worker caches the settings of the last environment that it saw. Reading a different environment clears that cache.
   readSettings(DEPLOYED)
 }
 
-/** Sends a request to an edge with other bindings than in wrangler.toml. */
+/** Sends a request to an edge whose bindings differ from those in wrangler.toml. */
 export function askWith(others: object, url: string, init: object = {}): Promise<Response> {
   const request = new Request(url, init)
   return edge.fetch(request, { ...bindings, ...others } as never, createExecutionContext())

@@ -18,7 +18,10 @@ async function enter(room: string): Promise<RoomSocket> {
   return member
 }
 
-/** Lets two members hibernate in a room. Returns a function that wakes it by asking for a pass, and expects both to be closed. */
+/**
+ * Lets a room with two members hibernate. Returns a function that wakes the room by requesting a pass, and asserts that both sockets
+ * are closed.
+ */
 async function sleepingRoom(room: string): Promise<() => Promise<void>> {
   const members = [await enter(room), await enter(room)] as const
   await evictDurableObject(roomObject(room))
@@ -37,9 +40,12 @@ it.each([
   ['TOKEN_JWKS_URL', 'https://app.example/keys'],
   ['ADDRESSES', '!192.0.2.0/24'],
   ['NETWORKS', 'other'],
-])('a room that wakes with another %s closes its sockets, and gives them no pass', async (name, value) => {
-  await deployedWith({ [name]: value }, await sleepingRoom(`changed ${name}`))
-})
+])(
+  'a room that wakes up after %s has changed closes its sockets, and issues no passes to them',
+  async (name, value) => {
+    await deployedWith({ [name]: value }, await sleepingRoom(`changed ${name}`))
+  },
+)
 
 it('a room that wakes after an unrelated change keeps its sockets', async () => {
   const member = await enter('unrelated')
@@ -58,7 +64,7 @@ it('sockets whose attachments have another version are closed', async () => {
   expect((await member.closing()).reason).toBe('edge-changed')
 })
 
-it('a room that is still awake closes its sockets when the Worker admits a newcomer under other settings', async () => {
+it('a room that is still awake closes its sockets when the Worker admits a new member under different settings', async () => {
   const old = [await enter('awake'), await enter('awake')]
   const newcomer = await deployedWith({ ADDRESSES: '!192.0.2.0/24' }, () => enter('awake'))
   for (const member of old) expect((await member.closing()).reason).toBe('edge-changed')

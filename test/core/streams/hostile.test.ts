@@ -21,7 +21,7 @@ import {
 } from '../../../protocol/core/streams/machine.ts'
 import { STREAM_WINDOW_BYTES_MIN } from '../../../protocol/core/streams/stream.ts'
 
-/** A streams machine that opens odd streams, so its peer opens even ones. */
+/** A streams machine that uses odd stream ids, so its peer uses even ones. */
 class Victim {
   readonly machine = new StreamsMachine({ instance: 5, even: false })
 
@@ -43,7 +43,7 @@ const of = <Kind extends StreamsEffect['kind']>(effects: readonly StreamsEffect[
   effects.filter((effect): effect is Extract<StreamsEffect, { kind: Kind }> => effect.kind === kind)
 const drops = (effects: readonly StreamsEffect[]) => of(effects, 'drop').map(({ reason }) => reason)
 
-describe('peer that exceeds a window', () => {
+describe('a peer that exceeds a window', () => {
   it('loses that stream, and no other', () => {
     const victim = new Victim()
     victim.hears([open(0), open(2), data(0, STREAM_WINDOW_BYTES_MIN)])
@@ -58,7 +58,7 @@ describe('peer that exceeds a window', () => {
     expect(victim.machine.openStreams).toBe(1)
   })
 
-  it('a window does not grow for data that was not read', () => {
+  it('gets no extra window for data that has not been read', () => {
     const victim = new Victim()
     victim.hears([open(0), data(0, STREAM_WINDOW_BYTES_MIN)])
     const [grant] = of(victim.machine.receive({ kind: 'read', stream: 0, bytes: 100 }, 0), 'send')
@@ -67,7 +67,7 @@ describe('peer that exceeds a window', () => {
   })
 })
 
-describe('peer that fills all windows', () => {
+describe('a peer that fills all windows', () => {
   it('cannot make them grow without limit while the application does not read', () => {
     const victim = new Victim()
     const credits = new Map(Array.from({ length: 100 }, (_, i) => [i * 2, STREAM_WINDOW_BYTES_MIN]))
@@ -104,7 +104,7 @@ describe('peer that fills all windows', () => {
   })
 })
 
-describe('peer that opens endless streams', () => {
+describe('a peer that opens streams endlessly', () => {
   it('has streams beyond STREAMS_MAX refused with a reason', () => {
     const victim = new Victim()
     for (let i = 0; i < STREAMS_MAX; i++) victim.hears([open(i * 2)])
@@ -116,7 +116,7 @@ describe('peer that opens endless streams', () => {
     expect(victim.machine.openStreams).toBe(STREAMS_MAX)
   })
 
-  it('refusals are limited if the peer never acknowledges them', () => {
+  it('gets only a limited number of refusals if it never acknowledges them', () => {
     const victim = new Victim()
     let sent = 0
     let bytes = 0
@@ -148,7 +148,7 @@ describe('peer that opens endless streams', () => {
   })
 })
 
-describe('another instance', () => {
+describe('peer instances', () => {
   it('a new instance of a peer ends all streams of the previous one', () => {
     const victim = new Victim()
     victim.hears([open(0)])
@@ -163,7 +163,7 @@ describe('another instance', () => {
     expect(victim.machine.openStreams).toBe(1)
   })
 
-  it('an over frame for another instance ends only the streams of its sender', () => {
+  it('an `over` frame for another instance ends only the streams of its sender', () => {
     const victim = new Victim()
     const mine = victim.machine.reserve()!
     victim.machine.receive({ kind: 'open', stream: mine, label: '' }, 0)

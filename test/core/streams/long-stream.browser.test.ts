@@ -10,7 +10,7 @@ import { areLinked, openPair, type PageClient } from '../../support/page-client.
 
 const BYTES = 21_000_000
 const CUTS = 5
-/** After this break, and before the next, the edge is killed and restarted. */
+/** The edge is killed and restarted between the path failure with this number and the next one. */
 const RESTART_AFTER_CUT = 3
 
 interface Progress {
@@ -50,7 +50,7 @@ function listen(peer: PageClient): Promise<void> {
   })
 }
 
-/** Writes at least this many bytes, and more until `mayEnd` is set. */
+/** Writes at least `BYTES` bytes, and keeps writing until `mayEnd` is set. */
 function speak(peer: PageClient, to: PageClient): Promise<void> {
   return peer.page.evaluate(
     async ([to, bytes]) => {
@@ -109,7 +109,7 @@ it('a stream of 21 MB arrives intact while the direct path breaks five times and
     await Promise.all([cut(alice, true), cut(bob, true)])
     await alice.reaches(bob, 'relay', 10_000)
     const { bytes } = await bob.page.evaluate(() => progress)
-    await arrived(bytes + 1_000_000) // By relay.
+    await arrived(bytes + 1_000_000) // these bytes arrive over the relay
     await Promise.all([cut(alice, false), cut(bob, false)])
     await alice.reaches(bob, 'direct', 40_000)
     if (done !== RESTART_AFTER_CUT) continue

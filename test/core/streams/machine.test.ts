@@ -26,7 +26,7 @@ const opened = (side: Streamer): number => {
   return id
 }
 
-describe('stream', () => {
+describe('a stream', () => {
   it('sends its label, data and end at once, without waiting for the peer', () => {
     const id = a.opens('files')!
     a.writes(id, 100)
@@ -55,7 +55,7 @@ describe('stream', () => {
     expect([a.machine.openStreams, b.machine.openStreams]).toEqual([0, 0])
   })
 
-  it('a large stream uses full messages, and its window grows while it is read', () => {
+  it('uses full-size messages for large writes, and grows its window while it is being read', () => {
     const id = opened(a)
     a.writes(id, 5_000_000)
     streams.world.after(3_000)
@@ -63,7 +63,7 @@ describe('stream', () => {
     expect(a.sizes.length).toBeLessThan(5_000_000 / 30_000)
   })
 
-  it('the remainder of a large write shares a message with the next write, or is sent after a millisecond', () => {
+  it('sends the remainder of a large write together with the next write, or after a millisecond', () => {
     const id = opened(a)
     a.writes(id, 1_000_000)
     streams.world.after(3_000)
@@ -76,7 +76,7 @@ describe('stream', () => {
     expect(a.machine.wakeAtMs).toBeUndefined()
   })
 
-  it('an unread stream holds only its first window, and delays no other stream', () => {
+  it('buffers only its first window if it is not read, and delays no other stream', () => {
     b.reading = false
     const stuck = opened(a)
     const free = opened(a)
@@ -96,7 +96,7 @@ describe('stream', () => {
     expect(b.machine.heldBytes(stuck).unread).toBeLessThanOrEqual(STREAM_WINDOW_BYTES_MAX)
   })
 
-  it('the writer of a full stream is notified when there is space again', () => {
+  it('notifies its writer when a full buffer has space again', () => {
     const id = opened(a)
     a.writes(id, 200_000)
     expect(a.machine.isFull(id)).toBe(true)
@@ -105,7 +105,7 @@ describe('stream', () => {
     expect(a.machine.isFull(id)).toBe(false)
   })
 
-  it('a reset stream fails at the reader, and the other direction continues', () => {
+  it('fails at the reader when it is reset, while the other direction continues', () => {
     const id = opened(a)
     a.writes(id, 1_000)
     streams.world.after(100)
@@ -119,7 +119,7 @@ describe('stream', () => {
     expect([a.machine.openStreams, b.machine.openStreams]).toEqual([0, 0])
   })
 
-  it('a stopped stream fails at the writer', () => {
+  it('fails at the writer when the reader stops it', () => {
     const id = opened(a)
     a.writes(id, 500_000)
     streams.world.after(100)
@@ -133,7 +133,7 @@ describe('stream', () => {
     expect([a.machine.openStreams, b.machine.openStreams]).toEqual([0, 0])
   })
 
-  it('does not acknowledge an end that crosses the stop of its reader', () => {
+  it('does not acknowledge its end if the reader stopped it while the end was in flight', () => {
     const id = opened(a)
     streams.world.after(100)
     a.writes(id, 5)
@@ -143,7 +143,7 @@ describe('stream', () => {
     expect(knows(a, id).out).toMatchObject({ acknowledged: false, failed: [{ why: 'stop', code: 9 }, {}] })
   })
 
-  it('an unwanted stream is refused', () => {
+  it('is refused if the peer does not accept streams', () => {
     b.refusing = true
     const id = opened(a)
     a.writes(id, 50_000)
@@ -153,7 +153,7 @@ describe('stream', () => {
   })
 })
 
-describe('many streams', () => {
+describe('with many streams', () => {
   it('5,000 streams work at once and echo their data', () => {
     const ids = Array.from({ length: 5_000 }, () => opened(a))
     for (const id of ids) a.writes(id, 100)
@@ -213,7 +213,7 @@ describe('many streams', () => {
   })
 })
 
-describe('lost link', () => {
+describe('after a lost link', () => {
   it('all streams fail at both sides after the reconnect', () => {
     const [mine, ended] = [opened(a), opened(a)]
     const theirs = opened(b)
@@ -237,7 +237,7 @@ describe('lost link', () => {
     expect(knows(a, early).in.failed).toEqual([undefined, undefined])
   })
 
-  it('a reloaded peer ends all old streams at both sides, and new ones work', () => {
+  it('a peer’s reload ends all old streams on both sides, and new ones work', () => {
     const [mine, theirs] = [opened(a), opened(b)]
     a.writes(mine, 100_000)
     streams.world.after(30)

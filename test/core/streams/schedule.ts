@@ -65,8 +65,7 @@ function act(
 }
 
 /**
- * Expects that the stream is complete, or has ended at both sides. If the peer never saw it, its
- * end at the opener is enough.
+ * Asserts that the stream has completed or has ended on both sides. If the peer never saw the stream, it only has to end at the opener.
  */
 function check(key: string, half: Half, opener: boolean): void {
   const [writer, reader] = half.failed

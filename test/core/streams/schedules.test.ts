@@ -8,7 +8,7 @@ const COUNT = Number(process.env.STREAM_SCHEDULES ?? 300)
 const FIRST = Number(process.env.STREAM_SEED ?? 1)
 const AT_ONCE = 100
 
-/** Seeds that failed once, before the bug was fixed. */
+/** Seeds that exposed a bug in the past. */
 const FAILED_ONCE: readonly number[] = [
   11_435, // abandoned twice before the peer knew the new instance, so `over` named the wrong one
   13_291, // the same bug

@@ -22,7 +22,7 @@ export function byteAt(salt: number, at: number): number {
   return (Math.imul(at, 31) + (at >> 8) * 7 + salt) & 255
 }
 
-/** One half of a stream, written by one side and read by the other. */
+/** One direction ("half") of a stream, written by one side and read by the other. */
 export interface Half {
   readonly salt: number
   written: number
@@ -78,7 +78,7 @@ export class Streamer {
     }
   }
 
-  /** Simulates a page reload, after which the page knows no streams and all its halves have failed. */
+  /** Simulates a page reload, after which the page knows no streams and both directions of all its streams have failed. */
   begins(): void {
     for (const { out, in: half } of this.known.values()) {
       out.failed[0] ??= { why: 'lost' }
@@ -184,10 +184,7 @@ export class Streamer {
     }
   }
 
-  /**
-   * Returns true if the stream belongs to the current session of the peer. A reloaded peer uses its
-   * numbers again.
-   */
+  /** Returns true if the stream belongs to the current session of the peer. A reloaded peer reuses stream ids. */
   #lives(id: number): boolean {
     const known = this.known.get(id)
     return known?.life === this.#world.other(this).life
@@ -238,7 +235,7 @@ export class StreamsWorld {
   readonly world: World
   readonly a: Streamer
   readonly b: Streamer
-  /** All streams that were ever opened, with both halves. The half of the opener comes first. */
+  /** Every stream that was ever opened, with both directions. The direction that the opener writes comes first. */
   readonly ledger = new Map<string, { label: string; halves: [Half, Half] }>()
   #epochs = 1_000
   #opened = 0
@@ -265,8 +262,8 @@ export class StreamsWorld {
   }
 
   /**
-   * Both sides abandon the link, and one deletes it. That side has a new link when they reconnect,
-   * and the other does not know.
+   * Makes both sides abandon the link, and one side also delete it. After reconnecting, that side has a new link without the other
+   * knowing.
    */
   forgets(streamer: Streamer): void {
     this.abandons(streamer)

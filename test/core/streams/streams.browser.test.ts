@@ -56,7 +56,7 @@ const readError = ({ page }: PageClient) =>
       ),
   )
 
-describe.each(WAYS)('stream over the $via path', ({ via }) => {
+describe.each(WAYS)('a stream over the $via path', ({ via }) => {
   let alice: PageClient
   let bob: PageClient
   beforeAll(async () => {
@@ -82,7 +82,7 @@ describe.each(WAYS)('stream over the $via path', ({ via }) => {
       [bob.id, texts] as const,
     )
 
-  it('is as slow as its reader, and delays no other stream', async () => {
+  it('is throttled to the speed of its reader, and delays no other stream', async () => {
     await openStream(alice, bob)
     const writing = alice.page.evaluate(async () => {
       globalThis.written = 0
@@ -94,7 +94,7 @@ describe.each(WAYS)('stream over the $via path', ({ via }) => {
       await writer.close()
     })
     for (let i = 0; i < 5; i++) expect(await echoes([`meanwhile ${i}`])).toEqual([`meanwhile ${i}`])
-    // At most the first window, and the bytes that wait behind it.
+    // The writer can have written at most the first window plus the send buffer.
     const most = STREAM_WINDOW_BYTES_MIN + STREAM_PENDING_BYTES_MAX + 10_000
     expect(await alice.page.evaluate(() => globalThis.written)).toBeLessThan(most)
     const read = await bob.page.evaluate(
@@ -146,7 +146,7 @@ describe.each(WAYS)('stream over the $via path', ({ via }) => {
   })
 
   it('works alongside a thousand others', { tags: ['slow'] }, async () => {
-    const before = (await alice.report()).links[0]?.streams // Earlier tests left some open in one direction.
+    const before = (await alice.report()).links[0]?.streams // earlier tests left some streams half-open
     const texts = Array.from({ length: 1_000 }, (_, i) => `hello ${i}`)
     expect(await echoes(texts)).toEqual(texts)
     for (const peer of [alice, bob]) {

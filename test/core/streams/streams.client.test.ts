@@ -60,7 +60,7 @@ async function failureOf(failing: Promise<unknown>): Promise<{ code: unknown; ca
   return { code: 'none', cause: undefined }
 }
 
-describe('stream', () => {
+describe('a stream', () => {
   it('lets the writer reuse a Buffer after its write has resolved', async () => {
     const { alice, bob } = await pair()
     const [ours, theirs] = await opened(alice, bob)
@@ -121,7 +121,7 @@ describe('stream', () => {
     await expect.poll(() => openStreams(alice)).toBe(0)
   })
 
-  it('is as slow as its reader, and delays no other stream', async () => {
+  it('is throttled to the speed of its reader, and delays no other stream', async () => {
     const { alice, bob } = await pair()
     const [slow, unread] = await opened(alice, bob)
     const writer = slow.writable.getWriter()
@@ -232,7 +232,7 @@ describe('stream', () => {
 })
 
 describe('many streams', () => {
-  it('work at once, a thousand of them, each with its own echo', async () => {
+  it('work concurrently, with each of a thousand streams getting its own echo', async () => {
     const { alice, bob } = await pair()
     bob.room.channel('test').on('stream', ({ readable, writable }) => void readable.pipeTo(writable))
     const echoes = await Promise.all(
@@ -250,7 +250,7 @@ describe('many streams', () => {
 })
 
 describe('misuse', () => {
-  it('of open() without a peer throws an error that names `to`', async () => {
+  it('of open() by omitting the peer throws an error that names `to`', async () => {
     const { alice } = await pair()
     await expect(alice.room.channel('test').open({} as never)).rejects.toThrow('`to`')
   })

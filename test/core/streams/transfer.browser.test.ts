@@ -1,5 +1,5 @@
-// Many large messages between two pages. They arrive intact, use limited memory, and are only as
-// fast as their listener.
+// Tests many large messages between two pages. They must arrive intact, use bounded memory, and be throttled to the speed of the
+// listener.
 
 // @module-tag slow
 
@@ -50,7 +50,7 @@ describe('two pages', () => {
       while (moving) {
         for (const [i, memory] of memories.entries())
           most = Math.max(most, (await memory()) - (before[i] ?? 0))
-        // Measuring collects garbage, which takes as much time as the transfer.
+        // Each measurement triggers garbage collection, which takes as long as the transfer itself.
         await alice.page.waitForTimeout(250)
       }
     })()
@@ -89,11 +89,11 @@ describe('two pages', () => {
     expect(got).toMatchObject({ bytes: 50 * MIB, sum })
     // On a busy machine the direct path falls silent for moments, and the relay takes over.
     expect(got.direct).toBeGreaterThan(25 * MIB)
-    // Eight messages of 256 KiB, the window, and the buffers of the browser.
+    // The limit allows for eight messages of 256 KiB, the window, and the browser's buffers.
     expect(most).toBeLessThan(32 * MIB)
   })
 
-  it('transfer only as fast as the listener works', async () => {
+  it('transfer data only as fast as the listener consumes it', async () => {
     const page = bob.page
     await page.evaluate(() => {
       const slow = { reading: 0, release: () => {} }

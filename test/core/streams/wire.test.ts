@@ -68,7 +68,7 @@ function problemOf(message: Uint8Array): string {
   return 'nothing was refused'
 }
 
-describe('streams README', () => {
+describe('the streams README', () => {
   it.each(blocks('streams').map((block) => [block.line, block] as const))(
     'shows the bytes of a message (line %i)',
     (_, block: Block) => {
@@ -95,7 +95,7 @@ describe('streams README', () => {
   })
 })
 
-describe('frame numbers', () => {
+describe('stream frame numbers', () => {
   it('never change, and are different from those of the core', () => {
     expect(STREAM_FRAME).toEqual({
       open: 0x50,
@@ -122,7 +122,7 @@ describe('frame numbers', () => {
   })
 })
 
-describe('message', () => {
+describe('a streams message', () => {
   it('decodes to what was encoded', () => {
     fc.assert(
       fc.property(anyMessage, (message) => {
@@ -131,7 +131,7 @@ describe('message', () => {
     )
   })
 
-  it('a changed message is refused, or is the only encoding of another message', () => {
+  it('that was modified is either refused or is the canonical encoding of another message', () => {
     fc.assert(
       fc.property(
         anyMessage,

@@ -1,4 +1,4 @@
-// The DTLS role in a later offer of a connection.
+// Tests the DTLS role in a renegotiation offer.
 
 import { expect, it } from 'vitest'
 import { withCurrentRole } from '../../../client/core/webrtc/dtls-role.ts'
@@ -11,10 +11,13 @@ it.each([
   ['actpass', 'passive', 'passive'],
   ['active', 'actpass', 'passive'],
   ['passive', 'actpass', 'active'],
-])('after our DTLS role %s and their role %s, their next offer says %s', (ours, theirs, expected) => {
-  const connection = {
-    currentLocalDescription: ours === null ? null : { sdp: sdp(ours) },
-    currentRemoteDescription: theirs === null ? null : { sdp: sdp(theirs) },
-  }
-  expect(withCurrentRole(sdp('actpass'), connection)).toBe(sdp(expected))
-})
+])(
+  'with our DTLS role %s and their role %s, their next offer is given the role %s',
+  (ours, theirs, expected) => {
+    const connection = {
+      currentLocalDescription: ours === null ? null : { sdp: sdp(ours) },
+      currentRemoteDescription: theirs === null ? null : { sdp: sdp(theirs) },
+    }
+    expect(withCurrentRole(sdp('actpass'), connection)).toBe(sdp(expected))
+  },
+)

@@ -63,7 +63,7 @@ describe('eight pages', () => {
       const fromUs = heard.filter(({ from }) => from === peers[i]?.id).map(({ message }) => message)
       expect(fromUs).toEqual(Array.from({ length: count }, (_, n) => `${i}:${n}`))
     }
-    // The restarted edge does not know the members. Still no page reports a leave.
+    // The restarted edge has lost its members, but no page reports a leave.
     expect((await peers[0]?.events())?.filter((event) => event.startsWith('leave'))).toEqual([])
     await peers[0]?.sends('after the restart')
     for (const peer of others(peers[0] as PageClient)) await peer.hears('after the restart')

@@ -1,5 +1,5 @@
-// The ICE servers for direct connections: when the client requests credentials, when it renews
-// them, and what it uses meanwhile. The test server gives or refuses credentials.
+// The ICE servers for direct connections: when the client requests credentials, when it renews them, and what it uses meanwhile. The
+// test server issues or refuses credentials.
 
 import { createServer, type Server, type ServerResponse } from 'node:http'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
@@ -66,7 +66,7 @@ interface Terms {
   readonly turn?: boolean
   readonly paths?: EdgeInfo['paths']
   readonly own?: IceServers['now']
-  /** False if the client has not loaded the information of the edge yet. */
+  /** False if the client has not loaded the edge's bootstrap information yet. */
   readonly isKnown?: boolean
 }
 
@@ -132,7 +132,7 @@ describe('TURN credentials', () => {
     ])
   })
 
-  it('cause only one request for each connection to an edge that fails', async () => {
+  it('cause only one request per connection if the edge is failing', async () => {
     answer = refuses(503, {})
     await servers({ isKnown: false }).ready()
     expect(asked).toHaveLength(1)
@@ -206,7 +206,7 @@ describe('TURN credentials', () => {
     expect(second - first).toBeGreaterThanOrEqual(950)
   })
 
-  it('delay a connection by at most TURN_AWAITED_MS, and reach it later', async () => {
+  it('delay a connection by at most TURN_AWAITED_MS, and are applied to it when they arrive', async () => {
     let give = () => {}
     answer = (response, n) => {
       give = () => gives(3_600_000)(response, n)

@@ -33,10 +33,7 @@ function muteDirectPath(peer: PageClient, muted: boolean): Promise<void> {
   }, muted)
 }
 
-/**
- * Alice sends numbers to Bob. The returned function stops that, and resolves with their count when
- * Bob has received all.
- */
+/** Makes Alice send numbers to Bob. The returned function stops her, and resolves with the count once Bob has received them all. */
 function startCounting(alice: PageClient, bob: PageClient): Promise<() => Promise<number>> {
   return alice.page
     .evaluate((to) => {
@@ -67,7 +64,7 @@ async function expectCounted(bob: PageClient, count: number): Promise<void> {
   expect(await bob.messages()).toEqual(Array.from({ length: count }, (_, n) => n))
 }
 
-describe('direct path', () => {
+describe('a direct path', () => {
   it('is replaced by the relay while it is silent, and used again when it works', {
     tags: ['slow'],
   }, async () => {
@@ -83,7 +80,7 @@ describe('direct path', () => {
     await expectCounted(bob, await stop())
   })
 
-  it('is left for the faster relay while it is slow, and used again when it is fast', {
+  it('is replaced by the faster relay while it is slow, and used again when it is fast', {
     tags: ['slow'],
   }, async () => {
     const [alice, bob] = await openDirectPair()

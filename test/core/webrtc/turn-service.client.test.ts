@@ -1,6 +1,5 @@
-// GET /v1/turn of an edge that uses Cloudflare’s TURN service. A test server answers like the
-// documented service (developers.cloudflare.com/realtime/turn/generate-credentials, 2026-11), or
-// wrongly.
+// GET /v1/turn of an edge that uses Cloudflare’s TURN service. A test server either responds as the service is documented to
+// (developers.cloudflare.com/realtime/turn/generate-credentials, 2026-11) or returns faulty responses.
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
@@ -87,7 +86,7 @@ async function ask() {
   return { status: response.status, headers: response.headers, body: JSON.parse(text) }
 }
 
-describe('credentials of Cloudflare’s TURN service', () => {
+describe('credentials from Cloudflare’s TURN service', () => {
   it('are requested with the key and lifetime, and returned without URLs that browsers block', async () => {
     const beforeMs = Date.now()
     const { status, headers, body } = await ask()
@@ -142,7 +141,7 @@ describe('credentials of Cloudflare’s TURN service', () => {
     expect([got, said.error.code]).toEqual([502, 'turn-refused'])
   })
 
-  it('are not fetched from a redirect of the service', async () => {
+  it('are not fetched by following a redirect from the service', async () => {
     answer = (response) => {
       response.writeHead(307, { Location: '/elsewhere' })
       response.end()

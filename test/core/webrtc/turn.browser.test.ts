@@ -1,5 +1,5 @@
-// Two pages that can connect only through a TURN server: a real coturn, with credentials of the
-// edge that expire meanwhile. Some tests need no coturn.
+// Tests two pages that can connect only through a TURN server. The server is a real coturn, and the edge's credentials expire during
+// the test. Some tests do not need coturn.
 
 // @module-tag slow
 
@@ -15,7 +15,7 @@ import { StunServer } from '../../support/stun-server.ts'
 import { findTurnServer, TURN_SECRET, TurnServer } from '../../support/turn-server.ts'
 
 const LIFETIME_MS = 6_000
-/** The longest allowed silence while ICE restarts and the old credentials expire. */
+/** Maximum gap in delivery while ICE restarts and the old credentials expire. */
 const SILENCE_MS_MAX = 6_000
 const lacking = findTurnServer() === undefined ? ' (not run: there is no turnserver on this machine)' : ''
 
@@ -48,7 +48,7 @@ function blockUdp(): void {
   }
 }
 
-/** With `addresses`, the pages come from those, and UDP is blocked. */
+/** If `addresses` is given, the pages connect from those IP addresses and UDP is blocked. */
 async function meet(
   vars: EdgeVars,
   options: ConnectOptions = {},
@@ -72,7 +72,7 @@ async function meet(
   return { alice, bob, asked: () => asked }
 }
 
-/** Alice sends numbers on a stream. Bob records them, and the longest silence. */
+/** Makes Alice send numbers on a stream. Bob records them, along with the longest gap between two. */
 async function countOnStream(alice: PageClient, bob: PageClient): Promise<void> {
   await bob.page.evaluate(() => {
     const got = { numbers: [] as number[], silenceMs: 0, ended: false }
@@ -121,7 +121,7 @@ async function endCounting(alice: PageClient, bob: PageClient) {
   return { count, ...got }
 }
 
-describe.skipIf(lacking !== '')(`real TURN server${lacking}`, () => {
+describe.skipIf(lacking !== '')(`with a real TURN server${lacking}`, () => {
   let turn: TurnServer
   const vars = () => ({ TURN_URLS: turn.url, TURN_SECRET, TURN_LIFETIME_MS: LIFETIME_MS })
 
@@ -152,9 +152,9 @@ describe.skipIf(lacking !== '')(`real TURN server${lacking}`, () => {
     const { count, numbers, silenceMs } = await endCounting(alice, bob)
     process.stdout.write(`${count} numbers, ${ended.size} expired, silence ${Math.round(silenceMs)} ms\n`)
     expect(numbers).toEqual(Array.from({ length: count }, (_, n) => n))
-    // The first and the second credentials of both ends.
+    // Both ends have let their first and second credentials expire.
     expect(ended.size).toBeGreaterThanOrEqual(4)
-    // On a busy machine the new ones may be late. The relay is used until then.
+    // On a busy machine the new credentials may be late. The relay is used until then.
     await bob.reaches(alice, 'direct')
     expect(silenceMs).toBeLessThan(SILENCE_MS_MAX)
     const { turn: held } = await alice.report()

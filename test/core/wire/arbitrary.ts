@@ -1,5 +1,4 @@
-// Random frames, with one generator for each kind in the registry. A kind without a generator does
-// not compile.
+// Random frames, with one generator for each kind in the registry. Adding a kind without a generator is a compile error.
 
 import fc from 'fast-check'
 import {

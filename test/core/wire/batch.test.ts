@@ -74,7 +74,7 @@ describe('packing frames into messages', () => {
     )
   })
 
-  it('a single frame is sent as it is', () => {
+  it('sends a single frame unchanged', () => {
     const frame = sized(10, 1)
     expect(messagesOf([frame])[0]).toBe(frame)
     expect(messagesOf([])).toEqual([])

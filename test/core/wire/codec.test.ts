@@ -48,7 +48,7 @@ const SIZES: Partial<Record<FrameKind, number>> = {
   linkPong: 5,
   decline: 6,
 }
-/** The smallest size of frames that have no fixed size. */
+/** Minimum sizes of the variable-length frames. */
 const LEAST_SIZES: Partial<Record<FrameKind, number>> = {
   batch: 1,
   join: 42,
@@ -114,7 +114,7 @@ describe.each(KINDS)('%s', (kind) => {
   })
 })
 
-describe('claimed length', () => {
+describe('length fields', () => {
   const peer = new Uint8Array(32)
   const session = new Uint8Array(16)
   const member = { address: 1, peer, session, metadata: new Uint8Array([1, 2, 3]) }
@@ -128,7 +128,7 @@ describe('claimed length', () => {
     ['of metadata in a roster', { kind: 'roster', last: true, members: [member] }, 54],
     ['of a candidate', { kind: 'candidates', connection: 1, candidates: ['abc'] }, 5],
   ] as const)(
-    '%s that is too long is refused, and one too short never reads as the same',
+    '%s is refused if its declared length is too long, and never decodes to the same frame if it is too short',
     (_, frame: Frame, at) => {
       const bytes = encode(frame)
       const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
@@ -164,7 +164,7 @@ describe('decode', () => {
     expect(frame.kind === 'relay' && frame.payload.buffer).toBe(bytes.buffer)
   })
 
-  it('tryDecode returns undefined where decode throws', () => {
+  it('throws exactly where tryDecode returns undefined', () => {
     fc.assert(
       fc.property(fc.oneof(frameLike, anyFrame.map(encode)), (bytes) => {
         const frame = read(bytes)
@@ -174,7 +174,7 @@ describe('decode', () => {
   })
 })
 
-describe('without copying', () => {
+describe('zero-copy encoding', () => {
   it('encodeInPieces gives the same bytes, and does not copy the fragment of a link', () => {
     fc.assert(
       fc.property(anyFrame, (frame) => {

@@ -70,10 +70,10 @@ describe.each([
   })
 })
 
-describe('header from a client', () => {
+describe('headers from a client', () => {
   const letters = fc.string({ unit: fc.constantFrom(...'AZaz09-_+/=,. \u00e9'), maxLength: 80 })
 
-  it('base64url has only one valid spelling', () => {
+  it('base64url has only one valid encoding of each value', () => {
     fc.assert(
       fc.property(fc.oneof(letters, fc.string({ unit: 'binary' })), (text) => {
         const read = fromBase64url(text)
@@ -93,7 +93,7 @@ describe('header from a client', () => {
     )
   })
 
-  it('a subprotocol header gives a join or undefined, and never throws', () => {
+  it('a subprotocol header parses to a join or to undefined, and never throws', () => {
     const frames = fc
       .oneof(anyFrame.map(encode), frameLike)
       .map((frame) => JOIN_SUBPROTOCOL_PREFIX + toBase64url(frame))

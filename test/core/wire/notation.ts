@@ -58,7 +58,7 @@ export function toHex(bytes: Uint8Array): string {
   return [...bytes].map((byte) => byte.toString(16).padStart(2, '0')).join(' ')
 }
 
-/** Splits a line into its bytes and the text behind them, which follows after at least two spaces. */
+/** Splits a line into its bytes and the description, which are separated by at least two spaces. */
 export function columns(line: string): { readonly bytes: Uint8Array; readonly said: string } {
   const [, bytes, said] = /^(\S+(?: \S+)*)?(?:\s{2,}(\S.*))?$/.exec(line) ?? []
   return { bytes: hex(bytes ?? ''), said: said ?? '' }

@@ -1,4 +1,4 @@
-// Checks tables of numbers on the wire. The core and each feature have tables of their own.
+// Checks the tables of numeric codes in the wire format. The core and each feature have their own tables.
 
 import { describe, expect, it } from 'vitest'
 import { nameOf } from '../../../protocol/core/base/bytes.ts'

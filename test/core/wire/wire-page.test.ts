@@ -84,7 +84,7 @@ describe('WIRE.md', () => {
   it.each([
     ['refused', decode],
     ['refused-message', framesOf],
-  ] as const)('names the problem of each %s block', (language, read) => {
+  ] as const)('names the right error for each %s block', (language, read) => {
     expect(rows(language).length).toBeGreaterThan(0)
     for (const { bytes, said, where } of rows(language)) {
       expect(

@@ -1,5 +1,5 @@
-// Topics never lose messages silently: a subscriber receives each confirmed message once, or is told that it
-// may have missed some. It is not told so if a replay or its neighbours have filled the gap.
+// Topics never lose messages silently: a subscriber receives each confirmed message once, or is told that it may have missed some. No
+// such warning is given if a replay or its neighbours have filled the gap.
 
 import { expect, it } from 'vitest'
 import { parentOf, ROOT } from '../../../protocol/topics/address.ts'
@@ -26,7 +26,7 @@ function cutOff(peer: SimPeer): void {
   peer.object?.reset(peer)
 }
 
-it('replays an outage of 30 s in a quiet topic, although the relay has hibernated', () => {
+it('replays the messages from a 30 s outage in a quiet topic, although the relay has hibernated', () => {
   const { topic, ada, bob, root } = topicOf()
   topic.wheel.run(200_000)
   cutOff(bob)
@@ -37,7 +37,7 @@ it('replays an outage of 30 s in a quiet topic, although the relay has hibernate
   expect(topic.report(RECOVERY_MS)).toMatchObject({ ...COMPLETE, expected: 6 })
 })
 
-it('reports an outage that is longer than the replay', () => {
+it('reports a loss after an outage that is longer than the replay window', () => {
   const { topic, ada, bob } = topicOf()
   cutOff(bob)
   topic.talk([ada], 1)
@@ -62,7 +62,7 @@ it.each([
   expect(silent).toBe(0)
 })
 
-it('reports nothing while a growing topic moves its subscribers to new relay objects', () => {
+it('reports no loss while a growing topic moves its subscribers to new relay objects', () => {
   const { topic, ada } = topicOf({ relay: { TOPIC_SOCKETS_MAX: 10 } })
   topic.wheel.run(100_000)
   for (let i = 0; i < 100; i++) {
@@ -75,7 +75,7 @@ it('reports nothing while a growing topic moves its subscribers to new relay obj
   expect(topic.report(RECOVERY_MS)).toMatchObject(COMPLETE)
 })
 
-it('reports a last message that one relay object could not pass to another', () => {
+it('reports a loss if one relay object could not forward the last message to another', () => {
   const { topic, ada } = topicOf({ size: 60, relay: { TOPIC_SOCKETS_MAX: 5 } })
   const unreachable = [...topic.relays.objects.values()].filter((object) => object !== ada.object)
   for (const object of unreachable) object.isUnreachable = true
@@ -182,7 +182,7 @@ it.each([1_000, 20_000])(
   },
 )
 
-it('reports nothing when relay objects hibernate, with or without subscribers', () => {
+it('reports no loss when relay objects hibernate, with or without subscribers', () => {
   const { topic, root } = topicOf({ size: 60, relay: { TOPIC_SOCKETS_MAX: 5 } })
   topic.wheel.run(100_000)
   topic.report()

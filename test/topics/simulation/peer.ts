@@ -20,9 +20,9 @@ import { type TimeWheel, WheelAlarm } from './time-wheel.ts'
 export interface PeerTraits {
   readonly place: Place
   readonly joinedAtMs: number
-  /** A phone is a light peer on a slow connection. */
+  /** Whether the peer is a phone, which is a light peer on a slow connection. */
   readonly isPhone: boolean
-  /** A dropper announces messages, but never sends them. */
+  /** Whether the peer announces messages but never sends them. */
   readonly isDropper: boolean
   readonly network: number
 }
@@ -221,7 +221,7 @@ export class SimPeer implements RelayClient {
         const isUp =
           !other.hasLeft && world.canLink(this, other) && (world.relays.isUp || effect.through !== undefined)
         const link = { kind: 'link', peer, state: isUp ? 'up' : 'failed', roundTripMs: 2 * wayMs } as const
-        // The side that accepts a graft has the link already. A new one takes five round trips.
+        // The side that accepts a graft already has the link. Opening a new link takes five round trips.
         if (this.topology.neighbours.includes(peer)) return
         return world.wheel.after(isUp ? 10 * wayMs : DEFAULTS.connectTimeoutMs, () =>
           this.dispatchTopology(link),
@@ -250,7 +250,7 @@ export class SimPeer implements RelayClient {
 
 const hasBody = ([first]: readonly TopicFrame[]) => first !== undefined && 'message' in first
 
-/** Exact for the frames that dominate traffic: messages, publisher keys and ids. */
+/** Returns the size of a frame. The result is exact for the frames that dominate traffic: messages, publisher keys and ids. */
 function bytesOf(frame: TopicFrame): number {
   if ('ids' in frame) return 3 + frame.ids.length * ID_BYTES
   if ('message' in frame) return 3 + frame.message.bytes.length

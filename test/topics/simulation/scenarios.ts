@@ -64,7 +64,7 @@ export function edgeLost(setup: TopicSetup) {
   return { ...lost, wantedBodies, back: { ...topic.report(2_000), wantedBodies: shareWantingBodies(topic) } }
 }
 
-/** Some subscribers' sockets stay open but deliver nothing, while the publishers' sockets keep working. */
+/** The sockets of some subscribers stay open but deliver nothing, while the publishers' sockets keep working. */
 export function silentRelays(setup: TopicSetup, share: number, seconds = 10) {
   const topic = new SimTopic(setup)
   const publishers = warmPublishers(topic)
@@ -82,8 +82,8 @@ export function silentRelays(setup: TopicSetup, share: number, seconds = 10) {
 }
 
 /**
- * Each second, this fraction of the subscribers leaves, 30% of them silently. New ones replace them while the
- * edge is up.
+ * Each second, the fraction `perSecond` of the subscribers leaves, 30% of them silently. New subscribers replace them while the edge is
+ * up.
  */
 export function churn(setup: TopicSetup, perSecond: number, seconds = 30) {
   const topic = new SimTopic(setup)
@@ -101,7 +101,7 @@ export function churn(setup: TopicSetup, perSecond: number, seconds = 30) {
   return { withEdge, withoutEdge: topic.report(20_000) }
 }
 
-/** Hostile peers drop, forge, announce ids that do not exist, and flood the relay and their neighbours. */
+/** Hostile peers drop and forge messages, announce ids that do not exist, and flood the relay and their neighbours. */
 export function hostile(setup: TopicSetup & { readonly droppers: number }, seconds = 10) {
   const topic = new SimTopic(setup)
   const publishers = warmPublishers(topic, 4)

@@ -8,7 +8,7 @@ export class TimeWheel {
   /** Keyed by milliseconds since the start. */
   readonly #slots = new Map<number, (() => void)[]>()
 
-  /** A time in the past means now, after the events that are planned for now. */
+  /** Schedules an event. If the time is in the past, the event runs now, after the events that are already due. */
   at(atMs: number, run: () => void): void {
     const slot = (Math.ceil(Math.max(atMs, this.nowMs)) - BEGAN_AT_MS) | 0
     this.#slots.get(slot)?.push(run) ?? this.#slots.set(slot, [run])
@@ -29,7 +29,7 @@ export class TimeWheel {
     for (const untilMs = this.nowMs + ms; this.nowMs < untilMs; this.nowMs++) this.runDue()
   }
 
-  /** Runs the events of this millisecond, and lets no time pass. */
+  /** Runs the events that are due in the current millisecond, without advancing the time. */
   runDue(): void {
     const slot = (this.nowMs - BEGAN_AT_MS) | 0
     for (const event of this.#slots.get(slot) ?? []) event()
@@ -37,10 +37,7 @@ export class TimeWheel {
   }
 }
 
-/**
- * Wakes a machine at the time it asks for. An alarm that has become too early is not cancelled, and simply
- * finds nothing to do.
- */
+/** Wakes a machine at the time that it requests. If that time is later postponed, the earlier alarm still fires but has no effect. */
 export class WheelAlarm {
   readonly #wheel: TimeWheel
   readonly #ring: () => void

@@ -16,10 +16,10 @@ import { TimeWheel } from './time-wheel.ts'
 export interface TopicSetup {
   readonly size: number
   readonly seed: number
-  /** Fractions of the subscribers. */
+  /** The fractions of subscribers that drop messages and that are phones. */
   readonly droppers?: number
   readonly phones?: number
-  /** Share of the pairs that cannot connect. Default: a fifth. */
+  /** The fraction of peer pairs that cannot connect. Defaults to 0.2. */
   readonly unconnectable?: number
   /** If false, subscribers have no direct links. */
   readonly hasLinks?: boolean
@@ -146,8 +146,8 @@ export class SimTopic implements PeerWorld {
   }
 
   /**
-   * Waits for late messages, and returns the metrics of all that were published since the last report. `notified` counts the subscribers
-   * that got the event `missed`, and `silent` the confirmed messages that a subscriber missed without being told afterwards.
+   * Waits for late messages, and returns metrics for all messages published since the last report. `notified` counts the subscribers
+   * that received a `missed` event. `silent` counts the confirmed messages that a subscriber missed without being notified.
    */
   report(waitMs = 8_000) {
     this.wheel.run(waitMs)

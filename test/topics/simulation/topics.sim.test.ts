@@ -1,4 +1,4 @@
-// The real relay, gossip and topology machines with a few hundred subscribers. long-runs.ts has the large sizes.
+// Runs the real relay, gossip and topology machines with a few hundred subscribers. Larger sizes are in long-runs.ts.
 
 import { expect, it } from 'vitest'
 import { churn, edgeLost, hostile, meshOnly, silentRelays, warmPublishers, withTree } from './scenarios.ts'
@@ -70,7 +70,7 @@ it('delivers a message to a subscriber without links that joins a small topic ju
   expect(topic.report()).toMatchObject({ ...CALM, expected: 6 })
 })
 
-it('replaces neighbours that drop messages, also on phones, even while the relay delivers everything', () => {
+it('replaces neighbours that drop messages, including those of phones, even while the relay delivers everything', () => {
   const topic = new SimTopic({ size: 40, seed, droppers: 0.1, phones: 0.3 })
   let links = topic.honest.flatMap((peer) =>
     [...peer.neighbours.values()]

@@ -1,4 +1,4 @@
-// The standard formats of traces: the W3C header traceparent, and the body of an export.
+// Tests the standard trace formats: the W3C `traceparent` header and the body of an OTLP export.
 
 import { describe, expect, it } from 'vitest'
 import { exportRequest } from '../../../../protocol/core/edge/trace/otlp.ts'
@@ -37,11 +37,11 @@ describe('traceparent', () => {
     `00-${TRACE}-${'0'.repeat(16)}-01`,
     `cc-${TRACE}-${SPAN}-01.future`,
     ` 00-${TRACE}-${SPAN}-01`,
-  ])('rejects "%s"', (text) => {
+  ])('is rejected if it is "%s"', (text) => {
     expect(parseTraceparent(text)).toBe(undefined)
   })
 
-  it('parses to what was formatted', () => {
+  it('round-trips through formatting and parsing', () => {
     const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
     for (const sampled of [true, false]) {
       const context = { traceId: newTraceId(random), spanId: newSpanId(random), sampled }

@@ -109,8 +109,8 @@ async function spansOfTrace(traceId: string, least: number): Promise<readonly Sp
 const newTrace = () => crypto.randomUUID().replaceAll('-', '')
 const PARENT = '00f067aa0ba902b7'
 
-describe('traced request', () => {
-  it('is exported in the trace of the client, with spans for all calls and objects', async () => {
+describe('a traced request', () => {
+  it('is exported as part of the client’s trace, with spans for all calls and objects', async () => {
     const traceId = newTrace()
     const headers = { traceparent: `00-${traceId}-${PARENT}-01`, Authorization: `Bearer ${TOKEN}` }
     const { objects } = (await (await fetch(`${edge.url}/health`, { headers })).json()) as { objects: object }
@@ -197,7 +197,7 @@ describe('traced request', () => {
 
   it('is exported at a limited rate, and a collector that refuses it does not slow down the edge', async () => {
     /**
-     * Returns the number of exports that the collector refused, both alone and added to those that were dropped because too many were in
+     * Returns the number of exports that the collector refused, and that number plus the exports dropped because too many were in
      * progress.
      */
     const countExports = async () => {
@@ -228,8 +228,8 @@ describe('sampling', () => {
     const [before, traceId] = [exports.length, newTrace()]
     await fetch(`${edge.url}/health`, { headers: { traceparent: `00-${traceId}-${PARENT}-01` } })
     await edge.restart(vars(1e-9))
-    // At the smallest share above 0, the edge traces the requests of traced clients. Their arrival
-    // proves that nothing was traced before.
+    // At any sampling rate above 0, the edge traces requests from traced clients. Once these spans arrive, any earlier ones would have
+    // arrived too.
     const asked = newTrace()
     await fetch(`${edge.url}/health`, { headers: { traceparent: `00-${asked}-${PARENT}-01` } })
     await spansOfTrace(asked, 1)
@@ -243,8 +243,8 @@ describe('sampling', () => {
   })
 })
 
-describe('client that disconnects before the response', () => {
-  it('still has its request counted, and no longer shown as in progress', {
+describe('a client that disconnects before the response', () => {
+  it('is counted, and its request is no longer shown as in progress', {
     tags: ['slow'],
   }, async () => {
     // A service that accepts requests and never answers.

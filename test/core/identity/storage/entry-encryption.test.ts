@@ -1,5 +1,5 @@
-// The encryption of stored entries. Node’s crypto computes the documented layout a second time.
-// Changed entries must not open.
+// Tests the encryption of stored entries. The documented layout is recomputed independently with Node’s crypto, and modified entries
+// must fail to decrypt.
 
 import { createDecipheriv, createHmac } from 'node:crypto'
 import fc from 'fast-check'
@@ -22,7 +22,7 @@ const expanded = (label: string) => createHmac('sha256', KEY).update(label).upda
 const hidden = (path: string) =>
   `1${createHmac('sha256', expanded('waypost/1 stored places')).update(path).digest().subarray(0, 16).toString('base64url')}`
 
-describe('place of a key', () => {
+describe('the storage location of a key', () => {
   it('follows the documented layout', async () => {
     const { placeOf } = await entryEncryption(keeping, KEY)
     expect(await placeOf('outbox/carol/17')).toBe(
@@ -47,7 +47,7 @@ describe('place of a key', () => {
     )
   })
 
-  it('keeps the order of numbers', async () => {
+  it('preserves the order of numeric keys', async () => {
     const { placeOf } = await entryEncryption(keeping, KEY)
     await fc.assert(
       fc.asyncProperty(fc.nat(), fc.nat(), async (a, b) => {
@@ -58,7 +58,7 @@ describe('place of a key', () => {
   })
 })
 
-describe('stored entry', () => {
+describe('a stored entry', () => {
   it('follows the documented layout', async () => {
     const { placeOf, seal } = await entryEncryption(keeping, KEY)
     const place = await placeOf('a')
@@ -74,7 +74,7 @@ describe('stored entry', () => {
     expect(decodeEntry(entry)).toEqual(['a', Buffer.from('value')])
   })
 
-  it('decrypts only in its own place, with its own key, and unmodified', async () => {
+  it('decrypts only at its own location, with the right key, and if it is unmodified', async () => {
     const [one, other] = [await entryEncryption(keeping, KEY), await entryEncryption(keeping, OTHER_KEY)]
     const place = await one.placeOf('a')
     const sealed = await one.seal(place, utf8('entry'))

@@ -36,7 +36,7 @@ function flipped(bytes: Uint8Array, at: number): Uint8Array {
   return copy
 }
 
-describe('passphrase', () => {
+describe('a passphrase', () => {
   it('gives the same key as PBKDF2 in Node', async () => {
     const salt = new Uint8Array(16).fill(1)
     const elsewhere = pbkdf2Sync('correct horse', salt, 1_000, 32, 'sha256')
@@ -51,7 +51,7 @@ describe('passphrase', () => {
   })
 })
 
-describe('locked box', () => {
+describe('a locked box', () => {
   const keeping = keepingOf('box')
   const about = utf8('about')
   const secret = utf8('secret')
@@ -75,7 +75,7 @@ describe('locked box', () => {
     }
   })
 
-  it('refuses a round count of zero or above the maximum, without computing it', async () => {
+  it('refuses a round count of zero or above the maximum, without deriving a key', async () => {
     const box = await lockBox(keeping, 'open', about, secret, 10)
     const view = new DataView(box.buffer, box.byteOffset)
     for (const rounds of [0, PASSPHRASE_ROUNDS_MAX + 1, 0xffff_ffff]) {
@@ -90,7 +90,7 @@ describe('locked box', () => {
 const GOLDEN =
   'waypost-backup-1-AAknwEe-vWflXR7pA1elziKycDHlWFVk7WkCpphpFbAQo20qfZgxP-A5PrxbIzqX_Y1aErPjpnCrg-JVJRvBMv4-Tndx28bV'
 
-describe('backup', () => {
+describe('a backup', () => {
   const keeping = keepingOf('backup')
 
   it('matches the golden text for a fixed seed, passphrase and salt', async () => {
@@ -111,7 +111,7 @@ describe('backup', () => {
     )
   })
 
-  it('states the number of rounds for its passphrase', async () => {
+  it('records the number of key derivation rounds', async () => {
     const text = await makeBackup(keeping, ROOT, 'p')
     const bytes = Buffer.from(text.replace('waypost-backup-1-', ''), 'base64url')
     expect(bytes.readUInt32BE(0)).toBe(PASSPHRASE_ROUNDS)
@@ -150,7 +150,7 @@ describe('backup', () => {
   })
 })
 
-describe('identity record', () => {
+describe('an identity record', () => {
   const keeping = keepingOf('kept')
   const about: IdentityMetadata = { name: 'alice', id: new Uint8Array(32).fill(3), locked: false }
   const locked: IdentityMetadata = { ...about, locked: true }
@@ -165,7 +165,7 @@ describe('identity record', () => {
     expect(await openSecrets(keeping, other, about, sealed, undefined)).toBe('damaged')
   })
 
-  it('a locked identity record also needs the passphrase', async () => {
+  it('also needs the passphrase if it is locked', async () => {
     const secrets = newSecrets(keeping.suite.random)
     const key = await deviceKey()
     const sealed = await sealSecrets(keeping, key, locked, secrets, 'open')
@@ -175,7 +175,7 @@ describe('identity record', () => {
     expect(await openSecrets(keeping, key, locked, sealed, 'open')).toEqual(secrets)
   })
 
-  it('an unlocked identity record refuses a passphrase', async () => {
+  it('refuses a passphrase if it is not locked', async () => {
     const key = await deviceKey()
     const sealed = await sealSecrets(keeping, key, about, newSecrets(keeping.suite.random), undefined)
     expect(await openSecrets(keeping, key, about, sealed, 'open')).toBe('wrong-passphrase')

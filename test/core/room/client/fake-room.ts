@@ -1,5 +1,4 @@
-// One client in one room, with a simulated room. The room can send anything, and records what the
-// checks of the machine’s invariants need.
+// Simulates a room for one client. The room can send arbitrary frames, and records what is needed to check the machine’s invariants.
 
 import {
   type RoomClientConfig,

@@ -19,7 +19,7 @@ const broadcast = (scene: Scene, text: string) =>
   scene.give({ kind: 'broadcast', token: 0, payload: new TextEncoder().encode(text) })
 const HOUR_MS = 3_600_000
 
-describe('join', () => {
+describe('a join', () => {
   it('is complete after the welcome and the whole roster', () => {
     const scene = new Scene().starts().says(WELCOME)
     scene.says({ kind: 'roster', last: false, members: [member(1)] })
@@ -46,7 +46,7 @@ describe('join', () => {
     expect(scene.opened).toEqual([1, 2])
   })
 
-  it.each([500, 4_000, 30_000])('times out after the %i ms that the caller set', (withinMs) => {
+  it.each([500, 4_000, 30_000])('times out after a caller-specified timeout of %i ms', (withinMs) => {
     const scene = new Scene({ firstJoinWithinMs: withinMs }).starts()
     scene.after(withinMs - 1)
     expect(scene.told).not.toContain('ended unreachable')
@@ -63,14 +63,14 @@ describe('join', () => {
     expect(scene.nowMs - START_MS).toBeLessThanOrEqual(1_100)
   })
 
-  it('keeps retrying forever once it has succeeded', () => {
+  it('is retried forever once the first join has succeeded', () => {
     const scene = joined().closes().after(HOUR_MS)
     expect(scene.machine.state).not.toBe('ended')
     expect(scene.opened.length).toBeGreaterThan(200)
   })
 
   it.each(['superseded', 'room-full', 'version-mismatch', 'bad-request', 'too-large', 'forbidden'] as const)(
-    'join: is not repeated after the refusal %s',
+    'is not retried after the refusal %s',
     (code) => {
       const scene = new Scene().starts().closes(CLOSE_CODE_BASE + REFUSAL[code])
       expect(scene.told).toEqual([`ended ${code}`])
@@ -88,7 +88,7 @@ describe('join', () => {
   })
 
   it.each(['flooding', 'vanished', 'edge-busy', 'internal', 'slow-reader'] as const satisfies RefusalCode[])(
-    'join: is tried again after the refusal %s',
+    'is retried after the refusal %s',
     (code) => {
       const scene = joined()
         .closes(CLOSE_CODE_BASE + REFUSAL[code])
@@ -102,7 +102,7 @@ describe('join', () => {
   })
 })
 
-describe('reconnect', () => {
+describe('reconnection', () => {
   it('uses jittered exponential backoff, with a low maximum during the grace period', () => {
     const scene = new Scene({ random: () => 0.999_999 }).starts().welcomes()
     const waitsMs: number[] = []
@@ -159,8 +159,8 @@ it('a ban ends the room without waiting for the socket to close', () => {
   expect([scene.machine.state, scene.closed]).toEqual(['ended', [1]])
 })
 
-describe('ping', () => {
-  it('is sent regularly, and an answer keeps the socket', () => {
+describe('a ping', () => {
+  it('is sent regularly, and the socket stays open while pings are answered', () => {
     const scene = joined().after(HOUR_MS)
     expect(scene.opened).toEqual([1])
     expect(scene.texts.length).toBeGreaterThanOrEqual(HOUR_MS / KEEP_ALIVE_MS - 1)
@@ -172,7 +172,7 @@ describe('ping', () => {
     expect(scene.sent('sweep')).toHaveLength(HOUR_MS / KEEP_ALIVE_MS)
   })
 
-  it('does not follow an immediate reply to the room, but follows any other message', () => {
+  it('is not triggered by an immediate reply to the room, but follows any other message', () => {
     const scene = joined(1)
       .after(KEEP_ALIVE_MS / 2)
       .says(joins(member(2)))
@@ -217,7 +217,7 @@ describe('ping', () => {
   })
 })
 
-describe('roster', () => {
+describe('the roster', () => {
   it('follows the joins and leaves of the room', () => {
     const scene = joined()
     scene.says(joins(member(1)), { kind: 'left', address: 0x0001_0001, reason: 'closed' })
@@ -231,7 +231,7 @@ describe('roster', () => {
     expect(scene.machine.canReach(toBase64url(member(1).session))).toBe(true)
   })
 
-  it('after a reconnect, removes members that do not return within the grace period', () => {
+  it('removes members that do not return within the grace period after a reconnect', () => {
     const scene = joined(1, 2).closes().after(RECONNECT_BASE_MS).welcomes(member(2))
     scene.after(RECONNECT_GRACE_MS - 1_000)
     expect(scene.told).not.toContain('departed 1.1')
@@ -239,13 +239,13 @@ describe('roster', () => {
     expect(scene.told.at(-1)).toBe('departed 1.1')
   })
 
-  it('after a reconnect, keeps members that return', () => {
+  it('keeps members that return after a reconnect', () => {
     const scene = joined(1).closes().after(RECONNECT_BASE_MS).welcomes()
     scene.says(joins(member(1))).after(HOUR_MS)
     expect(scene.told).not.toContain('departed 1.1')
   })
 
-  it('another reconnect does not extend the grace period', () => {
+  it('does not extend the grace period on another reconnect', () => {
     const scene = joined(1)
     for (let passedMs = 0; passedMs <= RECONNECT_GRACE_MS; passedMs += 5_000)
       scene
@@ -274,7 +274,7 @@ describe('roster', () => {
   })
 
   it.each(['lost', 'expelled'] as const)(
-    'roster: keeps a member that left as %s for the grace period',
+    'keeps a member for the grace period if it left with the reason %s',
     (reason) => {
       const scene = joined(1).says({ kind: 'left', address: member(1).address, reason })
       expect(scene.after(RECONNECT_GRACE_MS - 1).here.size).toBe(1)
@@ -307,7 +307,7 @@ describe('roster', () => {
     expect(scene.says({ kind: 'left', address: member(1).address, reason: 'revoked' }).here.size).toBe(0)
   })
 
-  it('on a closed edge, a direct link does not keep a member that cannot renew its access', () => {
+  it('does not keep a directly linked member that cannot renew its access on a closed edge', () => {
     const { session, address } = member(1)
     const scene = joined().says({ kind: 'access', session, denied: 0, user: '{}' }, joins(member(1)))
     scene.give({ kind: 'linked', connectionId: toBase64url(session), isLinked: true })
@@ -315,7 +315,7 @@ describe('roster', () => {
     expect(scene.after(RECONNECT_GRACE_MS).here.size).toBe(0)
   })
 
-  it('marks newcomers that may have joined while we were cut off', () => {
+  it('flags new members that may have joined while we were offline', () => {
     const scene = joined(1).closes().after(RECONNECT_BASE_MS).welcomes(member(1), member(2))
     scene
       .says(joins(member(3)))
@@ -353,7 +353,7 @@ describe('sent frames', () => {
     expect(scene.sent('metadata').map(({ metadata }) => [...metadata])).toEqual([[1]])
   })
 
-  it('metadata is part of each later join', () => {
+  it('metadata is included in every later join', () => {
     const scene = joined()
     scene
       .give({ kind: 'describe', metadata: Uint8Array.of(1) })
@@ -363,7 +363,7 @@ describe('sent frames', () => {
     expect(scene.welcomes().sent('metadata')).toEqual([])
   })
 
-  it('metadata is sent once in a microtask, with the newest value', () => {
+  it('metadata changes within one microtask are sent once, with the newest value', () => {
     const scene = joined()
     for (let i = 0; i < 1_000; i++) scene.give({ kind: 'describe', metadata: Uint8Array.of(i & 255) })
     scene.give({ kind: 'endOfTurn' })
@@ -410,9 +410,9 @@ describe('sent frames', () => {
   })
 })
 
-describe('edge with invalid limits', () => {
+describe('when the edge announces invalid limits', () => {
   it.each([0, 1, 0xffff_ffff])(
-    'keep-alive of %i ms: the client still pings, but not in an endless loop',
+    'the client still pings with a keep-alive interval of %i ms, but not in a busy loop',
     (keepAliveMs) => {
       const scene = new Scene().starts()
       scene.says({ ...WELCOME, keepAliveMs }, { kind: 'roster', last: true, members: [] }).after(120_000)

@@ -19,7 +19,7 @@ function awaiting(): Scene {
   return scene.starts()
 }
 
-describe('pass', () => {
+describe('a pass', () => {
   it('is requested before the socket opens, and sent with it', () => {
     const scene = awaiting()
     expect([scene.passesWanted, scene.opened, scene.machine.state]).toEqual([1, [], 'admitting'])
@@ -45,7 +45,7 @@ describe('pass', () => {
     expect(scene.told).toEqual(['interrupted', 'ended no-pass'])
   })
 
-  it('a late pass changes nothing', () => {
+  it('is ignored if it arrives late', () => {
     const scene = new Scene().starts().welcomes()
     scene.give({ kind: 'pass', pass: 'another', renewAtMs: NEVER })
     scene.give({ kind: 'noPass', forGood: true })
@@ -84,32 +84,32 @@ describe('pass', () => {
   })
 
   it.each(['pass-foreign', 'pass-malformed', 'blacklisted'] as const)(
-    'pass: the refusal %s ends the client',
+    'that is refused as %s stops the client',
     (refusal) => {
       const scene = new Scene().starts().closes(codeOf(refusal))
       expect(scene.told).toEqual([`ended ${refusal}`])
     },
   )
 
-  it('a misconfigured edge does not invalidate the pass, and the client tries again', () => {
+  it('stays valid if the edge is misconfigured, and the client tries again', () => {
     const scene = new Scene().starts().closes(codeOf('misconfigured')).after(1_000)
     expect([scene.told, scene.opened.length]).toEqual([['interrupted'], 2])
   })
 
-  it('a pending request does not delay leaving', () => {
+  it('does not delay leaving while it is being requested', () => {
     const scene = awaiting().give({ kind: 'leave' })
     expect([scene.told, scene.closed]).toEqual([['ended left'], []])
   })
 })
 
-describe('next pass', () => {
+describe('the next pass', () => {
   const renewing = (afterMs: number) => {
     const scene = new Scene()
     scene.renewAtMs = START_MS + afterMs
     return scene.starts().welcomes()
   }
 
-  it('is requested in time, and again only if it is late', () => {
+  it('is requested in time, and requested again only if the response is late', () => {
     const scene = renewing(60_000).after(59_999)
     expect(scene.sent('passWanted')).toEqual([])
     scene.after(1)

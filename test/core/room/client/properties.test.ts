@@ -151,8 +151,8 @@ function lives(steps: readonly Step[], random: number): Scene {
 
 const chance = fc.constantFrom(0, 0.5, 0.999_999)
 
-describe('client in a room', () => {
-  it('random events break no invariant', () => {
+describe('the room client', () => {
+  it('maintains its invariants under random events', () => {
     fc.assert(
       fc.property(history, chance, (steps, random) => {
         const scene = lives(steps, random)
@@ -163,7 +163,7 @@ describe('client in a room', () => {
     )
   }, 60_000)
 
-  it('the room client has the same roster as the room after the network recovers', () => {
+  it('has the same roster as the room after the network recovers', () => {
     fc.assert(
       fc.property(history, chance, fc.array(someone, { maxLength: 4 }), (steps, random, members) => {
         const scene = lives(steps, random)
@@ -187,7 +187,7 @@ describe('client in a room', () => {
     )
   }, 60_000)
 
-  it('the room client ends once when it leaves, without members and without further wakes', () => {
+  it('ends exactly once when it leaves, with no members and no timers left', () => {
     fc.assert(
       fc.property(history, chance, (steps, random) => {
         const scene = lives(steps, random)

@@ -1,6 +1,5 @@
-// An honest client is never refused. A real room machine with the same limits accepts everything
-// that SendQueue sends. Urgent frames do not wait, the queue is limited, and the cost per frame
-// does not grow with its length.
+// Tests that the send queue keeps an honest client within the rate limits, by feeding its output to a real room machine. Also checks
+// that urgent frames do not wait, that the queue is bounded, and that the cost per frame does not grow with its length.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -34,7 +33,7 @@ function join(peer: number): JoinFrame {
   }
 }
 
-/** A real room with this many members. One of them is the client. */
+/** A real room machine with the given number of members, one of which is the client. */
 class Room {
   readonly host = new RoomHost(DEFAULT_ROOM_CONFIG)
   readonly ours = { send: () => {}, close: () => {} }
@@ -59,7 +58,7 @@ function allowed(): SendQueue {
 const framesIn = (messages: readonly Uint8Array[]) => messages.flatMap((message) => [...framesOf(message)])
 const typesIn = (messages: readonly Uint8Array[]) => framesIn(messages).map((frame) => frame[0])
 
-/** Returns all messages that leave in this time, with the time of each. */
+/** Returns all messages that are sent in the given period, each with its send time. */
 function drain(outgoing: SendQueue, members: number, fromMs: number, untilMs: number) {
   const left: { atMs: number; messages: Uint8Array[] }[] = []
   for (let atMs = fromMs; atMs <= untilMs; ) {
@@ -73,7 +72,7 @@ function drain(outgoing: SendQueue, members: number, fromMs: number, untilMs: nu
   return left
 }
 
-describe('rate limit of a room', () => {
+describe('the room’s rate limit', () => {
   const push = fc.record({
     frame: fc.oneof(
       fc.nat({ max: 200 }).map((size) => relay(size)),
@@ -137,7 +136,7 @@ describe('rate limit of a room', () => {
   })
 })
 
-describe('urgent frame', () => {
+describe('an urgent frame', () => {
   it('is sent first', () => {
     const outgoing = allowed()
     for (let i = 0; i < 10; i++) outgoing.push(relay(10))
@@ -145,7 +144,7 @@ describe('urgent frame', () => {
     expect(typesIn(outgoing.take(2, START_MS))[0]).toBe(FRAME.drained)
   })
 
-  it('does not wait for others that exceed the limit', () => {
+  it('does not wait behind other frames that are held back by the rate limit', () => {
     const outgoing = allowed()
     for (let i = 0; i < 40; i++) outgoing.push(broadcast(10))
     drain(outgoing, 1_000, START_MS, START_MS + 100)
@@ -156,7 +155,7 @@ describe('urgent frame', () => {
     expect(next?.atMs).toBeLessThan(START_MS + 400)
   })
 
-  it('metadata is sent once, however often it was queued', () => {
+  it('with metadata is sent only once, however often it was queued', () => {
     const outgoing = allowed()
     for (let i = 0; i < 1_000; i++) outgoing.push(METADATA, true)
     expect(typesIn(outgoing.take(2, START_MS))).toEqual([FRAME.metadata])
@@ -165,7 +164,7 @@ describe('urgent frame', () => {
 })
 
 describe('waiting frames', () => {
-  it('are limited, and further relayed ones are dropped', () => {
+  it('are limited in size, and further relayed frames are dropped', () => {
     const outgoing = allowed()
     for (let i = 0; i < 1_000; i++) outgoing.push(relay(60_000))
     expect(outgoing.waitingBytes).toBeLessThan(17 * MIB)
@@ -174,7 +173,7 @@ describe('waiting frames', () => {
     expect(empty.waitingBytes).toBeLessThan(300_000 * relay(0).length)
   })
 
-  it('waiting broadcasts take no space from relayed frames', () => {
+  it('that are broadcasts do not take space away from relayed frames', () => {
     const outgoing = allowed()
     for (let i = 0; i < 256; i++) outgoing.push(broadcast(65_000))
     const before = outgoing.waitingBytes
@@ -182,7 +181,7 @@ describe('waiting frames', () => {
     expect(outgoing.waitingBytes).toBe(before + relay(10).length)
   })
 
-  it('broadcasts and relayed frames keep their common order', () => {
+  it('keep their order across broadcasts and relayed frames', () => {
     const outgoing = allowed()
     for (let i = 0; i < 9; i++) outgoing.push(i % 3 === 0 ? broadcast(1) : relay(1))
     const { relay: r, broadcast: b } = FRAME
@@ -211,7 +210,7 @@ describe('waiting frames', () => {
     return (user + system) / count
   }
 
-  it('the cost per frame does not grow with the length of the queue', () => {
+  it('cost no more per frame when the queue is long', () => {
     const little = Math.min(...Array.from({ length: 8 }, () => costOfEach(1_500)))
     // Garbage collection and a busy machine only add time, so the smallest sample is the most accurate.
     expect(Math.min(costOfEach(30_000), costOfEach(30_000))).toBeLessThan(8 * little)

@@ -1,4 +1,4 @@
-// An outbox and the inbox of one of its members, with links and frames that the tests hold back or lose by hand.
+// Tests an outbox together with the inbox of one recipient. The tests manually delay or drop link messages and frames.
 
 import { describe, expect, it } from 'vitest'
 import { decodeCbor, encodeCbor } from '../../../../protocol/core/base/cbor.ts'
@@ -20,7 +20,7 @@ type Sent<Kind> = Extract<OutboxEffect, { kind: Kind }>
 
 /** Ada sends, and Bob receives. Statuses and requests arrive at once. The other members never answer. */
 class Room {
-  /** What Bob's application got. */
+  /** The messages that Bob's application received. */
   readonly received: string[] = []
   readonly outcomes: string[] = []
   readonly frames: Sent<'sendFrame'>[] = []
@@ -112,7 +112,7 @@ class Room {
   }
 }
 
-describe('order in a large room', () => {
+describe('message ordering in a large room', () => {
   it('holds a message to one member until the frame before it has arrived', () => {
     const room = new Room(12).send('all').send('you', 'bob').passLink()
     expect(room.received).toEqual([])
@@ -133,8 +133,8 @@ describe('order in a large room', () => {
   })
 })
 
-describe('repairs', () => {
-  it('fills a gap from the frames that the sender has kept', () => {
+describe('loss recovery', () => {
+  it('fills a gap from the frames that the sender has retained', () => {
     const room = new Room(12).send('a').passFrames().send('b').loseFrames().send('c').passFrames()
     expect(room.after(1_000).received).toEqual(['a', 'b', 'c'])
   })
@@ -154,7 +154,7 @@ describe('repairs', () => {
     expect(room.send('c').passFrames().after(1_000).received).toEqual(['a', 'c', '(missed)'])
   })
 
-  it('reports a last link copy that failed', () => {
+  it('reports a loss if the last message sent over a link failed', () => {
     const room = new Room(3).send('a').passLink().send('b').failLink()
     expect(room.after(1_000).received).toEqual(['a', '(missed)'])
   })
@@ -175,14 +175,14 @@ describe('repairs', () => {
     expect(room.send('a').ada({ kind: 'added', member: 'bob' }).after(1_000).received).toEqual(['(missed)'])
   })
 
-  it('tells a member what a newcomer has sent while that member was cut off', () => {
+  it('reports a loss to a member that was offline while a new member sent messages', () => {
     const room = new Room(0).send('a').ada({ kind: 'added', member: 'bob' })
     expect(room.bob({ kind: 'joinedWhileOffline', member: 'ada' }).after(1_000).received).toEqual([
       '(missed)',
     ])
   })
 
-  it('keeps every frame whose sender still waits, however large they are together', () => {
+  it('retains every frame whose send is still pending, regardless of their total size', () => {
     const room = new Room(12).ada({ kind: 'online', isOnline: false })
     for (let count = 0; count < 120; count++) room.send('x'.repeat(50_000))
     room
@@ -197,12 +197,12 @@ describe('repairs', () => {
     ])
   })
 
-  it('warns when a member leaves while we are cut off', () => {
+  it('reports a possible loss when a member leaves while we are offline', () => {
     const room = new Room(3).bob({ kind: 'interrupted', members: ['ada'] })
     expect(room.bob({ kind: 'removed', member: 'ada', isBlocked: false }).received).toEqual(['(missed)'])
   })
 
-  it('skips a huge gap that a hostile member claims without counting through it', () => {
+  it('skips a huge gap that a hostile member claims without iterating over it', () => {
     const streams = Array(4).fill([1, 2 ** 47, []])
     expect(
       new Room(3).bob({ kind: 'status', member: 'ada', status: ['answer', 1, streams] }).received,
@@ -220,7 +220,7 @@ describe('repairs', () => {
   })
 })
 
-describe('the outcome of a room-wide send', () => {
+describe('a room-wide send', () => {
   it('waits for the edge, and repeats the frame after a reconnect', () => {
     const room = new Room(12).send('a')
     room.frames.splice(0)
@@ -229,14 +229,14 @@ describe('the outcome of a room-wide send', () => {
     expect([room.outcomes, room.received]).toEqual([['edge'], ['a']])
   })
 
-  it('succeeds in an empty room only while we are in it', () => {
+  it('succeeds in an empty room only while we are connected to it', () => {
     const room = new Room(0).send('a').ada({ kind: 'online', isOnline: false }).send('b')
     expect(room.outcomes).toEqual(['empty'])
     room.ada({ kind: 'added', member: 'bob' }).ada({ kind: 'online', isOnline: true }).passLink()
     expect([room.outcomes, room.received]).toEqual([['empty', 'member'], ['b']])
   })
 
-  it('fails if the members time out while we are cut off', () => {
+  it('fails if the members time out while we are offline', () => {
     const room = new Room(1).ada({ kind: 'online', isOnline: false }).send('a')
     expect(room.ada({ kind: 'removed', member: 'bob', hasLeft: false }).outcomes).toEqual(['unreachable'])
   })

@@ -63,14 +63,14 @@ function withBob(): Scene {
   return scene
 }
 
-describe('membership', () => {
-  it('announces a newcomer with its presence, before its first message', () => {
+describe('the membership machine', () => {
+  it('announces a new member with its presence, before its first message', () => {
     const scene = new Scene().give({ kind: 'arrived', member: 'bob', reach: 'edge' })
     scene.give({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 }).presence('bob', 1, { n: 1 }, true)
     expect(scene.take()).toEqual(['question to bob', 'join bob connected {"n":1}', 'release hello'])
   })
 
-  it('announces a newcomer without presence after three seconds, and keeps asking for it with backoff', () => {
+  it('announces a new member after three seconds even without its presence, and keeps requesting it with backoff', () => {
     const scene = new Scene().give({ kind: 'arrived', member: 'bob', reach: 'edge' })
     expect(scene.after(3_000).take()).toEqual(['question to bob', 'join bob connected {}', 'question to bob'])
     expect(scene.after(60_000).take()).toEqual(Array(4).fill('question to bob'))
@@ -88,7 +88,7 @@ describe('membership', () => {
     ])
   })
 
-  it('answers a member that has forgotten us', () => {
+  it('resends our presence to a member that has lost it', () => {
     expect(withBob().presence('bob', 1, { n: 1 }, true).take()).toEqual(['message to bob'])
   })
 
@@ -110,7 +110,7 @@ describe('membership', () => {
     expect(scene.after(DEPARTED_GRACE_MS).take()).toEqual(['silenced bob', 'forgotten bob'])
   })
 
-  it('does not forget a member that has joined again when the time for its last messages ends', () => {
+  it('does not forget a member that has rejoined when the grace period from its earlier leave ends', () => {
     const scene = withBob().give({ kind: 'departed', member: 'bob', hasLeft: true })
     scene.give({ kind: 'arrived', member: 'bob', reach: 'edge' }).presence('bob', 2, {}).take()
     expect(scene.after(2 * DEPARTED_GRACE_MS).take()).toEqual([])
@@ -121,7 +121,7 @@ describe('membership', () => {
     expect(scene.after(STRANGER_WAITS_MS).take()).toEqual(['refuse hello'])
   })
 
-  it('keeps the messages of a stranger while we are cut off, because the next roster may show it', () => {
+  it('buffers messages from an unknown sender while we are offline, because the next roster may list it', () => {
     const scene = new Scene().give({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 })
     expect(
       scene
@@ -133,13 +133,13 @@ describe('membership', () => {
     expect(scene.take()).toContain('release hello')
   })
 
-  it('evicts a member that said goodbye, once the edge no longer shows it', () => {
+  it('evicts a member that has announced its leave, once the edge no longer lists it', () => {
     const scene = withBob().presence('bob', 2, null)
     expect(scene.take()).toEqual([])
     expect(scene.give({ kind: 'reachChanged', member: 'bob', reach: 'link' }).take()).toEqual(['evict bob'])
   })
 
-  it('publishes presence in a large room, and uses a link only for a member that has lost the edge', () => {
+  it('publishes presence in a large room, and uses a link only for a member that has lost its connection to the edge', () => {
     const scene = new Scene(...Array.from({ length: 30 }, (_, index) => `m${index}`))
     expect(scene.take().filter((effect) => !effect.startsWith('listed'))).toEqual(['publishPresence'])
     scene.presence('m0', 1, {}).give({ kind: 'reachChanged', member: 'm0', reach: 'link' }).take()

@@ -35,14 +35,14 @@ function churn(
   return town
 }
 
-describe('room with members that come and go', () => {
+describe('with members joining and leaving at random', () => {
   it.each([1, 2, 3, 4, 5, 6])('all members agree on the roster, with no stale entries (seed %i)', (seed) => {
     const town = churn(seed, 12, FINE)
     expect(town.oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
     expect(town.alive.size).toBeGreaterThan(0)
   })
 
-  it.each([11, 12, 13])('stays consistent on an unreliable network (seed %i)', (seed) => {
+  it.each([11, 12, 13])('the room stays consistent on an unreliable network (seed %i)', (seed) => {
     expect(churn(seed, 12, ROUGH).oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
   })
 
@@ -50,7 +50,7 @@ describe('room with members that come and go', () => {
     expect(churn('fifty', 50, FINE, 400).oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
   })
 
-  it('the simulation gives the same result for the same seed, and another for another seed', () => {
+  it('the simulation gives the same result for the same seed, and a different result for a different seed', () => {
     const hashes = [
       churn('story', 8, ROUGH, 150),
       churn('story', 8, ROUGH, 150),
@@ -96,7 +96,7 @@ describe('disconnected members', () => {
     town.settles(60_000)
   })
 
-  it('after an edge restart, members find each other again and no former member remains', () => {
+  it('find each other again after an edge restart, and no former member remains', () => {
     const town = gathered('restart', 20)
     for (let i = 0; i < 5; i++) {
       const departed = town.departures
@@ -108,7 +108,7 @@ describe('disconnected members', () => {
   })
 
   it.each([5_000, 10_000, 20_000, 24_000])(
-    'edge away for %i ms: members that are still returning do not leave for the others',
+    'are not reported as having left while they reconnect after an edge outage of %i ms',
     (awayMs) => {
       const town = gathered(`away ${awayMs}`, 30)
       const departed = town.departures
@@ -119,7 +119,7 @@ describe('disconnected members', () => {
     },
   )
 
-  it('members are removed even if most of them disappear at once', () => {
+  it('are removed even if most of them disappear at once', () => {
     const town = gathered('majority', 20)
     for (let i = 0; i < 16; i++) town.vanishes(`person ${i}`)
     town.settles(120_000)

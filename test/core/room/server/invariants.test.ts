@@ -43,7 +43,7 @@ function described(effect: RoomEffect): string {
     .join(', ')
 }
 
-describe('room under random conversations', () => {
+describe('under random sequences of actions', () => {
   it('the room has one member per connection, and each member sees exactly the others (invariants 1 and 3)', () => {
     fc.assert(
       fc.property(conversations, (steps) => {
@@ -105,7 +105,7 @@ describe('room under random conversations', () => {
         for (const next of steps) {
           for (const conversation of conversationsOf) conversation.take(next)
           evicted.host.evict()
-          if (awake.host.count === 0) awake.host.evict() // No member carries the departures of an empty room.
+          if (awake.host.count === 0) awake.host.evict() // An empty room has nowhere to store its departure record.
           expect(evicted.effects.map(described)).toEqual(awake.effects.map(described))
           awake.effects.length = 0
           evicted.effects.length = 0
@@ -132,8 +132,8 @@ function answersTo(person: Person): number {
   return person.heard.filter(({ kind }) => kind === 'refusal' || kind === 'undeliverable').length
 }
 
-describe('stored member record', () => {
-  it('a member record is not restored if it is truncated or has another version', () => {
+describe('a stored member record', () => {
+  it('is not restored if it is truncated or has another version', () => {
     const room = new Room()
     new Person('alice').joins(room)
     const record = packMember([...room.host.all()][0]!)

@@ -21,7 +21,7 @@ function two(room = new Room()) {
 }
 const generous = { tokens: { perSecond: 1e6, burst: 1e6 }, bytes: { perSecond: 1e9, burst: 1e9 } }
 
-describe('invalid frame', () => {
+describe('invalid frames', () => {
   it.each([
     ['nothing at all', new Uint8Array(), 'malformed', 0],
     ['a type nobody knows', Uint8Array.of(0xee, 1), 'malformed', 0xee],
@@ -35,14 +35,17 @@ describe('invalid frame', () => {
       'too-large',
       FRAME.relay,
     ],
-  ] as const)('is refused without disconnecting its sender (%s)', (_, bytes, code, refusedType) => {
-    const { room, alice, bob } = two()
-    alice.sendsBytes(bytes)
-    expect(alice.hears('refusal')).toEqual([{ kind: 'refusal', code, refusedType, retryAfterMs: 0 }])
-    expect(room.host.drops.of(code)).toBe(1)
-    expect(bob.heard.filter(({ kind }) => kind !== 'welcome' && kind !== 'roster')).toEqual([])
-    expectAgreement(room)
-  })
+  ] as const)(
+    'an invalid frame is refused without disconnecting its sender (%s)',
+    (_, bytes, code, refusedType) => {
+      const { room, alice, bob } = two()
+      alice.sendsBytes(bytes)
+      expect(alice.hears('refusal')).toEqual([{ kind: 'refusal', code, refusedType, retryAfterMs: 0 }])
+      expect(room.host.drops.of(code)).toBe(1)
+      expect(bob.heard.filter(({ kind }) => kind !== 'welcome' && kind !== 'roster')).toEqual([])
+      expectAgreement(room)
+    },
+  )
 
   it('a text message is refused, and the member stays connected', () => {
     const { alice } = two()
@@ -105,10 +108,10 @@ describe('invalid frame', () => {
   })
 })
 
-describe('request for a new pass', () => {
+describe('pass renewal', () => {
   const renewals = (room: Room) => room.effects.filter(({ kind }) => kind === 'renewPass')
 
-  it('a pass request is answered and charged', () => {
+  it('a pass request is answered and counts against the rate limit', () => {
     const { room, alice } = two()
     const most = Math.floor(TOKENS_BURST / (TOKEN_COST.message + TOKEN_COST.pass))
     for (let i = 0; i < most; i++) alice.sends({ kind: 'passWanted' })
@@ -120,7 +123,7 @@ describe('request for a new pass', () => {
     expect(alice.hears('refusal')).toMatchObject([{ code: 'rate-limited', refusedType: FRAME.passWanted }])
   })
 
-  it('a pass request is charged for each frame of a batch', () => {
+  it('each pass request in a batch counts against the rate limit', () => {
     const { room, alice } = two()
     const wanted = encode({ kind: 'passWanted' })
     alice.sends({ kind: 'batch', frames: Array(BATCH_FRAMES_MAX).fill(wanted) })
@@ -131,7 +134,7 @@ describe('request for a new pass', () => {
   })
 })
 
-describe('member above its rate limit', () => {
+describe('a member that exceeds its rate limit', () => {
   it('is told once how long to wait, and can send again after that', () => {
     const { room, alice, bob } = two()
     for (let i = 0; i < TOKENS_BURST + 50; i++) alice.tells(bob, 'much')
@@ -144,7 +147,7 @@ describe('member above its rate limit', () => {
     expect(bob.hears('relay').length).toBe(1)
   })
 
-  it('the rate limit also applies to bytes', () => {
+  it('is also limited by the number of bytes that it sends', () => {
     const { alice, bob } = two(new Room({ bytes: { perSecond: 1_000, burst: 10_000 } }))
     for (let i = 0; i < 3; i++)
       alice.sends({ kind: 'relay', address: bob.address, payload: new Uint8Array(4_995) })
@@ -152,7 +155,7 @@ describe('member above its rate limit', () => {
     expect(alice.hears('refusal')).toMatchObject([{ code: 'rate-limited', retryAfterMs: 5_000 }])
   })
 
-  it('additional frames in a batch cost an eighth, and the cost of a broadcast grows with the room', () => {
+  it('is charged an eighth of a token for each extra frame in a batch, and more for broadcasts in larger rooms', () => {
     const room = new Room({ tokens: { perSecond: 1, burst: 10 } })
     const { alice, bob } = two(room)
     const relay = encode({ kind: 'relay', address: bob.address, payload: utf8('x') })
@@ -163,7 +166,7 @@ describe('member above its rate limit', () => {
     expect(bob.hears('broadcast').length).toBe(1)
   })
 
-  it('a flooding member is removed with a reason, and the others see it leave', () => {
+  it('is removed with a reason if it keeps flooding, and the others see it leave', () => {
     const { room, alice, bob } = two()
     for (let i = 0; i < TOKENS_BURST + REFUSALS_BURST; i++) bob.tells(alice, 'much')
     expect(bob.isHere).toBe(true)
@@ -173,14 +176,14 @@ describe('member above its rate limit', () => {
     expectAgreement(room)
   })
 
-  it('invalid messages cost as much as others', () => {
+  it('is charged as much for invalid messages as for valid ones', () => {
     const { alice } = two()
     for (let i = 0; i < TOKENS_BURST + REFUSALS_BURST + 1; i++) alice.sendsBytes(Uint8Array.of(0xee))
     expectClosed(alice, 4008, 'flooding')
   })
 })
 
-describe('member that does not read', () => {
+describe('a member that does not read its socket', () => {
   const chunk = new Uint8Array(60_000)
   const fill = (from: Person, to: Person, bytes: number) => {
     for (let sent = 0; sent < bytes; sent += chunk.length + 5)
@@ -201,7 +204,7 @@ describe('member that does not read', () => {
     expect(room.host.drops.of('slow-receiver')).toBeGreaterThan(60)
   })
 
-  it('a slow reader misses broadcasts, and the others get them', () => {
+  it('misses broadcasts, while the other members receive them', () => {
     const { room, alice, bob } = two(new Room(generous))
     const carol = new Person('carol').joins(room)
     fill(alice, bob, 2 * UNREAD_BYTES_MAX)
@@ -219,7 +222,7 @@ describe('member that does not read', () => {
     expect(again).toBe(Math.floor(UNREAD_BYTES_MAX / (chunk.length + 5)))
   })
 
-  it('a slow reader still sees joins and leaves up to the ceiling, and is then removed', () => {
+  it('still sees joins and leaves until the hard limit is reached, and is then removed', () => {
     const { room, alice, bob } = two(new Room(generous))
     fill(alice, bob, UNREAD_BYTES_MAX)
     const carol = new Person('carol').joins(room)

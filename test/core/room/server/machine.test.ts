@@ -23,8 +23,8 @@ function meeting(room = new Room()) {
   return { room, alice, bob, carol }
 }
 
-describe('join', () => {
-  it('the new member and the others see each other', () => {
+describe('a join', () => {
+  it('makes the new member and the existing members visible to each other', () => {
     const { room, alice, carol } = meeting()
     expect(carol.view.members.size).toBe(2)
     expect(alice.hears('joined').map(({ member }) => member.peer)).toContainEqual(carol.peer)
@@ -43,7 +43,7 @@ describe('join', () => {
     expect(welcome).toMatchObject({ tokensPerSecond: 100, tokensBurst: 200, bytesPerSecond: 4_194_304 })
   })
 
-  it('a join with another protocol version is refused', () => {
+  it('with another protocol version is refused', () => {
     const { room, alice } = meeting()
     const late = new Person('late').joins(room, { version: 2 })
     expectClosed(late, 4007, 'version-mismatch')
@@ -60,7 +60,7 @@ describe('join', () => {
     expectAgreement(room)
   })
 
-  it('a join to a full room is refused until a member leaves', () => {
+  it('to a full room is refused until a member leaves', () => {
     const { room, bob } = meeting(new Room({ peersMax: 3 }))
     expectClosed(new Person('dave').joins(room), 4005, 'room-full')
     bob.closes()
@@ -68,7 +68,7 @@ describe('join', () => {
     expectAgreement(room)
   })
 
-  it('a join to a full room replaces a member that stopped pinging', () => {
+  it('to a full room replaces a member that stopped pinging', () => {
     const { room, bob } = meeting(new Room({ peersMax: 3 }))
     bob.vanishes()
     room.passes(PRESENCE_TIMEOUT_MS + 1)
@@ -79,7 +79,7 @@ describe('join', () => {
     expectAgreement(room)
   })
 
-  it('gets the whole roster of a room of 1,000, in frames that each fit into a message', {
+  it('to a room of 1,000 returns the whole roster, in frames that each fit into a message', {
     tags: ['slow'],
   }, () => {
     const room = new Room()
@@ -105,7 +105,7 @@ describe('join', () => {
     expectClosed(new Person('one more').joins(room), 4005, 'room-full')
   })
 
-  it('gets the lowest free slot, with a different address from the slot’s previous member', () => {
+  it('takes the lowest free slot, with a different address from the slot’s previous member', () => {
     const { room, bob } = meeting()
     const { address } = bob
     bob.closes()
@@ -115,10 +115,10 @@ describe('join', () => {
   })
 })
 
-describe('hello of a new member', () => {
+describe('a new member’s hello', () => {
   const hello = new Uint8Array(HELLO_BYTES_MAX).fill(9)
 
-  it('a hello reaches all members of a small room, and no later ones', () => {
+  it('reaches all current members of a small room, but not those who join later', () => {
     const { room, alice, bob } = meeting()
     for (const person of [alice, bob]) person.hears('joined')
     const dave = new Person('dave').joins(room, { hello })
@@ -139,7 +139,7 @@ describe('hello of a new member', () => {
     for (const person of people) expect(person.hears('joined')).toMatchObject([{ hello: new Uint8Array() }])
   })
 
-  it('a hello is not stored', () => {
+  it('is not stored', () => {
     const room = new Room()
     new Person('alice').joins(room, { hello })
     const [member] = room.effects.flatMap((effect) => (effect.kind === 'accept' ? [effect.member] : []))
@@ -155,8 +155,8 @@ describe('hello of a new member', () => {
   })
 })
 
-describe('reconnect', () => {
-  it('a reconnect with the same session keeps the address, and the others notice nothing', () => {
+describe('a reconnect', () => {
+  it('with the same session keeps the address, and the others notice nothing', () => {
     const { room, alice, bob, carol } = meeting()
     const { address, line: before } = bob
     for (const other of [alice, carol]) other.hears('joined')
@@ -170,7 +170,7 @@ describe('reconnect', () => {
     expect(bob.hears('relay')).toMatchObject([{ address: alice.address, payload: utf8('still here?') }])
   })
 
-  it('a reconnect with new metadata sends it to the others', () => {
+  it('with new metadata sends it to the others', () => {
     const { room, alice, bob } = meeting()
     bob.resumes(room, { metadata: utf8('moved') })
     expect(alice.hears('metadata')).toEqual([
@@ -223,7 +223,7 @@ describe('reconnect', () => {
     expectAgreement(room)
   })
 
-  it('a join beyond the connection limit of one peer is refused until one of its connections expires', () => {
+  it('beyond the peer’s connection limit is refused until one of its connections expires', () => {
     const room = new Room()
     const tabs = Array.from({ length: CONNECTIONS_OF_PEER_MAX + 1 }, () => {
       const tab = new Person('alice')
@@ -239,7 +239,7 @@ describe('reconnect', () => {
   })
 })
 
-describe('leave', () => {
+describe('a leave', () => {
   it('is announced with its reason, which is closed, lost or vanished', () => {
     const { room, alice, bob, carol } = meeting()
     bob.closes()
@@ -258,7 +258,7 @@ describe('leave', () => {
     expectAgreement(room)
   })
 
-  it('is announced once, even if one message reveals it twice', () => {
+  it('is announced once, even if one message triggers its detection twice', () => {
     const { room, alice, bob, carol } = meeting()
     bob.vanishes()
     room.passes(PRESENCE_TIMEOUT_MS + 1)
@@ -279,7 +279,7 @@ describe('leave', () => {
     ])
   })
 
-  it('a sweep counts as a ping, and is answered', () => {
+  it('is postponed by a sweep, which counts as a ping and is answered', () => {
     const { room, alice, bob } = meeting()
     bob.vanishes()
     room.passes(PRESENCE_TIMEOUT_MS)
@@ -290,7 +290,7 @@ describe('leave', () => {
     expect(alice.hears('sweep')).toHaveLength(1)
   })
 
-  it('a sweep never removes the member that asked for it', () => {
+  it('is never caused by the member’s own sweep', () => {
     const { room, alice } = meeting()
     alice.vanishes()
     room.passes(PRESENCE_TIMEOUT_MS + 1)
@@ -299,7 +299,7 @@ describe('leave', () => {
   })
 })
 
-describe('frame', () => {
+describe('a frame', () => {
   it('to one member reaches only that member, and carries the sender’s address', () => {
     const { alice, bob, carol } = meeting()
     alice.tells(bob, 'hello')
@@ -323,7 +323,7 @@ describe('frame', () => {
     ])
   })
 
-  it('metadata reaches all other members, and later ones with the roster', () => {
+  it('with metadata reaches all other members, and later members get it with the roster', () => {
     const { room, alice, bob } = meeting()
     bob.describes('away')
     bob.metadata = Uint8Array.from(utf8('away'))
@@ -334,7 +334,7 @@ describe('frame', () => {
     expectAgreement(room)
   })
 
-  it('its frames are delivered in order', () => {
+  it('in a batch is delivered in order', () => {
     const { alice, bob } = meeting()
     const words = ['one', 'two', 'three']
     const frames = words.map((word) => encode({ kind: 'relay', address: bob.address, payload: utf8(word) }))
@@ -342,7 +342,7 @@ describe('frame', () => {
     expect(bob.hears('relay').map(({ payload }) => payload)).toEqual(words.map(utf8))
   })
 
-  it('a frame to a former member is undeliverable, even if its slot is taken again', () => {
+  it('to a former member is undeliverable, even if its slot is taken again', () => {
     const { room, alice, bob } = meeting()
     const { address } = bob
     bob.closes()

@@ -1,5 +1,5 @@
-// A vocabulary for readable room tests: alice.joins(room), bob.vanishes(), expectGone(bob). Time advances only when a
-// test advances it, and connected members keep pinging meanwhile.
+// Helpers for readable room tests: alice.joins(room), bob.vanishes(), expectGone(bob). Time advances only when a test advances it, and
+// connected members keep pinging meanwhile.
 
 import { expect } from 'vitest'
 import { equalBytes, utf8 } from '../../../../protocol/core/base/bytes.ts'
@@ -236,7 +236,7 @@ export function expectGone(person: Person, reason: LeftReason): void {
   const others = person.room.present().filter((other) => other !== person)
   for (const other of others) {
     expect(other.view.members.has(address)).toBe(false)
-    if (!other.knew(address)) continue // it joined after the person had left
+    if (!other.knew(address)) continue // the other member joined after this person had left
     expect(other.hears('left')).toContainEqual({ kind: 'left', address, reason })
   }
 }

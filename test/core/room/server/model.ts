@@ -92,7 +92,7 @@ export class Conversation {
         for (let i = 0; i < step.times; i++) person.sendsBytes(this.#bytesOf(step.frame))
         return this.#believe(person, [step.frame])
       case 'batch':
-        // A frame's length must fit into two bytes. A batch with a frame of that length is still too large for the room.
+        // A frame's length must fit into two bytes. Even a frame of that maximum length makes the batch too large for the room.
         person.sends({
           kind: 'batch',
           frames: step.frames.map((frame) => this.#bytesOf(frame).subarray(0, 0xffff)),
@@ -133,10 +133,7 @@ export class Conversation {
     }
   }
 
-  /**
-   * If the room accepted new metadata, the person expects it too. The views of the others must
-   * agree with that.
-   */
+  /** If the room accepted new metadata, updates the person's expected metadata, which the other members' views must then match. */
   #believe(person: Person, said: readonly Say[]): void {
     const own = said.some(({ say }) => say === 'metadata' || say === 'garbage')
     const taken = own ? this.room.metadataOf(person) : undefined

@@ -26,7 +26,7 @@ const signed =
     return { publicKey, signature: await by.key.sign(context, concat([transcript, publicKey])) }
   }
 
-describe('impersonated responder', () => {
+describe('when the responder is impersonated, the initiator', () => {
   const answered = async (claim: Claim) => {
     const initiator = await dial(suite, peers.alice, peers.bob)
     return initiator.receive(await forgedM2(suite, initiator.m1, RELAY, claim))
@@ -62,7 +62,7 @@ describe('impersonated responder', () => {
     expect(await answered(signed(peers.alice, SIGN_RESPONDER, peers.bob))).toEqual(drop('signature'))
   })
 
-  it('the initiator sends no M3 after a forged M2, and so does not reveal its identity', async () => {
+  it('sends no M3 after a forged M2, and so does not reveal its identity', async () => {
     const initiator = await dial(suite, peers.alice, peers.bob)
     const forged = await forgedM2(suite, initiator.m1, RELAY, signed(peers.mallory, SIGN_RESPONDER))
     expect(Object.keys(await initiator.receive(forged))).toEqual(['kind', 'reason'])
@@ -72,7 +72,7 @@ describe('impersonated responder', () => {
   })
 })
 
-describe('impersonated initiator', () => {
+describe('when the initiator is impersonated, the responder', () => {
   const dialled = async (claim: Claim) => {
     const forger = await Forger.dialling(suite, RELAY)
     const responder = await listen(suite, peers.bob)
@@ -92,14 +92,14 @@ describe('impersonated initiator', () => {
     expect(await dialled(signed(peers.alice, SIGN_RESPONDER))).toEqual(drop('signature'))
   })
 
-  it('a forged M3 is dropped if signed with the responder’s own stolen key (key compromise impersonation)', async () => {
+  it('drops an M3 that is signed with the responder’s own stolen key (key compromise impersonation)', async () => {
     expect(await dialled(signed(peers.bob, SIGN_INITIATOR, peers.alice))).toEqual(drop('signature'))
-    // The owner of bob’s key can still join as a second tab of bob.
+    // Whoever has bob’s key can still join as a second tab of bob.
     const session = { peer: peers.bob.id }
     expect(await dialled(signed(peers.bob, SIGN_INITIATOR))).toMatchObject({ kind: 'established', session })
   })
 
-  it('a forged M3 is dropped with a signature from an earlier handshake', async () => {
+  it('drops an M3 with a signature from an earlier handshake', async () => {
     const first = await Forger.dialling(suite, RELAY)
     const { h3 } = await first.read(await m2Of(await listen(suite, peers.bob), first.m1))
     const before = await signed(peers.alice, SIGN_INITIATOR)(h3)
@@ -190,7 +190,7 @@ function swapped<Any extends Binding>(binding: Any): Any {
 describe('reflected and repeated messages', () => {
   it('M1 is dropped if it is reflected to its sender', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
-    // Like another tab of alice. The two ends of the path are swapped.
+    // The responder acts like another tab of Alice, with the two ends of the path swapped.
     const alices = await listen(suite, peers.alice, { binding: swapped(RELAY) })
     expect(await alice.receive(await m2Of(alices, alice.m1))).toEqual(drop('unopened'))
     expect(await alice.receive(alice.m1)).toEqual(drop('malformed'))

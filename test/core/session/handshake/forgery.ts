@@ -15,7 +15,7 @@ import {
   writeM3,
 } from '../../../../protocol/core/session/handshake/layout.ts'
 
-/** Creates a proof when the transcript that it signs is known. */
+/** Creates a proof of identity for the given transcript. */
 export type Claim = (transcript: Uint8Array) => Promise<Auth>
 
 async function transcriptOf(suite: Suite, m1: Uint8Array, binding: Binding): Promise<Uint8Array> {

@@ -47,13 +47,13 @@ describe.each(PAIRS)('%s dials %s', (one, other) => {
   })
 })
 
-describe('layouts', () => {
+describe('message layouts', () => {
   it('handshake messages have their documented lengths', () => {
     expect(LENGTH).toEqual({ m1: 1254, m2: 6435, m3: 5283, join: 88, accept: 88 })
   })
 })
 
-describe('handshake', () => {
+describe('a handshake', () => {
   it('derives secrets that differ from each other and from those of the next handshake', async () => {
     const { alice, bob } = casts.native
     const seen = new Set<string>()
@@ -93,7 +93,7 @@ describe('handshake', () => {
     expect(await responder.receive(m3s[0] as Uint8Array)).toEqual(drop('unexpected'))
   })
 
-  it('the responder asks the host before it does any cryptography', async () => {
+  it('asks the host for permission before the responder does any cryptography', async () => {
     const { alice, bob } = casts.native
     let asked = 0
     const admits = () => {
@@ -116,7 +116,7 @@ describe('handshake', () => {
     expect(await responder.receive(initiator.m1)).toEqual(drop('unexpected'))
   })
 
-  it('eraseSession() overwrites all secrets', async () => {
+  it('has all its secrets overwritten by eraseSession()', async () => {
     const { alice, bob } = casts.native
     const { alices } = await meet(await dial(suites.native, alice, bob), await listen(suites.native, bob))
     eraseSession(alices)
@@ -159,7 +159,7 @@ describe('one hello for several peers', () => {
 })
 
 describe('invalid arguments', () => {
-  it('invalid arguments throw an error that names them', async () => {
+  it('throw an error that names them', async () => {
     const { alice, bob } = casts.native
     const suite = suites.native
     await expect(dial(suite, alice, { ...bob, id: new Uint8Array(31) })).rejects.toThrow('32 bytes')

@@ -30,7 +30,7 @@ const anyBit = (length: number) => fc.integer({ min: 0, max: length * 8 - 1 })
 const within = (bits: readonly number[], length: number) => bits.filter((bit) => bit < length * 8)
 const many = (bits: readonly number[]) => ({ numRuns: 120, examples: bits.map((bit): [number] => [bit]) })
 
-describe('flipped bit', () => {
+describe('bit flips', () => {
   it('a flipped bit in M1 is detected when the initiator receives the answer', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const noticed = async (bit: number) => {
@@ -64,8 +64,8 @@ describe('flipped bit', () => {
   })
 })
 
-describe('wrong length', () => {
-  it('handshake messages are dropped at any other length', async () => {
+describe('wrong lengths', () => {
+  it('a handshake message with the wrong length is dropped', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
     const m2 = await m2Of(await listen(suite, peers.bob), alice.m1)
@@ -78,10 +78,7 @@ describe('wrong length', () => {
 })
 
 describe('random bytes', () => {
-  /**
-   * Random bytes rarely have the right magic number. So some messages have a valid header and
-   * length.
-   */
+  /** Random bytes rarely contain the right magic number, so some messages are given a valid header and length. */
   const lengths = Object.values(LENGTH)
   const messages = fc.oneof(
     fc.uint8Array({ maxLength: 7_000 }),

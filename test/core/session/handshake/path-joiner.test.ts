@@ -1,5 +1,5 @@
-// Adds a path to an existing link. Each path number is used once, for the channel that both ends
-// see, and only by the peers of the link.
+// Tests adding a path to an existing link. Each path number can be used only once, only on the channel that both ends see, and only by
+// the link's two peers.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { concat, type Suite } from '../../../../protocol/core/crypto/suite.ts'
@@ -74,7 +74,7 @@ describe('joining a path', () => {
   })
 })
 
-describe('joins of several channels', () => {
+describe('joins on several channels', () => {
   const channel = (byte: number): Binding => ({
     kind: 'dtls',
     initiator: new Uint8Array(32).fill(byte),
@@ -99,7 +99,7 @@ describe('joins of several channels', () => {
     expect(await bob.receive(one.message, channel(10))).toEqual({ ...first, again: true })
   })
 
-  it('the last eight are remembered, and older ones are dropped', async () => {
+  it('are remembered for the last eight channels, and older ones are dropped', async () => {
     const { alice, bob } = both()
     const early = await startedOn(alice, 100)
     const joins: Join[] = []
@@ -128,7 +128,7 @@ describe('refused joins', () => {
     expect(await elsewhere.receive(accept)).toEqual(drop('mac'))
   })
 
-  it('a join is dropped from another link, or without the keys of the link', async () => {
+  it('a join is dropped if it comes from another link, or was made without the link’s keys', async () => {
     const { alice } = both()
     const stranger = { ...sessions.bobs, paths: suite.random(32) }
     const join = await started(alice)
@@ -157,7 +157,7 @@ describe('refused joins', () => {
     expect(await second.receive(accept)).toEqual(drop('unexpected'))
   })
 
-  it('a join is dropped with any flipped bit', async () => {
+  it('a join is dropped if any bit is flipped', async () => {
     const { alice, bob } = both()
     const join = await started(alice)
     for (let bit = 0; bit < join.message.length * 8; bit++)

@@ -8,7 +8,7 @@ const hex = (first: string) =>
 const line = (value: string, algorithm = 'sha-256') => `a=fingerprint:${algorithm} ${value}`
 const sdp = (...lines: string[]) => ['v=0', 's=-', ...lines, 'a=setup:actpass', ''].join('\r\n')
 
-describe('fingerprint', () => {
+describe('a certificate fingerprint', () => {
   it('is read in upper or lower case, and with either line ending', () => {
     const expected = Uint8Array.from([0xab, ...Array.from({ length: 31 }, (_, i) => i + 16)])
     expect(fingerprintOf(sdp(line(hex('AB'))))).toEqual(expected)
@@ -39,7 +39,7 @@ describe('fingerprint', () => {
     ['too much', sdp(line(`${hex('ab')}:00`))],
     ['what is no number', sdp(line(hex('xy')))],
     ['one in the middle of a line', sdp(`a=x ${line(hex('ab'))}`)],
-  ])('is undefined for %s', (_, text) => {
+  ])('is undefined if the description contains %s', (_, text) => {
     expect(fingerprintOf(text)).toBeUndefined()
   })
 })

@@ -90,7 +90,7 @@ export class Script {
     return said
   }
 
-  /** Returns a script that has a session with this role, over path 1. */
+  /** Returns a script that has already established a session in the given role, over path 1. */
   static with(role: Role): Script {
     const script = new Script()
     script.up(1)

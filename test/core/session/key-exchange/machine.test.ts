@@ -205,7 +205,7 @@ describe('when both peers dial at once', () => {
   })
 })
 
-describe('peers that meet in two rooms at once', () => {
+describe('when peers share two rooms, the key exchange', () => {
   const inTwoRooms = (wins: boolean) => {
     const script = new Script(wins)
     script.up(1)
@@ -224,12 +224,12 @@ describe('peers that meet in two rooms at once', () => {
     expect(script.hears(1, 'm3')).toEqual(['feed 1 m3'])
   })
 
-  it('lets the winner dial while each side is only answering the other’s hello', () => {
+  it('lets the peer that wins the tie-break dial while each side is only answering the other’s hello', () => {
     expect(inTwoRooms(true).wants()).toEqual(['dial 2 on 2'])
     expect(inTwoRooms(false).wants()).toEqual([])
   })
 
-  it("moves the loser to the winner's keys if both handshakes finish at once", () => {
+  it('switches the peer that loses the tie-break to the winner’s keys if both handshakes finish at once', () => {
     const script = new Script(false)
     script.up(1)
     script.wants()

@@ -24,7 +24,7 @@ describe('additional paths', () => {
     expect(script.give({ kind: 'heard', session: 1, path: 2 })).toEqual([])
   })
 
-  it('a direct path is given up if its join is not accepted', () => {
+  it('a direct path is abandoned if its join is not accepted', () => {
     const script = Script.with('initiator')
     script.up(2, 'webrtc')
     script.says(2, 'join')
@@ -88,7 +88,7 @@ describe('additional paths', () => {
     expect(script.joined(2, 4, 'accept')).toEqual([])
   })
 
-  it('a direct path is given up once when an ordered channel on it breaks', () => {
+  it('a direct path is abandoned exactly once when an ordered channel on it breaks', () => {
     const script = Script.with('initiator')
     script.up(2, 'webrtc')
     script.joined(2, 2)
@@ -121,7 +121,7 @@ describe('session renewal', () => {
     expect(new Script().give({ kind: 'unanswered' })).toEqual([])
   })
 
-  it('a session is renewed by a responder with messages to send if no join arrives for three seconds', () => {
+  it('a responder with messages to send renews the session if no join arrives for three seconds', () => {
     const script = Script.with('responder')
     script.down(1)
     script.up(2)

@@ -127,7 +127,7 @@ class Run {
     }
   }
 
-  /** Gives a result that this kind of task can have, or a late result of a task that ended. */
+  /** Supplies a plausible result for a running task, or a late result for a task that has ended. */
   #result(a: number, b: number, c: number): void {
     const tasks = [...this.watch.tasks.values()]
     const begun = tasks[a % Math.max(1, tasks.length)]
@@ -171,8 +171,8 @@ class Run {
   }
 }
 
-describe('key exchange machine', () => {
-  it('makes progress at each wake, and its effects are consistent', () => {
+describe('the key exchange machine', () => {
+  it('makes progress on every wake-up, and produces consistent effects', () => {
     fc.assert(
       fc.property(fc.boolean(), fc.array(step, { maxLength: 120 }), (ours, steps) => {
         const run = new Run(ours)

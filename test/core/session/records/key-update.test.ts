@@ -63,8 +63,8 @@ describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as 
   },
 )
 
-describe('key update', () => {
-  it('is due after ten minutes of use or REKEY_BYTES, and only for the initiator', async () => {
+describe('key updates', () => {
+  it('an update is due after ten minutes of use or REKEY_BYTES of data, and only at the initiator', async () => {
     const { alice, bob } = ends(suite)
     passes(REKEY_MS, alice, bob)
     expect(alice.rekeying.due(alice.nowMs)).toBe(false)
@@ -118,7 +118,7 @@ describe('key update', () => {
     expect(await eavesdropped('the fresh secret')).toBe('unopened')
   })
 
-  it('completes despite repeated, lost and late messages', async () => {
+  it('an update completes despite repeated, lost and late messages', async () => {
     const { alice, bob } = ends(suite)
     const offer = await offered(alice)
     expect(await offered(alice)).toEqual(offer)
@@ -162,7 +162,7 @@ describe('key update', () => {
     expect(await bob.hears(later, GOSSIP)).toBe('epoch')
   })
 
-  it('late records can still be decrypted with the last steps of the old keys', async () => {
+  it('late records can still be decrypted with the last ratchet steps of the old keys', async () => {
     const { alice, bob } = ends(suite)
     passes(1, alice)
     await bob.hears(await alice.says('0'))
@@ -194,7 +194,7 @@ describe('key update', () => {
     expect(bob.layer.settled).toBe(true)
   })
 
-  it('messages from the wrong peer, out of turn or malformed are dropped', async () => {
+  it('key update messages are dropped if they come from the wrong peer, are out of turn or are malformed', async () => {
     const { alice, bob } = ends(suite)
     const offer = await offered(alice)
     expect(await alice.rekeying.receive('rekeyOffer', offer, 0)).toEqual(drop('unexpected'))
@@ -214,7 +214,7 @@ describe('key update', () => {
     )
   })
 
-  it('is impossible after the link was closed', async () => {
+  it('an update is impossible after the link was closed', async () => {
     const { alice, bob } = ends(suite)
     const offer = await offered(alice)
     const answer = await sent(bob.rekeying.receive('rekeyOffer', offer, 0))

@@ -46,7 +46,7 @@ describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as 
   },
 )
 
-describe('record', () => {
+describe('a record', () => {
   it('adds eight bytes and a tag to its content', async () => {
     const record = await ends(suite).alice.says(new Uint8Array(100))
     expect(record.length).toBe(100 + OVERHEAD_BYTES)
@@ -95,7 +95,7 @@ describe('record', () => {
     expect(await bob.hears(Uint8Array.of(...record, 0))).toBe('unopened')
   })
 
-  it('random bytes are dropped without an exception', async () => {
+  it('of random bytes is dropped without an exception', async () => {
     const { alice, bob } = ends(suite)
     const heads = fc.uint8Array({ minLength: 8, maxLength: 60 }).map((bytes) => {
       bytes[0] = 1 + ((bytes[0] ?? 0) & 3)
@@ -112,7 +112,7 @@ describe('record', () => {
     expect(await bob.hears(await alice.says('still here'))).toBe('still here')
   })
 
-  it('keep their order, even if the caller does not wait', async () => {
+  it('keeps its place in the order, even if the caller does not await it', async () => {
     const { alice, bob } = ends(suites.native)
     const records = await Promise.all(Array.from({ length: 50 }, (_, i) => alice.says(`${i}`)))
     const heard = await Promise.all(records.map((record) => bob.hears(record)))
@@ -120,7 +120,7 @@ describe('record', () => {
   })
 })
 
-describe('ordered channel', () => {
+describe('an ordered channel', () => {
   it('accepts only the next record', async () => {
     const { alice, bob } = ends(suite)
     const [first, second, third] = [await alice.says('1'), await alice.says('2'), await alice.says('3')]
@@ -133,7 +133,7 @@ describe('ordered channel', () => {
   })
 })
 
-describe('unordered channel', () => {
+describe('an unordered channel', () => {
   it('accepts each record once, in any order', async () => {
     const { alice, bob } = ends(suite)
     const records = await Promise.all([0, 1, 2, 3].map((i) => alice.says(`${i}`, GOSSIP)))
@@ -141,11 +141,11 @@ describe('unordered channel', () => {
     for (const record of records) expect(await bob.hears(record, GOSSIP)).toBe('replayed')
   })
 
-  it('drops records behind the window, and a forged record does not move it', async () => {
+  it('drops records behind the window, and a forged record does not advance the window', async () => {
     const { alice, bob } = ends(suite)
     const old = await alice.says('old', GOSSIP)
     const edge = await alice.says('edge', GOSSIP)
-    const far = flipped(await alice.says('x', GOSSIP), 8 * 6 + 4) // a number in the thousands
+    const far = flipped(await alice.says('x', GOSSIP), 8 * 6 + 4) // the flipped bit raises the sequence number into the thousands
     expect(await bob.hears(far, GOSSIP)).toBe('unopened')
     for (let i = 3; i < WINDOW; i++) await alice.says('', GOSSIP)
     expect(await bob.hears(await alice.says('new', GOSSIP), GOSSIP)).toBe('new')
@@ -153,7 +153,7 @@ describe('unordered channel', () => {
     expect(await bob.hears(edge, GOSSIP)).toBe('edge')
   })
 
-  it('the replay window agrees with a complete list of the received numbers', () => {
+  it('has a replay window that agrees with a complete list of the received sequence numbers', () => {
     fc.assert(
       fc.property(fc.array(fc.oneof(fc.nat({ max: 3_000 }), fc.nat({ max: 2 ** 40 }))), (sequences) => {
         const window = new ReplayWindow()
@@ -170,7 +170,7 @@ describe('unordered channel', () => {
   })
 })
 
-describe('key steps', () => {
+describe('key ratchet steps', () => {
   it('a step happens after STEP_RECORDS records across all channels', async () => {
     const { alice, bob } = ends(suite)
     const channels = [CONTROL, GOSSIP]
@@ -211,7 +211,7 @@ describe('key steps', () => {
     expect(bob.layer.wakeAtMs).toBeUndefined()
   })
 
-  it('a receiver follows up to STEPS_AHEAD_MAX unseen steps, and opens the records in between', async () => {
+  it('a receiver follows up to STEPS_AHEAD_MAX unseen steps, and decrypts the records in between', async () => {
     const { alice, bob } = ends(suite)
     const records: Uint8Array[] = []
     for (let step = 0; step <= STEPS_AHEAD_MAX + 1; step++) {
@@ -246,7 +246,7 @@ describe('key steps', () => {
   })
 })
 
-describe('closed path or link', () => {
+describe('closing and misuse', () => {
   it('a closed path encrypts and decrypts no further records', async () => {
     const { alice, bob } = ends(suite)
     const [record, other] = [await alice.says('1'), await alice.says('1', { ...CONTROL, path: 2 })]
@@ -283,7 +283,7 @@ describe('closed path or link', () => {
     expect(() => new RecordLayer(suite, session)).toThrow('taken')
   })
 
-  it('throws if the path or lane of a channel is out of range', async () => {
+  it('encryption throws if the path or lane of a channel is out of range', async () => {
     const { alice } = ends(suite)
     expect(() => alice.says('x', { path: 65_536, lane: 0, ordered: true })).toThrow(RangeError)
     expect(() => alice.says('x', { path: 0, lane: -1, ordered: true })).toThrow(RangeError)

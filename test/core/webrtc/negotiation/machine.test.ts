@@ -31,7 +31,7 @@ describe('connecting', () => {
     }
   })
 
-  it('simultaneous offers open one connection', () => {
+  it('opens only one connection if both peers make an offer at once', () => {
     const pair = new Pair(seeded(2))
     for (const party of pair.parties) pair.connects(party)
     pair.after(1_000)
@@ -39,7 +39,7 @@ describe('connecting', () => {
     expect(pair.parties.map(({ told }) => told.filter((each) => each === 'opened').length)).toEqual([1, 1])
   })
 
-  it('a late copy of the refused offer does not break the connection', () => {
+  it('is not disturbed by a late copy of the refused offer', () => {
     const pair = new Pair(seeded(3))
     for (const party of pair.parties) pair.connects(party)
     pair.after(1_000)
@@ -66,7 +66,7 @@ describe('connecting', () => {
     expect(pair.bothOpen).toBe(true)
   })
 
-  it('extreme random numbers give a valid connection id', () => {
+  it('produces a valid connection id even from extreme random numbers', () => {
     for (const chance of [0, 1 - 2 ** -33, 1 - 2 ** -53]) {
       const pair = new Pair(() => chance)
       pair.connects(pair.other)
@@ -78,7 +78,7 @@ describe('connecting', () => {
   })
 })
 
-describe('giving up', () => {
+describe('failed attempts', () => {
   it('an unanswered offer fails as no-answer, and is retried with backoff', () => {
     const pair = new Pair(seeded(5))
     pair.loss = 1
@@ -138,7 +138,7 @@ describe('giving up', () => {
   })
 })
 
-describe('open connection', () => {
+describe('an open connection', () => {
   it('survives restarts that were not needed', () => {
     const pair = open()
     const { id } = pair.other.browser ?? { id: 0 }
@@ -150,7 +150,7 @@ describe('open connection', () => {
     expect(pair.polite.told.filter((each) => each !== 'drop stale')).toEqual(['opened'])
   })
 
-  it('survives an unanswered restart that was not needed, and stops repeating it', () => {
+  it('survives an unnecessary restart that goes unanswered, and stops retrying the restart', () => {
     const pair = open()
     pair.loss = 1
     const before = pair.other.signals.length
@@ -227,7 +227,7 @@ describe('open connection', () => {
     ])
   })
 
-  it('an unopened connection does not restart for new credentials', () => {
+  it('does not restart for new credentials while it is still being opened', () => {
     const pair = new Pair(seeded(9))
     pair.network = false
     pair.connects(pair.other)
@@ -239,7 +239,7 @@ describe('open connection', () => {
     expect([offers(), pair.other.machine.state.kind]).toEqual([before, 'attempting'])
   })
 
-  it('a silent connection is not trusted only because ICE reports it as connected', () => {
+  it('is not trusted while it is silent, even if ICE reports it as connected', () => {
     const pair = open()
     const connection = pair.other.browser?.id ?? 0
     pair.loss = 1
@@ -250,7 +250,7 @@ describe('open connection', () => {
     expect(pair.other.machine.state.kind).not.toBe('open')
   })
 
-  it('is replaced when the other peer lost its own', () => {
+  it('is replaced when the other peer has lost its end of the connection', () => {
     const pair = open()
     pair.give(pair.polite, { kind: 'close' })
     pair.after(5_000)

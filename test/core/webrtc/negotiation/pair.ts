@@ -80,7 +80,7 @@ export class Pair {
     this.give(party, { kind: 'connect' })
   }
 
-  /** Changes the addresses of the party. The connection is cut until a new exchange. */
+  /** Changes the party's addresses, which cuts the connection until the next offer/answer exchange. */
   changesNetwork(party: Party, notices = true): void {
     this.#cut()
     if (notices) this.give(party, { kind: 'networkChanged' })
@@ -151,7 +151,7 @@ export class Pair {
         })
       case 'acceptOffer':
         return this.#work(party, (browser) => {
-          browser.pending = undefined // rolled back, if there was one
+          browser.pending = undefined // any pending offer is rolled back
           browser.candidates = 0
           const sdp = `${party.name} ${++this.#descriptions} to ${effect.sdp}`
           browser.agreed = `${effect.sdp} | ${sdp}`

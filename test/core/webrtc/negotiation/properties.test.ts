@@ -71,7 +71,7 @@ function lives(steps: readonly Step[], seed: number): Pair {
   for (const each of steps) {
     each(pair)
     for (const { machine, browser } of pair.parties) {
-      // The browser has a connection exactly while the machine attempts one or has one open.
+      // The browser has a connection if and only if the machine is attempting one or has one open.
       const { kind } = machine.state
       expect(kind === 'attempting' || kind === 'open').toBe(browser !== undefined)
     }
@@ -93,7 +93,7 @@ describe('two peers with unreliable signals', () => {
     )
   }, 60_000)
 
-  it('no attempt takes longer than ATTEMPT_TIMEOUT_MS', () => {
+  it('never spend longer than ATTEMPT_TIMEOUT_MS on an attempt', () => {
     fc.assert(
       fc.property(fc.array(step, { minLength: 3, maxLength: 40, size: 'max' }), fc.nat(), (steps, seed) => {
         const pair = lives(steps, seed)
@@ -111,7 +111,7 @@ describe('two peers with unreliable signals', () => {
     )
   }, 60_000)
 
-  it('hostile frames cause no exception, no endless loop and no endless wait', () => {
+  it('never throw, loop or wait forever because of hostile frames', () => {
     const frame = anyFrame.filter(({ kind }) => ['offer', 'answer', 'candidates', 'decline'].includes(kind))
     fc.assert(
       fc.property(

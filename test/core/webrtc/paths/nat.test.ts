@@ -28,7 +28,7 @@ const gathered = (candidates: Candidate[], more: Partial<Gathered> = {}): Gather
   ...more,
 })
 
-describe('NAT type', () => {
+describe('the NAT type', () => {
   it.each<[string, Gathered, string]>([
     ['one port, two answers', gathered([mapped(1)]), 'cone'],
     ['two ports', gathered([mapped(1), mapped(2)]), 'symmetric'],
@@ -54,7 +54,7 @@ describe('NAT type', () => {
   })
 })
 
-describe('skipping', () => {
+describe('skipping direct attempts', () => {
   const at = (site: string, nat: Profile['nat'], ticket = '64500.x'): Profile => ({ site, nat, ticket })
 
   it.each([
@@ -64,17 +64,17 @@ describe('skipping', () => {
     ['symmetric', 'symmetric', 'symmetric-nats'],
     ['open', 'udp-blocked', 'udp-blocked'],
     [undefined, 'udp-blocked', 'udp-blocked'],
-  ] as const)('skips %s with %s for the reason %s', (one, other, reason) => {
+  ] as const)('NAT types %s and %s give the skip reason %s', (one, other, reason) => {
     expect(skipReason(at('a', one), at('b', other), [])).toBe(reason)
     expect(skipReason(at('b', other), at('a', one), [])).toBe(reason)
   })
 
-  it('peers at one site always try, and so do peers without a site', () => {
+  it('peers at the same site always try to connect, and so do peers whose site is unknown', () => {
     expect(skipReason(at('a', 'udp-blocked'), at('a', 'udp-blocked'), [])).toBeUndefined()
     expect(skipReason(at('a', 'udp-blocked'), { nat: 'udp-blocked' }, [])).toBeUndefined()
   })
 
-  it('applies the edge’s statistics only to the same provider and NAT types, and never to two cone NATs', () => {
+  it('the edge’s statistics apply only to the same provider and NAT types, and never to two cone NATs', () => {
     const hopeless = ['cone 64501 symmetric', 'cone 64501 cone']
     const reasonFor = (peer: Profile) => skipReason(at('a', 'cone'), peer, hopeless)
     expect(reasonFor(at('b', 'symmetric', '64501.x'))).toBe('rarely-works')
@@ -83,10 +83,10 @@ describe('skipping', () => {
   })
 })
 
-describe('profile', () => {
+describe('a network profile', () => {
   const decoded = (text: string) => decodeProfile(Uint8Array.of(PROFILE_SIGNAL, ...utf8(text)))
 
-  it('survives encoding, and loses invalid fields', () => {
+  it('round-trips through encoding, and invalid fields are dropped', () => {
     const profile = { nat: 'cone', site: 'abc', skip: 'udp-blocked', turnMs: { 'a.example': 12 } } as const
     expect(decodeProfile(encodeProfile(profile))).toEqual(profile)
     expect(decoded('{"nat":"x","site":1,"skip":"<b>","turnMs":{"a":"1"},"turnScores":null}')).toEqual({})
@@ -94,8 +94,8 @@ describe('profile', () => {
   })
 })
 
-describe('TURN choice', () => {
-  it('both peers time the same three servers, and only servers that both know', () => {
+describe('choosing a TURN server', () => {
+  it('both peers measure the same three servers, and only servers that both know', () => {
     const one = { a: 60, b: 50, c: 50, d: 50, e: 40 }
     const other = { e: 70, d: 50, c: 50, b: 50, a: 45, foreign: 99 }
     expect(serversToTime(one, other)).toEqual(['d', 'a', 'e'])

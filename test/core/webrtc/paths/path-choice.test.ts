@@ -46,11 +46,14 @@ describe('path choice', () => {
     [100, 300, 'webrtc'],
     [50, 25, 'webrtc'],
     [400, 350, 'relay'],
-  ])('with %i ms direct and %i ms relayed, a new link takes %s', (webrtcMs, relayMs, path) => {
-    const { a, b } = linked(webrtcMs, relayMs)
-    expect([a.machine.path, b.machine.path]).toEqual([path, path])
-    expect(a.machine.roundTripMs('relay') ?? relayMs).toBe(relayMs)
-  })
+  ])(
+    'a direct round trip of %i ms and a relayed one of %i ms make a new link choose %s',
+    (webrtcMs, relayMs, path) => {
+      const { a, b } = linked(webrtcMs, relayMs)
+      expect([a.machine.path, b.machine.path]).toEqual([path, path])
+      expect(a.machine.roundTripMs('relay') ?? relayMs).toBe(relayMs)
+    },
+  )
 
   it('a link in use switches paths only for a gain of at least 20 %', () => {
     const world = linked(200, 250)
@@ -120,9 +123,9 @@ describe('path choice', () => {
     expect(chat(world, 60_000)).toEqual(new Set(['webrtc']))
   })
 
-  it.each([20, 200, 450])('a link leaves a dead direct path of %i ms within a second', (ms) => {
+  it.each([20, 200, 450])('a link leaves a dead direct path within a second (round trip of %i ms)', (ms) => {
     const world = linked(ms, ms)
-    // Pings that are on their way still arrive in the simulation, and would postpone the path's death.
+    // Pings that are already in flight still arrive in the simulation, and would delay detecting the failure.
     world.after(ms)
     world.passes = (_from, _frame, path) => path === 'relay'
     chat(world, 1_000)
@@ -136,7 +139,7 @@ describe('path choice', () => {
     expect(world.b.delivered).toEqual([{ lane: 'control', text: 'large', via: 'webrtc' }])
   })
 
-  it('pings the relay every 30 s while in use, and never while idle', () => {
+  it('a link pings the relay every 30 s while in use, and never while idle', () => {
     const world = linked(60, 100)
     const pings = countRelayPings(world)
     world.after(10 * COMPARE_EVERY_MS)
@@ -145,7 +148,7 @@ describe('path choice', () => {
     expect(pings()).toBe(4)
   })
 
-  it('does not ping the relay for an occasional message', () => {
+  it('a link does not ping the relay for an occasional message', () => {
     const world = linked(60, 100)
     const pings = countRelayPings(world)
     for (let message = 0; message < 10; message++) {
@@ -155,7 +158,7 @@ describe('path choice', () => {
     expect(pings()).toBe(0)
   })
 
-  it('path choice: does not ping the relay for an occasional message, even if the direct path seems to have slowed', () => {
+  it('a link does not ping the relay for an occasional message, even if the direct path seems to have slowed', () => {
     const world = linked(60, 100)
     const pings = countRelayPings(world)
     setRoundTrips(world, 200, 200)
@@ -169,17 +172,20 @@ describe('path choice', () => {
   it.each([
     [10, 0],
     [60, 1],
-  ])('path choice: a new direct path of %i ms that beats the relay is compared %i times', (ms, times) => {
-    const world = new World()
-    const pings = countRelayPings(world)
-    setRoundTrips(world, ms, 100)
-    world.opens('relay')
-    world.opens('webrtc')
-    world.after(COMPARE_EVERY_MS)
-    expect(pings()).toBe(times)
-  })
+  ])(
+    'a new direct path with a round trip of %i ms that beats the relay is compared with it %i times',
+    (ms, times) => {
+      const world = new World()
+      const pings = countRelayPings(world)
+      setRoundTrips(world, ms, 100)
+      world.opens('relay')
+      world.opens('webrtc')
+      world.after(COMPARE_EVERY_MS)
+      expect(pings()).toBe(times)
+    },
+  )
 
-  it('never pings the relay if the direct path is too fast for the relay to win', () => {
+  it('a link never pings the relay if the direct path is too fast for the relay to win', () => {
     const world = linked(10, 2)
     const pings = countRelayPings(world)
     chat(world, 2 * COMPARE_EVERY_MS)
