@@ -1,4 +1,4 @@
-// Agreements in Chromium: a ban, and decisions while the edge is down.
+// Tests agreements in Chromium, including a ban and decisions made while the edge is down.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import type { Agreement } from '../../client/agreement/index.ts'

@@ -1,4 +1,4 @@
-// Agreements of real clients, through an edge in workerd.
+// Tests agreements between real clients, through an edge in workerd.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -78,7 +78,7 @@ it('lets a founder add members who then decide, and lets a new peer verify the h
   expect((await openAgreement(room)).get('colour')?.id).toBe(decision.id)
 })
 
-it('decides one of two competing proposals for a key, and leaves an unapproved proposal open', async () => {
+it('accepts only one of two competing proposals for a key, and leaves an unapproved proposal open', async () => {
   const asked: OpenProposal[] = []
   const approve = (proposal: OpenProposal) => asked.push(proposal) > 0 && proposal.value !== 'refused'
   const {
@@ -111,7 +111,7 @@ it('halts while over a third of the members are offline, and resumes when one re
   await expect.poll(() => agreement.state).toBe('ready')
 })
 
-it('explains what to do after misuse, in a room that is not enabled, and when the log is full', async () => {
+it('gives advice in its errors for misuse, for a room without agreements enabled, and for a full log', async () => {
   const {
     clients: [waypost],
     rooms: [room],

@@ -1,4 +1,4 @@
-// Agreements on an edge that needs tokens: bans of users, and users that may only read.
+// Tests agreements on an edge that requires tokens, including user bans and read-only users.
 
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
@@ -23,7 +23,7 @@ it('closes the room for every identity of a banned user', async () => {
   expect(await codeOf(enter('bob'))).toBe('none')
 })
 
-it('does not let a read-only user found an agreement', async () => {
+it('does not let a read-only user create an agreement', async () => {
   const name = newRoom()
   const room = await (await openClient(edge.url, withAccess({ readOnly: [name] }))).join(name)
   expect(await codeOf(openAgreement(room))).toBe('not-allowed')
@@ -45,7 +45,7 @@ it('lets a read-only member follow decisions, but not propose or vote', async ()
   const forbidden = codeOf(readOnly.propose('colour', 'red', { timeoutMs: 2_000 }))
   await first.propose('size', 1)
   await expect.poll(() => readOnly.get('size')?.value).toBe(1)
-  // Three of four members are a quorum, so only the reader's vote could decide this.
+  // A quorum is three of the four members, so this proposal could pass only with the read-only member's vote.
   await third.close()
   expect(await codeOf(first.propose('size', 2, { timeoutMs: 2_000 }))).toBe('timeout')
   expect([await forbidden, first.get('colour')]).toEqual(['timeout', undefined])

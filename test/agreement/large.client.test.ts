@@ -1,4 +1,4 @@
-// An agreement of more than 64 real clients, through an edge in workerd.
+// Tests an agreement among more than 64 real clients, through an edge in workerd.
 
 import { expect, it, onTestFinished } from 'vitest'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
@@ -10,7 +10,7 @@ import { verdictOn } from './signed-history.ts'
 
 const MEMBERS = 66
 const SLOWLY = { timeout: 120_000 }
-/** The offset of the phase in a signed ballot, and the code of `precommit`. */
+/** The offset of the phase in a signed ballot, and the numeric code for `precommit`. */
 const [PHASE_AT, PRECOMMIT] = [36, 3]
 
 /** Makes the client's agreement crash when it tries to sign a precommit. */

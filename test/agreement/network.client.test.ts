@@ -1,4 +1,4 @@
-// The agreement of a network, with real clients and an edge in workerd.
+// Tests a network-wide agreement with real clients and an edge in workerd.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

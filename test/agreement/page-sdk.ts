@@ -1,4 +1,4 @@
-// Agreement, for the pages of tests.
+// Adds agreements to the SDK of test pages.
 
 import { openAgreement } from '../../client/agreement/index.ts'
 

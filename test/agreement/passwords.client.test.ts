@@ -16,28 +16,31 @@ afterAll(() => edge.stop())
 it.each([
   ['no password', undefined],
   ['another password', 'a guess'],
-])('does not let a stranger with %s ban members or read decisions by founding first', async (_, guess) => {
-  const name = newRoom()
-  const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
-  const attack = async () => {
-    const room = await eve.join(name, { password: guess })
-    return { room, agreement: await openAgreement(room) }
-  }
-  const first = await attack()
-  await first.agreement.propose(`ban/${ada.id}`, true)
-  // The edge forwards a ban to the room before it accepts the next proposal.
-  await first.agreement.propose('done', true)
-  await first.room.close()
+])(
+  'does not let a stranger with %s ban members or read decisions by creating the agreement first',
+  async (_, guess) => {
+    const name = newRoom()
+    const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
+    const attack = async () => {
+      const room = await eve.join(name, { password: guess })
+      return { room, agreement: await openAgreement(room) }
+    }
+    const first = await attack()
+    await first.agreement.propose(`ban/${ada.id}`, true)
+    // The edge forwards a ban to the room before it accepts the next proposal.
+    await first.agreement.propose('done', true)
+    await first.room.close()
 
-  const room = await ada.join(name, { password })
-  const agreement = await openAgreement(room)
-  expect([agreement.members, agreement.get('done')]).toEqual([[ada.id], undefined])
-  await agreement.propose('secret', 42)
-  await room.close()
-  expect((await attack()).agreement.get('secret')).toBeUndefined()
-})
+    const room = await ada.join(name, { password })
+    const agreement = await openAgreement(room)
+    expect([agreement.members, agreement.get('done')]).toEqual([[ada.id], undefined])
+    await agreement.propose('secret', 42)
+    await room.close()
+    expect((await attack()).agreement.get('secret')).toBeUndefined()
+  },
+)
 
-it('shares one agreement among the users of a password, who hide a peer that they ban', {
+it('shares one agreement among the users of a password, and hides a peer that they ban', {
   tags: ['slow'],
 }, async () => {
   const name = newRoom()

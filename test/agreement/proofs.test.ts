@@ -87,14 +87,14 @@ it.each([
   expect(await verdictOn(encodeProof(founding, [await forge()]), founding.id)).toBe('invalid')
 })
 
-it('requires a proof to start at the expected founding and to contain a certificate', async () => {
+it('requires a proof to start at the expected founding decision and to contain a certificate', async () => {
   expect(await verdictOn(encodeProof(founding, [valid]), founding.id)).toBe('valid')
   expect(await verdictOn(encodeProof(founding, [valid]), vertex.id)).toBe('invalid')
   expect(await verdictOn(encodeProof(founding, []), founding.id)).toBe('invalid')
   expect(await verdictOn(encodeProof(founding, [valid, valid]), founding.id)).toBe('invalid')
 })
 
-it('accepts only the drawn signers when there are more than 100 members', async () => {
+it('accepts only the randomly selected signers when there are more than 100 members', async () => {
   const large = await realFounding(Array.from({ length: 110 }, (_, at) => `peer ${at}`))
   const all = new Epoch(large)
   const drawn = await signersOf(suite.hash, all, 1)
@@ -107,7 +107,7 @@ it('accepts only the drawn signers when there are more than 100 members', async 
   )
 })
 
-it('accepts an encoded quorum of 267 precommits, but not 266 or just a quorum of the signers', {
+it('accepts an encoded quorum of 267 precommits, but not 266, and not a quorum of the selected signers alone', {
   tags: ['slow'],
 }, async () => {
   const large = await realFounding(Array.from({ length: 400 }, (_, at) => `peer ${at}`))
@@ -153,7 +153,7 @@ it('round-trips every kind of message, and never throws for truncated or modifie
   }
 })
 
-it("asks for approval in a room even if the edge claims the proposer's key as its own", async () => {
+it("still requires approval in a room even if the edge claims the proposer's key as its own", async () => {
   const ledger = new Ledger({ ...founding, value: [bob, ...epoch.members] })
   const given: unknown[] = []
   const member = { machine: { self: cy, ledger }, dispatch: (input: unknown) => given.push(input) }

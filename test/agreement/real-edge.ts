@@ -1,4 +1,4 @@
-// Many real clients decide through an edge in workerd, with real signatures.
+// Runs an agreement among many real clients, with real signatures and an edge in workerd.
 
 import { once } from 'node:events'
 import { Worker } from 'node:worker_threads'

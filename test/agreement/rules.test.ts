@@ -65,7 +65,7 @@ it('lets only the owner and moderators propose bans, roles and members once a ro
   expect(ledger.objection(vertexOf(eve, 'owner', eve, 2))).toBe('not-a-member')
 })
 
-it("replaces a member's oldest open proposal with its ninth, unless the oldest has been offered", () => {
+it("replaces a member's oldest open proposal with its ninth, unless the oldest is already being voted on", () => {
   const ledger = newLedger()
   const vertices = Array.from({ length: 10 }, (_, at) => vertexOf(ada, `key ${at}`, at)) as [
     Vertex,
@@ -187,7 +187,7 @@ it.each([5, 70])('lets a later proposal overtake one that lacks approvals, with 
   expect(world.decisions.map(({ vertex }) => vertex.key)).toEqual(['popular'])
 })
 
-it('precommits only one vertex per number in a large agreement, even after a reload', () => {
+it('precommits only one vertex per decision number in a large agreement, even after a reload', () => {
   const { world, peer, dispatch, votes, first, second } = isolatedMember(70)
   dispatch(certificateOf('offer', 0, second))
   dispatch(certificateOf('offer', FINAL_ROUND, first))
@@ -207,7 +207,7 @@ it('precommits an unapproved vertex in a large agreement only if the vertex has 
   expect(votes()).toEqual([`precommit ${first.id}`])
 })
 
-it('delays other proposals by only one timeout when a proposal has insincere approvals', () => {
+it('delays other proposals by only one timeout when hostile members falsely approve a proposal', () => {
   const world = new World({ members: 100, hostile: 20 }, new Random(1))
   const [proposer] = world.honest as [Peer]
   world.approves = (peer, { key }) => key !== 'false' || world.honest.indexOf(peer) < 50

@@ -1,5 +1,5 @@
-// Short versions of the long runs. There must be no fork with fewer than a third hostile members, and the
-// attacker must succeed with more.
+// Short versions of the long runs. There must be no fork while fewer than a third of the members are hostile, and the attacker must succeed
+// when more are.
 
 import { expect, it } from 'vitest'
 import { attacked, undisturbed } from './simulation/scenarios.ts'
@@ -8,7 +8,7 @@ it.each([
   [4, 1, 2_000],
   [10, 3, 300],
 ])(
-  'never certifies two values for one number with %i members of which %i are hostile',
+  'never certifies two values for one decision number with %i members, of which %i are hostile',
   (members, hostile, decisions) => {
     const counts = attacked({ members, hostile, decisions, seed: 1 })
     expect(counts).toMatchObject({ decided: decisions, forks: 0, undecided: 0 })
@@ -23,7 +23,7 @@ it.each([
   },
 )
 
-it('never certifies two values for one number with 400 members of which a fifth are hostile', () => {
+it('never certifies two values for one decision number with 400 members, of which a fifth are hostile', () => {
   expect(attacked({ members: 400, hostile: 80, hostileSigners: 45, decisions: 20, seed: 1 })).toMatchObject({
     decided: 20,
     forks: 0,

@@ -3,7 +3,7 @@
 export interface Verified {
   readonly number: number
   readonly key: string
-  /** CBOR, or ids of 32 bytes if the key is `members`. */
+  /** The value as CBOR, or a list of 32-byte ids if the key is `members`. */
   readonly value: Buffer
 }
 
@@ -44,7 +44,7 @@ async function parseVertex(bytes: Buffer) {
   return { id: await sha256(bytes), agreement, key, value }
 }
 
-/** Returns the ids of the members that may sign this number, in hex. */
+/** Returns the hex ids of the members that may sign the decision with this number. */
 async function signersOf(epoch: Awaited<ReturnType<typeof parseVertex>>, number: Buffer): Promise<string[]> {
   const members = (epoch.value.toString('hex').match(/.{64}/g) ?? []).slice(epoch.key === 'founding' ? 1 : 0)
   if (members.length <= 100) return members

@@ -69,8 +69,8 @@ export async function certify(
 }
 
 /**
- * Preserves the simulation's rounds and signers. Above 100 members, the signers come from the real draw
- * instead, which depends on real hashes.
+ * Preserves the simulation's rounds and signers. With more than 100 members, the signers come from the real random selection instead, which
+ * depends on real hashes.
  */
 async function proofsOf(world: World): Promise<{ id: string; proof: Uint8Array }[]> {
   const founding = await realFounding((world.founding.value as string[]).slice(1))

@@ -6,7 +6,7 @@ import { type MessagePort, parentPort, workerData } from 'node:worker_threads'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
 import { connect, type Waypost } from '../../client/index.ts'
 
-/** Each command gets one answer. `decide` answers with a proof when all clients of the thread have the decision. */
+/** Each command gets one response. `decide` responds with a proof once all of the thread's clients have the decision. */
 export type Command =
   | { readonly kind: 'connect'; readonly count: number }
   | { readonly kind: 'open'; readonly members: readonly string[] }

@@ -10,7 +10,7 @@ const sizes = (outcomes: readonly Outcome[]) => outcomes.map(({ peers }) => peer
 const farthest = ({ vector }: Outcome, value: number) =>
   Math.max(...vector.map((each) => Math.abs(each - value)))
 
-it.each([1, 2, 3, 16, 17, 23, 64])('gives all of %i peers the same exact mean', (size) => {
+it.each([1, 2, 3, 16, 17, 23, 64])('gives all %i peers the same exact mean', (size) => {
   const outcomes = new AveragingWorld(size, false).round((_, i) => [i, 2 * i, -1])
   expect(sizes(outcomes)).toEqual(Array(size).fill(size))
   expect(distinct(outcomes)).toBe(1)
@@ -19,7 +19,7 @@ it.each([1, 2, 3, 16, 17, 23, 64])('gives all of %i peers the same exact mean', 
   )
 })
 
-it('uses a ring to avoid relayed pairs, which is faster than the butterfly that it replaces', () => {
+it('uses a ring topology to avoid relayed pairs, which is faster than using the butterfly topology', () => {
   const run = (relayed: readonly string[]) => {
     const sim = new AveragingWorld(4, false)
     for (const pair of relayed) sim.relayed.add(pair)
@@ -68,7 +68,7 @@ it('delivers the values that `top` leaves out in later rounds', () => {
   expect(error()).toBeLessThan(0.02)
 })
 
-it('carries a part that its owner did not receive over to the next round', () => {
+it('carries a segment over to the next round if its owner did not receive it', () => {
   const sim = new AveragingWorld(2, 'int8')
   sim.round(() => filled(0))
   sim.all[1]!.tamper = (frame) => (frame.kind === 'values' && frame.step === 0 ? undefined : frame)
@@ -160,7 +160,7 @@ it('lets peers form their own group if a coordinator keeps them waiting', () => 
   expect(outcomes[0]!.ms).toBeLessThan(15_000)
 })
 
-it('closes a group 2 s after half of its peers are ready, or after 10 s if fewer are', () => {
+it('closes a group 2 s after half of its peers are ready, or after 10 s if fewer than half are ready', () => {
   const sim = new AveragingWorld(6, 'int8')
   sim.round(() => filled(0))
   expect(sim.round(() => filled(1), sim.all.slice(0, 3))[0]!.ms).toBeCloseTo(2_400, -3)
@@ -172,6 +172,6 @@ it('trains to 99% accuracy despite two malicious peers out of eight, which would
   expect(roundsToLearn(false, 2, 1, 15)).toBeUndefined()
 })
 
-it('converges on identical bytes on all peers after lost frames and killed peers', () => {
+it('converges to identical bytes on all peers after frames are lost and peers are killed', () => {
   expect(withLosses(1, 250).faults).toEqual([])
 })

@@ -39,7 +39,7 @@ it('keeps a page responsive while it trains alone', async () => {
   expect(hasRunTimer).toBe(true)
 })
 
-it('returns correct results although one page cheats, one is killed and ours is reloaded', {
+it("returns correct results although one page cheats, one is killed and the job's own page is reloaded", {
   tags: ['slow'],
 }, async () => {
   const result = await mapTogether(browser, joining(), 3, 80)
@@ -74,7 +74,7 @@ it("distributes tasks from a page without a worker, and frees the peer's worker 
     2,
   ])
 
-  // A frozen page says goodbye. It greets the others again when its timers run.
+  // A page that is frozen tells the others that it is leaving, and announces itself again when its timers resume.
   const counts = owner.evaluate(
     () =>
       new Promise((resolve) => {

@@ -1,4 +1,4 @@
-// The frames of compute, the compression of values, and the vector arithmetic.
+// Tests compute's frames, its compression of values, and its vector arithmetic.
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
@@ -64,7 +64,7 @@ it('restores the original order when an interleaved vector is gathered', () => {
   )
 })
 
-it('sizes segments by uplink, but gives an exaggerated uplink at most twice an equal share', () => {
+it('sizes segments by uplink speed, but gives a peer that exaggerates its speed at most twice an equal share', () => {
   const bounds = (...kbps: number[]) =>
     segmentBounds(
       kbps.map((uplinkKbps) => ({ uplinkKbps })),

@@ -1,4 +1,4 @@
-// The job machine with simulated workers, which are slow, silent, broken or malicious.
+// Tests the job machine with simulated workers that are slow, silent, broken or malicious.
 
 import { expect, it } from 'vitest'
 import { MachineRunner } from '../../client/core/base/machine-runner.ts'
@@ -6,7 +6,7 @@ import type { Frame } from '../../protocol/compute/frames.ts'
 import { Job, type JobEffect } from '../../protocol/compute/tasks/machine.ts'
 import { World } from '../sim/simulator.ts'
 
-/** Returns a task's result, or what happens instead. The right result is `index % 100`. */
+/** Returns a task's result, or the way in which the worker fails. The correct result is `index % 100`. */
 type Behaviour = (index: number) => number | 'threw' | 'declined' | 'silent' | 'stalls'
 
 const honest: Behaviour = (index) => index % 100
@@ -98,7 +98,7 @@ it('catches a peer that returns wrong results, and gives it no more tasks', () =
   expect(assigned.liar).toBeLessThan(10)
 })
 
-it('recomputes results that two cheating peers agreed on once either is caught', () => {
+it('recomputes the results that two cheating peers agreed on as soon as either of them is caught', () => {
   const taskMs = (peer: string) => (peer === 'two' ? 70 : 50)
   const { right, distrusted } = run({ self: honest, one: liar, two: liar, ...crowd(2) }, { taskMs })
   expect(right).toBe(100)
@@ -120,7 +120,7 @@ it('does not treat differing results as cheating when copies is 1', () => {
   expect({ end, distrusted }).toEqual({ end: { kind: 'resolve' }, distrusted: [] })
 })
 
-it('fails the job if a task throws on two peers, or on the only one', () => {
+it('fails the job if a task throws on two peers, or on the only peer available', () => {
   const throws: Behaviour = (index) => (index === 7 ? 'threw' : index)
   for (const peers of [
     { self: throws },

@@ -10,7 +10,7 @@ const RATE = 0.1
 
 type Sample = readonly [x: number, y: number, label: number]
 
-/** `from` and `to` choose a part of both arcs, from 0 to 1. */
+/** `from` and `to`, between 0 and 1, select a section of both arcs. */
 function moons(random: Random, count: number, from: number, to: number): Sample[] {
   const noise = () => (random.unit() + random.unit() + random.unit() - 1.5) * 0.16
   return Array.from({ length: count }, (_, i) => {
@@ -79,7 +79,7 @@ export class Learner {
     return this.weights
   }
 
-  /** Returns values that are a hundred times as large as weights. */
+  /** Returns noise that is a hundred times larger than typical weights. */
   noise(): Float32Array<ArrayBuffer> {
     return this.weights.map(() => (this.#random.unit() - 0.5) * 100)
   }

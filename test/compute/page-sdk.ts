@@ -1,4 +1,4 @@
-// Compute and the small model, for the pages of tests.
+// Adds compute and the small model to the SDK of test pages.
 
 import { openCompute } from '../../client/compute/index.ts'
 import { accuracyOf, Learner } from './model.ts'

@@ -24,7 +24,7 @@ export interface Joining {
   readonly edge: string
   readonly room: string
   readonly identity?: string
-  /** Default: one honest worker. Any other text is the script of the worker. */
+  /** By default, the page has one honest worker. Any other string is used as the worker's script. */
   readonly worker?: string
 }
 
@@ -48,7 +48,7 @@ export async function openComputeIn(page: Page, joining: Joining): Promise<void>
 
 const PATIENTLY = { timeout: 100_000, polling: 50 }
 
-/** Resolves when each page knows all others. */
+/** Resolves when each page has seen all the others. */
 export async function allMet(pages: readonly Page[]): Promise<void> {
   for (const page of pages)
     await page.waitForFunction(
@@ -81,7 +81,7 @@ function train(page: Page, number: number, rounds: number, isNoisy: boolean) {
   )
 }
 
-/** The second page is killed after round 3. The last opens compute after round 5. The third sends noise if `withNoise`. */
+/** The second page is killed after round 3, and the last page opens compute after round 5. With `withNoise`, the third page sends noise. */
 export async function trainTogether(
   browser: TestBrowser,
   joining: Joining,
@@ -131,7 +131,7 @@ function squares(page: Page, count: number, taskMs: number) {
       return computing.compute.map<number>(inputs, 'square', {
         job: 'squares',
         onProgress: (fraction) => computing.progress.push(fraction),
-        // Saved results come before the first progress.
+        // Saved results are reported before the first progress event, so they are not counted here.
         onResult: () => computing.progress.length > 0 && computing.computed++,
       })
     },
@@ -139,7 +139,7 @@ function squares(page: Page, count: number, taskMs: number) {
   )
 }
 
-/** The first page runs the job, and is reloaded halfway. The second is killed before that. The third lies. */
+/** The first page runs the job and is reloaded halfway through. The second is killed before that, and the third returns wrong results. */
 export async function mapTogether(browser: TestBrowser, joining: Joining, count: number, tasks: number) {
   const pages: Page[] = []
   for (let i = 0; i < count; i++) pages.push(await browser.page())

@@ -16,7 +16,10 @@ export function randomVector(random: Random, length: number): Float32Array<Array
 export const distinct = (outcomes: readonly Outcome[]) =>
   new Set(outcomes.map(({ vector }) => hashOf(vector))).size
 
-/** Trains on eight nodes. Malicious ones send noise, as contributors and as owners. Returns the first round with 99 %. */
+/**
+ * Trains on eight nodes, and returns the first round that reaches 99% accuracy. Malicious nodes send noise, both as contributors and as
+ * segment owners.
+ */
 export function roundsToLearn(
   compress: Compress,
   malicious: number,
@@ -43,8 +46,8 @@ export function roundsToLearn(
 }
 
 /**
- * Nodes call `average` at their own pace while frames are lost and nodes die, fall silent and join.
- * After each 50 rounds the faults stop. A minute later, all nodes must have equal bytes.
+ * Nodes call `average` at their own pace while frames are lost and nodes crash, go silent and join. The faults stop after every 50 rounds,
+ * and a minute later all nodes must have identical bytes.
  */
 export function withLosses(seed: number, rounds: number): { faults: string[]; killed: number; lost: number } {
   const result = { faults: [] as string[], killed: 0, lost: 0 }

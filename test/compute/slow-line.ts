@@ -1,12 +1,12 @@
-// A chat shares a slow connection with averaging, between two real Chromium instances. Ada's connection has 2
-// Mbit/s and a 500 ms buffer.
+// Runs a chat and averaging over the same slow connection between two real Chromium instances. Ada's connection has 2 Mbit/s and a 500 ms
+// buffer.
 
 import type { ConnectionSettings } from '../../client/connections/index.ts'
 import { shapeAdasLine } from '../connections/slow-line.ts'
 import { edge, type Lab } from '../nat/lab.ts'
 import { allDirect, allMet, openComputeIn } from './pages.ts'
 
-/** Averaging may add this much to the p95 of the chat's round-trip time. */
+/** Maximum delay that averaging may add to the chat's p95 round-trip time. */
 const ADDED_MS_MAX = 75
 
 const CASES: Readonly<Record<string, Partial<ConnectionSettings>>> = {

@@ -29,7 +29,7 @@ export interface Node {
   readonly name: string
   readonly runner: MachineRunner<AveragingInput, AveragingEffect>
   readonly outcomes: Outcome[]
-  /** Changes or loses the frames that the node sends. */
+  /** Modifies or drops the frames that the node sends. */
   tamper?: ((frame: AveragingFrame, to: string) => AveragingFrame | undefined) | undefined
   done?: ((outcome: Outcome | undefined) => void) | undefined
   uplinkFreeAtMs: number

@@ -10,7 +10,7 @@ import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.t
 const SAID = { addresses: [], capabilities: [], rooms: [], mailbox: false, region: '' }
 const OURS = { node: { era: 2_976, proofOfWork: Uint8Array.of(1, 2, 3, 4) }, edges: ['https://a.example/'] }
 
-/** Returns an announcement that leaves about this many bytes free. */
+/** Returns an announcement that is about `bytes` below the size limit. */
 function leaving(bytes: number) {
   const long = 'x'.repeat(200)
   const addresses = Array.from({ length: 8 }, () => long)
@@ -21,8 +21,8 @@ function leaving(bytes: number) {
   return { ...SAID, addresses, rooms: rooms.filter(Boolean) }
 }
 
-describe('fields that the client adds to an announcement', () => {
-  it('includes the node and the edges if they fit', () => {
+describe("the client's announcement", () => {
+  it('includes its node id and its edges if they fit', () => {
     expect(tryDecodeAnnouncement(announcementOf(SAID, OURS))).toEqual({ ...SAID, ...OURS })
     for (const [room, parts] of [
       [200, ['edges', 'node']],

@@ -24,7 +24,7 @@ afterEach(() => {
   globalThis.fetch = realFetch
 })
 
-/** Routes all further responses from the edge's DHT through `lie`. */
+/** Routes all further responses from the edge's DHT through the function `lie`. */
 function edgeLies(lie: (path: string, real: () => Promise<Response>) => Promise<Response>): void {
   globalThis.fetch = (input, init) => {
     const url = new URL(String(input instanceof Request ? input.url : input))
@@ -186,7 +186,7 @@ describe('a malicious edge', () => {
 })
 
 describe('a malicious provider', () => {
-  // Providers come in random order. With more blocks than one window, the reader also asks the second.
+  // Providers are listed in random order. The content is larger than one request window, so the reader also uses the second provider.
   const content = noise((EXCHANGE_WINDOW + 1) * BLOCK_CHUNK_BYTES, 5)
 
   async function provided() {

@@ -24,7 +24,7 @@ function pair(peer: string) {
     writable: back.writable,
     reset: () => {
       end.resets++
-      // A reset fails both halves of a stream.
+      // A reset fails both directions of a stream.
       end.writer.abort('reset').catch(() => {})
     },
   }
@@ -78,7 +78,7 @@ describe('block server', () => {
     expect(drops).toEqual(['malformed'])
   })
 
-  it(`serves at most ${STREAMS_PER_PEER_MAX} streams of one peer`, () => {
+  it(`serves at most ${STREAMS_PER_PEER_MAX} streams per peer`, () => {
     const { drops, all } = serving(async () => undefined)
     const ends = Array.from({ length: STREAMS_PER_PEER_MAX + 1 }, () => pair('a'))
     for (const { stream } of ends) all.take(stream)
@@ -87,7 +87,7 @@ describe('block server', () => {
   })
 
   it('resets the longest-idle stream when there are too many, but never one that is waiting for a block', async () => {
-    // The first two wait for a block. The third got an answer. The fourth never sent a request.
+    // The first two streams are waiting for a block, the third has received its answer, and the fourth never sent a request.
     const { drops, all } = serving((n) => (n === 1 ? new Promise(() => {}) : Promise.resolve(undefined)))
     const ends = Array.from({ length: STREAMS_MAX }, (_, i) => pair(`peer ${i}`))
     for (const { stream } of ends) all.take(stream)

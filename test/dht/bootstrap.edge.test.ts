@@ -27,7 +27,7 @@ describe('bootstrap', () => {
     const asked = vi.spyOn(DhtShard.prototype, 'ask')
     try {
       await bootstrap(network)
-      // One call to each shard of the network.
+      // The refresh makes one call to each shard of the network.
       const once = asked.mock.calls.length
       expect(once).toBeGreaterThan(0)
       for (let n = 0; n < 3; n++) await bootstrap(network)

@@ -16,7 +16,7 @@ export async function openPeer(edge: string | readonly string[], options?: NodeO
   return { id: waypost.id, waypost, dht: openDht(waypost) }
 }
 
-/** Resolves when this many peers are in the room. */
+/** Opens `count` peers, and resolves when all of them are in the room. */
 export async function openPeers(edge: string, count: number, room = newRoom()): Promise<DhtPeer[]> {
   const peers = await Promise.all(Array.from({ length: count }, () => openPeer(edge)))
   await Promise.all(peers.map(({ waypost }) => waypost.join(room)))

@@ -41,7 +41,7 @@ it('stops requesting tokens for renewals after a rejection, until an application
   const renewals = [...new Map(scheduled.mock.calls.map(([name, , renew]) => [name, renew])).values()]
   const renew = () => Promise.all(renewals.map((each) => codeOf(each())))
   secret = 'x'.repeat(32)
-  await (fresh.mock.contexts[0] as Tokens).fresh() // As when the last valid token has expired.
+  await (fresh.mock.contexts[0] as Tokens).fresh() // This simulates the expiry of the last valid token.
   expect(await renew()).toEqual(['not-allowed', 'not-allowed'])
   token.mockClear()
   expect(await renew()).toEqual(['not-allowed', 'not-allowed'])

@@ -50,7 +50,7 @@ describe('DHT between two browsers', () => {
     expect(await gets(bob, cid)).toBe(digest)
     const events = await bob.events()
     expect(events.at(-1)).toBe(`${FILE_BYTES} of ${FILE_BYTES}`)
-    // Late answers of the mesh are `stale`, and resent messages are `duplicate`. Both are normal.
+    // The mesh's late answers count as `stale`, and resent messages as `duplicate`. Both are normal.
     const { stale: _, duplicate: __, ...faults } = (await bob.report()).drops
     expect(faults).toEqual({})
     await expect.poll(() => streamsOf(alice)).toEqual([0])

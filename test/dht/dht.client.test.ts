@@ -66,7 +66,7 @@ function watchHttp() {
 }
 
 describe('DHT', () => {
-  it('returns from get() the bytes that another peer put', async () => {
+  it('lets one peer get() the bytes that another peer has put()', async () => {
     const alice = await connects()
     const bytes = noise(40_000, 9)
     const cid = await alice.dht.put(bytes)
@@ -155,7 +155,7 @@ describe('DHT with a persistent identity', () => {
     expect((await other.dht.publish('page', 'four')).sequence).toBe(4n)
     expect((await other.dht.publish('page', 'five')).sequence).toBe(5n)
     await other.waypost.close()
-    // The first device learns the newest number from the edge.
+    // The first device learns the latest sequence number from the edge.
     const first = await connectsAs('carol')
     expect((await first.dht.publish('page', 'six')).sequence).toBe(6n)
   })

@@ -9,7 +9,7 @@ it('loses no data when the edge is killed while shards split', { timeout: 240_00
   const { faults, counts } = await killShards({ kills: 3, seed })
   process.stdout.write(`shards (seed ${seed}): ${JSON.stringify(counts)}\n`)
   expect(faults).toEqual([])
-  // Names were written, and some shards split more than once.
+  // Checks that many names were written, and that some shards split more than once.
   expect(counts.written).toBeGreaterThan(100)
   expect(counts.leaves).toBeGreaterThan(2)
   expect(counts.depth).toBeGreaterThan(5)

@@ -16,7 +16,7 @@ export interface FillTerms {
 const TOGETHER = 256
 const CALLS_AT_ONCE = 4
 const CHUNK = 32_768
-/** A million values make about a hundred shards. */
+/** With this split threshold, a million values produce about a hundred shards. */
 const SPLIT_RECORDS = 20_000
 const TURNS_MAX = 50
 

@@ -70,7 +70,7 @@ describe('DHT value over HTTP', () => {
     expect((await ask(path, { headers: { 'If-None-Match': '"another"' } })).status).toBe(200)
   })
 
-  it('is not written again if it is stored already', async () => {
+  it('is not written again if it is already stored', async () => {
     const [peer, bytes] = [await newPeer(), randomBytes(100)]
     expect((await putValue(peer, bytes)).status).toBe(201)
     expect((await putValue(peer, bytes)).status).toBe(200)
@@ -106,7 +106,7 @@ describe('DHT value over HTTP', () => {
 })
 
 describe('DHT name over HTTP', () => {
-  it('is returned exactly as its owner signed it, in its latest version', async () => {
+  it('is returned in its latest version, exactly as its owner signed it', async () => {
     const peer = await newPeer()
     const [first, second] = [await signs(peer), await signs(peer, { sequence: 2n, value: utf8('new') })]
     expect((await putRecord(peer, first.key, first.bytes)).status).toBe(201)
@@ -122,7 +122,7 @@ describe('DHT name over HTTP', () => {
     expect(record).toMatchObject({ kind: 'name', sequence: 2n, peer: peer.id })
   })
 
-  it('is sent again only to a client that has an older one', async () => {
+  it('is not resent to a client unless that client has an older version', async () => {
     const peer = await newPeer()
     const [first, second] = [await signs(peer), await signs(peer, { sequence: 2n })]
     const path = `/v1/dht/records/${peerIdText(first.key)}`

@@ -1,6 +1,6 @@
-// Writes and reads names while shards split and the edge is killed again and again. After every kill, each name must
-// have its highest acknowledged sequence or a higher one. `npm test` kills a few times (dht.faults.test.ts). `npm run
-// test:long -- dht --kills 100` kills as often as you like.
+// Writes and reads names while shards split and the edge is killed repeatedly. After every kill, each name must have at least its highest
+// acknowledged sequence number. `npm test` does a few kills (dht.faults.test.ts), and `npm run test:long -- dht --kills 100` does any
+// number.
 
 import { join } from 'node:path'
 import { ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
@@ -33,7 +33,7 @@ const TOGETHER = 40
 interface Name {
   readonly seed: string
   readonly prefix: string
-  /** The highest sequence that was sent. */
+  /** The highest sequence number that was sent. */
   tried: number
   acknowledged: number
 }
@@ -57,7 +57,7 @@ class Shards {
     depth: 0,
   }
   isOver = false
-  /** Writers pause at this number of writes. */
+  /** Writers pause when the total number of writes reaches this limit. */
   writesMax = 0
   readonly #url: string
 
@@ -65,7 +65,7 @@ class Shards {
     this.#url = url
   }
 
-  /** Returns undefined if the edge did not answer. The shard may have executed the request. */
+  /** Returns undefined if the edge did not respond, in which case the shard may still have executed the request. */
   async ask(leaves: ShardTreeCache, order: Order): Promise<Outcome | undefined> {
     const key = keyOf(order.seed, order.prefix)
     for (let moves = 0; moves < MOVES_MAX; moves++) {
@@ -187,7 +187,7 @@ export async function killShards({ kills, seed, print }: ShardKillTerms) {
       await edge.kill()
       await edge.up()
       shards.counts.kills++
-      // Writers and readers continue meanwhile.
+      // Writers and readers keep running during the check.
       await shards.checkAll()
       if (kill % 10 === 0) print?.(`${JSON.stringify(shards.counts)}, ${shards.faults.length} faults`)
     }

@@ -1,4 +1,4 @@
-// Records with constant keys and signatures, for tests of their layout.
+// Records with constant keys and signatures, for testing their binary layout.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from '../../protocol/dht/records/layout.ts'

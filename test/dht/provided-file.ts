@@ -25,7 +25,7 @@ export async function puts(
   }, bytes)
 }
 
-/** Returns the digest of the content, or the code of the error. Adds the progress to `tab.events`. */
+/** Returns the digest of the content, or the error code. Progress events are appended to `tab.events`. */
 export function gets({ page }: PageClient, cid: string, provide = false): Promise<string> {
   return page.evaluate(
     async ([cid, provide]) => {

@@ -30,7 +30,7 @@ describe('record cache', () => {
     expect(['a', 'b', 'c', 'd'].filter((name) => hot.get(name, 2) !== undefined)).toEqual(['a', 'c', 'd'])
   })
 
-  it('forgets a key that was written, and stores a repeated record once', () => {
+  it('invalidates a key when it is written, and stores a repeated record once', () => {
     const hot = new RecordCache(2_300, 10)
     const [a, b] = [Uint8Array.of(1), Uint8Array.of(2)].map((key) => cacheKeyOf('net', { key })) as [
       string,
@@ -44,7 +44,7 @@ describe('record cache', () => {
     expect(hot.get(b, 1)).toBeDefined()
   })
 
-  it('stores the answer to each kind of request separately, and forgets all of them together', () => {
+  it('stores the answer to each kind of request separately, and invalidates all of them together', () => {
     const [hot, key] = [new RecordCache(10_000, 10), Uint8Array.of(1)]
     const names = ([undefined, 'signed', 'value'] as const).map((of) => cacheKeyOf('net', { key, of }))
     expect(new Set([...names, cacheKeyOf('other', { key })]).size).toBe(4)

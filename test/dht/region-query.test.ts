@@ -1,4 +1,4 @@
-// Tests the DHT_REGIONS setting, the order in which regions are asked, and requests while some regions fail.
+// Tests the DHT_REGIONS setting, the order in which regions are queried, and requests while some regions fail.
 
 import { describe, expect, it } from 'vitest'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
@@ -9,7 +9,7 @@ import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { keyOf, peerOf, valueRecord } from './sample-records.ts'
 
 describe('DHT regions', () => {
-  it("may each be listed once, and the first does not appear in its shards' names", () => {
+  it('may each be listed only once, and the first region is omitted from the names of its shards', () => {
     expect(sitesOf({})).toBe(ONE_SITE)
     expect(sitesOf({ DHT_REGIONS: ' ' })).toBe(ONE_SITE)
     expect(sitesOf({ DHT_REGIONS: 'weur, apac' })).toEqual([
@@ -20,7 +20,7 @@ describe('DHT regions', () => {
       expect(() => sitesOf({ DHT_REGIONS })).toThrow(/DHT_REGIONS/)
   })
 
-  it("are asked nearest first, or in the listed order if the client's region is unknown", () => {
+  it("are queried nearest first, or in the listed order if the client's region is unknown", () => {
     const sites = sitesOf({ DHT_REGIONS: 'weur,enam,apac' })
     const from = (asker: Parameters<typeof nearestFirst>[1]) =>
       nearestFirst(sites, asker)
@@ -78,7 +78,7 @@ describe('requests to several regions', () => {
     expect(asked(get, nothing, undefined, record)).toEqual({ answer: record, sites: [0, 1, 2], behind: [] })
   })
 
-  it('find nothing if any region says so, and fail only if no region answers', () => {
+  it('find nothing if any region reports that there is no record, and fail only if no region answers', () => {
     for (const says of [
       [nothing, undefined],
       [undefined, nothing],
@@ -88,7 +88,7 @@ describe('requests to several regions', () => {
     expect(asked(get, undefined, undefined).answer).toMatchObject({ reason: 'internal' })
   })
 
-  it('acknowledge a write from one region, and copy it to the others afterwards', () => {
+  it('are acknowledged once one region has stored a write, which is then copied to the others', () => {
     expect(asked(put, stored, stored, stored)).toEqual({ answer: stored, sites: [0], behind: [1, 2] })
     expect(asked(put, undefined, stored, stored)).toEqual({ answer: stored, sites: [0, 1], behind: [0, 2] })
     expect(asked(put, busy, busy)).toEqual({ answer: busy, sites: [0, 1], behind: [] })

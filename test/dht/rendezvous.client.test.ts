@@ -32,7 +32,7 @@ describe('content of a peer that shares no room with the reader', () => {
     await alice.waypost.join(room)
     const bytes = noise(1_500_000, 21)
     const cid = await alice.dht.put(bytes)
-    // The first room is the mesh's own, and the second is empty.
+    // The first room belongs to the mesh, and the second is empty.
     await alice.dht.announce({ rooms: ['waypost/mesh', newRoom(), room] })
     const got = bob.dht.get(cid)
     await expect.poll(() => peersIn(alice)).toEqual([1])
@@ -52,7 +52,7 @@ describe('content of a peer that shares no room with the reader', () => {
     await expect.poll(() => peersIn(alice)).toEqual([1])
     const ours = await bob.waypost.join(room, { presence: { name: 'a reader' } })
     await got
-    // After this time, a room that only the DHT uses is left.
+    // After this delay, the client leaves any room that only the DHT was using.
     await new Promise((resolve) => setTimeout(resolve, VISIT_LINGER_MS + 500))
     expect(ours.state).toBe('joined')
     expect(ours.peers.map(({ id }) => id)).toEqual([alice.id])
@@ -99,7 +99,7 @@ describe('announcement', () => {
     const cid = 'bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy'
     await alice.dht.provide(cid)
     expect(await bob.dht.providers(cid)).toMatchObject([{ peer: alice.id, region: 'weur' }])
-    // A region that the application names takes precedence.
+    // A region that the application specifies takes precedence.
     const rooms = Array.from({ length: 15 }, (_, i) => `${i}`.padStart(124, 'x'))
     await alice.dht.announce({ rooms, region: 'apac' })
     // An isolate of the edge caches the record for some seconds.

@@ -11,7 +11,7 @@ const key = (...bytes: readonly number[]): Key => Uint8Array.from({ length: 32 }
 const bitsOf = (at: Key) => firstBits(at, KEY_BITS)
 const anyKey = fc.uint8Array({ minLength: 32, maxLength: 32 })
 
-/** A model of the shards. A leaf answers with its own name, and a split shard with the leaves below it. */
+/** A model of the shards. A leaf responds with its own name, and a split shard responds with the leaves below it. */
 class Trie {
   readonly splits = new Map<string, number>()
   readonly peers: Key[] = []
@@ -129,7 +129,7 @@ describe('shard query', () => {
     expect(fails(2)).toEqual([{ kind: 'refused', reason: 'internal', retryAfterMs: 1_000 }])
   })
 
-  it('ends even if a shard always answers `moved`', () => {
+  it('terminates even if a shard always answers `moved`', () => {
     const inquiry = new ShardQuery(new ShardTreeCache(), [get(key(0))])
     let version = 0
     for (let calls = inquiry.calls(); calls.length > 0; calls = inquiry.calls()) {

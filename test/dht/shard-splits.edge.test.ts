@@ -97,7 +97,7 @@ describe('shards that split under load', () => {
 
     // After an eviction, a shard reads its state from disk.
     for (const prefix of fresh.asked) {
-      // A shard that has been idle for ten seconds is evicted already, and cannot be evicted again.
+      // A shard that has been idle for ten seconds has already been evicted, and cannot be evicted again.
       await runInDurableObject(shardObject(network, prefix), () => {})
       await evictDurableObject(shardObject(network, prefix))
     }

@@ -24,7 +24,7 @@ shardStoreCompliance('SQLite', (test) =>
   ),
 )
 
-/** Returns the number of rows that `work` writes. The platform bills them. */
+/** Returns the number of rows that `work` writes, which is what Cloudflare bills. */
 function rowsOf(storage: DurableObjectStorage, work: () => void): number {
   const { sql } = storage
   const cursors: SqlStorageCursor<Record<string, SqlStorageValue>>[] = []
@@ -42,8 +42,8 @@ function rowsOf(storage: DurableObjectStorage, work: () => void): number {
   return cursors.reduce((total, { rowsWritten }) => total + rowsWritten, 0)
 }
 
-describe('rows written by the shard store', () => {
-  it('are two for a new record, one for a refresh, and none for an early refresh', async () => {
+describe('the shard store', () => {
+  it('writes two rows for a new record, one for a refresh, and none for an early refresh', async () => {
     await inStorage((storage) => {
       const machine = new ShardMachine<undefined, undefined>(
         '0000',
@@ -83,7 +83,7 @@ describe('rows written by the shard store', () => {
 })
 
 describe('shard store migrations', () => {
-  it('create tables that match the schema, without row ids where they have their own key', async () => {
+  it('create tables that match the schema, and omit row ids from tables that have their own primary key', async () => {
     await inStorage((storage) => {
       const store = new SqliteShardStore(storage)
       store.setState({ records: 0, isParentDrained: false, isDrained: false })

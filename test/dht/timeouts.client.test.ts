@@ -32,15 +32,15 @@ async function codesOf({ id, dht }: DhtPeer, options: AskOptions): Promise<strin
   return [...new Set(await Promise.all(calls.map(codeOf)))]
 }
 
-it('rejects every call of the DHT at its timeoutMs', async () => {
+it('rejects every DHT call once its timeoutMs has passed', async () => {
   expect(await codesOf(await openSilentPeer(), { timeoutMs: 50 })).toEqual(['timeout'])
 })
 
-it('rejects every call of the DHT when its signal fires', async () => {
+it('rejects every DHT call when its signal is aborted', async () => {
   expect(await codesOf(await openSilentPeer(), { signal: AbortSignal.timeout(50) })).toEqual(['aborted'])
 })
 
-it('rejects every call of the DHT when the client closes', async () => {
+it('rejects every DHT call when the client closes', async () => {
   const peer = await openSilentPeer()
   const codes = codesOf(peer, {})
   await peer.waypost.close()

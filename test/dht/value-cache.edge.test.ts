@@ -75,7 +75,7 @@ it('never stores signed records', async () => {
     { kind: 'record', bytes: name.bytes, expiresAtMs: Date.now() + 9e5 },
     Date.now(),
   )
-  // The cache writes in order. This value was written later, so the earlier write has finished too.
+  // Cache writes happen in order. This value is written later, so once it is cached, any earlier write has finished too.
   const { key } = await onlyCached('default')
   expect(await cachedAt('default', key)).toBeDefined()
   expect(await cachedAt('default', name.key)).toBeUndefined()

@@ -39,7 +39,7 @@ it.each([
   [10, /the clock of this device is 240 hours ahead of the edge's/],
   [-10, /the clock of this device is 240 hours behind the edge's/],
 ])(
-  'blames the clock in errors if the date is off by %i days, until it is corrected',
+  'reports the clock as the cause of errors while the date is off by %i days, until it is corrected',
   async (days, problem) => {
     const ada = await openPeer(edge.url)
     await ada.dht.publish('home', 'here', { ttlMs: HOUR_MS })

@@ -8,7 +8,7 @@ import type { LongRun } from '../support/long-run.ts'
 import { pageScript, type ScriptedPage } from '../support/page-script.ts'
 import { randomHistory } from './random-history.ts'
 
-/** Packages, by the name of their global. */
+/** The Yjs packages to compare, keyed by the name of their global variable. */
 const VERSIONS = { current: 'yjs', oldest: 'yjs-oldest' }
 const NODE: ScriptedPage = { evaluate: async (script) => runInThisContext(script) }
 

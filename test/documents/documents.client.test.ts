@@ -78,7 +78,7 @@ it('edits and awareness are encrypted, both live and in the log', async () => {
   await expect.poll(() => users(bob)).toEqual([])
 })
 
-it('an invite URL lets one identity join once, with the invited role', async () => {
+it('an invite URL can be used once, by one identity, and grants the role that it was created with', async () => {
   const [owner, guest, late] = await Promise.all([client(), client('bob'), client()])
   const ada = await openDocument(owner, name, { initial: (doc) => body({ doc }).insert(0, 'plan') })
   const link = await ada.members.invite('read')
@@ -104,7 +104,7 @@ it('an invite URL lets one identity join once, with the invited role', async () 
   expect(await codeOf(ada.members.remove(owner.id))).toBe('not-allowed')
 })
 
-it('a removed member keeps its edits and gets no new ones, and a newcomer reads all history', async () => {
+it("a removed member's edits are preserved, it receives no new ones, and a new member can read the whole history", async () => {
   const [guest, other] = await Promise.all([client('bob'), client()])
   const ada = await open()
   const bob = await openDocument(guest, await ada.members.invite('write'))
@@ -165,7 +165,7 @@ it('a large edit survives an edge crash, and a member uploads it again if the ed
   await shows(await openDocument(await client(), links[1]), long)
 })
 
-it('the edge compacts the log after two members have voted, and a newcomer loads the checkpoint', async () => {
+it('the edge compacts the log after two members have voted, and a new member loads the checkpoint', async () => {
   const [owner, guest] = await Promise.all([client(), client()])
   const ada = await openDocument(owner, name)
   const links = [await ada.members.invite('read'), await ada.members.invite('read')] as const
@@ -183,7 +183,7 @@ it('the edge compacts the log after two members have voted, and a newcomer loads
   await shows(await openDocument(await client(), links[1]), 'abcd')
 })
 
-// The bug of classic-jazz#3320: edits of documents that are not opened again were never sent.
+// Covers classic-jazz#3320, in which edits were never sent if their document was not opened again.
 it('background sync uploads the edits of closed documents, and downloads them for a restored identity', {
   tags: ['slow'],
 }, async () => {
@@ -241,7 +241,7 @@ it('a client with an older schema becomes read-only', async () => {
   expect([text(ada), bob.saved]).toEqual(['new', 'memory'])
 })
 
-it('an edit above the quota stays on the device', async () => {
+it('an edit that exceeds the quota stays on the device', async () => {
   const ada = await open('ada')
   body(ada).insert(0, 'x'.repeat(DOCUMENT_BYTES_MAX))
   await expect.poll(() => [ada.problem, ada.saved]).toEqual(['over-quota', 'device'])

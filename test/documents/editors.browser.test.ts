@@ -72,7 +72,7 @@ async function converge(tabs: readonly Tab[], words: string, saved: string): Pro
 
 it('three editors converge after offline edits and a reload, with live cursors and no stale ones', async () => {
   const edge = await LocalEdge.start()
-  // Without WebRTC, a device whose line is down reaches no other device either.
+  // With WebRTC blocked, a device that loses its connection to the edge cannot reach other devices either.
   const browser = await TestBrowser.launch({ webrtcBlocked: true })
   onTestFinished(() => browser.close().then(() => edge.stop()))
   const device = async (name: string) => {

@@ -1,4 +1,4 @@
-// Conflicts in `fields`, between two Y.Docs.
+// Tests conflicts in `fields` between two Y.Docs.
 
 import { afterEach, expect, it, vi } from 'vitest'
 import * as Y from 'yjs'
@@ -34,7 +34,7 @@ it('a resolver gets the versions in the same order on each device', () => {
   expect(conflicting({ conflict: (versions) => Number(versions.join('')) }).sync()).toEqual([21, 21])
 })
 
-it('`ask` reports a conflict, even to a listener that is added later', async () => {
+it('the `ask` strategy reports a conflict, even to a listener that is added later', async () => {
   const { ada, bob, sync } = conflicting({ conflict: 'ask' })
   const [early, late] = [vi.fn(), vi.fn()]
   ada.on('conflict', early)

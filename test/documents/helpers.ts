@@ -32,7 +32,7 @@ export function accessOf(waypost: Waypost, link: string): Promise<DocumentAccess
   return linkAccess(hostOf(waypost, 'documents'), parseLink(link) as DocumentLink)
 }
 
-/** Reads a log from its start on a socket that never renews its lease, and sends the messages. */
+/** Reads a log from the start over a socket that never renews its lease, and sends the given messages on that socket. */
 export async function rawSocket(
   url: string,
   { id, self }: Pick<DocumentAccess, 'id'> & { self: Pick<DocumentAccess['self'], 'accessKey'> },

@@ -25,7 +25,7 @@ async function create(role: 'read' | 'write' | 'admin') {
   return { document, edge: document.edge, ada: document.owner, eve }
 }
 
-/** Gives a roster entry to a device as a linked peer would. */
+/** Delivers a roster entry to a device as a linked peer would. */
 function sendByLink(from: SimulatedDevice, to: SimulatedDevice, entry: LogEntry | undefined, denied = 0) {
   const peer: SyncPeer = { name: from.name, id: from.access.self.id, denied: () => denied, send: () => {} }
   const roster = [encodeLogEntry(entry as LogEntry)]
@@ -91,7 +91,7 @@ it("an entry that only peers have does not make a connected member's edits stale
   await document.settle([ada])
 })
 
-it('a member never discards an entry that the edge has confirmed, so an invitation stays used', async () => {
+it('a member never discards an entry that the edge has confirmed, so a used invitation cannot be reused', async () => {
   const { document, edge, ada } = await create('read')
   const invitation = await document.invite('admin')
   const backup = new Map(edge.rows.values)
@@ -106,7 +106,7 @@ it('a member never discards an entry that the edge has confirmed, so an invitati
   expect(replicaOf(ada).log.problem).toBe('unverified')
 })
 
-it('a peer without the right `send` cannot invite', async () => {
+it('a peer without the `send` right cannot invite others', async () => {
   const { document, edge, ada, eve } = await create('admin')
   const { version } = edge.server.log.roster
   const guest = await memberKeys(document.suite, document.random.bytes(32))
@@ -160,7 +160,7 @@ it("a writer's live edits cost another writer at most 4 MiB, and its appended ed
   expect(bodyOf(ada).toString()).toBe(`e${'a'.repeat(12)}`)
 })
 
-it('an hour of small live edits costs another writer few entries, and none is lost', async () => {
+it('an hour of small live edits makes another writer append only a few entries, and no edit is lost', async () => {
   const { document, edge, ada, eve } = await create('write')
   const sendLive = freeloader(eve)
   for (let step = 0; step < 720; step++) {

@@ -7,11 +7,11 @@ export interface Claim {
 
 export interface Typing {
   readonly pausesMs: readonly number[]
-  /** The tab is hidden afterwards, which makes it send its edits at once. */
+  /** Whether to hide the tab afterwards, which makes it send its edits immediately. */
   readonly hides: boolean
 }
 
-/** A worker has no page that could be hidden. */
+/** A stand-in for the page, since a worker has no page that could be hidden. */
 const page = Object.assign(new EventTarget(), { hidden: false })
 
 /** Posts the edits that the device had, before the edge or another tab could add any. */

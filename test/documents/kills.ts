@@ -29,9 +29,9 @@ const KILLS_PER_DOCUMENT = 50
 /** The fraction of tab kills that crash the whole renderer process. */
 const CRASH_SHARE = 0.1
 const TYPING_MS = 800
-/** Longer than the five seconds between two entries. */
+/** This timeout is longer than the five-second interval between two log entries. */
 const CLAIM_TIMEOUT_MS = 7_000
-/** Each lane has its own edge and device. One works while another waits. */
+/** Number of parallel runs, each with its own edge and device. One can use the CPU while another waits. */
 const LANES = 2
 
 interface Stage {

@@ -20,7 +20,7 @@ beforeAll(async () => {
 })
 afterAll(() => edge.stop())
 
-/** Opens a socket as a stranger, and sends a frame that the log refuses as `unexpected`. */
+/** Opens a socket as a non-member, and sends a frame that the log refuses as `unexpected`. */
 async function visit(id: Uint8Array) {
   const self = { accessKey: new Uint8Array(32) }
   const { closed, frames } = await rawSocket(edge.url, { id, self }, { messages: [documentFrame('left')] })

@@ -88,7 +88,7 @@ it('peers ignore edits sent without the `send` right, and awareness sent without
   expect([text(teacher), text(author), users(teacher)]).toEqual(['12', '12', ['pupil']])
 })
 
-it('on a closed edge, peers ignore a writer who avoids the room that would reveal its rights', async () => {
+it('on a closed edge, peers ignore a writer that does not join the room where its rights would be visible', async () => {
   const { proxy, name, peers } = await classroom(
     edges.closed,
     withAccess({}),

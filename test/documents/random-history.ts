@@ -1,9 +1,9 @@
-// Makes the log of three people who edit one Yjs document at random, often without seeing each other.
+// Generates the log of three people who edit one Yjs document at random, often without seeing each other's edits.
 
 import * as Y from 'yjs'
 import { seeded } from '../support/seeded-random.ts'
 
-/** Values that engines could encode differently: split surrogates, a byte order mark, odd numbers. */
+/** Values that engines could encode differently, such as split surrogates, a byte order mark and unusual numbers. */
 const WORDS = ['a', 'word ', 'ü', '日本', '😀', '\ud83d', '\ufeff', '\n']
 const VALUES = [0.1, -0, 1e21, 2 ** 40, NaN, null, true, 'text', { b: 1, 2: [3], a: {} }, Uint8Array.of(1, 2)]
 const FORMATS = [{ bold: true }, { bold: null }, { italic: true }, { link: { href: '/a', at: 0.1 } }]
@@ -62,7 +62,7 @@ function newWriter(clientID: number) {
   return { doc, unsaved, edit, entriesRead: 0 }
 }
 
-/** Writers also get edits live. So an entry can depend on a later entry, or on an edit that is never saved. */
+/** Writers also receive live edits, so an entry can depend on a later entry, or on an edit that is never saved. */
 export function randomHistory(seed: number, steps = 400): Uint8Array[] {
   const random = seeded(seed)
   const below: Below = (limit) => Math.floor(random() * limit)

@@ -31,13 +31,15 @@ async function append(document: SharedDocument, words: string): Promise<void> {
   await saved(document)
 }
 
-it('second reader imports nothing of Waypost', () => {
+it('the independent reader imports no Waypost code', () => {
   const sources = globSync(join(FOLDER, '*')).map((path) => readFileSync(path, 'utf8'))
   const imports = sources.join().match(/(?<= from ')[^']+/g) ?? []
   expect(imports.filter((name) => !/^(\.\/|node:|@noble\/|yjs$)/.test(name))).toEqual([])
 })
 
-it('second reader reads the checkpoint of a document with a password', { tags: ['slow'] }, async () => {
+it('the independent reader can read the checkpoint of a password-protected document', {
+  tags: ['slow'],
+}, async () => {
   const open = async () => openDocument(await openClient(edge.url), 'plän', { password: 'ﬁve' })
   const [ada, bob] = [await open(), await open()]
   await append(ada, 'one')
@@ -46,7 +48,7 @@ it('second reader reads the checkpoint of a document with a password', { tags: [
   await expect.poll(() => runReader('plän', 'ﬁve')).toMatchObject({ roster: 1, votes: 2, body: 'one two' })
 })
 
-it('the second reader joins by invitation, reads two epochs and a large edit, and detects each forgery', {
+it('the independent reader joins by invitation, reads two epochs and a large edit, and detects each forgery', {
   tags: ['slow'],
 }, async () => {
   await edge.restart({})

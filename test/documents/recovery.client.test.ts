@@ -17,7 +17,7 @@ beforeAll(async () => {
 })
 afterAll(() => edge.stop())
 
-it('document syncs when a token endpoint that failed at the start works again', async () => {
+it('a document starts syncing once a token endpoint that failed at first has recovered', async () => {
   const endpoint = new TokenEndpoint(502)
   const document = await openDocument(await openClient(edge.url, { token: endpoint.token }), 'notes')
   await expect.poll(() => endpoint.requests).toBeGreaterThan(1)

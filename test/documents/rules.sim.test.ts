@@ -28,7 +28,7 @@ async function create(checkpointEntries = 500): Promise<SimulatedDocument> {
   return document
 }
 
-/** Makes one entry for each letter. */
+/** Types the letters, creating one log entry for each. */
 async function type(document: SimulatedDocument, device: SimulatedDevice, letters: string): Promise<void> {
   for (const letter of letters) {
     bodyOf(device).insert(bodyOf(device).length, letter)
@@ -66,7 +66,7 @@ it('an invitation expires after seven days, even for a peer that is already a me
   expect(replicaOf(dave).log.problem).toBe('refused')
 })
 
-it("roster refuses a join with another peer's key, a copied access hash, and changes by a writer", async () => {
+it("the roster refuses a join with another peer's key, a copied access hash, and changes made by a writer", async () => {
   const document = await create()
   const { suite, random, owner } = document
   const bob = await document.admit('bob', 'write')
@@ -160,7 +160,7 @@ it('the log accepts edits again if the admin disappears after a stale removal', 
   expect([edge.server.log.head.seq, replicaOf(bob).device.pending.size]).toEqual([2, 0])
 })
 
-// The bug of memry#1489: a snapshot deleted updates that it lacked.
+// Covers memry#1489, in which a snapshot deleted updates that it did not contain.
 it('a malicious writer cannot confirm a checkpoint alone, and two honest members outvote it', async () => {
   const document = await create(2)
   const { edge, owner } = document
@@ -227,7 +227,7 @@ it('an update with an empty struct is ignored', async () => {
   expect([replicaOf(owner).isDamaged, document.edge.server.log.head.seq]).toEqual([false, 2])
 })
 
-it('a document reopens after an edit that breaks Yjs, and removing its author protects newcomers', async () => {
+it("a document reopens after an edit that breaks Yjs, and removing the edit's author protects new members", async () => {
   const document = await create()
   const { owner } = document
   const mallory = (await document.admit('mallory', 'write', HostileDevice)) as HostileDevice
@@ -249,7 +249,7 @@ it('a document reopens after an edit that breaks Yjs, and removing its author pr
   expect(bodyOf(carol).toString()).toBe('abc')
 })
 
-it('client reports its own exceptions, and does not blame the edge or a peer', async () => {
+it('the client reports its own exceptions as such, rather than blaming the edge or a peer', async () => {
   const document = await create()
   const { edge, owner } = document
   const bob = await document.admit('bob', 'write')
@@ -277,14 +277,14 @@ it('a full document requests a checkpoint, and then accepts the waiting edits', 
   expect(edge.server.log.checkpoint.seq).toBeGreaterThan(0)
 })
 
-it('a page has one signature for all entries of a tab', async () => {
+it('a page of the log needs only one signature for all entries from the same tab', async () => {
   const document = await create()
   await type(document, document.owner, 'a'.repeat(40))
   const entries = document.edge.server.log.entriesAfter(0)
   expect([entries.length, concat(entries).length < 9_000]).toEqual([40, true])
 })
 
-it('device reads the log again after a row is damaged, and keeps its unsent edits', async () => {
+it('a device reloads the log after a stored row is damaged, and keeps its unsent edits', async () => {
   const document = await create()
   const { edge, owner } = document
   await type(document, owner, 'abc')

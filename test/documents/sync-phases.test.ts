@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { syncPhases } from '../../client/documents/catalogue.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 
-it('documents used in the last week sync first, then the 50 most used, then the rest', () => {
+it('documents used in the last week sync first, then the 50 most frequently used, then the rest', () => {
   const rare = Array.from({ length: 50 }, (_, i) => [`rare ${i}`, { days: [950] }] as const)
   const items = new Map<string, { days: readonly number[] }>([
     ['old', { days: [1, 2, 3] }],

@@ -40,7 +40,7 @@ async function getsOneTime(owner: MailOwner, headers: HeadersInit, proofOfWork =
   return bytesIn(body.bundle).length > HEAD_BYTES
 }
 
-it('one address can fill only its share of a mailbox, even across hibernation, and ten newcomers get through', () =>
+it('one address can fill only its share of a mailbox, even across hibernation, so ten new senders can still deliver', () =>
   deployedWith({ PROOF_OF_WORK_BITS: '4', MAILBOX_MESSAGES_MAX: '64' }, async () => {
     const owner = await fixedOwner(1)
     await allows(owner)
@@ -54,7 +54,7 @@ it('one address can fill only its share of a mailbox, even across hibernation, a
     for (let host = 1; host <= 10; host++) expect(await send(host)).toBe(201)
   }))
 
-it('one address can draw only its share of prekeys, even with proofs of work, and ten newcomers get theirs', () =>
+it('one address can claim only its share of prekeys, even with proofs of work, so ten new senders still get one each', () =>
   deployedWith({ PROOF_OF_WORK_BITS: '4' }, async () => {
     const owner = await fixedOwner(2)
     const count = MAILBOX_SOURCE_DRAWS_MAX + 10
@@ -67,7 +67,7 @@ it('one address can draw only its share of prekeys, even with proofs of work, an
       expect(await getsOneTime(owner, from(host), await newProofOfWork(owner))).toBe(true)
   }))
 
-it('after the free draws, each prekey needs a new proof of work until the next publication', () =>
+it('once the free prekeys are used up, each prekey requires a new proof of work until the owner publishes again', () =>
   deployedWith({ PROOF_OF_WORK_BITS: '4' }, async () => {
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, 24))
@@ -81,7 +81,7 @@ it('after the free draws, each prekey needs a new proof of work until the next p
     expect(await getsOneTime(owner, {})).toBe(true)
   }))
 
-it('mailbox socket is closed if its owner floods it with frames that delete nothing', async () => {
+it('a mailbox closes its socket if the owner floods it with frames that delete nothing', async () => {
   const socket = await MailSocket.owner(await newOwner())
   for (let n = 0; n < 2 * TOKENS_BURST; n++) socket.send({ kind: 'ack', ids: [] })
   expect((await socket.closing()).reason).toBe('flooding')

@@ -1,4 +1,5 @@
-// Mail from malicious mailboxes and peers. Messages arrive at most once and unchanged, retries are rare, and memory is limited.
+// Tests the client against malicious mailboxes and peers. Messages must arrive unchanged and at most once, and the client must limit its
+// retries and its memory use.
 
 import { afterEach, describe, expect, it } from 'vitest'
 import { openSuite } from '../../client/core/identity/identity.ts'
@@ -26,7 +27,7 @@ import { attacker, encodedMessage, idOf, said } from './hostile-peer.ts'
 import { anIdentity, edge, opens } from './hostile-setup.ts'
 import { newEnvelope, newOwner } from './participants.ts'
 
-/** Number of envelopes of the largest size that an honest mailbox sends before it waits for the client. */
+/** Number of maximum-size envelopes that an honest mailbox sends before it waits for an acknowledgement. */
 const WINDOW_ENVELOPES = MAILBOX_WINDOW_BYTES / MAIL_ENVELOPE_BYTES_MAX
 
 const timers = new Set<ReturnType<typeof setInterval>>()
@@ -37,12 +38,12 @@ afterEach(() => {
 
 const dropsOf = ({ waypost }: MailPeer) => reportOf(waypost).drops
 
-/** Resolves when the client has acknowledged this many envelopes. It acknowledges bad ones too. */
+/** Resolves when the client has acknowledged `count` envelopes. The client also acknowledges invalid envelopes. */
 async function takes(box: Box, count: number): Promise<void> {
   await expect.poll(() => new Set(box.ownerSocket?.acked).size).toBeGreaterThanOrEqual(count)
 }
 
-describe('malicious mailbox', () => {
+describe('a client with a malicious mailbox', () => {
   it('delivers each message once when envelopes are replayed under old or new ids', async () => {
     const [alice, bob] = [await opens(), await opens()]
     for (const text of ['one', 'two', 'three']) await alice.mail.send(text, { to: bob.id })
@@ -53,7 +54,7 @@ describe('malicious mailbox', () => {
     const renamed = envelopes.map((item, i) => ({ ...item, id: idOf(i + 1) }))
     bob.box.ownerSocket?.envelopes(renamed)
     await takes(bob.box, 6)
-    // The same on a new socket.
+    // Replays the envelopes again on a new socket.
     bob.box.envelopes = [...envelopes, ...envelopes.map((item, i) => ({ ...item, id: idOf(i + 101) }))]
     bob.box.ownerSocket?.drop()
     await expect.poll(() => bob.box.envelopes).toEqual([])
@@ -141,12 +142,12 @@ describe('malicious mailbox', () => {
     const most = full + WINDOW_ENVELOPES * MAILBOX_HELD_WINDOWS
     expect(envelopes.length).toBeGreaterThan(most)
     pushesInWindow(bob.box, envelopes)
-    // The inbox is full, and more envelopes wait.
+    // The inbox is full, and more envelopes are waiting in the mailbox.
     await expect.poll(() => bob.status()?.inbox, onBusyDisk).toBeGreaterThanOrEqual(full)
     for (let i = 0; i < 20; i++)
       bob.box.ownerSocket?.envelopes([await storedEnvelopeOf(newEnvelope(256 * KIB))])
     await expect.poll(() => dropsOf(bob)['over-window'] ?? 0).toBeGreaterThan(0)
-    // Long enough to read all others.
+    // Waits long enough for the client to read all remaining envelopes, if it were still reading.
     await new Promise((resolve) => setTimeout(resolve, 800))
     expect(bob.status()?.inbox).toBeLessThan(most)
     bob.listen()
@@ -161,7 +162,7 @@ describe('malicious mailbox', () => {
     for (let i = 0; i < 500; i++) bob.box.ownerSocket?.says({ kind: 'prekeysLeft', left: 0 })
     bob.box.ownerSocket?.envelopes([item])
     await expect.poll(bob.messages).toEqual(['said 1'])
-    bob.box.oneTime = [] // The same on a new socket.
+    bob.box.oneTime = [] // Repeats the claim on a new socket.
     bob.box.ownerSocket?.drop()
     await expect.poll(() => bob.status()?.state, { interval: 1 }).toBe('connecting')
     await expect.poll(() => bob.status()?.state).toBe('open')
@@ -180,7 +181,7 @@ describe('malicious mailbox', () => {
     ]
     for (const bytes of noise) bytes[0] = 0xff // No frame begins with this byte.
     for (const bytes of noise) bob.box.ownerSocket?.sends(bytes)
-    bob.box.ownerSocket?.ready(1, 64) // A second time.
+    bob.box.ownerSocket?.ready(1, 64) // This second `ready` frame is unexpected.
     bob.box.ownerSocket?.says({ kind: 'ack', ids: [] })
     bob.box.ownerSocket?.envelopes([item])
     await expect.poll(bob.messages).toEqual(['said 1'])
@@ -198,7 +199,7 @@ describe('malicious mailbox', () => {
       },
     ],
     ['never sends a frame', () => {}],
-  ])('the client retries with backoff if the mailbox %s', async (_, act) => {
+  ])('retries with backoff if the mailbox %s', async (_, act) => {
     edge.lies.ownerSocket = (ownerSocket) => {
       act(ownerSocket)
       return true
@@ -206,7 +207,7 @@ describe('malicious mailbox', () => {
     const waypost = await openClient(edge.url, anIdentity())
     await expect.poll(() => edge.homes).toBeGreaterThan(0)
     await new Promise((resolve) => setTimeout(resolve, 1_500))
-    // The pauses begin at half a second and double. Each is random, so attempts come at 0.25, 0.75 and 1.75 s on average.
+    // The backoff starts at half a second and doubles. With jitter, the attempts come after 0.25, 0.75 and 1.75 s on average.
     expect(edge.homes).toBeLessThan(10)
     const beganMs = performance.now()
     await waypost.close()
@@ -214,7 +215,7 @@ describe('malicious mailbox', () => {
   })
 })
 
-describe('malicious peer', () => {
+describe('a client that gets mail from a malicious peer', () => {
   it('uses limited memory for multi-part messages that are never completed', async () => {
     const bob = await opens()
     const seals = await attacker(bob)
@@ -227,14 +228,14 @@ describe('malicious peer', () => {
     const envelopes = [await piece(99, 0, 65_535), await piece(98, 0, MAIL_PARTS_MAX + 1)]
     for (let i = 0; i < 4; i++) envelopes.push(await piece(97, i, 5, 240 * KIB))
     for (let n = 0; n <= MAIL_PARTIALS_OF_PEER_MAX; n++) envelopes.push(await piece(n, 0, 2))
-    // The first of these was evicted. The last can still be completed.
+    // The first incomplete message was evicted, but the last one can still be completed.
     envelopes.push(await piece(0, 1, 2), await piece(MAIL_PARTIALS_OF_PEER_MAX, 1, 2))
     pushesInWindow(bob.box, envelopes)
     await expect.poll(() => bob.received.length).toBe(1)
     expect(dropsOf(bob)).toEqual({ 'too-large': 3, 'too-much-held': 2 })
   })
 
-  it('gives a sender its access key only when writing back', async () => {
+  it('shares its access key with a sender only when it writes back to that sender', async () => {
     const [alice, bob] = [await opens(), await opens()]
     const kinds: string[] = []
     edge.lies.put = (mailbox, { proof }) => {
@@ -263,7 +264,7 @@ describe('malicious peer', () => {
   })
 })
 
-it("sends receipts to the peer's own mailbox when it names someone else's", async () => {
+it("the client sends receipts to the sender's real mailbox even if the sender names someone else's", async () => {
   const [alice, bob, carol, mallory] = [await opens(), await opens(), await opens(), await newOwner()]
   const seals = await attacker(bob, { as: mallory, mailbox: parsePeerId(carol.id) })
   const targets = new Set<string>()
@@ -275,7 +276,7 @@ it("sends receipts to the peer's own mailbox when it names someone else's", asyn
   await expect.poll(() => targets).toEqual(new Set([bob.id, alice.id, mallory.text]))
 })
 
-it('inbox keeps all mail until the first listener is added', { tags: ['slow'] }, async () => {
+it('the inbox retains all mail until the first listener is added', { tags: ['slow'] }, async () => {
   const [alice, bob] = [await opens(), await opens()]
   bob.stopListening()
   const sent = Array.from({ length: 20 }, (_, i) => i)
@@ -285,8 +286,8 @@ it('inbox keeps all mail until the first listener is added', { tags: ['slow'] },
   await expect.poll(() => bob.messages().map((message) => (message as [number])[0])).toEqual(sent)
 })
 
-describe('ten thousand unknown senders', () => {
-  it('evicts strangers to make room for each other, but never a peer that we have written to', async () => {
+describe('a client with ten thousand unknown senders', () => {
+  it('evicts unknown senders to make room for new ones, but never evicts a peer that it has written to', async () => {
     const storage = memoryStorage()
     const suite = await openSuite()
     const { id, key } = await newOwner()

@@ -1,4 +1,4 @@
-// Circuit breakers of mailbox objects that fail or hang, and load shedding while the edge is busy.
+// Tests the circuit breakers for mailbox objects that fail or hang, and load shedding while the edge is busy.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { describe, expect, it, vi } from 'vitest'
@@ -29,7 +29,7 @@ async function mailbox(broken = false) {
   return owner
 }
 
-describe('mailbox that fails', () => {
+describe('the circuit breaker for mailboxes', () => {
   it('pauses calls to the failing mailbox only, and probes it until it recovers', async () => {
     const [bad, good] = [await mailbox(true), await mailbox()]
     for (let i = 0; i < OBJECT_CALLS_MIN; i++) expect((await reads(bad)).body.error.code).toBe('internal')
@@ -69,7 +69,7 @@ describe('mailbox that fails', () => {
     expect((await Metrics.read()).value('waypost_object_calls_total', { outcome: 'timeout' })).toBe(1)
   })
 
-  it('circuit breaker does not count errors that the caller caused', async () => {
+  it('does not count errors that the caller caused', async () => {
     const owner = await mailbox()
     const refusing = vi.spyOn(RelayMailbox.prototype, 'page').mockImplementation(() => {
       throw new RangeError('what was asked is out of range')
@@ -82,7 +82,7 @@ describe('mailbox that fails', () => {
 })
 
 describe('load shedding', () => {
-  it('refuses reads before writes, and never critical requests', async () => {
+  it('refuses reads before it refuses writes, and never refuses critical requests', async () => {
     const owner = await mailbox()
     const before = await Metrics.read()
     let release = () => {}

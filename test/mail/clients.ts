@@ -1,4 +1,4 @@
-// Clients with a mailbox, and what they receive on their channel 'mail'. Each is closed when its test is over.
+// Creates clients that have a mailbox, and records what they receive on the channel 'mail'. Each client is closed when its test ends.
 
 import { expect } from 'vitest'
 import type { Channel, MailReceipt, Via, Waypost } from '../../client/index.ts'
@@ -12,15 +12,15 @@ export interface MailPeer {
   readonly mail: Channel
   readonly received: { message: unknown; from: string; id: string; via: Via }[]
   readonly receipts: MailReceipt[]
-  /** Returns the messages that it received, without their senders. */
+  /** Returns the messages that the client has received, without their senders. */
   messages(): unknown[]
-  /** Removes the listener for messages, which is there from the start. */
+  /** Removes the message listener that was added when the client was opened. */
   stopListening(): void
   listen(): void
   status(): ReturnType<typeof reportOf>['mail']
 }
 
-/** Only a client with an identity has a mailbox. Resolves at once; see `hasMailbox`. */
+/** Opens a client without waiting for its mailbox (see `hasMailbox`). Only a client with an identity gets a mailbox. */
 export async function openMailPeer(edge: string, options: NodeOptions): Promise<MailPeer> {
   const waypost = await openClient(edge, options)
   const mail = waypost.channel('mail')

@@ -1,4 +1,4 @@
-// Mail at an edge that requires tokens.
+// Tests mail on an edge that requires tokens.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -25,7 +25,7 @@ afterAll(async () => {
 const open = (identity: string, options = {}) => openClient(edge.url, { identity, directory, ...options })
 const stateOf = (waypost: Waypost) => (waypost.status().report as ClientReport).mail?.state
 
-it('closed edge carries mail only for users with the right', async () => {
+it('a closed edge accepts mail only from users whose token grants the mail right', async () => {
   const [ada, bob] = [await open('ada', withAccess({})), await open('bob', withAccess({ rights: ['mail'] }))]
   await expect.poll(() => stateOf(bob)).toBe('open')
   const received: unknown[] = []
@@ -54,7 +54,7 @@ it('a closed edge still delivers a message when two tokens in a row expire in fl
   expect(expired).toEqual([])
 })
 
-it('closed edge reports queued mail as failed when the user is really refused', async () => {
+it('queued mail is reported as failed when a closed edge refuses the user permanently', async () => {
   const bob = await open('addressee', withAccess({}))
   await expect.poll(() => stateOf(bob)).toBe('open')
   const endpoint = new TokenEndpoint(502)
@@ -65,7 +65,7 @@ it('closed edge reports queued mail as failed when the user is really refused', 
   expect(await receipt).toEqual({ id: error.messageId, to: bob.id, state: 'failed' })
 })
 
-it('mailbox socket closes after its token has expired, and stays open with a valid one', {
+it('a mailbox socket closes after its token has expired, but stays open while it has a valid token', {
   tags: ['slow'],
 }, async () => {
   let sockets = 0

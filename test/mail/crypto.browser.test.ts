@@ -1,4 +1,4 @@
-// HPKE and mail encryption in Chromium, with each cryptography backend.
+// Tests HPKE and mail encryption in Chromium with each cryptography backend.
 
 import { afterAll, expect, it } from 'vitest'
 import type * as Differential from '../core/crypto/differential.ts'
@@ -16,7 +16,7 @@ afterAll(async () => {
   await browser?.close()
 })
 
-it('all implementations in Chromium are compatible', { timeout: 240_000 }, async () => {
+it('all cryptography backends in Chromium are compatible with each other', { timeout: 240_000 }, async () => {
   const script = await pageScript(
     'mailCryptography',
     `export { differential } from './test/core/crypto/differential.ts'

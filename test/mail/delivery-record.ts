@@ -1,13 +1,12 @@
-// Records the messages between peers that are killed now and then, and reports faults: a message that `send()`
-// confirmed and that never arrived, one that arrived twice without a reason, and one that arrived too early.
+// Records the messages between peers that are killed now and then. It reports a fault if a message that `send()` confirmed never arrives,
+// if a message arrives twice without a valid reason, or if it arrives out of order.
 //
-// A message may arrive again after a restart if the peer was killed while the handler ran, or before its end was
-// stored. It must not arrive again if a run in between has received a later message of the same sender, or if the
-// sender got the receipt `read`.
+// A message may arrive again after a restart if the peer was killed while the handler ran, or before the handler's completion was stored.
+// It must not arrive again if the peer has since received a later message from the same sender, or if the sender got a `read` receipt.
 
 import type { PersonSays } from './person.ts'
 
-/** The run of the recipient in which a message arrived, and the time when its handler ended. */
+/** Which run of the recipient's process received a message, and when the handler finished. */
 interface Heard {
   readonly life: number
   handledAtMs: number | undefined
@@ -18,7 +17,7 @@ class Conversation {
   readonly sent = new Map<number, string>()
   readonly heard = new Map<number, Heard>()
   readonly read = new Set<string>()
-  /** The highest number that arrived, in total and in each run of the recipient. */
+  /** The highest message number received, overall and in each run of the recipient's process. */
   last = -1
   readonly lastIn = new Map<number, number>()
 }
@@ -27,10 +26,10 @@ export class MailRecord {
   readonly faults: string[] = []
   readonly counts = { sending: 0, sent: 0, heard: 0, again: 0, againThoughHandled: 0, longestToNoteMs: 0 }
   readonly #conversations = new Map<string, Conversation>()
-  /** The times when the runs of each person ended. */
+  /** The times at which each client's processes ended. */
   readonly #endsMs = new Map<string, number[]>()
 
-  /** Records an event of a person. `life` is the number of its run, from 0. */
+  /** Records an event from a client. `life` counts the runs of its process, starting at 0. */
   note(person: string, life: number, said: PersonSays): void {
     switch (said.kind) {
       case 'sending':

@@ -1,4 +1,4 @@
-// The slots of devices, and which devices get mail.
+// Tests how devices are assigned to slots, and which devices receive mail.
 
 import { expect, it } from 'vitest'
 import { MAIL_DEVICE_IDLE_MS } from '../../protocol/mail/limits.ts'
@@ -6,7 +6,7 @@ import { activeDevices, slotFor } from '../../protocol/mail/mailbox/devices.ts'
 
 const seenAt = (...times: number[]) => times.map((seenAtMs, i) => ({ id: `d${i}`, seenAtMs }))
 
-it('a known device keeps its slot, and a fifth evicts the least recently seen', () => {
+it('a known device keeps its slot, and a fifth device evicts the least recently seen one', () => {
   expect(slotFor(seenAt(5, 3), 'new')).toBe(2)
   expect(slotFor(seenAt(5, 3, 4, 6), 'd3')).toBe(3)
   expect(slotFor(seenAt(5, 3, 4, 6), 'new')).toBe(1)

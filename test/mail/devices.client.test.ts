@@ -1,4 +1,4 @@
-// Mail for an identity on several devices, through a real edge. Each device is a directory.
+// Tests mail for an identity on several devices, through a real edge. Each device is represented by a directory.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -92,7 +92,7 @@ it("a dead device's full mailbox does not block mail to another device", async (
   await expect.poll(desk.messages).toEqual(['hello'])
 })
 
-it('a message to a peer that is connected on one device reaches each device once, by mail', async () => {
+it('a message reaches each device once through the mailbox, even if the peer is connected on one device', async () => {
   const [alice, phone, desk] = [await open('alice'), await open('phone'), await addDevice('desk')]
   await link(alice, phone)
   expect((await alice.mail.send('by link', { to: phone.id })).via).toBe('mailbox')
@@ -173,7 +173,7 @@ it('a fifth device evicts the first, which gets mail again after it reconnects',
   for (const device of [again, fifth]) await expect.poll(device.messages).toEqual(['hello'])
 })
 
-it('a message leaves the inbox when a tab without the mailbox has handled it', async () => {
+it('a message is removed from the inbox once it is handled by a tab that does not hold the mailbox socket', async () => {
   const [alice, first, second] = [await open('alice'), await open('phone'), await openTab('phone')]
   await expect.poll(() => second.status()?.state).toBe('waiting')
   first.stopListening()
@@ -210,7 +210,7 @@ async function openIn(network: string, identity: string): Promise<MailPeer> {
   return peer
 }
 
-it('one identity has a separate inbox and outbox in each', async () => {
+it('an identity has a separate inbox and outbox in each network', async () => {
   const [alice, bob] = [await openIn('work', 'alice'), await openIn('work', 'bob')]
   bob.stopListening()
   await alice.mail.send('unread', { to: bob.id })
@@ -232,7 +232,7 @@ it('one identity has a separate inbox and outbox in each', async () => {
   expect(playingBob.messages()).toEqual(['move'])
 })
 
-it('the sender does a proof of work for a one-time prekey after an attacker has drawn the free ones', async () => {
+it('the sender pays for a one-time prekey with a proof of work after an attacker has used up the free ones', async () => {
   const [alice, bob] = [await open('alice'), await open('bob')]
   for (let n = 0; n < MAILBOX_FREE_DRAWS; n++)
     await (await fetch(`${edge.url}/v1/mailboxes/${bob.id}/prekeys`)).text()

@@ -34,7 +34,7 @@ const REST_MS_MAX = 90_000
 interface Person {
   readonly waypost: Waypost
   readonly room: Room
-  /** How often each message arrived. The key has its sender and its number. */
+  /** How often each message arrived, keyed by its sender and number. */
   readonly heard: Map<string, number>
   /** The time of the first acknowledged message after a kill. */
   talksAtMs: number
@@ -109,7 +109,7 @@ class Talk {
   byLink = 0
   byMailbox = 0
   failed = 0
-  /** Only the acknowledgement of a message that was sent after this time shows that its sender is back. */
+  /** A sender counts as reconnected only once a message that it sent after this time is acknowledged. */
   sinceMs = 0
   readonly #people: readonly Person[]
   readonly #sent: Sent[] = []

@@ -36,7 +36,7 @@ describe('envelope content', () => {
     )
   })
 
-  it('has the calculated size', () => {
+  it('has the size that was calculated in advance', () => {
     const [id, data, accessKey] = [new Uint8Array(16), new Uint8Array(100), new Uint8Array(32)]
     const length = (value: content.Content) => content.encodeContent(value).length
     expect(length({ part: { id, sentAtMs: 1, index: 0, count: 2, bytes: data } })).toBe(
@@ -48,14 +48,14 @@ describe('envelope content', () => {
     expect(length({ receipts: [receipt, receipt] })).toBe(two)
   })
 
-  it('unknown sections of a later version are skipped', () => {
+  it('may contain unknown sections from a later version, which are skipped', () => {
     const accessKey = new Uint8Array(32).fill(7)
     const later = Uint8Array.of(99, 0, 0, 0, 3, 1, 2, 3)
     const read = content.tryDecodeContent(new Uint8Array([...later, ...content.encodeContent({ accessKey })]))
     expect(read).toEqual({ accessKey })
   })
 
-  it('rejects two messages, an invalid part index, and truncated input', () => {
+  it('is rejected if it has two messages or an invalid part index, or is truncated', () => {
     const id = new Uint8Array(16)
     const one = content.encodeContent({ message: { id, sentAtMs: 1, data: id } })
     expect(content.tryDecodeContent(new Uint8Array([...one, ...one]))).toBeUndefined()
@@ -65,7 +65,7 @@ describe('envelope content', () => {
     expect(content.tryDecodeContent(beyond)).toBeUndefined()
   })
 
-  it('decoding any bytes never throws', () => {
+  it('is decoded without throwing, whatever the input', () => {
     fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), (any) => void content.tryDecodeContent(any)))
   })
 })

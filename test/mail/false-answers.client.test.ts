@@ -16,7 +16,7 @@ import { type MailOwner, newOwner } from './participants.ts'
 
 const DAY_MS = 24 * 3_600_000
 
-describe('false responses to a put', () => {
+describe('a sender that gets a false response to a put', () => {
   const answers: readonly [string, Answer | 'never'][] = [
     ['is 500', { status: 500 }],
     [
@@ -59,8 +59,8 @@ it('stops reading an endless response', async () => {
   expect(await sending).toBe('closed')
 })
 
-describe('forged prekeys', () => {
-  /** Returns the error code of the sender, and the number of messages that reached the edge. */
+describe('a sender that gets forged prekeys', () => {
+  /** Returns the sender's error code, and the number of messages that reached the edge. */
   async function outcomeOf(bundle: (owner: MailOwner) => Promise<Uint8Array>): Promise<unknown> {
     const [alice, owner] = [await opens(), await newOwner()]
     const answer = edge.drawn(await bundle(owner))

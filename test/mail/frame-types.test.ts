@@ -21,7 +21,7 @@ describeNumbers([
   ['mail proofs', MAIL_PROOF, { 1: 'access', 2: 'proofOfWork' }],
 ])
 
-it('mail frames share no number with core frames, because both travel on a mailbox socket', () => {
+it('mail frames and core frames use different type numbers, because both are sent over a mailbox socket', () => {
   const numbers = [...Object.values(FRAME), ...Object.values(MAIL_FRAME)]
   expect(new Set(numbers).size).toBe(numbers.length)
 })

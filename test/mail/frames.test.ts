@@ -72,7 +72,7 @@ function read(bytes: Uint8Array): MailFrame | string {
 function expectRefusedOrCanonical(bytes: Uint8Array): void {
   const frame = read(bytes)
   expect(tryDecodeMail(bytes)).toEqual(typeof frame === 'string' ? undefined : frame)
-  if (typeof frame === 'string' || frame.kind === 'ready') return // It can have unknown bytes at its end.
+  if (typeof frame === 'string' || frame.kind === 'ready') return // A `ready` frame may have unknown trailing bytes.
   expect(toHex(encodeMail(frame))).toBe(toHex(bytes))
 }
 
@@ -87,7 +87,7 @@ describe.each(KINDS)('mail frame: %s', (kind) => {
     )
   })
 
-  it('either rejects a truncated, extended or altered frame, or decodes it as another valid one', () => {
+  it('is either rejected or decoded as another valid frame when truncated, extended or altered', () => {
     const spoil = (frame: MailFrame, cut: number, more: Uint8Array, at: number, by: number) => {
       const whole = encodeMail(frame)
       expectRefusedOrCanonical(whole.subarray(0, cut % whole.length))
@@ -137,7 +137,7 @@ describe('decodeMail()', () => {
     expect(read(new Uint8Array(0))).toBe('truncated')
   })
 
-  it('returns envelopes as views, without copies', () => {
+  it('returns envelopes as views of the input, without copying', () => {
     const frame = fc.sample(framesOf('envelope'), 1)[0] as MailFrame
     const bytes = encodeMail(frame)
     const back = decodeMail(bytes)
@@ -150,7 +150,7 @@ describe('decodeMail()', () => {
   })
 })
 
-describe('put request over HTTP', () => {
+describe('a put request over HTTP', () => {
   const requests = fc.record(request, { noNullPrototype: true })
 
   it('decodes to what was encoded', () => {
@@ -162,7 +162,7 @@ describe('put request over HTTP', () => {
     )
   })
 
-  it('rejects any bytes that are not the canonical encoding of a request', () => {
+  it('is rejected unless it is canonically encoded', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 160 }), u8, u8, (bytes, priority, kind) => {
         const likely = Uint8Array.from([priority % 5, 0, 0, 0, 1, kind % 3, ...bytes])
@@ -176,7 +176,7 @@ describe('put request over HTTP', () => {
   })
 })
 
-describe('README of mailboxes', () => {
+describe('the mailbox README', () => {
   const page = readFileSync(new URL('../../protocol/mail/mailbox/README.md', import.meta.url), 'utf8')
   const blocks = blocksOf(page).filter(({ words }) => words[1] === 'frame')
 

@@ -31,12 +31,12 @@ async function goodFrames(): Promise<Uint8Array[]> {
   return [...frames.map(encodeMail), batch, encode({ kind: 'passWanted' })]
 }
 
-describe('random socket messages', () => {
-  it('refuses random messages, and the mailbox keeps its envelopes', async () => {
+describe('a mailbox that receives random socket messages', () => {
+  it('refuses them, and keeps its envelopes', async () => {
     const random = new Random('waypost mailbox 2026-11')
     const good = await goodFrames()
     const refused = new Set<string>()
-    // Each round has a new owner, because one that sends more garbage than this is banned.
+    // Each round uses a new owner, because an owner that sends any more garbage is banned.
     for (let round = 0; round < 25; round++) {
       const owner = await newOwner()
       await allows(owner)
@@ -67,8 +67,8 @@ describe('random socket messages', () => {
   })
 })
 
-describe('random requests', () => {
-  it('mailbox over HTTP refuses random requests with an error code, and without a stack trace', async () => {
+describe('a mailbox that receives random requests', () => {
+  it('refuses them over HTTP with an error code and no stack trace', async () => {
     const random = new Random('waypost mailbox http 2026-11')
     const owner = await newOwner()
     await allows(owner)
@@ -115,7 +115,7 @@ describe('random requests', () => {
     expect((await put(owner, await contactPut(owner))).status).toBe(201)
   })
 
-  it('mailbox socket refuses random upgrade headers with a frame on the socket', async () => {
+  it('refuses random upgrade headers by sending a frame on the socket', async () => {
     const random = new Random('waypost mailbox upgrade 2026-11')
     const owner = await newOwner()
     for (let i = 0; i < 40; i++) {

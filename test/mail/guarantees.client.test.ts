@@ -42,7 +42,7 @@ describe('mail and links', () => {
     await expect.poll(() => room.peers.length).toBe(1)
   }
 
-  /** Links hold the application's messages until the returned function is called. */
+  /** Makes links hold back the application's messages until the returned function is called. */
   function stallLinks(): () => void {
     const { promise, resolve } = Promise.withResolvers<void>()
     const { send } = PeerLink.prototype
@@ -60,7 +60,7 @@ describe('mail and links', () => {
       const identity = anIdentity()
       const bob = await open()
       let alice = await open(identity)
-      // Bob's mailbox is slow: its envelopes reach him only when the test says so.
+      // Bob's mailbox is slow: the test decides when its envelopes reach him.
       const { promise: arrived, resolve: arrive } = Promise.withResolvers<void>()
       const { read } = EnvelopeReader.prototype
       vi.spyOn(EnvelopeReader.prototype, 'read').mockImplementation(function (
@@ -76,7 +76,7 @@ describe('mail and links', () => {
       }
       await meet(alice, bob)
       const second = alice.mail.send('second', { to: bob.id })
-      // Another priority is not held back. Its round trip gives the second message time to overtake.
+      // A message with another priority is not held back. Its round trip gives the second message a chance to overtake the first.
       await alice.mail.send('low', { to: bob.id, priority: 'low' })
       arrive()
       await second
@@ -84,12 +84,12 @@ describe('mail and links', () => {
     },
   )
 
-  it("a message to a peer's new tab does not overtake one that waits on the link to its crashed tab", async () => {
+  it("a message to a peer's new tab does not overtake a message that is queued on the link to its crashed tab", async () => {
     const [alice, identity] = [await open(), anIdentity()]
     const crashed = await openMailPeer(realEdge.url, identity)
     await hasMailbox(crashed)
     await meet(alice, crashed)
-    // The link to a crashed tab stays for the grace period, and delivers nothing.
+    // The link to a crashed tab stays open for the grace period, but delivers nothing.
     const dead = Promise.withResolvers<void>()
     const { send } = PeerLink.prototype
     const spy = vi.spyOn(PeerLink.prototype, 'send').mockImplementation(function (
@@ -147,7 +147,7 @@ describe('mail and links', () => {
     expect(newTab.messages()).toEqual(['next'])
   })
 
-  it('mail survives a restart although a link brought a copy that no listener had handled', async () => {
+  it('unhandled mail survives a restart even if a copy of it also arrived over a link', async () => {
     const [alice, identity] = [await open(), anIdentity()]
     const bob = await openMailPeer(realEdge.url, identity)
     bob.stopListening()
@@ -166,7 +166,7 @@ describe('mail and links', () => {
     await expect.poll((await openMailPeer(realEdge.url, identity)).messages).toEqual(['important'])
   })
 
-  it('the status counts a handled message for as long as a crash would deliver it again', async () => {
+  it('the status counts a handled message as being in the inbox until it has been deleted from storage', async () => {
     const [alice, bob] = [await open(), await open()]
     const counted = new Promise((resolve) =>
       bob.mail.on('message', () => void setTimeout(() => resolve(bob.status()?.inbox))),
@@ -177,7 +177,7 @@ describe('mail and links', () => {
     expect(await hostOf(bob.waypost, 'mail').storage.list('in/')).toEqual([])
   })
 
-  it('mail that the schema of its channel refuses gets a failed receipt', async () => {
+  it("mail that violates its channel's schema gets a `failed` receipt", async () => {
     const [alice, bob] = [await open(), await open()]
     bob.waypost.channel('mail', { schema: { '~standard': { validate: () => ({ issues: [] }) } } })
     const { id } = await alice.mail.send('invalid', { to: bob.id })
@@ -231,7 +231,7 @@ describe('wrong clocks', () => {
   })
 
   it.each([-3, 40])(
-    'a clock that is off by %i days makes send() fail with an error that names it',
+    'a clock that is off by %i days makes send() fail with an error that mentions the clock',
     async (days) => {
       const [alice, bob] = [await opens(), await opens()]
       shiftClock(days * DAY_MS)
@@ -239,7 +239,7 @@ describe('wrong clocks', () => {
     },
   )
 
-  it('setting the clock back does not delay the next attempt of the outbox', async () => {
+  it("setting the clock back does not delay the outbox's next retry", async () => {
     const [alice, bob] = [await opens(), await opens()]
     edge.lies.put = () => ({ status: 500 })
     const sending = alice.mail.send('hello', { to: bob.id })

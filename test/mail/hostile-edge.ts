@@ -1,5 +1,5 @@
-// A malicious edge. It gives out passes and stores mail like an honest edge, except for the lies that a test sets. It
-// checks nothing that clients send, and can send any bytes on a mailbox socket.
+// A malicious edge. It issues passes and stores mail like an honest edge, except where a test makes it lie. It validates nothing that
+// clients send, and can send arbitrary bytes on a mailbox socket.
 
 import { createHash } from 'node:crypto'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
@@ -35,14 +35,12 @@ export interface Answer {
   readonly body?: unknown
 }
 
-/**
- * Replacements for honest answers. If a function returns undefined, the edge answers honestly. `never` sends no answer.
- */
+/** Overrides for honest responses. If a function returns undefined, the edge responds honestly. With `never`, it does not respond. */
 export interface Lies {
   put?(mailbox: string, request: PutRequest): Answer | 'never' | undefined
   draw?(mailbox: string, query: URLSearchParams): Answer | 'never' | undefined
   publish?(mailbox: string): Answer | 'never' | undefined
-  /** Replaces `ready` and the stored envelopes if it returns true. */
+  /** If this function returns true, the edge sends neither `ready` nor the stored envelopes. */
   ownerSocket?(ownerSocket: MailboxSocket, box: Box): boolean
   /** Confirms every envelope without storing it. */
   forgets?: boolean
@@ -71,11 +69,11 @@ const hash = nativeHash(crypto.subtle as unknown as Subtle)
 
 export class HostileEdge {
   readonly boxes = new Map<string, Box>()
-  /** All envelopes that were stored, in order. `puts` counts the refused ones too. */
+  /** All envelopes that were stored, in order. `puts` also counts those that were refused. */
   readonly put: (HostileEnvelope & { readonly mailbox: string })[] = []
   puts = 0
   homes = 0
-  /** Number of endless answers that clients stopped reading. */
+  /** Number of endless responses that clients stopped reading. */
   brokenOff = 0
   lies: Lies = {}
   readonly #server: Server
@@ -199,7 +197,7 @@ export class HostileEdge {
   }
 }
 
-/** This body has no end. The edge sends data until the client stops reading. */
+/** Stands for an endless response body: the edge sends data until the client stops reading. */
 export const ENDLESS = 'endless'
 
 export class MailboxSocket {
@@ -230,7 +228,7 @@ export class MailboxSocket {
     socket.on('close', () => {
       this.closed = true
     })
-    socket.on('error', () => {}) // The close that follows is enough.
+    socket.on('error', () => {}) // Handling the close event that follows is enough.
   }
 
   ready(stored: number, oneTimeLeft: number): void {
@@ -270,7 +268,7 @@ export class MailboxSocket {
     this.#socket.destroy()
   }
 
-  /** Returns the received messages. Clients mask their frames, and do not fragment such small ones. */
+  /** Returns the received messages. Clients mask their frames, and do not fragment messages this small. */
   *#messages(): Generator<Uint8Array> {
     for (;;) {
       const data = this.#received

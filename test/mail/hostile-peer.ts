@@ -1,4 +1,4 @@
-// A malicious peer. It seals any content with the functions of the protocol.
+// A malicious peer that uses the protocol's own functions to seal arbitrary content.
 
 import { openSuite } from '../../client/core/identity/identity.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -9,7 +9,7 @@ import { type Content, encodeContent } from '../../protocol/mail/envelope-conten
 import { type HostileEnvelope, storedEnvelopeOf } from './hostile-edge.ts'
 import { type MailOwner, newOwner } from './participants.ts'
 
-/** Returns a function that seals any content for the victim. `mailbox` is named for answers. */
+/** Returns a function that seals arbitrary content for the victim. `mailbox` is the reply address that the attacker claims. */
 export async function attacker(
   victim: {
     readonly id: string
@@ -34,7 +34,7 @@ export async function attacker(
 
 export const idOf = (n: number) => new Uint8Array(16).fill(n)
 
-/** A message of the channel 'mail', as an honest client encodes it. */
+/** Returns a message for the channel 'mail', encoded as an honest client would encode it. */
 export function encodedMessage(n: number, message: unknown): Uint8Array {
   return encodeCbor(['', 'mail', idOf(n), message], 'message')
 }

@@ -1,4 +1,4 @@
-// Gives each test a malicious edge of its own, and peers with mailboxes there.
+// Sets up a separate malicious edge for each test, and opens peers that have mailboxes on it.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -1,10 +1,10 @@
-// The inbox: the order in which mail reaches its listeners.
+// Tests the order in which the inbox delivers mail to listeners.
 
 import { expect, it } from 'vitest'
 import { Inbox, type InboxMessage } from '../../client/mail/envelope-reader.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 
-it('inbox delivers by priority, and within a priority in the order of arrival', () => {
+it('the inbox delivers by priority, and in order of arrival within each priority', () => {
   const inbox = new Inbox()
   const priorities: readonly Priority[] = ['low', 'normal', 'critical', 'low', 'high', 'critical', 'normal']
   inbox.add(

@@ -16,7 +16,7 @@ import { CROWDED, sleep } from './traffic/transport.ts'
 
 export interface PeopleTerms {
   readonly kills: number
-  /** The probability that a kill hits the edge. Half of those also kill a client. */
+  /** The probability that a kill targets the edge. Half of those kills also kill a client. */
   readonly edgeShare: number
   /** Probability that all connections break in the middle of a frame before a kill. */
   readonly cutShare: number
@@ -48,7 +48,7 @@ class Person {
     this.#record = record
   }
 
-  /** Starts its process, which sends numbers to these peers. */
+  /** Starts the client's process, which sends numbered messages to these peers. */
   up(url: string, directory: string, peers: readonly Person[]): void {
     const numbers = Object.fromEntries(peers.map(({ id }) => [id, this.#record.next(this.id, id)]))
     const path = join(root, 'test', 'mail', 'person.ts')
@@ -74,7 +74,7 @@ class Person {
     this.#child?.stdin?.write('rest\n')
   }
 
-  /** Resolves when its output has been read to the end. */
+  /** Kills the process, and resolves when all of its output has been read. */
   async kill(): Promise<void> {
     this.#child?.kill('SIGKILL')
     this.#record.killed(this.id)
@@ -82,7 +82,7 @@ class Person {
   }
 
   #said(life: number, line: string): void {
-    // A kill may cut the last line.
+    // A kill may truncate the last line.
     if (!line.endsWith('}')) return
     const said = JSON.parse(line) as PersonSays
     if (said.kind === 'status') this.status = said

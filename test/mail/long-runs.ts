@@ -9,7 +9,7 @@ import { killAgainAndAgain } from './mailbox-kills.ts'
 const CUTS_PER_KILL = 5
 
 export const runs: LongRuns = {
-  /** Kills the edge between senders and owners of mailboxes. */
+  /** Kills the edge while senders and owners are using its mailboxes. */
   kills: { size: 200, run: (kills, options) => killAgainAndAgain({ ...options, kills, cutsPerKill: 0 }) },
   /** Also breaks every connection in the middle of a frame, several times between two kills. */
   cuts: {
@@ -22,6 +22,6 @@ export const runs: LongRuns = {
     size: 200,
     run: (kills, options) => killPeople({ ...options, kills, edgeShare: 0.25, cutShare: 0.5 }),
   },
-  /** Kills one of two edges while this many clients send messages over links and by mail. */
+  /** Kills one of two edges while clients send messages over links and by mail. The size is the number of clients. */
   edges: { size: 200, run: (clients, { print }) => killEdges({ clients, kills: 1, print }) },
 }

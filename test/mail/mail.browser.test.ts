@@ -15,7 +15,7 @@ declare global {
   var mailed: {
     readonly waypost: Waypost
     readonly mail: Channel
-    /** Each message, and how it came. */
+    /** Each received message, and the route by which it arrived. */
     readonly heard: (readonly [unknown, Via])[]
   }
 }
@@ -92,7 +92,7 @@ function begins(page: Page, to: string, text: string): Promise<void> {
   ] as const)
 }
 
-/** Returns a page that has a mailbox and is offline. */
+/** Returns a page that has opened a mailbox and then gone offline. */
 async function withMailbox(): Promise<{ page: Page; id: string }> {
   const page = await browser.page()
   const id = await arrives(page)
@@ -101,16 +101,13 @@ async function withMailbox(): Promise<{ page: Page; id: string }> {
   return { page, id }
 }
 
-/**
- * Waits until messages to the peer take this path or, for undefined, until the page knows that no link is
- * left.
- */
+/** Waits until messages to the peer take the route `way`. If `way` is undefined, waits until the page knows that no link is left. */
 async function has(page: Page, way: Via | undefined, id: string): Promise<void> {
   const wayTo = (id: string) => mailed.waypost.status().links.find(({ peer }) => peer === id)?.via
   await expect.poll(() => page.evaluate(wayTo, id)).toBe(way)
 }
 
-/** Connects again and receives exactly these messages. A last message, which comes after all others, shows that no more follow. */
+/** Reconnects and expects exactly these messages. A final marker message shows that no others follow. */
 async function hears(page: Page, from: Page, id: string, texts: readonly unknown[]): Promise<void> {
   await arrives(page)
   await sends(from, id, 'the last')
@@ -118,8 +115,8 @@ async function hears(page: Page, from: Page, id: string, texts: readonly unknown
   expect(await textsOf(page)).toEqual([...texts, 'the last'])
 }
 
-describe('mail between browsers that are never online together', () => {
-  it('two browsers that are never online together can hold a conversation', async () => {
+describe('mail between browsers', () => {
+  it('lets two browsers hold a conversation although they are never online at the same time', async () => {
     const [alice, bob] = [await browser.page(), await withMailbox()]
     const alices = await arrives(alice)
     expect(await sends(alice, bob.id, 'are you there?')).toMatchObject({ via: 'mailbox' })
@@ -158,9 +155,10 @@ describe('mail in three tabs of one identity', () => {
 })
 
 describe('mail while the leading tab is suspended', () => {
-  /** Each suspends the page, and returns a function that resumes it. */
+  /** Each function suspends the page, and returns a function that resumes it. */
   const suspensions: Record<string, (page: Page) => Promise<() => Promise<unknown>>> = {
-    // Playwright keeps its pages visible, and Chromium does not freeze those. So the event and the stop are made separately.
+    // Playwright keeps its pages visible, and Chromium does not freeze visible pages. The test therefore dispatches the event and pauses
+    // the page separately.
     'frozen by the browser': async (page) => {
       await page.evaluate(() => document.dispatchEvent(new Event('freeze')))
       const resume = await pauses(page)
@@ -187,7 +185,7 @@ describe('mail while the leading tab is suspended', () => {
       await Promise.all([isOpen(first), isOpen(bob)])
       await arrives(second)
       const texts: string[] = []
-      // Each exchange advances the ratchet, so keys from before it are stale.
+      // Each exchange advances the ratchet, which makes the earlier keys stale.
       const exchange = async (tab: Page, text: string) => {
         texts.push(text)
         await sends(tab, bobId, text)
@@ -213,9 +211,9 @@ describe('mail while the leading tab is suspended', () => {
 })
 
 describe('mail written offline', () => {
-  // 0: the page closes directly after it called send().
+  // With a delay of 0, the page closes immediately after calling send().
   it.each([0, 300])(
-    'a message is sent once by the next tab if its own tab closes offline %i ms after send()',
+    'is sent once by the next tab if the original tab closes while offline, %i ms after send()',
     async (ms) => {
       const [tab, bob] = [await browser.page(), await withMailbox()]
       await arrives(tab)
@@ -246,7 +244,7 @@ describe('mail written offline', () => {
 })
 
 describe('mail from a page that starts offline', () => {
-  /** The page is loaded, as by a service worker, and then connects without a network. */
+  /** Loads the page, as a service worker would, and then connects without a network. */
   async function startsOffline(
     text: string,
   ): Promise<{ tab: Page; bob: Awaited<ReturnType<typeof withMailbox>> }> {
@@ -259,7 +257,7 @@ describe('mail from a page that starts offline', () => {
     return { tab: alice.page, bob }
   }
 
-  it('sends its message once when the network returns', async () => {
+  it('is sent once when the network returns', async () => {
     const { tab, bob } = await startsOffline('from the train')
     await tab.context().setOffline(false)
     await expect.poll(async () => (await statusOf(tab))?.outbox).toBe(0)
@@ -267,7 +265,7 @@ describe('mail from a page that starts offline', () => {
     await hears(bob.page, tab, bob.id, ['from the train'])
   })
 
-  it('the next tab sends its message once', async () => {
+  it('is sent once by the next tab', async () => {
     const { tab, bob } = await startsOffline('from the tunnel')
     const again = await reopened(tab)
     await arrives(again)
@@ -277,7 +275,7 @@ describe('mail from a page that starts offline', () => {
 })
 
 describe('mail for a page that reloads', () => {
-  it('page that reloads while it receives gets fifty messages in order, and no handled message twice', async () => {
+  it('arrives in order across the reloads, and none of the fifty messages is repeated after it was handled', async () => {
     const [alice, bob] = [await browser.page(), await withMailbox()]
     await arrives(alice)
     const texts = Array.from({ length: 50 }, (_, i) => `number ${i}`)
@@ -290,7 +288,7 @@ describe('mail for a page that reloads', () => {
         const waypost = await sdk.connect(url, { identity: 'me' })
         const { tell } = globalThis as unknown as { tell(text: unknown): Promise<void> }
         let last: Promise<void> = Promise.resolve()
-        // Each message is handled when the test has recorded it, one after another.
+        // Messages are handled one at a time, and each counts as handled once the test has recorded it.
         waypost.channel('mail').on('message', (text) => {
           last = last.then(() => tell(text))
           return last
@@ -301,7 +299,7 @@ describe('mail for a page that reloads', () => {
     await reloads(bob.page)
     await arrivesTelling()
     await expect.poll(() => heard.at(-1)).toBe('number 49')
-    // Only unhandled messages come again, and none is missing.
+    // Only unhandled messages are redelivered, and no message is missing.
     const again = heard.filter((text, i) => heard.indexOf(text) < i)
     expect(heard.filter((text, i) => heard.indexOf(text) === i)).toEqual(texts)
     expect(again.length).toBeLessThanOrEqual(49)
@@ -319,12 +317,12 @@ describe('mail for a peer with a link', () => {
     expect((await sends(alice, bob.id, 'by link')).via).not.toBe('mailbox')
     expect(await textsOf(bob.page)).toEqual(['by link'])
     await reloads(bob.page)
-    // The message takes the mailbox. A message by link may come again if the tab crashes at once.
+    // This message goes through the mailbox. A message sent over a link could be redelivered if the tab crashed right afterwards.
     await has(alice, undefined, bob.id)
     await begins(alice, bob.id, 'to nobody')
     await arrives(bob.page, 'crash')
     await expect.poll(() => heardBy(bob.page)).toEqual([['to nobody', 'mailbox']])
-    // A message comes again if the tab crashes before it has left the inbox.
+    // A message is redelivered if the tab crashes before the message has been removed from the inbox.
     await bob.page.waitForFunction('mailed.waypost.status().report.mail.inbox === 0')
     await browser.killPage(bob.page)
     await begins(alice, bob.id, 'to a dead tab')
@@ -332,7 +330,7 @@ describe('mail for a peer with a link', () => {
     await hears(tab, alice, bob.id, ['to a dead tab'])
   })
 
-  it("delivers the messages that a crashed peer's direct link lost before later ones", async () => {
+  it('delivers messages that were lost on the direct link to a crashed peer before it delivers later messages', async () => {
     const [alice, bob] = [await browser.page(), await withMailbox()]
     await arrives(alice, 'direct')
     await arrives(bob.page, 'direct')

@@ -1,5 +1,4 @@
-// Mail between clients in Node, through a real edge. Each message reaches an offline peer once, even if clients close
-// in between.
+// Tests mail between Node clients through a real edge. Each message must reach an offline peer once, even if clients close in between.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -73,7 +72,7 @@ describe('mail', () => {
     await client.api.close()
   })
 
-  it('a message waits for an offline peer, and its sender learns that it was read', async () => {
+  it('is stored for an offline peer, and its sender is notified when it is read', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const message = { text: 'See you tomorrow', at: new Date(0) }
@@ -84,7 +83,7 @@ describe('mail', () => {
     await expect.poll(() => alice.receipts.at(-1)).toEqual({ id, to, state: 'read' })
   })
 
-  it('peers that are never online together can hold a conversation', async () => {
+  it('lets peers hold a conversation although they are never online at the same time', async () => {
     let to = await awayPeer('bob')
     const heard: unknown[] = []
     for (const [turn, name] of ['alice', 'bob', 'alice', 'bob', 'alice'].entries()) {
@@ -98,7 +97,7 @@ describe('mail', () => {
     expect(heard).toEqual(['alice 0', 'bob 1', 'alice 2', 'bob 3'])
   })
 
-  it('a higher priority arrives first, and within a priority the order is kept', async () => {
+  it('arrives by priority, and in the order sent within each priority', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const low = ['low 1', 'low 2', 'low 3']
@@ -112,7 +111,7 @@ describe('mail', () => {
     expect(bob.messages().filter((text) => critical.includes(text as string))).toEqual(critical)
   })
 
-  it('a message of almost 900 KiB arrives whole, and a larger one is refused', async () => {
+  it('delivers a message of almost 900 KiB intact, and refuses a larger one', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const large = new Uint8Array(899 * KIB).map((_, i) => i * 31)
@@ -123,14 +122,14 @@ describe('mail', () => {
     expect(Buffer.compare(bob.messages()[0] as Uint8Array, large)).toBe(0)
   })
 
-  it('send() fails if the peer has no mailbox', async () => {
+  it('makes send() fail if the peer has no mailbox', async () => {
     const [alice, carol] = [await open('alice'), await openClient(edge.url)]
     await carol.close()
     expect(await codeOf(alice.mail.send('hello', { to: carol.id }))).toBe('peer-unreachable')
     expect(alice.status()?.outbox).toBe(0)
   })
 
-  it('send() fails if the sender has no identity, and the error says so', async () => {
+  it('makes send() fail with a clear error if the sender has no identity', async () => {
     const to = await awayPeer('bob')
     const carol = await openClient(edge.url)
     await expect(carol.channel('mail').send('hello', { to })).rejects.toMatchObject({
@@ -140,7 +139,7 @@ describe('mail', () => {
     expect(reportOf(carol).mail).toBeUndefined()
   })
 
-  it('ttlMs sets how long the mailbox keeps a message, and timeoutMs does not', async () => {
+  it('is stored in the mailbox for ttlMs, regardless of timeoutMs', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const puts = vi.spyOn(MailboxApi.prototype, 'put')
@@ -151,7 +150,7 @@ describe('mail', () => {
     await expect(alice.mail.send('for ever', { to, ttlMs: 31 * DAY_MS })).rejects.toThrow(RangeError)
   })
 
-  it('a message whose send() timed out is still delivered, and its receipt has the id of the error', async () => {
+  it('is still delivered after send() has timed out, with a receipt that has the same id as the error', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const error = await alice.mail.send('late', { to, timeoutMs: 1 }).catch((error) => error)
@@ -161,13 +160,13 @@ describe('mail', () => {
     expect(bob.messages()).toEqual(['late'])
   })
 
-  it('a message that fails after its send() timed out gets a failed receipt', async () => {
+  it('gets a `failed` receipt if it fails after send() has timed out', async () => {
     const [alice, carol] = [await open('alice'), await openClient(edge.url)]
     const error = await alice.mail.send('hello', { to: carol.id, timeoutMs: 1 }).catch((error) => error)
     await expect.poll(() => alice.receipts).toEqual([{ id: error.messageId, to: carol.id, state: 'failed' }])
   })
 
-  it('an aborted message does not arrive', async () => {
+  it('does not arrive if it was aborted', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const abort = new AbortController()
@@ -179,11 +178,11 @@ describe('mail', () => {
     await expect.poll(bob.messages).toEqual(['yes'])
   })
 
-  it('a message that was not sent when its sender closed is sent once when the sender connects again', async () => {
+  it('that was still unsent when its sender closed is sent once when the sender reconnects', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const sending = codeOf(alice.mail.send('soon', { to }))
-    // It is stored, and waits for a key of the recipient.
+    // The message is now in the outbox, waiting for the recipient's prekey.
     await expect.poll(() => alice.status()?.outbox, { interval: 1 }).toBe(1)
     await alice.waypost.close()
     expect(await sending).toBe('closed')
@@ -193,7 +192,7 @@ describe('mail', () => {
     expect(bob.messages()).toEqual(['soon'])
   })
 
-  it('a message that was not handled when its client closed arrives again, until it is handled', async () => {
+  it('is redelivered after each restart of the client until it has been handled', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     await alice.mail.send('important', { to })
@@ -201,7 +200,7 @@ describe('mail', () => {
     await new Promise<void>((resolve) => {
       busy.channel('mail').on('message', () => {
         resolve()
-        return new Promise(() => {}) // Never handled.
+        return new Promise(() => {}) // The handler never finishes.
       })
     })
     await busy.close()
@@ -214,7 +213,7 @@ describe('mail', () => {
     await expect.poll(third.messages).toEqual(['the next'])
   })
 
-  it('takes the link while the peer is online, and the mailbox after the peer has left', async () => {
+  it('uses the link while the peer is online, and the mailbox after the peer has left', async () => {
     const [alice, bob] = [await open('alice'), await open('bob')]
     await hasMailbox(bob)
     const name = newRoom()
@@ -230,7 +229,7 @@ describe('mail', () => {
     await expect.poll(() => again.received).toEqual([{ message: 'by mail', from: alice.id, ...second }])
   })
 
-  it('reaches all tabs of an identity, and any of them can send it', async () => {
+  it('reaches all tabs of an identity, and can be sent from any of them', async () => {
     const to = await awayPeer('bob')
     const first = await open('alice')
     await hasMailbox(first)
@@ -246,7 +245,7 @@ describe('mail', () => {
     expect((await second.mail.send('still here', { to })).via).toBe('mailbox')
   })
 
-  it('a message that no tab has handled stays stored when the tab with the mailbox closes', async () => {
+  it('that no tab has handled stays stored when the tab that holds the mailbox socket closes', async () => {
     const [alice, first] = [await open('alice'), await open('bob')]
     await hasMailbox(first)
     const second = await open('bob')

@@ -1,10 +1,10 @@
-// Clients that exchange mail are killed at random, and so is the edge. Each message must arrive in order and
-// once, except that one which a killed client was handling may be delivered again.
+// Clients that exchange mail are killed at random, and so is the edge. Each message must arrive once and in order, except that a message
+// may be redelivered if its client was killed while handling it.
 
 import { expect, it } from 'vitest'
 import { killPeople } from './kills.ts'
 
-// It takes ten seconds, and several times as long on a busy machine.
+// The test takes ten seconds, or several times as long on a busy machine.
 const timeout = 240_000
 
 it('mail survives kills of clients and of the edge, and arrives in order and once', {

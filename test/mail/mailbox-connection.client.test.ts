@@ -84,7 +84,7 @@ const mailboxUrl = ({ text, network }: MailOwner, rest: string) =>
   new URL(`v1/mailboxes/${text}${rest}?network=${network}`, edge.url)
 
 describe('mailbox client with a real edge', () => {
-  it('gets each envelope once, and the next device gets only those that were not acknowledged', async () => {
+  it('receives each envelope once, and leaves only the unacknowledged ones for the next device', async () => {
     const owner = await newOwner()
     const ownerSocket = new Owner(owner)
     await expect.poll(() => ownerSocket.events, { timeout: 20_000 }).toEqual(['ready 0 0'])

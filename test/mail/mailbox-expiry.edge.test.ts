@@ -11,7 +11,7 @@ import { MailSocket } from './socket.edge.ts'
 
 const WAIT = { timeout: 10_000 }
 
-/** A test cannot move the clock of an object, so it changes the stored time. */
+/** Makes the mailbox look abandoned. A test cannot move an object's clock, so this changes the stored time. */
 const age = (stub: DurableObjectStub) =>
   runInDurableObject(stub, (_, { storage }) => storage.kv.put('abandonedAtMs', 1))
 
@@ -35,7 +35,7 @@ async function opened(): Promise<MailOwner> {
   return owner
 }
 
-it('abandoned mailbox is deleted with its metrics, and its owner can open it again', async () => {
+it('an abandoned mailbox is deleted with its metrics, and its owner can open it again', async () => {
   const owner = await opened()
   await abandon(owner)
   expect(await onDisk(owner.id)).toMatchObject({ tables: [], alarmMs: null })
@@ -47,7 +47,7 @@ it('abandoned mailbox is deleted with its metrics, and its owner can open it aga
   await expect.poll(() => entries(owner), WAIT).toBe(1)
 })
 
-it('abandoned mailbox stays until its last envelope has expired', async () => {
+it('an abandoned mailbox is not deleted until its last envelope has expired', async () => {
   const owner = await opened()
   await put(owner, await contactPut(owner))
   await abandon(owner)
@@ -69,7 +69,7 @@ it('mailbox expiry is postponed if the owner is connected or has read over HTTP'
     expect((await onDisk(id)).alarmMs).toBeGreaterThan(Date.now() + MAILBOX_ABANDONED_MS)
 })
 
-it('abandoned mailbox keeps the device list while another device has a mailbox', async () => {
+it('an abandoned mailbox keeps the device list while another device has a mailbox', async () => {
   const owner = await opened()
   const init = {
     method: 'PUT',

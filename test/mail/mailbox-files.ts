@@ -1,5 +1,5 @@
-// Reads the mailboxes of an edge from its files while no process runs. It reads a copy, so that the next process of the
-// edge does the recovery after a crash.
+// Reads an edge's mailboxes from its files while the edge is not running. It reads a copy of the files, so that crash recovery is left to
+// the edge's next process.
 
 import { createHash } from 'node:crypto'
 import { cpSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'

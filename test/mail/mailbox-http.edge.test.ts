@@ -32,8 +32,8 @@ async function openOwner(network?: string) {
 
 const bytesIn = (text: unknown) => fromBase64url(text as string) as Uint8Array<ArrayBuffer>
 
-describe('envelopes over HTTP', () => {
-  it('mailbox stores an envelope of a contact, and deletes it after its owner acknowledges it', async () => {
+describe('a mailbox over HTTP', () => {
+  it('stores an envelope from a contact, and deletes it after the owner acknowledges it', async () => {
     const owner = await openOwner()
     const envelope = newEnvelope()
     const request = await contactPut(owner, { envelope, priority: 'high' })
@@ -57,7 +57,7 @@ describe('envelopes over HTTP', () => {
     expect((await onDisk(owner.id)).envelopes).toBe(0)
   })
 
-  it('mailbox recognizes an envelope that is sent again, even after its owner acknowledged it', async () => {
+  it('recognizes an envelope that is sent again, even after the owner has acknowledged it', async () => {
     const owner = await openOwner()
     const request = await contactPut(owner)
     const first = await put(owner, request)
@@ -84,7 +84,7 @@ describe('envelopes over HTTP', () => {
     expect((await asOwner(owner, `/messages/${ids}`, { method: 'DELETE' })).body).toEqual({ deleted: 5 })
   })
 
-  it('mailbox stores and returns an envelope of 256 KiB', async () => {
+  it('stores and returns an envelope of 256 KiB', async () => {
     const owner = await openOwner()
     const envelope = newEnvelope(256 * KIB)
     expect((await put(owner, await contactPut(owner, { envelope }))).status).toBe(201)
@@ -92,7 +92,7 @@ describe('envelopes over HTTP', () => {
     expect(bytesIn(message?.envelope)).toEqual(envelope)
   })
 
-  it('an unknown sender needs a proof of work for this mailbox and envelope', async () => {
+  it('requires an unknown sender to present a proof of work for this mailbox and envelope', async () => {
     await deployedWith({ PROOF_OF_WORK_BITS: '4' }, async () => {
       const [owner, other] = [await openOwner(), await openOwner()]
       const { body } = await ask(pathOf(owner, '/prekeys'))
@@ -118,8 +118,8 @@ describe('envelopes over HTTP', () => {
   })
 })
 
-describe('refused requests', () => {
-  it('mailbox refuses an access proof for another key, day, mailbox or envelope', async () => {
+describe('a mailbox that gets an unauthorized request', () => {
+  it('refuses an access proof for another key, day, mailbox or envelope', async () => {
     const [owner, other] = [await openOwner(), await openOwner()]
     const request = await contactPut(owner)
     const { envelope } = request
@@ -144,7 +144,7 @@ describe('refused requests', () => {
     expect(untouched).toMatchObject({ tables: [], alarmMs: null })
   })
 
-  it("mailbox refuses to read, acknowledge, publish or change settings without the owner's pass", async () => {
+  it("refuses to read, acknowledge, publish or change settings without the owner's pass", async () => {
     const [owner, other] = [await openOwner(), await openOwner('elsewhere')]
     const mine = await contactPut(owner)
     await put(owner, mine)
@@ -186,7 +186,7 @@ describe('refused requests', () => {
 })
 
 describe('networks', () => {
-  it('one key has a separate mailbox in each network', async () => {
+  it('each have a separate mailbox for the same key', async () => {
     const here = await openOwner('here')
     const there = { ...here, network: 'there' }
     const request = await contactPut(here)
@@ -198,8 +198,8 @@ describe('networks', () => {
   })
 })
 
-describe('invalid requests', () => {
-  it('mailbox refuses each invalid request with an error code', async () => {
+describe('the mailbox API', () => {
+  it('refuses each invalid request with an error code', async () => {
     const owner = await openOwner()
     const { text } = owner
     const at = `/v1/mailboxes/${text}`
@@ -251,7 +251,7 @@ describe('invalid requests', () => {
     expect((await post(owner, good)).status).toBe(201)
   })
 
-  it('mailbox answers a preflight request of any origin', async () => {
+  it('answers a preflight request from any origin', async () => {
     const { text } = await newOwner()
     const headers = {
       Origin: 'https://app.example',
@@ -268,7 +268,7 @@ describe('invalid requests', () => {
 })
 
 describe('prekeys over HTTP', () => {
-  it('each one-time prekey is given out once, even if the owner publishes them again', async () => {
+  it('are each handed out only once, even if the owner publishes them again', async () => {
     const owner = await newOwner()
     const publication = await publicationOf(owner, 3)
     expect((await publishes(owner, publication)).body).toEqual({ oneTime: 3 })
@@ -285,7 +285,7 @@ describe('prekeys over HTTP', () => {
     expect((await draw()).subarray(0, HEAD_BYTES)).toEqual(next.subarray(0, HEAD_BYTES))
   })
 
-  it('a new publication replaces the one of another device, whose prekeys this device cannot use', async () => {
+  it('that another device published are replaced by a new publication, since this device cannot use them', async () => {
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, 3))
     const next = await publicationOf(owner, 2)
@@ -294,7 +294,7 @@ describe('prekeys over HTTP', () => {
     expect(bytesIn(body.bundle).subarray(0, HEAD_BYTES)).toEqual(next.subarray(0, HEAD_BYTES))
   })
 
-  it('a request for the challenge alone uses no prekey', async () => {
+  it('are not used up by a request for the challenge alone', async () => {
     const owner = await newOwner()
     const only = () => ask(pathOf(owner, '/prekeys').concat('&challenge=only'))
     expect((await only()).status).toBe(404)
@@ -312,7 +312,7 @@ describe('prekeys over HTTP', () => {
     expect([other.status, other.body.error.code]).toEqual([400, 'malformed'])
   })
 
-  it('are not used up by a client that asks again and again', async () => {
+  it('are not used up by a client that requests them repeatedly', async () => {
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, 64))
     const asked = Array.from({ length: MAILBOX_FREE_DRAWS + 8 }, () => ask(pathOf(owner, '/prekeys')))
@@ -321,7 +321,7 @@ describe('prekeys over HTTP', () => {
     expect(drawn).toBe(MAILBOX_FREE_DRAWS)
   })
 
-  it('a publication that is altered, forged or of another peer is refused', async () => {
+  it('are refused if their publication was altered, was forged or belongs to another peer', async () => {
     const [owner, other] = [await newOwner(), await newOwner()]
     const publication = await publicationOf(owner, 2)
     const touched = (at: number) => {

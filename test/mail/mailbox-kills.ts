@@ -12,7 +12,7 @@ import { CROWDED, overNetwork, sleep } from './traffic/transport.ts'
 
 export interface KillTerms {
   readonly kills: number
-  /** Number of times between two kills that all connections break in the middle of a frame. */
+  /** How often all connections are cut in the middle of a frame between two kills. */
   readonly cutsPerKill: number
   readonly seed: number
   readonly print?: (line: string) => void
@@ -26,7 +26,7 @@ export interface KillReport {
 const SENDERS = 20
 const OWNERS = 5
 const PAUSE_MS = 80
-/** The longest time between two faults, and the largest number of answered messages. */
+/** Upper limits for the time between two faults, and for the number of puts that are answered in that time. */
 const CALM_MS = 500
 const CALM_ENVELOPES = 60
 const CALM_ENVELOPES_MS_MAX = 5_000
@@ -36,9 +36,9 @@ const CALM_ENVELOPES_MS_MAX = 5_000
  */
 const LULLS = 1 / 3
 const LULL_MS = 600
-/** How long the statistics of an idle network may take to settle. */
+/** Maximum time for the statistics of an idle network to settle. */
 const STATS_MS_MAX = 20_000
-/** One in this many kills comes while the edge is starting. */
+/** One in every KILLS_AT_START kills happens while the edge is starting. */
 const KILLS_AT_START = 8
 
 export async function killAgainAndAgain({ kills, cutsPerKill, seed, print }: KillTerms): Promise<KillReport> {
@@ -87,8 +87,7 @@ export async function killAgainAndAgain({ kills, cutsPerKill, seed, print }: Kil
     await edge.kill()
     const left = look()
     for (const fault of faultsOf(figures, ledger, left.size)) ledger.fault(fault)
-    // If its connection broke, a put may be stored after its envelope was sent again and acknowledged. The ledger knows
-    // which.
+    // A put whose connection broke may be stored late, after its envelope was resent and acknowledged. The ledger tracks these cases.
     for (const id of left.keys())
       if (ledger.envelopes.get(id)?.taken !== true)
         ledger.fault(`${id} is still on disk after everything was acknowledged`)
@@ -132,8 +131,8 @@ function faultsOf(
 }
 
 /**
- * Waits for a random moment. It usually depends on the number of responses, so that even a slow machine is
- * killed while busy.
+ * Waits for a random time. The wait usually depends on the number of responses, so that the edge is killed under load even on a slow
+ * machine.
  */
 async function calm({ counts }: Ledger, random: () => number): Promise<void> {
   const [byTime, untilMs] = [random() < 0.3, performance.now() + CALM_ENVELOPES_MS_MAX]

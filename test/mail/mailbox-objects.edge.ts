@@ -36,7 +36,7 @@ export function onDisk(id: Uint8Array | PeerId, network?: string): Promise<OnDis
   })
 }
 
-/** Makes envelopes expire. A test cannot move the clock of an object, so it changes their time in the storage. */
+/** Makes envelopes expire. A test cannot move an object's clock, so this changes the stored expiry times. */
 export function letEnd(
   id: Uint8Array | PeerId,
   network: string,

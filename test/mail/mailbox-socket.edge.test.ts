@@ -1,5 +1,5 @@
-// Mailbox sockets. An owner gets envelopes as they arrive, within its window, and resumes with a cursor.
-// The object may sleep at any time.
+// Tests mailbox sockets. An owner receives envelopes as they arrive, up to its window, and resumes from a cursor. The object may hibernate
+// at any time.
 
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
@@ -36,8 +36,8 @@ const putRequests = (owner: MailOwner, count: number) =>
 const probe = (owner: MailOwner) =>
   runInDurableObject(mailboxObject(owner.id, owner.network), (object) => (object as RelayMailbox).probe())
 
-describe('mailbox owner', () => {
-  it('gets the stored envelopes, and new ones at once', async () => {
+describe('a mailbox owner', () => {
+  it('receives the stored envelopes, and then new ones as soon as they arrive', async () => {
     const owner = await openOwner()
     await put(owner, await contactPut(owner, { priority: 'low' }))
     const ownerSocket = await MailSocket.owner(owner)
@@ -60,7 +60,7 @@ describe('mailbox owner', () => {
     expect(await probe(owner)).toMatchObject({ opened: true, sockets: 1 })
   })
 
-  it('gets no more than its window holds until it acknowledges some', async () => {
+  it('receives at most one window of envelopes until it acknowledges some', async () => {
     const owner = await openOwner()
     const ownerSocket = await MailSocket.owner(owner, { envelopes: 3 })
     for (const request of await putRequests(owner, 7)) await put(owner, request)
@@ -80,7 +80,7 @@ describe('mailbox owner', () => {
     expect(bytes.of('envelope').length).toBe(2)
   })
 
-  it('resumes after its cursor, and gets everything without one', async () => {
+  it('resumes after its cursor, and receives all envelopes if it has no cursor', async () => {
     const owner = await openOwner()
     const first = await MailSocket.owner(owner)
     for (const frame of await putRequests(owner, 4)) await put(owner, frame)
@@ -100,7 +100,7 @@ describe('mailbox owner', () => {
     expect((await later.all('envelope', 4)).length).toBe(4)
   })
 
-  it('a second socket takes over, and the first is closed as superseded', async () => {
+  it('can take over with a second socket, which closes the first as superseded', async () => {
     const owner = await openOwner()
     const before = await MailSocket.owner(owner)
     await before.next('ready')
@@ -121,7 +121,7 @@ describe('mailbox owner', () => {
     const { messages } = (await asOwner(owner, '/messages')).body
     expect(messages.length).toBe(2)
     await asOwner(owner, `/messages/${messages[0]?.id}`, { method: 'DELETE' })
-    await ownerSocket.next('envelope') // the window moved on
+    await ownerSocket.next('envelope') // the window has advanced
   })
 
   it('gets a new pass over the socket', async () => {
@@ -184,7 +184,7 @@ describe('mailbox owner', () => {
     ],
     ['no hello', (owner: MailOwner) => MailSocket.offering(pathOf(owner), [SUBPROTOCOL]), 'pass-malformed'],
     ['no mailbox', () => MailSocket.offering('/v1/mailboxes/none', [SUBPROTOCOL]), 'bad-request'],
-  ])('refuses an owner with %s, and stores nothing', async (_, opens, code) => {
+  ])('with %s is refused, and nothing is stored', async (_, opens, code) => {
     const owner = await newOwner()
     const socket = await opens(owner)
     expect(await socket.next('refusal')).toMatchObject({ code })
@@ -193,7 +193,7 @@ describe('mailbox owner', () => {
   })
 })
 
-describe('mailbox that sleeps', () => {
+describe('a hibernating mailbox', () => {
   it('behaves the same when it hibernates between any two frames', async () => {
     const owner = await openOwner()
     const object = mailboxObject(owner.id)
@@ -220,7 +220,7 @@ describe('mailbox that sleeps', () => {
     expect(ownerSocket.pongs).toBe(1)
   })
 
-  it('an owner that disconnects and reconnects gets new envelopes', async () => {
+  it('sends new envelopes to an owner that disconnects and reconnects', async () => {
     const owner = await openOwner()
     const object = mailboxObject(owner.id)
     let ownerSocket = await MailSocket.owner(owner)
@@ -254,7 +254,7 @@ describe('mailbox that sleeps', () => {
     expect(after.alarmMs).toBeGreaterThan(before + 8_000_000)
   })
 
-  it('mailbox alarm is set only if it is earlier than the pending one', async () => {
+  it('sets its alarm only if the new time is earlier than the pending alarm', async () => {
     const owner = await openOwner()
     await put(owner, await contactPut(owner, { ttlS: 600 }))
     const { alarmMs } = await onDisk(owner.id)
@@ -265,7 +265,7 @@ describe('mailbox that sleeps', () => {
     expect((await onDisk(owner.id)).alarmMs).toBeLessThan(alarmMs ?? 0)
     expect((await onDisk(owner.id)).alarmMs).toBeGreaterThan(Date.now() + 200_000)
   })
-  it('is left in place if it is too early, because moving it writes a row', async () => {
+  it('leaves an alarm in place if it is too early, because moving it would write a row', async () => {
     const owner = await openOwner()
     const early = await contactPut(owner, { ttlS: 600 })
     await put(owner, early)

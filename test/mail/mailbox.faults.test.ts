@@ -1,5 +1,5 @@
-// Twenty senders and five owners use mailboxes while the edge is killed, and while connections break in the middle of
-// frames. Every put that was answered is delivered, in order within its priority. Acknowledged envelopes do not return.
+// Twenty senders and five owners use mailboxes while the edge is killed and connections break in the middle of frames. Every confirmed put
+// must be delivered, in order within its priority, and acknowledged envelopes must not be redelivered.
 
 import { expect, it } from 'vitest'
 import { type KillTerms, killAgainAndAgain } from './mailbox-kills.ts'
@@ -11,7 +11,7 @@ async function survives(terms: Omit<KillTerms, 'seed'>): Promise<void> {
   const seed = Math.floor(Math.random() * 2 ** 31)
   const { faults, counts } = await killAgainAndAgain({ ...terms, seed })
   process.stdout.write(`mailboxes (seed ${seed}): ${JSON.stringify(counts)}\n`)
-  // One fault usually affects many envelopes, so the first ten are enough.
+  // One bug usually affects many envelopes, so showing the first ten faults is enough.
   expect([faults.length, ...faults.slice(0, 10)]).toEqual([0])
   expect(counts.delivered).toBe(counts.answered)
   // Many puts were answered, and some only after they were sent again.
@@ -19,10 +19,10 @@ async function survives(terms: Omit<KillTerms, 'seed'>): Promise<void> {
   expect(counts.answeredKnown).toBeGreaterThan(0)
 }
 
-it('mailbox loses no envelope when its edge is killed', { timeout }, () =>
+it('a mailbox loses no envelopes when its edge is killed', { timeout }, () =>
   survives({ kills: 6, cutsPerKill: 0 }),
 )
 
-it('mailbox loses no envelope when connections break in the middle of frames', { timeout }, () =>
+it('a mailbox loses no envelopes when connections break in the middle of frames', { timeout }, () =>
   survives({ kills: 1, cutsPerKill: 8 }),
 )

@@ -1,4 +1,4 @@
-// The outbox: when it stores a message, and when it sends it to a mailbox. Each message has exactly one outcome.
+// Tests when the outbox stores a message and when it sends it to a mailbox. Each message must have exactly one outcome.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -20,7 +20,7 @@ function item(id: string, to = 'bob', more: Partial<OutboxItem> = {}): OutboxIte
   return { id, to, priority: 'normal', expiresAtMs: FAR_MS, ...more }
 }
 
-/** Returns an outbox, and a function that gives it an input and returns the effects as short texts. */
+/** Returns an outbox, and a function that dispatches an input to it and returns the effects as short strings. */
 function outbox() {
   const machine = new OutboxMachine(() => 0.5)
   const words = (effects: readonly OutboxEffect[]) => effects.map(wordsOf)
@@ -40,7 +40,7 @@ function wordsOf(effect: OutboxEffect): string {
   }
 }
 
-describe('outbox: messages for a mailbox', () => {
+describe('an outbox with a message for a mailbox', () => {
   it('stores a message, seals and sends it, and deletes it', () => {
     const { dispatch, machine } = outbox()
     expect(dispatch({ kind: 'add', item: item('a') })).toEqual(['persist a', 'seal a'])
@@ -51,7 +51,7 @@ describe('outbox: messages for a mailbox', () => {
     expect(machine.wakeAtMs).toBeUndefined()
   })
 
-  it('continues a message from before a restart, and does not store it again', () => {
+  it('resumes sending a message from before a restart, without storing it again', () => {
     const { dispatch } = outbox()
     const left = item('a', 'bob', { sealed: { envelopes: 3, stored: 1 } })
     expect(dispatch({ kind: 'add', item: left, persisted: true })).toEqual(['put a 1'])
@@ -68,7 +68,7 @@ describe('outbox: messages for a mailbox', () => {
   })
 })
 
-describe('outbox: messages that a link is sending', () => {
+describe('an outbox with a message that a link is sending', () => {
   it('does not store a message if the link is quick', () => {
     const { dispatch } = outbox()
     expect(dispatch({ kind: 'add', item: item('a'), held: true })).toEqual([])
@@ -86,7 +86,7 @@ describe('outbox: messages that a link is sending', () => {
   })
 })
 
-describe('outbox: a page that may close at any moment', () => {
+describe('the outbox of a page that may close at any moment', () => {
   it('stores the messages held by links immediately, and only once', () => {
     const { dispatch } = outbox()
     dispatch({ kind: 'add', item: item('a'), held: true })
@@ -97,7 +97,7 @@ describe('outbox: a page that may close at any moment', () => {
   })
 })
 
-describe('outbox: order of messages', () => {
+describe('an outbox with several messages', () => {
   it('keeps the order for each peer and priority, and does not delay other messages', () => {
     const { dispatch } = outbox()
     expect(dispatch({ kind: 'add', item: item('a') })).toContain('seal a')
@@ -108,7 +108,7 @@ describe('outbox: order of messages', () => {
     expect(dispatch({ kind: 'stored', id: 'a' })).toEqual(['mailed a', 'forget a', 'seal b'])
   })
 
-  it('a message waits for an earlier one that will be tried again', () => {
+  it('holds a message back while an earlier one is waiting to be retried', () => {
     const { dispatch, machine } = outbox()
     dispatch({ kind: 'add', item: item('a') })
     dispatch({ kind: 'sealed', id: 'a', envelopes: 1 })
@@ -148,7 +148,7 @@ describe('outbox: order of messages', () => {
   })
 })
 
-describe('outbox: refusals', () => {
+describe('an outbox whose messages are refused', () => {
   const refused = (reason: MailRefusal | 'unreachable') => {
     const { dispatch, machine } = outbox()
     dispatch({ kind: 'add', item: item('a') })
@@ -173,7 +173,7 @@ describe('outbox: refusals', () => {
     ['blocked', 'refused'],
     ['malformed', 'refused'],
     ['too-large', 'refused'],
-  ] as const)('after %s, the message fails as %s', (reason, why) => {
+  ] as const)('reacts to %s by failing the message as %s', (reason, why) => {
     expect(refused(reason)).toEqual({ words: [`failed a: ${why}`, 'forget a'], left: 0 })
   })
 
@@ -194,7 +194,7 @@ describe('outbox: refusals', () => {
     expect(dispatch({ kind: 'wake' }, MAIL_RETRY_MAX_MS)).toEqual(['put a 0'])
   })
 
-  it('a message fails after several refused proofs', () => {
+  it('fails a message after several of its proofs were refused', () => {
     const { dispatch } = outbox()
     dispatch({ kind: 'add', item: item('a') })
     dispatch({ kind: 'sealed', id: 'a', envelopes: 1 })
@@ -204,7 +204,7 @@ describe('outbox: refusals', () => {
     expect(words).toEqual(['failed a: refused', 'forget a'])
   })
 
-  it('if the edge was unreachable, sends again as soon as the network changes', () => {
+  it('retries as soon as the network changes if the edge was unreachable', () => {
     const { dispatch } = outbox()
     dispatch({ kind: 'add', item: item('a') })
     dispatch({ kind: 'sealed', id: 'a', envelopes: 1 })
@@ -243,7 +243,7 @@ const anyInput: fc.Arbitrary<OutboxInput> = fc.oneof(
   fc.constantFrom({ kind: 'wake' as const }, { kind: 'networkChanged' as const }),
 )
 
-describe('outbox: random events', () => {
+describe('an outbox under random events', () => {
   it('gives each message exactly one outcome and one deletion, in bounded time', () => {
     fc.assert(
       fc.property(
@@ -264,7 +264,7 @@ describe('outbox: random events', () => {
             if (input.kind === 'add') open.add(input.item.id)
             heed(machine.receive(input, nowMs))
           }
-          // No more answers arrive. Time alone must end all messages, after a limited number of wakes.
+          // No more responses arrive. Timeouts alone must finish all messages, within a limited number of wake-ups.
           for (let wakes = 0; machine.wakeAtMs !== undefined; wakes++) {
             expect(wakes).toBeLessThan(200)
             nowMs = Math.max(nowMs, machine.wakeAtMs)

@@ -1,5 +1,5 @@
-// Owners of mailboxes and senders, for tests and benchmarks of the edge. Their keys and proofs are real. Their
-// envelopes are random bytes, since these tests never open one. Runs in Node and in workerd.
+// Mailbox owners and senders for tests and benchmarks of the edge. Their keys and proofs are real, but their envelopes are random bytes,
+// since these tests never decrypt one. This file runs in Node and in workerd.
 
 import { readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../protocol/core/admission/limits.ts'
@@ -39,7 +39,7 @@ export async function newOwner(network = 'default', seed = random(SIZES.signatur
   return { key, id, text: peerIdText(id), network, accessKey: random(32) }
 }
 
-/** Returns random bytes in one of the four sizes. */
+/** Returns random bytes whose length is one of the four envelope sizes. */
 export function newEnvelope(bytes = 4 * KIB): Uint8Array {
   const envelope = new Uint8Array(bytes)
   for (let at = 0; at < bytes; at += 65_536) crypto.getRandomValues(envelope.subarray(at, at + 65_536))

@@ -1,5 +1,5 @@
-// Web Push from a real edge to a push service on this machine. A browser cannot subscribe without its vendor's service, so the test
-// gives the client a registration of its own.
+// Tests Web Push from a real edge to a local push service. A browser cannot subscribe without its vendor's service, so the test gives the
+// client a fake registration.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -74,7 +74,7 @@ it("sends one empty push while the owner is offline, signed with the subscriptio
   )
   await jwtVerify(token, publicKey, { audience: service.url, subject: edge.url })
 
-  // After a visit, the next mail is pushed at once.
+  // Once the owner has reconnected and left again, the next message triggers a push immediately.
   const back = await person('bob')
   await expect.poll(() => back.messages().length).toBeGreaterThanOrEqual(3)
   await back.waypost.close()

@@ -1,5 +1,5 @@
-// Statistics of the mailboxes in a network: how many envelopes wait, and what happened to the others. Mailboxes
-// report them to the metrics service.
+// Tests the statistics of a network's mailboxes: how many envelopes are waiting, and what happened to the others. Mailboxes report these
+// numbers to the metrics service.
 
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -18,12 +18,12 @@ const stats = async (network: string) => (await ask(`/network/queue/stats?networ
 
 const mailboxOf = ({ id, network }: MailOwner) => mailboxObject(id, network)
 
-/** Evicts the object from memory. An object that does not run causes an error, which is ignored. */
+/** Evicts the object from memory, ignoring the error that is thrown if it is not running. */
 const evict = (stub: DurableObjectStub) => evictDurableObject(stub).catch(() => {})
 
 const current = async (network: string) => (await service.status(network)).queues
 
-/** Waits until the reports of the mailboxes add up to this. */
+/** Waits until the mailboxes' reports add up to `expected`. */
 const reaches = (network: string, expected: object) =>
   expect.poll(() => current(network)).toMatchObject(expected)
 
@@ -32,7 +32,7 @@ async function takes(owner: MailOwner, envelope: Uint8Array): Promise<void> {
 }
 
 describe('GET /network/queue/stats', () => {
-  it('mailbox statistics are zero for an unused network, and reading them stores nothing', async () => {
+  it('returns zeros for an unused network, and stores nothing', async () => {
     const body = await stats('silence')
     expect(body).toMatchObject({
       network: 'silence',
@@ -47,7 +47,7 @@ describe('GET /network/queue/stats', () => {
     expect((await ask('/network/queue/stats?network=%20')).status).toBe(400)
   })
 
-  it('mailbox statistics add up accepted, refused, waiting and acknowledged envelopes of all mailboxes', async () => {
+  it('adds up the accepted, refused, waiting and acknowledged envelopes of all mailboxes', async () => {
     const network = 'counted'
     const owners = await Promise.all([1, 2, 3].map(() => newOwner(network)))
     const [one, two, three] = owners as [MailOwner, MailOwner, MailOwner]
@@ -88,7 +88,7 @@ describe('GET /network/queue/stats', () => {
     expect(await stats('elsewhere')).toMatchObject({ mailboxes: 0 })
   })
 
-  it('mailbox statistics include envelopes that expired while their mailbox slept', async () => {
+  it('includes envelopes that expired while their mailbox was hibernating', async () => {
     const owner = await newOwner('sleepers')
     await allows(owner)
     await put(owner, await contactPut(owner, { priority: 'low' }))
@@ -101,14 +101,14 @@ describe('GET /network/queue/stats', () => {
     expect(priorities).toMatchObject({ low: { depth: 0, expired: 1 } })
   })
 
-  it('mailbox statistics include a mailbox once it is open, and never one that does not exist', async () => {
+  it('includes a mailbox once it is open, and never includes one that does not exist', async () => {
     const [owner, nobody] = [await newOwner('opened'), await newOwner('opened')]
     await allows(owner)
     expect((await put(nobody, await contactPut(nobody))).status).toBe(404)
     await reaches('opened', { mailboxes: 1, total: { refused: 0 } })
   })
 
-  it('mailbox statistics are the same if objects are evicted at any moment', async () => {
+  it('returns the same numbers no matter when objects are evicted', async () => {
     const random = seeded(1)
     const network = 'sleepless'
     const owners = await Promise.all([1, 2].map(() => newOwner(network)))
@@ -164,7 +164,7 @@ describe('cost of mailbox statistics', () => {
     expect((await rows()).statements).toBe(1)
   })
 
-  it('caches the sum over many mailboxes for the advertised time, even across hibernation', async () => {
+  it('the sum over many mailboxes is cached for the advertised time, even across hibernation', async () => {
     const network = 'many'
     const open = (name: number) =>
       service.report({ kind: 'mailbox', network, name: `${name}` }, { gauges: { 'depth low': 2 } })

@@ -1,4 +1,4 @@
-// Mail while the edge can store nothing, in the production-like mode.
+// Tests mail while the edge cannot store anything, in the production-like mode.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -28,7 +28,7 @@ const useUpBudget = () => edge.deploy({ vars: { BUDGET_SCALE: '0.0000001' } })
 const restoreBudget = () => edge.deploy({ vars: { BUDGET_SCALE: null } })
 
 it.for(['in the same run', 'after a reload'])(
-  'receipts refused by a used-up budget are sent over a link %s, and so are later messages',
+  'receipts refused because the budget is exhausted are sent over a link %s, and so are later messages',
   { tags: ['slow'] },
   async (when) => {
     await restoreBudget()
@@ -54,7 +54,7 @@ it.for(['in the same run', 'after a reload'])(
   },
 )
 
-it('a new mailbox that a used-up budget refuses reports the cause, and opens later', {
+it('a new mailbox that is refused because the budget is exhausted reports the cause, and opens later', {
   tags: ['slow'],
 }, async () => {
   await useUpBudget()

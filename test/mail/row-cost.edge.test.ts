@@ -1,5 +1,5 @@
-// The number of rows that an envelope writes in a real object when it is stored, delivered and acknowledged. The
-// platform bills the rows of each statement, and one for each alarm that is set.
+// Counts the rows that a real object writes when an envelope is stored, delivered and acknowledged. Cloudflare bills the rows that each
+// statement writes, plus one row for each alarm that is set.
 
 import { evictDurableObject, runDurableObjectAlarm } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
@@ -13,9 +13,9 @@ import { MailSocket } from './socket.edge.ts'
 
 /** The rows written for a single message. */
 const ENVELOPE_ROWS = { put: 1, delivered: 0, taken: 1 } as const
-/** Written once per mailbox, for its tables and its access rules. */
+/** Rows that are written once per mailbox, for its tables and its access rules. */
 const OPENING_ROWS = 8
-/** One-time prekeys of a publication. They share its row. */
+/** Number of one-time prekeys in a publication. They are all stored in the publication's row. */
 const PREKEYS = 64
 const PUBLISHING_ROWS = 1
 /** The maximum size on disk of a mailbox with prekeys and no mail. */
@@ -23,7 +23,7 @@ const MAILBOX_BYTES = 120_000
 /** The maximum size on disk of a small envelope, including its row. */
 const ENVELOPE_BYTES = 4_700
 
-/** Counts the rows of a mailbox. queue-stats.edge.test.ts counts those of its metrics. */
+/** Counts the rows that a mailbox writes. queue-stats.edge.test.ts counts the rows for its metrics. */
 const meter = (owner: MailOwner) => meterOf(mailboxObject(owner.id, owner.network))
 
 async function opened(): Promise<MailOwner> {
@@ -32,7 +32,7 @@ async function opened(): Promise<MailOwner> {
   return owner
 }
 
-/** Sets an alarm that is early enough for later envelopes. Usually the first envelope of a month sets it. */
+/** Sets an alarm that is early enough to cover later envelopes too. In practice, the first envelope of a month sets this alarm. */
 async function aged(owner: MailOwner): Promise<void> {
   const request = await contactPut(owner, { ttlS: 600 })
   await put(owner, request)
@@ -57,7 +57,7 @@ describe('mailbox rows: envelopes', () => {
     expect(await rows()).toEqual({ statements: ENVELOPE_ROWS.taken, alarms: 0 })
   })
 
-  it('an envelope writes two rows in total, even if objects sleep and statistics are read in between', async () => {
+  it('an envelope writes two rows in total, even if objects hibernate and statistics are read in between', async () => {
     const owner = await opened()
     await aged(owner)
     const mailbox = mailboxObject(owner.id)
@@ -106,7 +106,7 @@ describe('mailbox rows: setup', () => {
   })
 })
 
-describe('mailbox rows: the alarm', () => {
+describe('the mailbox alarm', () => {
   it('writes one row for all envelopes that expire no earlier than the first', async () => {
     const owner = await opened()
     const rows = await meter(owner)
@@ -127,7 +127,7 @@ describe('mailbox rows: the alarm', () => {
     expect(await rows()).toEqual({ statements: 3, alarms: 3 })
   })
 
-  it('is set for the expiry of the mailbox if no envelope is left', async () => {
+  it("is set to the mailbox's expiry time if no envelopes are left", async () => {
     const owner = await opened()
     const rows = await meter(owner)
     const request = await contactPut(owner)

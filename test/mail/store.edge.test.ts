@@ -41,7 +41,7 @@ function inStorage<T>(work: (storage: DurableObjectStorage) => T | Promise<T>): 
 
 storeCompliance('SQLite', (test) => inStorage((storage) => test(storesOver(storage))), { guardsIds: false })
 
-/** Returns the number of rows that `work` writes and reads. The platform bills them. */
+/** Returns the number of rows that `work` writes and reads, which is what Cloudflare bills. */
 function rowsOf(storage: DurableObjectStorage, work: (storage: DurableObjectStorage) => void) {
   const cursors: SqlStorageCursor<Record<string, SqlStorageValue>>[] = []
   const counting = new Proxy(storage, {
@@ -67,8 +67,8 @@ function isOnDisk(storage: DurableObjectStorage, { id, envelope }: StoredEnvelop
   return storage.sql.exec<{ n: number }>(found, id, envelope).one().n > 0
 }
 
-describe('mailbox store: rows', () => {
-  it('deleted envelopes leave nothing on disk', async () => {
+describe('the SQLite mailbox store', () => {
+  it('leaves nothing on disk of deleted envelopes', async () => {
     await inStorage((storage) => {
       const { envelopes } = storesOver(storage)
       const all = Array.from({ length: 8 }, (_, at) => storedEnvelopeOf(at + 1))
@@ -109,7 +109,7 @@ describe('mailbox store: rows', () => {
     })
   })
 
-  it('the settings of an owner write few rows', async () => {
+  it("writes only a few rows for the owner's settings", async () => {
     await inStorage((storage) => {
       const opening = rowsOf(storage, (counted) => storesOver(counted).owner.open())
       const rules = { keys: [noise(1, 32)], strangers: true }
@@ -129,7 +129,7 @@ describe('mailbox store: rows', () => {
   })
 })
 
-describe('mailbox store: restarts', () => {
+describe('a mailbox store that restarts', () => {
   it('matches the in-memory store after random changes and restarts', async () => {
     await inStorage((storage) => {
       const seed = 1
@@ -170,8 +170,8 @@ describe('mailbox store: restarts', () => {
   })
 })
 
-describe('mailbox store: migrations', () => {
-  it('its tables match the schema', async () => {
+describe('mailbox store migrations', () => {
+  it('create tables that match the schema', async () => {
     await inStorage((storage) => {
       storesOver(storage).owner.open()
       for (const table of Object.values(schema)) {
@@ -194,7 +194,7 @@ describe('mailbox store: migrations', () => {
     })
   })
 
-  it('migrations run once', async () => {
+  it('run only once', async () => {
     await inStorage((storage) => {
       storesOver(storage).owner.open()
       const again = rowsOf(storage, (counted) => {
@@ -206,7 +206,7 @@ describe('mailbox store: migrations', () => {
   })
 })
 
-describe('unused mailbox', () => {
+describe('an unused mailbox', () => {
   it('stores nothing when it is read', async () => {
     await inStorage((storage) => {
       const size = storage.sql.databaseSize

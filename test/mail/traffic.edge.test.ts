@@ -54,12 +54,12 @@ async function survives(webSockets: 'hibernate' | 'close', times: number): Promi
   const traffic = await Traffic.begin({ way: here, senders: 8, owners: 3, seed: 1, pauseMs: 60 })
   const { ledger, mailboxes } = traffic
   let [evictions, found] = [0, 0]
-  // Continues until envelopes were on disk during an eviction.
+  // The test continues until at least one eviction has happened while envelopes were on disk.
   const wasMuch = () => found > 0 && ledger.counts.answered > 100
   for (let time = 0; time < times || (!wasMuch() && time < 10 * times); time++) {
     const until = ledger.counts.answered + random() * 40
     while (ledger.counts.answered < until) await sleep(2)
-    // Sometimes waits until the mailbox is empty, because sequence numbers then begin again.
+    // Sometimes waits until the mailbox is empty, because that resets the sequence numbers.
     if (random() < 0.5) {
       traffic.pause(true)
       while (ledger.open.length > 0) await sleep(2)
@@ -67,7 +67,7 @@ async function survives(webSockets: 'hibernate' | 'close', times: number): Promi
     const at = Math.floor(random() * mailboxes.length)
     const owner = mailboxes[at] as MailOwner
     ledger.run++
-    // Fails if the object does not run at the moment.
+    // The eviction fails if the object is not currently running.
     const evicted = evictDurableObject(mailboxObject(owner.id), { webSockets })
     evictions += await evicted.then(
       () => 1,

@@ -1,4 +1,4 @@
-// Mail behind a proxy that refuses every upgrade.
+// Tests mail behind a proxy that refuses every WebSocket upgrade.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -1,4 +1,4 @@
-// The program of an agent: a Node process that runs these functions for its parent. See agent.ts.
+// The entry point of an agent, which is a Node process that runs these functions for its parent. See agent.ts.
 
 import { randomBytes } from 'node:crypto'
 import { createSocket } from 'node:dgram'
@@ -61,7 +61,7 @@ export const calls = {
   },
   close: () => waypost.close(),
 
-  /** Returns the public port of each of several new UDP flows, whose local ports follow each other. */
+  /** Returns the public ports of several new UDP flows with consecutive local ports. */
   async publicPorts(stun: string, flows: number) {
     const ports: number[] = []
     for (let i = 0; i < flows; i++) {

@@ -1,4 +1,4 @@
-// Node peers and real Chromium pages in one room.
+// Tests Node peers and real Chromium pages in the same room.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'

@@ -153,7 +153,7 @@ it('finds peers through the edge and through the DHT, with links that outlast th
     await member(other, { dht: true }, edge.url),
     await member(other, { dht: true }, edge.url),
   ]
-  // The DHT is their only source. If their dials cross, both name the source `incoming`.
+  // The DHT is their only source. If both dial at the same time, both report the source as `incoming`.
   const found = () => [...carol.finder.peers, ...dave.finder.peers].map(({ id }) => id)
   await expect.poll(found, { timeout: 60_000 }).toEqual([dave.waypost.id, carol.waypost.id])
   await edge.kill()
@@ -205,7 +205,7 @@ it('does not report a peer that knows the tag but not the name, or that replays 
   expect(alice.events).toEqual([])
 })
 
-it('gives no link to a peer that claims an id without its key', async () => {
+it('refuses to link to a peer that claims an id without having its key', async () => {
   const [name, bob] = [randomUUID(), await openNode(NO_EDGE, { webrtc: false })]
   const alice = await member(name, { accept: (id) => id === bob.id })
   await intrude(alice.waypost, name, bob)
@@ -224,7 +224,7 @@ it("does not deliver a linked peer's messages to a stranger that claims its id",
   expect(await viaBetween(alice.waypost, bob.waypost)).toBe('direct')
 })
 
-it('reports only a few addresses, and no system ports, from an mDNS flood by one host', async () => {
+it('reports only a few addresses, and no system ports, when one host floods it over mDNS', async () => {
   const [tag, reports] = [randomUUID(), [] as (readonly string[])[]]
   const mdns = new Mdns(tag, 4_000, (addresses) => reports.push(addresses))
   const attacker = makeDnsSocket()

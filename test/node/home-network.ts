@@ -13,12 +13,12 @@ import { startAgent } from './agent.ts'
 
 type Print = (line: string) => void
 
-/** Without a mapped port, these two have no direct path. */
+/** Without a mapped port, there is no direct path between these two NATs. */
 export const HOME_NATS = ['home=port-restricted', 'far=symmetric']
 
 const PORT = 4_000
 const FLOWS = 500
-/** A peer would dial this many ports on each side of the predicted one. */
+/** Number of ports that a peer would dial on each side of the predicted port. */
 const PREDICTION_SPREAD = 5
 
 const ROUTER_TABLE = `table inet router {
@@ -30,7 +30,7 @@ const ROUTER_TABLE = `table inet router {
   chain pre { type nat hook prerouting priority -100; jump in; }
   chain post { type nat hook postrouting priority 99; jump out; }
 }`
-// miniupnpd refuses the reserved addresses of the laboratory, so it gets another one. Nothing is sent there.
+// miniupnpd refuses the reserved addresses of the emulated network, so it is given a different one. Nothing is sent to that address.
 const ROUTER_CONFIG = `ext_ifname=wan
 ext_ip=128.66.0.1
 listening_ip=lan
@@ -90,7 +90,10 @@ async function mapping(print: Print): Promise<string[]> {
   return faults
 }
 
-/** Predicts each port from the step between the two before it. The cone NAT keeps local ports, and shows that a pattern would be seen. */
+/**
+ * Predicts each port from the difference between the previous two. The cone NAT preserves local ports, and serves as a control that shows
+ * that a regular pattern would be detected.
+ */
 async function prediction(print: Print): Promise<string[]> {
   const hits: number[] = []
   for (const name of ['home', 'far']) {

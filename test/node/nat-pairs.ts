@@ -22,7 +22,7 @@ interface Matrix {
   meet(first: Type, second: Type, room: string, waitMs: number): Promise<Outcome>
 }
 
-/** A pair that cannot be direct is watched for the shorter time. */
+/** Timeout for a pair to connect directly. A pair that cannot connect directly is observed only for WATCHED_MS. */
 const DIRECT_WITHIN_MS = 14_000
 const WATCHED_MS = 4_000
 
@@ -42,7 +42,7 @@ export async function nodePairs(lab: Lab, print: Print): Promise<string[]> {
     ),
   )
   const agent = (type: Type, end: string) => agents.get(`${type}-${end}`) as Agent
-  // The times must not include the start of the processes.
+  // The measured times must not include process startup.
   await Promise.all(
     [...agents.values()].map((each) => enterNode(each, crypto.randomUUID()).then(() => each('close'))),
   )

@@ -1,4 +1,4 @@
-// Node peers in the process of the test. Each is closed when its test ends.
+// Opens Node peers in the test's own process. Each is closed when its test ends.
 
 import { expect, onTestFinished } from 'vitest'
 import type { Waypost } from '../../client/index.ts'
@@ -16,7 +16,7 @@ export async function openNode(edge: string, options: NodeOptions = {}): Promise
 export const transportsOf = (waypost: Waypost) =>
   nodeStatus(waypost).connections.map(({ transport }) => transport)
 
-/** Resolves when each has one link, and uses this transport for it. */
+/** Resolves when each client has exactly one link, and that link uses the given transport. */
 export async function areDirect(transport: Transport, ...clients: readonly Waypost[]): Promise<void> {
   for (const waypost of clients) {
     const state = () => [waypost.status().links.map(({ via }) => via), transportsOf(waypost)]

@@ -4,7 +4,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 
 export class TestRouter {
-  /** The seconds that each request asked for, and when it came. */
+  /** The lifetime that each request asked for, in seconds, and the time at which it arrived. */
   readonly requests: { readonly seconds: number; readonly atMs: number }[] = []
   readonly #socket = createSocket('udp4')
 

@@ -11,7 +11,7 @@ import { type Agent, startAgent } from './agent.ts'
 const RATIO_MIN = 0.8
 
 declare global {
-  /** In the receiving page: milliseconds from the first byte to the last. */
+  /** Set in the receiving page. Resolves to the milliseconds between the first byte and the last. */
   var arrived: Promise<number>
 }
 

@@ -88,7 +88,7 @@ it('uses the relay to reach a plain `waypost` client, which has no WebRTC in Nod
   await expect.poll(() => bob.status().links).toMatchObject([{ via: 'relay', notDirect: 'no-webrtc' }])
 })
 
-it('opens no port and declines direct connections with relayOnly', async () => {
+it('opens no port and declines direct connections when relayOnly is set', async () => {
   const [alice, bob] = await meet({ relayOnly: true }, {})
   await expect.poll(() => bob.status().links).toMatchObject([{ via: 'relay', notDirect: 'relay-only' }])
   expect(nodeStatus(alice)).toMatchObject({ port: undefined, addresses: [] })

@@ -34,14 +34,14 @@ afterEach(() => rmSync(directory, { recursive: true, force: true }))
 const as = (identity: string) => ({ identity, directory })
 const both = () => [first.url, second.url]
 
-/** Returns the edges that peers named. */
+/** Returns the edges that peers recommended. */
 const toldOf = (waypost: Waypost) =>
   (reportOf(waypost).edges ?? []).flatMap(({ url, learnt, inUse }) => (learnt ? [{ url, inUse }] : []))
 
 const uses = (waypost: Waypost, edge: LocalEdge) =>
   expect.poll(() => waypost.status().edge, { timeout: 30_000 }).toBe(`${edge.url}/`)
 
-describe('a client that was given one edge', () => {
+describe('a client that is configured with one edge', () => {
   it('connects through a recommended edge after a restart', {
     tags: ['slow'],
     timeout: 120_000,

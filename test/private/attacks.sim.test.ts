@@ -8,7 +8,7 @@ import { expect, it } from 'vitest'
 import { root } from '../../scripts/paths.ts'
 import { ATTACKS } from './simulation/attacks.ts'
 
-/** The file in protocol/, the code of the defence, and what replaces it. */
+/** The file in protocol/, the code that implements the defence, and the code that replaces it. */
 type Removal = readonly [file: string, defence: string, replacement: string]
 
 const [HOP, SENDER, LOOPS] = [

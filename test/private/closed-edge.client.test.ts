@@ -1,4 +1,4 @@
-// Private routes on a closed edge, with real encryption.
+// Tests private routes on a closed edge, with real encryption.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'

@@ -1,4 +1,4 @@
-// The cost of private routes for a page: the CPU time of a hop's cryptography, and the bytes of the code.
+// Measures what private routes cost a page: the CPU time for a hop's cryptography, and the size of the code.
 
 import { gzipSync } from 'node:zlib'
 import { build } from 'esbuild'
@@ -31,7 +31,7 @@ export async function tickMs(cells, isNative) {
   return times.sort((a, b) => a - b)[3]
 }`
 
-/** Returns the percentage of one core that it takes to forward this many cells in each five-second tick. */
+/** Returns the percentage of one core that is needed to forward `cells` cells in each five-second tick. */
 export async function hopPercent(cells: number): Promise<{ native: number; noble: number }> {
   const browser = await TestBrowser.launch()
   try {

@@ -8,7 +8,7 @@ import { OperatorPage } from '../dashboard/network-page.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { openPeer } from './peers.ts'
 
-it('shows how many hops and users private routes have, and nothing else', async () => {
+it('shows the number of hops and users of private routes, and nothing else', async () => {
   const vars = { NETWORK_VIEW: 'open', PRIVATE_TICK_MS: 400, REPORT_EVERY_MS: 1_000 }
   const [edge, browser] = await Promise.all([startEdgeWithDashboard(vars), TestBrowser.launch()])
   onTestFinished(async () => void (await Promise.all([browser.close(), edge.stop()])))

@@ -1,4 +1,4 @@
-// The bytes of private routes, with real cryptography. If a golden value changes, the protocol has changed.
+// Tests the wire formats of private routes with real cryptography. If a golden value changes, the protocol has changed.
 
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
@@ -82,7 +82,7 @@ it('matches the golden bytes of cells, boxes, envelopes, hop records and address
   `)
 })
 
-it('seals cover, messages and mail into boxes of the same size, which the delivery hop can open', async () => {
+it('seals cover traffic, messages and mail into boxes of the same size, which the delivery hop can open', async () => {
   const proof = { kind: 'access', day: 1, mac: filled(1, 16) } as const
   const put = encodePutRequest({ priority: 'normal', ttlS: 60, proof, envelope }).slice()
   const payloads: Payload[] = [{ kind: 'cover' }, payload, { kind: 'mailbox', mailbox: payload.mailbox, put }]

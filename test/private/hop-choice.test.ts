@@ -1,4 +1,4 @@
-// Which entry and delivery hop a user chooses.
+// Tests how a user chooses its entry hop and its delivery hop.
 
 import { expect, it } from 'vitest'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'

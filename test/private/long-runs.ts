@@ -15,7 +15,7 @@ function resultOf(counts: object, goals: Readonly<Record<string, boolean>>): Lon
 }
 
 const CROWD = { users: 100, misses: 0.02 }
-/** A tab stays for half an hour on average. */
+/** A tab stays open for half an hour on average. */
 const CHURN = 1 / 360
 
 export const runs: LongRuns = {

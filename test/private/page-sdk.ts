@@ -1,4 +1,4 @@
-// Private routes, for the pages of tests.
+// Adds private routes to the SDK of test pages.
 
 import { openPrivateRoutes } from '../../client/private/index.ts'
 

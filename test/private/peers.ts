@@ -1,4 +1,4 @@
-// Users and hops of private routes in this process, on a real edge.
+// Opens users and hops of private routes in the test's own process, and connects them to a real edge.
 
 import { openSuite } from '../../client/core/identity/identity.ts'
 import { type ConnectOptions, connect, type Waypost } from '../../client/index.ts'
@@ -23,7 +23,7 @@ export interface PrivatePeer {
   }[]
 }
 
-/** The peer answers a request with its text in capitals. */
+/** Opens a peer that answers each request with the same text in upper case. */
 export async function openPeer(
   edge: string,
   options: PrivateRoutesOptions,
@@ -45,8 +45,8 @@ export function persistedIn(directory: string, name: string): ConnectOptions {
 }
 
 /**
- * Replaces encryption in this process by the simulator's, which hides nothing. Signatures stay real.
- * With WebCrypto, twenty users in one process would miss their ticks on a busy machine. Returns a function that undoes it.
+ * Replaces encryption in this process with the simulator's fake cipher, and returns a function that restores it. Signatures stay real. With
+ * WebCrypto, twenty users in one process would miss their ticks on a busy machine.
  */
 export async function replaceEncryption(): Promise<() => void> {
   const suite = await openSuite()

@@ -1,5 +1,6 @@
-// `waypost/private` in Node against a real edge: nine hops, which are users too, and thirteen more users. The tests share
-// this network, and run at the same time, because each one waits for many ticks.
+// Tests `waypost/private` in Node against a real edge, with nine hops that are also users, and thirteen more users. The tests share this
+// network and run concurrently, because each one waits for many ticks.
+//
 // @module-tag slow
 
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -13,7 +14,7 @@ import { codeOf } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { openPeer, type PrivatePeer, persistedIn, replaceEncryption } from './peers.ts'
 
-/** A busy machine misses ticks, and then messages are sent again. */
+/** The timeout is long because a busy machine misses ticks, which causes messages to be resent. */
 const PATIENT = { timeoutMs: 200_000 }
 const until = (check: () => void) => vi.waitFor(check, { timeout: PATIENT.timeoutMs, interval: 200 })
 const folder = mkdtempSync(join(tmpdir(), 'waypost-private-'))
@@ -29,7 +30,7 @@ async function open(options: PrivateRoutesOptions = { hop: false }, how?: Connec
 
 beforeAll(async () => {
   restoreEncryption = await replaceEncryption()
-  // Keys change during the tests.
+  // Keys are rotated during the tests.
   edge = await LocalEdge.start({
     vars: { PRIVATE_TICK_MS: 800, PRIVATE_KEY_TICKS: 30, NETWORK_VIEW: 'open' },
   })
@@ -42,7 +43,7 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true })
 })
 
-it('refuses to send with too few users instead of taking a weaker route', {
+it('refuses to send when there are too few users, instead of taking a less private route', {
   timeout: 250_000,
 }, async () => {
   const [ada, bob] = peers as [PrivatePeer, PrivatePeer]
@@ -73,7 +74,7 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     for (let i = 0; i < 13; i++) await open({ hop: false, shareAddress: true })
   })
 
-  it('deliver the largest message once, and let the recipient answer by id', async () => {
+  it('deliver a message of the maximum size once, and let the recipient reply by peer id', async () => {
     const [ada, bob] = [user(0), user(1)]
     const text = 'x'.repeat(6_950)
     await ada.tips.send(text, { to: await bob.routes.address(PATIENT), ...PATIENT })
@@ -97,7 +98,7 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
     )
   })
 
-  it('reach a member of a room by its id, and change the access key when it is blocked', async () => {
+  it('reach a room member by its id, and change the access key when that member is blocked', async () => {
     const [ada, bob] = [user(3), user(4)]
     const rooms = [await ada.waypost.join('both'), await bob.waypost.join('both')]
     await until(() => expect(rooms[0]?.peers).toHaveLength(1))

@@ -1,4 +1,4 @@
-// The directory of hops and the private mailboxes in workerd.
+// Tests the hop directory and the private mailboxes in workerd.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -47,7 +47,7 @@ it("determines a hop's autonomous system itself, and limits each system to a thi
     await layerOf(second, 64_500),
     await layerOf(second, 64_501),
   ]).toEqual(['entry', undefined, 'entry'])
-  // A listed hop cannot move into an autonomous system that already has its share.
+  // A listed hop cannot move into an autonomous system that has already reached its limit.
   expect(await layerOf(second, 64_500)).toBeUndefined()
   expect((await list('asn')).hops[0]).toMatchObject({
     id: peerIdText(first),

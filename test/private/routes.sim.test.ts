@@ -1,5 +1,5 @@
-// Private routes in the simulator: what an observer learns, and what failures do to messages.
-// long-runs.ts has the same at full size.
+// Tests private routes in the simulator: what an observer learns, and how failures affect messages. long-runs.ts runs the same scenarios at
+// full size.
 
 import { expect, it } from 'vitest'
 import { LAYERS } from '../../protocol/private/directory.ts'
@@ -24,13 +24,13 @@ it("shows an observer the same traffic on every user's link, whether or not the 
   expect([cells.size, new Set(cells.values())]).toEqual([2 * 24 * 50, new Set([1])])
 })
 
-it('leaves an observer with most users as suspects after ten mailed messages, but only one if both ends are hostile', () => {
+it('leaves most users as possible senders after ten mailed messages, but only one if both end hops are hostile', () => {
   const setup = { seed: 1, users: 60, misses: 0.02 }
   expect(possibleSenders(setup, 'none', [10])[0]).toBeGreaterThan(0.7 * 60)
   expect(possibleSenders(setup, 'entry and delivery', [10])[0]).toBeLessThan(1.5)
 })
 
-it('keeps traffic correlation at chance level, although it finds every sender without cover traffic', () => {
+it('limits traffic correlation to chance, although the same attack finds every sender if there is no cover traffic', () => {
   const setup = { seed: 1, users: 40, misses: 0.02 }
   const { atRecipient, atHop } = correlationAttack(setup, 50)
   for (const { hits, meanRank } of [atRecipient, atHop]) {
@@ -48,7 +48,7 @@ it.each(['receipts', 'mail'] as const)(
   },
 )
 
-it('delivers a message in 18 s, and its receipt in about as long again', () => {
+it('delivers a message in about 18 s, and returns its receipt after about 34 s in total', () => {
   const { oneWay, untilResolved, rejected, byMailbox } = deliveries({ seed: 1, users: 30 }, 200)
   expect([rejected, byMailbox]).toEqual([0, 0])
   expect([oneWay[0], untilResolved[0]]).toEqual([expect.closeTo(18, -0.5), expect.closeTo(34, -0.5)])

@@ -1,5 +1,5 @@
-// Twelve Chromium tabs as hops and twenty users in Node, with real encryption and the real tick.
-// Messages are in flight when one hop of each layer is closed.
+// Runs twelve Chromium tabs as hops and twenty users in Node, with real encryption and the real tick interval. One hop in each layer is
+// closed while messages are in flight.
 
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Page } from 'playwright-core'

@@ -22,13 +22,13 @@ import { type Adversary, EDGE_KEY, type Peer, voteOf, type World } from './world
 export const TACTICS = ['split', 'withhold', 'censor', 'disagree', 'silent'] as const
 export type Tactic = (typeof TACTICS)[number]
 
-/** An attack on one number. */
+/** An attack on one decision number. */
 interface Attack {
   readonly number: number
   readonly tactic: Tactic
   readonly members: readonly string[]
   readonly vertices: readonly [Vertex, Vertex]
-  /** The honest members that the attacker wants to decide the first vertex. */
+  /** The honest members that the attacker wants to decide on the first vertex. */
   readonly targets: ReadonlySet<string>
   /** Rounds that the attacker leads. */
   readonly led: Set<number>
@@ -38,15 +38,17 @@ interface Attack {
 }
 
 export class Attacker implements Adversary {
-  /** Numbers for which the signed votes make certificates for two vertices. */
+  /** Decision numbers for which the signed votes are enough to certify two vertices. */
   readonly forks = new Set<number>()
-  /** Numbers with a quorum of precommits for two vertices. Then only a good draw of signers prevents a fork. */
+  /**
+   * Decision numbers with a quorum of precommits for two vertices. In that case, only a favourable selection of signers prevents a fork.
+   */
   readonly twoPrecommitted = new Set<number>()
   readonly #world: World
   readonly #isLarge: boolean
-  /** Later epochs have the same size. */
+  /** The first epoch. Later epochs have the same size. */
   readonly #epoch: Epoch
-  /** The honest votes, by number and then by ballot. */
+  /** The honest votes, indexed by decision number and then by ballot. */
   readonly #votes: Map<string, Vote[]>[] = []
   readonly #certified: string[] = []
   readonly #precommitted: string[] = []
@@ -246,7 +248,7 @@ export class Attacker implements Adversary {
         world.send(EDGE, id, certificate)
       return
     }
-    // After two offers, each lock goes only to its own side.
+    // After two conflicting offers, each lock is sent only to the members that were offered its vertex.
     const isForSide = tactic === 'split' && phase === 'prepare' && !isOver && world.random.chance(0.7)
     const peers = isForSide ? honest.map(({ signer }) => signer) : world.honest.map(({ id }) => id)
     const lateShare = isOver ? 0 : world.random.pick([0, 0, 0.3])

@@ -1,4 +1,4 @@
-// Seeded runs of many decisions, both under attack and undisturbed to measure latency.
+// Seeded runs of many decisions, either under attack or undisturbed in order to measure latency.
 
 import { TWO_PHASE_MEMBERS_MAX } from '../../../protocol/agreement/limits.ts'
 import type { MemberMachine } from '../../../protocol/agreement/member/machine.ts'
@@ -13,7 +13,7 @@ export interface Setup extends WorldOptions {
   readonly tactics?: readonly Tactic[]
   /** Whether to inject partitions, reloads, refusals and membership changes. Default: true. */
   readonly hasFaults?: boolean
-  /** The attack on each number lasts at most this long. Default: seeded. */
+  /** Maximum duration of the attack on each decision. By default, it is chosen from the seed. */
   readonly attackMs?: number
   /** Called with each agreement when it ends. */
   ended?(world: World): void
@@ -24,15 +24,12 @@ const HISTORY = 40
 
 const newCounts = () => ({
   decided: 0,
-  /** Numbers with certificates for two vertices, whether or not a peer saw both. */
+  /** Decision numbers with certificates for two vertices, whether or not any peer saw both. */
   forks: 0,
   twoPrecommitted: 0,
-  /** Numbers that stayed open for five minutes after the attack had ended. */
+  /** Decisions that were still open five minutes after the attack had ended. */
   undecided: 0,
-  /**
-   * Numbers that stayed open because the edge of a large agreement made final offers without a lock, which
-   * cannot be recovered from.
-   */
+  /** Decisions that stayed open because the edge of a large agreement made final offers without a lock, which is unrecoverable. */
   haltedByEdge: 0,
   ledByMembers: 0,
   edgeAccused: 0,
@@ -90,7 +87,7 @@ function watch(world: World, counts: Counts): void {
 
 const machineOf = ({ machine }: Peer) => machine as MemberMachine
 
-/** Lets an honest member that knows all decisions propose. Returns undefined if no such member exists. */
+/** Makes a proposal from an honest member that knows all decisions. Returns undefined if no such member exists. */
 function propose(
   world: World,
   key: string,
@@ -133,7 +130,7 @@ function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Count
   const isOver = () => world.decisions.length >= number || attacker.forks.size > 0
   if (queue.runUntil(isOver, attackMs)) return true
   attacker.relent()
-  // The proposers may have reloaded, or too few may approve.
+  // Proposes again if needed, because the proposers may have reloaded, or too few members may have approved.
   for (let waits = 0; waits < 15; waits++) {
     if (queue.runUntil(isOver, 20_000)) return true
     propose(world, key, makeValue)
@@ -170,7 +167,7 @@ function addFaults(world: World, counts: Counts, withinMs: number): void {
   })
 }
 
-/** Measures from `propose` until the proposer has the certificate. */
+/** Measures the time from `propose` until the proposer has the certificate. */
 export function undisturbed({ members, decisions, seed }: Pick<Setup, 'members' | 'decisions' | 'seed'>) {
   const times: number[] = []
   for (let run = 0; times.length < decisions; run++) {

@@ -32,27 +32,27 @@ export interface Peer {
   readonly id: string
   /** The latency to the edge. Messages between peers take the slower path through the room's relay. */
   readonly latencyMs: number
-  /** Undefined for a hostile member. */
+  /** The member's machine, or undefined for a hostile member. */
   machine: MemberMachine | undefined
   record: VotingRecord
   wakeAtMs: number
-  /** In a partition, the edge is on side 0. */
+  /** The peer's side in a network partition. The edge is on side 0. */
   side: number
 }
 
 export interface Adversary {
-  /** Gets the messages for a hostile member. */
+  /** Called with each message that is sent to a hostile member. */
   receive(to: Peer, from: string, message: Message): void
   /** Returns true if the dishonest edge withholds this message from its machine. */
   intercepts(from: string, message: Message): boolean
-  /** Sees each vote of an honest member. */
+  /** Called with each vote that an honest member signs. */
   signed(vote: Vote): void
 }
 
 export interface WorldOptions {
   readonly members: number
   readonly hostile: number
-  /** The number of hostile members in each draw of signers. By default, the draw is random. */
+  /** The number of hostile members in each selection of signers. By default, the selection is random. */
   readonly hostileSigners?: number | undefined
 }
 
@@ -67,7 +67,7 @@ class WholeMsSimulator extends Simulator {
     return super.at(Math.round(atMs), run)
   }
 
-  /** Runs events until the condition holds. Returns false if it does not hold within this time. */
+  /** Runs events until the condition holds. Returns false if it does not hold within `withinMs`. */
   runUntil(condition: () => boolean, withinMs: number): boolean {
     const untilMs = this.nowMs + withinMs
     while (!condition()) if (!this.step(untilMs)) return false
@@ -84,7 +84,7 @@ export class World {
   readonly honest: readonly Peer[]
   readonly hostile: readonly Peer[]
   readonly founding: Vertex
-  /** The first certificate that an honest peer saw for each number. */
+  /** The first certificate that an honest peer saw for each decision number. */
   readonly decisions: Certificate[] = []
   adversary: Adversary | undefined
   approves: (peer: Peer, vertex: Vertex) => boolean = () => true
@@ -128,7 +128,7 @@ export class World {
     return { id, agreement: '', proposer, timeMs: this.queue.nowMs, seen, key, value, bytes: NO_BYTES }
   }
 
-  /** The peer keeps only what it has saved. */
+  /** Reloads the peer, which keeps only the state that it has saved. */
   reload(peer: Peer): void {
     const saved = peer.machine?.decisions ?? []
     peer.machine = new MemberMachine(peer.id, new Ledger(this.founding, new Map(), 1, this.#firstEpoch), () =>

@@ -34,7 +34,7 @@ class Scene {
     return this
   }
 
-  /** Makes the peer deliver a block, by default the first one that it was asked for. */
+  /** Makes the peer deliver a block, by default the first one that was requested from it. */
   brings(peer: string, block = this.of(peer)[0] as string): this {
     this.#settled(peer, block)
     return this.give({ kind: 'received', peer, block })
@@ -110,7 +110,7 @@ describe('block scheduling', () => {
     expect([scene.got.length, scene.of('a').length]).toEqual([2, EXCHANGE_WINDOW])
   })
 
-  it('opens no stream before a block is wanted', () => {
+  it('opens no stream until a block is needed', () => {
     expect(new Scene('a').after(60_000).opened).toEqual([])
   })
 
@@ -130,7 +130,7 @@ describe('block scheduling', () => {
   it('fails a block if the search finds no providers', () => {
     expect(new Scene().wants('x').failed).toEqual(['x unreachable'])
     const machine = new ExchangeMachine()
-    // The machine starts one search, however many blocks are wanted. `searched` reports its end.
+    // The machine starts only one search, however many blocks are needed. `searched` reports that the search has ended.
     expect(machine.receive({ kind: 'want', block: 'x' }, 0)).toEqual([{ kind: 'search' }])
     expect(machine.receive({ kind: 'want', block: 'y' }, 0)).toEqual([])
     expect(machine.receive({ kind: 'provider', peer: 'a' }, 0).map(({ kind }) => kind)).toEqual([
@@ -174,7 +174,7 @@ describe('block scheduling', () => {
   })
 })
 
-describe('misbehaving and slow providers', () => {
+describe('block scheduling with misbehaving and slow providers', () => {
   it('disconnects a peer that sends corrupt data, counts the drop, and never asks it again', () => {
     const scene = new Scene('a', 'b').wants(...upTo(30))
     scene.give({ kind: 'misbehaved', peer: 'a', reason: 'wrong-key' })
@@ -193,7 +193,7 @@ describe('misbehaving and slow providers', () => {
     expect([scene.opened.length, scene.failed]).toEqual([EXCHANGE_TRIES_MAX, ['x unreachable']])
   })
 
-  it('keeps a slow peer while data arrives', () => {
+  it('stays connected to a slow peer as long as data keeps arriving', () => {
     const scene = new Scene('a').wants('x')
     for (let i = 0; i < 10; i++) scene.after(EXCHANGE_STALL_MS - 1).give({ kind: 'progress', peer: 'a' })
     expect(scene.closed).toEqual([])

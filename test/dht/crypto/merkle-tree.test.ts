@@ -16,7 +16,7 @@ const sha256 = (...parts: readonly Uint8Array[]): Uint8Array => {
 const LEAF = Uint8Array.of(0)
 const NODE = Uint8Array.of(1)
 
-/** The root by RFC 6962, section 2.1. It splits the keys at the largest power of two below their count. */
+/** Computes the root as in RFC 6962, section 2.1, splitting the keys at the largest power of two below their count. */
 function rootBefore(keys: readonly Uint8Array[]): Uint8Array {
   const [only] = keys
   if (keys.length === 1 && only !== undefined) return sha256(LEAF, only)
@@ -24,7 +24,7 @@ function rootBefore(keys: readonly Uint8Array[]): Uint8Array {
   return sha256(NODE, rootBefore(keys.slice(0, split)), rootBefore(keys.slice(split)))
 }
 
-/** The path by RFC 6962, section 2.1.1. */
+/** Computes the path as in RFC 6962, section 2.1.1. */
 function pathBefore(keys: readonly Uint8Array[], index: number): readonly Uint8Array[] {
   if (keys.length === 1) return []
   const split = splitOf(keys.length)
@@ -88,7 +88,7 @@ describe.each([1, 2, 3, 4, 5, 7, 8, 9, 1_023, 1_024])('Merkle tree of %i keys', 
   })
 })
 
-describe('forged Merkle proofs', () => {
+describe('an attacker who forges Merkle proofs', () => {
   const keys = keysOf(8)
   const [one, two, three, four] = keys.map((key) => sha256(LEAF, key)) as [
     Uint8Array,

@@ -150,7 +150,7 @@ describe('provider list', () => {
     )
   })
 
-  it('has its head checked by readers in the same way as by the edge', async () => {
+  it('has a head that readers check in the same way as the edge does', async () => {
     const { head } = await verified(await signed(2))
     const of = (bytes: Uint8Array, nowMs = NOW) => verifyProvidedHead(suite, bytes, nowMs)
     expect(await of(head.bytes)).toEqual(head)

@@ -199,7 +199,7 @@ describe('signed record', () => {
     await expect(signRecord(suite, ann, { ...PRESENCE, salt: SALT })).rejects.toThrow(RangeError)
   })
 
-  it('is checked in the documented order, the cheapest check first', async () => {
+  it('is checked in the documented order, starting with the cheapest check', async () => {
     const wrong = await forged({ createdMs: NOW + DHT_AHEAD_MS + 1 }, SIGN_LIST, bob)
     expect(await judged(wrong, name.key)).toBe('expired')
     expect(await judged(wrong, name.key, NOW + 1)).toBe('wrong-key')
@@ -277,7 +277,7 @@ describe.each([
   })
 })
 
-describe('other records', () => {
+describe('record verification', () => {
   it("derives an IPNS record's key from its name, but cannot verify its signature", async () => {
     const ipns = { name: Uint8Array.of(0, 2, 8, 1), record: utf8('signed elsewhere') }
     const key = await ipnsKey(suite.hash, ipns.name)

@@ -12,7 +12,7 @@ describe('Delegated Routing API', () => {
     `/routing/v1/peers/${CID}`,
     '/routing/v1/providers/none',
     '/routing/v1/ipns/none',
-  ])('answers %s as documented, as JSON and as NDJSON', async (path) => {
+  ])('responds to %s as documented, in both JSON and NDJSON', async (path) => {
     for (const Accept of ['application/json', 'application/x-ndjson']) {
       const { status } = await fetchDescribed(`https://edge.example${path}`, { headers: { Accept } })
       expect(status).toBe(path.endsWith('none') ? 422 : 200)

@@ -10,7 +10,7 @@ import { ask, newAddress } from '../../core/admission/gate-requests.edge.ts'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { cidText, randomBytes, suite } from '../http.edge.ts'
 
-/** All these names belong to one shard. Returns a function that publishes the name. */
+/** Creates a name, always in the same shard, and returns a function that publishes it. */
 async function newName(): Promise<(from: string, sequence?: bigint) => Promise<number>> {
   const key = await generateKeyPair('Ed25519')
   const name = key.publicKey.toCID()

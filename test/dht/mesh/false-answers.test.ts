@@ -102,7 +102,7 @@ describe('a mesh with dishonest neighbours', () => {
     net.passes(LINK_MS)
     answers(net, liar, (token) => ({ kind: 'stored', token, hops: 0, copies: 255 }))
     net.passes(LINK_MS)
-    expect(net.result(node)?.copies).toBe(6) // our own and five others
+    expect(net.result(node)?.copies).toBe(6) // our own copy and five others
   })
 
   function storedBy(itemKind: 'record' | 'provided') {
@@ -133,7 +133,7 @@ describe('a mesh with dishonest neighbours', () => {
       answers(net, asked, (token) => ({ kind: 'nodes', token, hops: 0, nodes: [] }))
       net.passes(10 * LINK_MS)
       expect(last.machine?.held).toBe(1)
-      expect(net.result(node)?.copies).toBe(11) // ten of the twenty copies are not counted, and there is a new one
+      expect(net.result(node)?.copies).toBe(11) // ten of the twenty copies are discounted, and one new copy is added
     }
   })
 
@@ -164,11 +164,11 @@ describe('a mesh with dishonest neighbours', () => {
           : { kind: 'providers', token, hops: 0, provided: [forgedRecord(KEY), bytes] },
       )
       net.passes(10 * LINK_MS)
-      expect([last.machine?.held, net.result(node)?.copies]).toEqual([0, 35]) // five of each
+      expect([last.machine?.held, net.result(node)?.copies]).toEqual([0, 35]) // five copies from each of the seven neighbours
     }
   })
 
-  it('caps a relayed number of copies at the number of hops that were left', () => {
+  it('caps the number of copies that a forwarded answer claims at the number of remaining hops', () => {
     const net = new MeshNet()
     const node = net.joins('node', at('0'))
     const [asker, liar] = ['01', '1'].map((bits) => net.joins(bits, at(bits), true)) as [Member, Member]

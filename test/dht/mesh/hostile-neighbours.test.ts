@@ -170,7 +170,7 @@ describe('mesh node among hostile neighbours', () => {
       const mob = new Mob(seed)
       try {
         for (let step = 0; step < 400; step++) mob.does()
-        // The neighbours fall silent. All verifications end, and then all lookups.
+        // The neighbours stop sending. All verifications finish, and then all lookups.
         for (const key of mob.keys) mob.gives({ kind: 'retract', key })
         while (mob.tasks.length > 0) mob.startVerification()
         mob.passes(MESH_LOOKUP_MS + 1)

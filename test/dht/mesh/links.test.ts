@@ -38,12 +38,12 @@ describe('a full bucket', () => {
     for (let i = 0; i < MESH_BUCKET_MAX; i++) links(i, 0, i === 4 ? 0 : 10)
   })
 
-  it('keeps its least recently seen neighbour if it answers a ping, and releases the newcomer', () => {
+  it('keeps its least recently seen neighbour if that neighbour answers a ping, and releases the new node', () => {
     const { neighbour, token } = pingIn(links(NEWCOMER, 0, 1_000))
     expect(neighbour).toBe(4)
     const bytes = encodeMesh({ kind: 'pong', token })
     expect(gives({ kind: 'message', neighbour: 5, bytes }, 1_010)).toEqual([
-      { kind: 'drop', reason: 'stale', neighbour: 5 }, // in another's name
+      { kind: 'drop', reason: 'stale', neighbour: 5 }, // answered on behalf of another neighbour
     ])
     expect(gives({ kind: 'message', neighbour, bytes }, 1_020)).toEqual([
       { kind: 'spare', neighbour: NEWCOMER },
@@ -64,14 +64,14 @@ describe('a full bucket', () => {
     ])
   })
 
-  it('accepts the newcomer at once if the other neighbour leaves meanwhile', () => {
+  it('accepts the new node immediately if the pinged neighbour leaves in the meantime', () => {
     links(NEWCOMER, 0, 1_000)
     gives({ kind: 'unlinked', neighbour: 4 }, 1_500)
     expect(node.neighbours).toBe(MESH_BUCKET_MAX)
     expect(gives({ kind: 'wake' }, 10_000).filter(({ kind }) => kind === 'spare')).toEqual([])
   })
 
-  it('refuses a second newcomer, and changes nothing if the first one leaves', () => {
+  it('refuses a second new node, and changes nothing if the first one leaves', () => {
     links(NEWCOMER, 0, 1_000)
     expect(links(NEWCOMER + 1, 0, 1_001)).toEqual([{ kind: 'spare', neighbour: NEWCOMER + 1 }])
     gives({ kind: 'unlinked', neighbour: NEWCOMER }, 1_500)
@@ -80,10 +80,10 @@ describe('a full bucket', () => {
   })
 })
 
-describe('wanted links', () => {
+describe('missing links', () => {
   const wanted = (effects: readonly MeshEffect[]) => effects.filter(({ kind }) => kind === 'wanted')
 
-  it('are reported to the host at once, then every half minute at most', () => {
+  it('are reported to the host immediately, and then at most every 30 seconds', () => {
     links(1, 6, 1_000_000)
     expect(node.wakeAtMs).toBe(1_000_000)
     expect(wanted(gives({ kind: 'wake' }, 1_000_000))).toEqual([

@@ -33,7 +33,7 @@ afterEach(() => {
 
 const meshOf = ({ waypost }: DhtPeer) => reportOf(waypost).mesh
 
-/** Peers in one room. Resolves when each has all others as neighbours in the mesh. */
+/** Opens peers in one room, and resolves when each has all the others as mesh neighbours. */
 async function neighbours(count: number): Promise<DhtPeer[]> {
   const peers = await openPeers(edge.url, count)
   // The first use of the DHT opens the mesh.
@@ -50,7 +50,7 @@ describe('mesh while the DHT of the edge is unreachable', () => {
   it('resolves a previously published name, even for peers that never looked it up', async () => {
     const [alice, bob, carol] = (await neighbours(3)) as [DhtPeer, DhtPeer, DhtPeer]
     await alice.dht.publish('news', 'the first')
-    // A neighbour stores it.
+    // Waits until a neighbour has stored the name.
     await expect.poll(() => (meshOf(bob)?.held ?? 0) + (meshOf(carol)?.held ?? 0)).toBeGreaterThan(0)
     away = true
     expect((await bob.dht.resolve(alice.id, 'news')).value).toBe('the first')
@@ -132,7 +132,7 @@ describe('DHT search without a result', () => {
     expect(await askMesh(undefined, undefined)).toEqual([false])
   })
 
-  it('is thorough from the start if the application wants it', async () => {
+  it('is thorough from the start if the application requests that', async () => {
     expect(await askMesh(nothing, nothing, true)).toEqual([true])
   })
 })

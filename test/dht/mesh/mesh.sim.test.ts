@@ -1,5 +1,5 @@
-// Simulates a thousand peers in a mesh. Records are found while peers come and go, without an edge, and among liars.
-// `npm run test:long -- mesh` simulates 10,000 peers. ../sim/README.md has the results.
+// Simulates a mesh of a thousand peers. Records must be found under churn, without an edge, and among malicious nodes. `npm run test:long
+// -- mesh` simulates 10,000 peers. ../sim/README.md has the results.
 
 import { describe, expect, it } from 'vitest'
 import { compareDistance, sharedBits } from '../../../protocol/dht/key-space.ts'
@@ -32,7 +32,7 @@ describe('mesh of a thousand peers', { timeout: 120_000 }, () => {
     expect(ours.successShare).toBeGreaterThanOrEqual(0.97)
   })
 
-  it('finds records over several paths when a fifth of the nodes lie, where one path often fails', () => {
+  it('finds records over several paths when a fifth of the nodes lie, although a single path often fails', () => {
     const many = play(1, 'lies')
     expect(many.ours.successShare).toBeGreaterThanOrEqual(0.97)
     expect(many.drops.unverified).toBeGreaterThan(20)

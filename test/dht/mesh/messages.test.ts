@@ -87,7 +87,7 @@ describe('README of the mesh', () => {
     },
   )
 
-  it('shows every message and every reason of a refusal', () => {
+  it('shows every message and every refusal reason', () => {
     expect(new Set(blocks('mesh').map(({ words }) => words[1]))).toEqual(new Set(Object.keys(MESH_FRAME)))
     const reasons = (tablesUnder(page).get('refused') ?? []).map(([code, name]) => [name, Number(code)])
     expect(Object.fromEntries(reasons)).toEqual(MESH_REFUSAL)

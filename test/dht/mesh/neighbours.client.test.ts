@@ -44,9 +44,9 @@ async function neighbour() {
     said,
     linked(isReached: boolean) {
       mesh.peerChanged(peer.id, isReached)
-      said.length = 0 // It greeted the peer. Only answers count here.
+      said.length = 0 // Discards the mesh's own hello, since only replies matter here.
     },
-    /** Sends a hello that asks for a reply. Resolves once the mesh has checked the node id and reacted. */
+    /** Sends a hello that requests a reply. Resolves once the mesh has checked the node id and reacted. */
     greets: () =>
       new Promise<void>((resolve) => {
         heard = resolve

@@ -26,7 +26,7 @@ const ANN = Uint8Array.from({ length: 32 }, (_, i) => i)
 const BOB = ANN.toReversed()
 /** A lower difficulty than that of a real id, which takes a second to generate. */
 const BITS = 10
-/** The first proof of work of ANN in ERA with a difficulty of DHT_NODE_PROOF_OF_WORK_BITS. */
+/** The first valid proof of work for ANN in ERA, at a difficulty of DHT_NODE_PROOF_OF_WORK_BITS. */
 const PROOF_OF_ANN = Uint8Array.of(0, 21, 90, 134)
 
 let suite: Suite
@@ -51,7 +51,7 @@ describe('era of a node id', () => {
     expect(eraOf(NOW)).toBe(ERA)
   })
 
-  it('is valid in its own week and the next one, and ten minutes before', () => {
+  it('is valid from ten minutes before its week begins until the end of the following week', () => {
     const begins = ERA * DHT_NODE_ERA_MS
     expect(isEra(ERA, begins - DHT_AHEAD_MS - 1)).toBe(false)
     expect(isEra(ERA, begins - DHT_AHEAD_MS)).toBe(true)
@@ -84,7 +84,7 @@ describe('node id', () => {
   })
 
   it('is valid only for its own peer, era and proof of work', async () => {
-    // With ten bits, one wrong claim in a thousand would pass by chance. With sixteen, these do not.
+    // With ten bits, one wrong claim in a thousand would pass by chance. With sixteen bits, none of these claims passes.
     const claim = await found(ANN, ERA, 16)
     const isPlaced = async (peer: Uint8Array, other: NodeClaim, nowMs = NOW) =>
       (await placed(peer, other, nowMs, 16)) !== undefined

@@ -32,7 +32,7 @@ const distance = (a: Uint8Array, b: Uint8Array) =>
 
 const ORIGIN = new Uint8Array(32)
 const random = new Random('parts')
-/** Returns a node id that shares exactly this many bits with the origin. */
+/** Returns a node id that shares exactly `bits` leading bits with the origin. */
 function sharing(bits: number): Uint8Array {
   const node = random.bytes(32)
   for (let bit = 0; bit <= bits; bit++) {
@@ -98,7 +98,7 @@ describe('routing table', () => {
     expect(table.size).toBe(MESH_NEIGHBOURS_MAX)
   })
 
-  it('returns the neighbour nearest to a key, and a faulty one only if there is no other', () => {
+  it('returns the neighbour nearest to a key, and picks a faulty neighbour only if there is no other', () => {
     const table = new RoutingTable(ORIGIN)
     const nodes = Array.from({ length: 12 }, () => random.bytes(32))
     nodes.forEach((node, i) => {
@@ -127,7 +127,7 @@ describe('routing table', () => {
     expect(table.empty).toEqual([]) // with only four neighbours, no bucket is wanted yet
   })
 
-  it('limits the messages and bytes of a neighbour, and allows more later', () => {
+  it("rate-limits each neighbour's messages and bytes, and allows more as time passes", () => {
     const table = new RoutingTable(ORIGIN)
     table.add(1, sharing(0), undefined, 0)
     const entry = table.get(1)!
@@ -136,7 +136,7 @@ describe('routing table', () => {
     expect(read).toBe(1_000)
     expect(table.admitMessage(entry, 100, 1_009)).toBe(false)
     expect(table.admitMessage(entry, 100, 1_011)).toBe(true)
-    expect(table.admitMessage(entry, 3 << 20, 600_000)).toBe(true) // more than the limit ever allows at once, so it is accepted and leaves a debt
+    expect(table.admitMessage(entry, 3 << 20, 600_000)).toBe(true) // exceeds the burst size, so it is accepted but overdraws the limit
     expect(table.admitMessage(entry, 1, 600_010)).toBe(false)
   })
 })
@@ -164,11 +164,11 @@ describe('record store', () => {
     expect(held.put('record', ORIGIN, item({ expiresAtMs: 100, sequence: 9n }), 0)).toBe(true)
     expect(held.record(ORIGIN, 99)?.sequence).toBe(9n)
     expect(held.record(ORIGIN, 100)).toBeUndefined()
-    expect(held.put('record', ORIGIN, item(), 100)).toBe(true) // an older sequence than the expired one
+    expect(held.put('record', ORIGIN, item(), 100)).toBe(true) // has a lower sequence number than the expired record
     expect(held.record(ORIGIN, 100)?.sequence).toBe(1n)
   })
 
-  it('limits the number of records and bytes, and keeps those near its node', () => {
+  it('limits the number of records and bytes, and prefers records whose keys are close to its node id', () => {
     const held = new RecordStore(ORIGIN, () => 0)
     const near = sharing(60)
     held.put('record', near, item(), 0)
@@ -199,7 +199,7 @@ describe('record store', () => {
     expect(held.records).toBe(MESH_HELD_RECORDS_MAX)
   })
 
-  it('keeps each provider once, and a full list accepts a newcomer with a shorter lifetime', () => {
+  it('stores each provider once, and accepts a new provider into a full list even if its lifetime is shorter', () => {
     const held = new RecordStore(ORIGIN, () => 0)
     const peers = Array.from({ length: MESH_PROVIDERS_MAX + 1 }, () => random.bytes(32))
     peers.forEach((peer, i) => {

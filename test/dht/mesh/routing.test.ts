@@ -75,7 +75,7 @@ describe('mesh value', () => {
     expect(net.result(a!)).toBeUndefined()
     net.passes(1)
     expect(net.result(a!)).toMatchObject({ hops: 3, paths: 1 })
-    expect(b!.machine!.held).toBe(1) // it has two neighbours and so is near the key, and it stores a value that it forwards
+    expect(b!.machine!.held).toBe(1) // with only two neighbours, b counts as near the key and stores the value it forwards
   })
 })
 
@@ -160,7 +160,7 @@ describe('mesh path', () => {
     expect(found()).toBe(2)
   })
 
-  it('passes through each node once, although a node always returns a record that it holds', () => {
+  it('visits each node only once, although a node always returns a record that it holds', () => {
     const net = new MeshNet()
     const [one, two] = ['one', 'two'].map((name, i) => net.joins(name, at(`0${i}`), true))
     const node = net.joins('node', at('1'))
@@ -197,7 +197,7 @@ describe('mesh path', () => {
     net.finds(nodes[0]!, KEY, 'nodes')
     net.passes(5_000)
     expect(net.result(nodes[0]!)).toMatchObject({ hops: 10 })
-    expect(net.result(nodes[0]!)?.nodes[0]).toEqual(at('1'.repeat(11))) // the last node names its own neighbour too
+    expect(net.result(nodes[0]!)?.nodes[0]).toEqual(at('1'.repeat(11))) // the last node also returns its own neighbour
   })
 })
 

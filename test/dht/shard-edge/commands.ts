@@ -1,5 +1,5 @@
-// Commands that a test process sends to shards through the edge of worker.ts. They are short, since the edge creates
-// the records of 5 KB itself.
+// Commands that a test process sends to shards through the edge in worker.ts. The commands are small, because the edge generates the 5 KB
+// records itself.
 
 export interface Order {
   /** `keep` and `fetch` store and read values of 200 bytes. */
@@ -7,7 +7,7 @@ export interface Order {
   /** Seeds the key, which starts with `prefix`. */
   readonly seed: string
   readonly prefix: string
-  /** Only for `put`. */
+  /** Used only by `put`. */
   readonly sequence?: number
 }
 

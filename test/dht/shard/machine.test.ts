@@ -122,7 +122,7 @@ describe("a shard's quota", () => {
     expect(world.machine(ROOT).stats(world.nowMs).records).toBe(1)
   })
 
-  it('is released for an address when its announcement expires', () => {
+  it('for an IP address is released when its announcement expires', () => {
     const { world, one } = shard({ addressRecords: 1 })
     const source = encodeSource(peerOf('address'), 'weur')
     const announce = (seed: number) => {
@@ -135,7 +135,7 @@ describe("a shard's quota", () => {
     expect(announce(2)).toBe('stored')
   })
 
-  it('counts each provided key, and their head once', () => {
+  it('counts each provided key, but counts the head of their list only once', () => {
     const { world, one } = shard({ peerRecords: 3, peerBytes: 8_000 })
     const keys = [1, 2, 3, 4].map((each) => keyOf(each, ROOT))
     const head = headOf(peerOf(1), { createdMs: world.nowMs })
@@ -144,7 +144,7 @@ describe("a shard's quota", () => {
     expect(provide(keys.slice(0, 2))).toBe('stored')
     expect(provide(keys.slice(2, 3))).toBe('stored')
     expect(provide(keys.slice(3))).toBe('over-quota')
-    // The key is already provided for longer, so this head is not stored. If it were, it would exceed the byte limit.
+    // The key is already provided with a later expiry, so this head is not stored. If it were, it would exceed the byte limit.
     expect(provide(keys.slice(0, 1), headOf(peerOf(1), { createdMs: world.nowMs + 1, ttlSeconds: 9 }))).toBe(
       'stored',
     )
@@ -250,7 +250,7 @@ describe('a shard split', () => {
     expect(reasonOf(world.ask('00001', get('signed', keyOf('x', '00001')))[0])).toBe('nothing')
   })
 
-  it('must happen first, or the children redirect callers to the parent', () => {
+  it('must happen before the children serve requests, and until then they redirect callers to the parent', () => {
     const world = new World()
     const elsewhere = { kind: 'moved', prefix: ROOT, version: 0, leaves: [ROOT] }
     expect(world.ask('00000', put(valueRecord(key)))).toEqual([elsewhere])
@@ -258,7 +258,7 @@ describe('a shard split', () => {
     expect(world.machine('0000000').stats(world.nowMs).bytes).toBe(0)
   })
 
-  it('is learned in one redirect with an empty cache, and in two with an outdated one', () => {
+  it('costs a caller one redirect if its cache is empty, and at most two if its cache is outdated', () => {
     const world = new World({ splitRecords: 3 })
     const stale = new Caller(world)
     fill(world, ROOT)
@@ -275,7 +275,7 @@ describe('a shard split', () => {
     expect(world.ask(ROOT, get())).toMatchObject([{ version: 4 }])
   })
 
-  it("lets a child's newer record hide the parent's older one, even after it has expired", () => {
+  it("lets a child's newer record hide the parent's older one, even after the newer record has expired", () => {
     const world = new World({ splitRecords: 3 })
     world.ask(ROOT, put(signedOf(key, { createdMs: world.nowMs, sequence: 5, ttlSeconds: 86_400 })))
     fill(world, ROOT)
@@ -294,7 +294,7 @@ describe('a shard split', () => {
     const world = new World({ splitRecords: 3 })
     fill(world, ROOT)
     const held = world.call('00000', [put(signedOf(key, { createdMs: world.nowMs, sequence: 9 }))])
-    // The write waits for 0000. Meanwhile 00000 gets enough records to split.
+    // The write waits for shard 0000. Meanwhile, shard 00000 receives enough records to split.
     const child = '00000'
     for (let each = 0; world.underWay < 20 && each < 12; each++)
       world.call(child, [put(valueRecord(keyOf(`more ${each}`, child)), peerOf(8))])
@@ -309,7 +309,7 @@ describe('a shard split', () => {
     expect(reasonOf(world.ask('000000', get())[0])).toBe('record')
   })
 
-  it('ends with the child no longer asking a parent that has no records left', () => {
+  it('is complete once the parent has no records left, after which the child stops querying it', () => {
     const world = new World({ splitRecords: 3 })
     world.ask(ROOT, put(signedOf(key, { createdMs: world.nowMs, ttlSeconds: 60 })))
     fill(world, ROOT)

@@ -23,12 +23,12 @@ const text = (bytes: Uint8Array) => String.fromCharCode(...bytes)
 const HOUR_MS = 3_600_000
 const TTL_HOURS_MAX = { value: 7 * 24, name: 48, announcement: 2, ipns: 48 }
 
-/** Returns true if a refresh lasts long enough to be written. */
+/** Returns true if a refresh extends the lifetime enough to be written. */
 function lastsLonger(nextMs: number, thereMs: number, nowMs: number): boolean {
   return nextMs > thereMs && thereMs - nowMs <= (nextMs - nowMs) / 4
 }
 
-/** Returns the bytes of a record after its times and before its signature. */
+/** Returns the bytes of a record between its timestamps and its signature. */
 function saidIn({ bytes }: StoredRecord): string {
   return text(bytes.subarray(28, bytes.length - 3_309))
 }

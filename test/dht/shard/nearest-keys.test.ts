@@ -69,7 +69,7 @@ describe('nearest-key search', () => {
 })
 
 describe('keyBelow()', () => {
-  it('joins the first bits of one key and the rest of another', () => {
+  it('combines the leading bits of one key with the remaining bits of another', () => {
     fc.assert(
       fc.property(key, key, fc.integer({ min: 0, max: 256 }), (a, b, bits) => {
         const mixed = keyBelow(a, bits, b)

@@ -10,7 +10,7 @@ import { Caller, type Disks, World } from './simulation.ts'
 
 const HOUR_MS = 3_600_000
 
-/** Close together, so that shards split several times. The last key is in another root shard. */
+/** These keys are close together, so that shards split several times. The last key is in another root shard. */
 const KEYS = [
   ...['0000', '00000', '000000', '0000000'].map((prefix, at) => keyOf(`a${at}`, prefix)),
   ...['000000', '000001', '00000001'].map((prefix, at) => keyOf(`b${at}`, prefix)),
@@ -213,8 +213,8 @@ const AT_ONCE = fc.oneof(
 )
 
 /**
- * Writes and reads names while calls between shards arrive in any order, and shards die. A read must return the highest
- * acknowledged sequence or a higher one.
+ * Writes and reads names while calls between shards arrive in any order and shards crash. A read must return at least the highest
+ * acknowledged sequence number.
  */
 export function losesNothing(disks: () => Disks, { runs, ...rest }: Terms): void {
   const property = fc.property(
@@ -249,9 +249,9 @@ function sequenceIn(answer: ShardAnswer | undefined): number {
 
 interface Request {
   readonly key: Uint8Array
-  /** Undefined for a read. */
+  /** The sequence number of a write, or undefined for a read. */
   readonly sequence: number | undefined
-  /** The highest acknowledged sequence when the request began. */
+  /** The highest acknowledged sequence number when the request began. */
   readonly least: number
   call: ReturnType<World['call']>
 }
@@ -308,7 +308,7 @@ class Asked {
       request.call = this.#call(key, sequence)
       this.#open.push(request)
     } else if (sequence === undefined) {
-      // The parent shard died before it answered. A caller may ask again.
+      // The parent shard crashed before it answered. The caller may retry.
       if (answer?.kind === 'refused' && answer.reason === 'busy') return
       expect(sequenceIn(answer)).toBeGreaterThanOrEqual(least)
     } else if (answer?.kind === 'stored') {

@@ -12,7 +12,7 @@ import { MemoryShardStore, ShardTables } from './memory-store.ts'
 /** A call to a shard. `answers` is undefined until it ends. */
 export interface Call {
   readonly requests: readonly ShardRequest[]
-  /** `lost`: the shard died before it answered. */
+  /** This is `lost` if the shard crashed before it answered. */
   answers: readonly ShardAnswer[] | 'lost' | undefined
 }
 
@@ -167,7 +167,7 @@ export function keyIn(request: ShardRequest): Uint8Array {
   return request.kind === 'provide' ? (request.keys[0]?.key ?? new Uint8Array(32)) : request.key
 }
 
-/** Sends requests to shards, and remembers the leaves that they name. */
+/** Sends requests to shards, and caches the leaves that they return. */
 export class Caller {
   readonly leaves = new ShardTreeCache()
   readonly #world: World

@@ -22,7 +22,7 @@ export function uint(length: number, value: number): Buffer {
   return bytes
 }
 
-/** Reads fields in order. Throws at the end of the bytes. */
+/** Returns a reader for consecutive fields, which throws if it runs out of bytes. */
 export function fieldsOf(bytes: Buffer) {
   let at = 0
   const take = (length = bytes.length - at) => {

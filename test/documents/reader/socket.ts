@@ -9,7 +9,7 @@ export const NETWORK = 'default'
 const FRAME = { read: 0x80, append: 0x81, download: 0x83, page: 0x90, denied: 0x91, result: 0x92 }
 const FLAG = { last: 1, restart: 2 }
 
-/** Asks as a first visitor does, without proof of work. */
+/** Requests a pass as a first-time visitor does, without a proof of work. */
 async function passOf(edge: string, member: Member): Promise<string> {
   const sized = (text: string) => join(uint(2, Buffer.byteLength(text)), text)
   const audience = sha256('waypost/1 audience', sized(new URL(edge).origin), sized(NETWORK))

@@ -23,7 +23,7 @@ export interface StoredDocument {
   readonly roster: Entry[]
   votes: Entry[]
   log: Entry[]
-  /** By their hashes, in hex. */
+  /** The blobs, keyed by their hex-encoded hash. */
   readonly blobs: Map<string, Buffer>
 }
 
@@ -35,7 +35,7 @@ interface Slot {
   readonly isInvitation: boolean
   readonly from: number
   until: number
-  /** Holds the latest keys that the slot was given. The creator derives its first keys. */
+  /** Holds the latest keys that were issued to the slot. The document's creator derives its first keys instead. */
   envelope?: Buffer | undefined
 }
 
@@ -143,7 +143,7 @@ function checkVotes(roster: Roster, [one, other]: Entry[]): void {
   )
 }
 
-/** Goes backwards, because a signature covers the earlier entries of its tab. */
+/** Checks the log backwards, because a signature also covers the earlier entries from the same tab. */
 function checkLog(roster: Roster, log: Entry[]): void {
   const covered = new Set<string>()
   const later = new Set<string>()

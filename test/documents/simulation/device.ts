@@ -21,7 +21,7 @@ export interface Setting {
 export class SimulatedTab {
   replica!: Replica
   isAlive = true
-  /** The marks of this tab's edits that it has not reported as saved at the edge. */
+  /** The markers of this tab's edits that it has not yet reported as saved at the edge. */
   readonly marks: string[] = []
   readonly onKill: (() => void)[] = []
 }
@@ -31,7 +31,7 @@ export class SimulatedDevice {
   readonly access: DocumentAccess
   readonly tabs = new Set<SimulatedTab>()
   readonly values = new Map<string, Uint8Array>()
-  /** The marks of edits that a tab reported as saved. */
+  /** The markers of the edits that a tab has reported as saved. */
   readonly saved = { device: new Set<string>(), edge: new Set<string>() }
   isFull = false
   readonly #setting: Setting
@@ -77,7 +77,7 @@ export class SimulatedDevice {
     return tab
   }
 
-  /** Commits in progress are lost. */
+  /** Kills the tabs. Any commits in progress are lost. */
   kill(...tabs: SimulatedTab[]): void {
     for (const tab of tabs) {
       tab.isAlive = false

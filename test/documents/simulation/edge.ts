@@ -67,14 +67,14 @@ export class SimulatedEdge {
     this.server = this.#load()
   }
 
-  /** The object loses its memory, and keeps its sockets. */
+  /** Hibernates the object, which loses its in-memory state but keeps its sockets. */
   hibernate(): void {
     const { clients } = this.server
     this.server = this.#load()
     for (const client of clients) this.server.clients.add(client)
   }
 
-  /** Closes the sockets of one device, or all. */
+  /** Closes the sockets of one device, or of all devices. */
   cut(device?: string): void {
     for (const [cut, name] of [...this.#cuts]) if (device === undefined || device === name) cut()
   }
@@ -145,7 +145,7 @@ export class SimulatedEdge {
     if (!random.chance(this.lies)) return frame
     if (random.chance(0.2)) return undefined
     if (random.chance(0.4)) return random.pick(this.#sent)
-    // The headers are short, so they get half of the damage.
+    // Headers are short, so half of the corruptions are aimed at them.
     const at = random.below(random.chance(0.5) ? Math.min(frame.length, 50) : frame.length)
     return frame.with(at, (frame[at] ?? 0) ^ (1 << random.below(8)))
   }

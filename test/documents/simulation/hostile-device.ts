@@ -8,7 +8,7 @@ import type { Replica } from '../../../client/documents/replica.ts'
 import { blobBody, type LogEntry, ZERO_HASH } from '../../../protocol/documents/entry.ts'
 import { type Setting, SimulatedDevice, type SimulatedTab } from './device.ts'
 
-/** No honest member may ever have this mark. */
+/** This marker must never appear in an honest member's document. */
 export const FORBIDDEN = 'forbidden'
 
 export function forbiddenUpdate(): Uint8Array {
@@ -28,7 +28,7 @@ export function harmfulUpdate(): Uint8Array {
 }
 
 export class HostileDevice extends SimulatedDevice {
-  /** Signed while this device was a member, and never sent. */
+  /** An entry that this device signed while it was a member, but never sent. */
   backdated: LogEntry | undefined
   readonly #setting: Setting
   #connection: LogConnection | undefined
@@ -43,7 +43,7 @@ export class HostileDevice extends SimulatedDevice {
     if (sealed !== undefined) this.backdated = await membership.sign('edit', sealed)
   }
 
-  /** Appends bytes that do not decrypt, that are no update, or that depend on an update that does not exist. */
+  /** Appends bytes that cannot be decrypted, are not a valid update, or depend on an update that does not exist. */
   appendGarbage(replica: Replica): void {
     const { random } = this.#setting
     const doc = Object.assign(new Y.Doc({ guid: this.name }), { clientID: random.u32() })

@@ -31,7 +31,7 @@ const STEP_KINDS = Object.entries(WEIGHTS).flatMap(([kind, weight]) =>
 )
 const EDGE_KINDS = ['honest', 'lying', 'forgetful'] as const
 const LONG_SHARE = 0.05
-/** The fraction of attacks that break Yjs. Each costs as much time as 30 schedules. */
+/** The fraction of attacks that break Yjs. Each of these takes as long as 30 schedules. */
 const HARMFUL_SHARE = 0.005
 
 export type ScheduleCounts = Record<
@@ -94,7 +94,7 @@ class Schedule {
   readonly #owner: SimulatedDevice
   readonly #devices: SimulatedDevice[]
   readonly #edgeKind: (typeof EDGE_KINDS)[number]
-  /** Devices with a requested removal. Their edits may be lost, unless the edge has acknowledged them. */
+  /** Devices whose removal was requested. Their edits may be lost unless the edge has acknowledged them. */
   readonly #leaving = new Set<SimulatedDevice>()
   readonly #links: (() => void)[] = []
   readonly #counts: ScheduleCounts = {
@@ -106,7 +106,7 @@ class Schedule {
     harmful: 0,
   }
   #backup: Map<string, unknown>
-  /** The longest roster that the edge has had. */
+  /** The highest roster version that the edge has had. */
   #version = 0
 
   constructor(document: SimulatedDocument, devices: SimulatedDevice[]) {
@@ -249,11 +249,11 @@ class Schedule {
     edge.restart()
     const friendly = this.#devices.filter((each) => !(each instanceof HostileDevice))
     const honest = friendly.filter((each) => !this.#leaving.has(each))
-    // A lying edge can hide a checkpoint from the admin, whose removal then makes it void (seed 894).
-    // That edge could also delete it. In both cases, writers upload the content again.
+    // A lying edge can hide a checkpoint from the admin, who then invalidates it by removing a member (seed 894). Such an edge could also
+    // simply delete the checkpoint. In both cases, writers upload the content again.
     const { checkpoint, roster } = edge.server.log
     const mayHaveHidden = this.#edgeKind === 'lying' && checkpoint.seq > 0 && roster.epoch > 0
-    // Otherwise a newcomer needs no other member for the edits that the edge has acknowledged.
+    // In all other cases, a new member can load every acknowledged edit from the edge, without help from other members.
     let newcomer =
       this.#edgeKind === 'forgetful' || mayHaveHidden ? undefined : await document.admit('dave', invitation)
     if (newcomer?.replica?.isDamaged) await this.#openAgain(newcomer)

@@ -1,4 +1,4 @@
-// Plays schedules with consecutive seeds. Writes those that fail to failing-seeds.json, which `npm test` plays again.
+// Runs schedules with consecutive seeds. Failing seeds are written to failing-seeds.json, which `npm test` replays.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import type { LongRun } from '../../support/long-run.ts'

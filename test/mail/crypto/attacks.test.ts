@@ -38,7 +38,7 @@ function likeness(one: Uint8Array, other: Uint8Array): { readonly equal: number;
   return now
 }
 
-describe('malicious edge', () => {
+describe('when the edge is malicious', () => {
   it.each([
     ['version', FIRST.outside, 'malformed'],
     ['salt', FIRST.salt, 'not-for-us'],
@@ -52,7 +52,7 @@ describe('malicious edge', () => {
     ['body', FIRST.body, 'unopened'],
     ['padding', 16_000, 'unopened'],
     ["body's tag", 16 * KIB - 1, 'unopened'],
-  ])('rejects a first message with a tampered %s, without using up a prekey', async (_, at, reason) => {
+  ])('a first message with a tampered %s is rejected without using up a prekey', async (_, at, reason) => {
     for (const oneTime of [true, false]) {
       const { alice, bob } = await pairOf(suite)
       const envelope = await alice.writes(bob, 'hello', { oneTime })
@@ -93,7 +93,7 @@ describe('malicious edge', () => {
     expect(await bob.reads(envelope)).toBe(text)
   })
 
-  it('a shorter or longer envelope is refused', async () => {
+  it('a truncated or extended envelope is refused', async () => {
     const { alice, bob } = await acquainted(suite)
     const envelope = await alice.writes(bob, 'x'.repeat(3_000))
     for (const length of [0, 1, 33, 4_095, 16_383])
@@ -145,7 +145,7 @@ describe('malicious edge', () => {
     for (const envelope of envelopes) expect(await bob.reads(envelope)).toBe('(not-for-us)')
   })
 
-  it('cannot tell first messages from later ones, or which ones belong to one session', async () => {
+  it('it cannot distinguish first messages from later ones, or tell which ones belong to the same session', async () => {
     const { alice, bob } = await acquainted(suite)
     const carol = await Correspondent.no(suite, 3, 20)
     const envelopes: Uint8Array[] = []
@@ -154,9 +154,9 @@ describe('malicious edge', () => {
       envelopes.push(await alice.writes(carol, 'x'.repeat(3_000)))
     }
     expect(new Set(envelopes.map(({ length }) => length))).toEqual(new Set([16 * KIB]))
-    // The highest bit of a curve point is 0. With random bytes in its place, half of the envelopes would have a 1.
+    // The highest bit of a curve point is always 0. If these bytes were random, the bit would be 1 in half of the envelopes.
     for (const envelope of envelopes) expect((envelope[FIRST.address - 1] ?? 0) >> 7).toBe(0)
-    // Bytes at equal positions are equal as often as by chance (64 of 16,384), and never six in a row.
+    // Two envelopes have the same byte at the same position only as often as chance predicts (64 of 16,384), and never six times in a row.
     for (const [i, one] of envelopes.entries()) {
       for (const other of envelopes.slice(i + 1)) {
         const { equal, longest } = likeness(one.subarray(1), other.subarray(1))
@@ -166,8 +166,8 @@ describe('malicious edge', () => {
   })
 })
 
-describe('forged envelope', () => {
-  it('costs at most an HMAC for each expected turn and a decapsulation for each signed prekey', async () => {
+describe('a forged envelope', () => {
+  it('costs the recipient at most one HMAC per expected ratchet turn and one decapsulation per signed prekey', async () => {
     const { alice, bob } = await acquainted(suite)
     for (let week = 1; week < 7; week++) await bob.publishes(0, NOW + week * 7 * DAY)
     const [sessionRecord] = bob.book
@@ -210,8 +210,8 @@ describe('forged envelope', () => {
   })
 })
 
-describe('envelopes with arbitrary bytes', () => {
-  it('envelope decryption drops any bytes with a reason, and never throws', async () => {
+describe('envelope decryption', () => {
+  it('drops arbitrary bytes with a reason, and never throws', async () => {
     const { alice, bob } = await acquainted(suite)
     const real = [await alice.writes(bob, 'x'), await alice.writes(bob, 'x'.repeat(3_000))]
     const noise = (size: number) =>

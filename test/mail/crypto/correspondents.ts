@@ -1,5 +1,5 @@
-// Peers that exchange encrypted mail, and the prekeys that an edge holds for them. This uses no test runner
-// or platform API, because differential.ts runs it everywhere.
+// Test peers that exchange encrypted mail, along with the prekeys that an edge holds for them. This file uses no test runner or platform
+// API, because differential.ts runs it on every platform.
 
 import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -93,7 +93,7 @@ export class Correspondent {
     return this.book.find((one) => equalBytes(one.peer, peer.id))
   }
 
-  /** Returns a peer's bundle after verifying it. */
+  /** Fetches another peer's prekey bundle, and verifies it. */
   async draws(from: Correspondent, oneTime = true, nowMs = NOW): Promise<Bundle> {
     const bundle = await readBundle(this.suite, from.drawn(oneTime), from.id, nowMs)
     if (bundle.kind === 'drop') throw new Error(`no bundle: ${bundle.reason}`)
@@ -121,7 +121,7 @@ export class Correspondent {
     return openEnvelope(this.suite, { id, prekeys, sessionRecords }, envelope, nowMs)
   }
 
-  /** Returns the text of a message. If it is dropped, returns the reason in brackets. */
+  /** Returns the text of a message, or the reason in parentheses if the message is dropped. */
   async reads(envelope: Uint8Array, nowMs = NOW): Promise<string> {
     const opened = await this.opens(envelope, nowMs)
     if (opened.kind === 'drop') return `(${opened.reason})`
@@ -147,7 +147,7 @@ export class Correspondent {
     return this
   }
 
-  /** Returns a copy of this peer's identity and state, as a thief would have it. */
+  /** Returns a copy of this peer's identity and state, as an attacker who stole them would have. */
   stolen(): Correspondent {
     return new Correspondent(this.suite, this.identity).restores(this.kept())
   }

@@ -1,5 +1,4 @@
-// Attacks by strangers, by established peers and by thieves, each of which would succeed without the check
-// under test.
+// Attacks by unknown senders, by established peers and by attackers with stolen state. Each would succeed without the check under test.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -22,7 +21,7 @@ beforeAll(async () => {
   suite = await suiteOf('native')
 })
 
-/** Returns an identity with the id and the public key of `as`, which signs with the key of `mallory`. */
+/** Returns an identity that has the id and public key of `as`, but signs with the private key of `mallory`. */
 const posing = (mallory: Identity, as: Identity): Identity => ({
   id: as.id,
   key: { publicKey: as.key.publicKey, sign: mallory.key.sign },
@@ -36,7 +35,7 @@ function cheats(cheater: Correspondent, change: (sending: SendingPhase, session:
   cheater.keeps({ ...sessionRecord!, sessions: [{ ...session, phase }] })
 }
 
-describe('unknown sender', () => {
+describe('an unknown sender', () => {
   it('cannot pretend to be another peer', async () => {
     const { alice, bob } = await pairOf(suite)
     const mallory = await Correspondent.no(suite, 3)
@@ -66,7 +65,7 @@ describe('unknown sender', () => {
     const { alice, bob } = await pairOf(suite)
     const mallory = await Correspondent.no(suite, 3)
     await alice.writes(mallory, 'hello, mallory')
-    // Mallory seals all that she read again, to Bob's prekey.
+    // Mallory takes everything that she decrypted and encrypts it again for Bob's prekey.
     const bundle = await mallory.draws(bob, false)
     const { sessions } = alice.with(mallory)!
     const [session] = sessions
@@ -81,7 +80,7 @@ describe('unknown sender', () => {
     const stolen = { ...newSessionRecord(bob.id, NOW), sessions: [moved] }
     const { envelope } = await seal(suite, mallory, stolen, utf8('I am alice'), { nowMs: NOW })
     expect(await bob.reads(envelope)).toBe('(misaddressed)')
-    // Mallory has no signature of Alice over the right transcript.
+    // Mallory does not have Alice's signature over the correct transcript.
     const initialMessage = phase.introduction!.initialMessage
     const signature = initialMessage.slice(1_952, 1_952 + 3_309)
     const replaying = {
@@ -107,7 +106,7 @@ describe('unknown sender', () => {
     expect(await bob.reads(envelope)).toBe('(not-for-us)')
   })
 
-  it('accepts a message from a sender with a wrong clock, but rejects a very old one', async () => {
+  it('can send a message although its clock is wrong, unless the message appears very old', async () => {
     for (const [atMs, reason] of [
       [NOW + 2 * DAY, 'hello'],
       [NOW + DAY - HOUR, 'hello'],
@@ -123,7 +122,7 @@ describe('unknown sender', () => {
     expect(await bob.reads(envelope, NOW + 39 * DAY)).toBe('(hour)')
   })
 
-  it('treats a session record from the future as at most a day ahead', async () => {
+  it('cannot date a session record more than a day into the future', async () => {
     const { alice, bob } = await pairOf(suite)
     const bundle = await alice.draws(bob)
     const ahead = newSessionRecord(bob.id, NOW + 2 * DAY)
@@ -133,19 +132,19 @@ describe('unknown sender', () => {
     })
   })
 
-  it('cannot write in the name of the recipient', async () => {
+  it('cannot impersonate the recipient', async () => {
     const { bob } = await pairOf(suite)
     const thief = bob.stolen()
     const bundle = await bob.draws(bob)
     const to = newSessionRecord(bob.id, NOW)
     await expect(seal(suite, thief, to, utf8('x'), { nowMs: NOW, bundle })).rejects.toThrow(TypeError)
-    // `seal` refuses that. Another id in the sender's own state avoids its check.
+    // `seal` refuses to encrypt a message to oneself. The attacker bypasses this check by putting a different id in its own state.
     const lying = { identity: { ...thief.identity, id: new Uint8Array(32) }, mailbox: thief.mailbox }
     const { envelope } = await seal(suite, lying, to, utf8('x'), { nowMs: NOW, bundle })
     expect(await bob.reads(envelope)).toBe('(self)')
   })
 
-  it('cannot use a one-time prekey that was used', async () => {
+  it('cannot reuse a one-time prekey', async () => {
     const { alice, bob } = await pairOf(suite)
     const carol = await Correspondent.no(suite, 3)
     const [bundle] = [await alice.draws(bob)]
@@ -164,7 +163,7 @@ describe('unknown sender', () => {
     expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('(malformed)')
   })
 
-  it('if the list of known sessions is full, a first message needs a one-time prekey', async () => {
+  it('needs a one-time prekey for its first message if the list of known sessions is full', async () => {
     const { alice, bob } = await pairOf(suite)
     const carol = await Correspondent.no(suite, 3)
     const one = { session: new Uint8Array(16), eraseHour: 600_000 }
@@ -173,7 +172,7 @@ describe('unknown sender', () => {
     expect(await bob.reads(await carol.writes(bob, 'hello'))).toBe('hello')
   })
 
-  it('an invalid ratchet key is refused', async () => {
+  it('is refused if its ratchet key is invalid', async () => {
     const none = {
       ...suite,
       kem: {
@@ -191,8 +190,7 @@ describe('unknown sender', () => {
     const later = await acquainted(suite)
     cheats(later.bob, ({ ratchetKey }) => ({ ratchetKey: ratchetKey.slice().fill(0, 1_184) }))
     const before = later.alice.kept()
-    // Alice has received this turn of Bob already, so she ignores its ratchet key. In a new turn she refuses the
-    // message.
+    // Alice has already received a message from this turn of Bob's, so she ignores the ratchet key. In a new turn, she refuses the message.
     expect(await later.alice.reads(await later.bob.writes(later.alice, 'same turn'))).toBe('same turn')
     later.alice.restores(before)
     await later.bob.reads(await later.alice.writes(later.bob, 'your turn'))
@@ -204,7 +202,7 @@ describe('unknown sender', () => {
   })
 })
 
-describe('correspondent', () => {
+describe('a peer with an established session', () => {
   it('can skip 1,000 messages but no more', async () => {
     for (const [ahead, answer] of [
       [MAIL_SKIPPED_MAX, '(unopened)'],
@@ -219,7 +217,7 @@ describe('correspondent', () => {
     }
   })
 
-  it('cannot claim that its last turn was much longer than what arrived', async () => {
+  it('cannot claim that its previous ratchet turn had far more messages than were received', async () => {
     const { alice, bob } = await acquainted(suite)
     await bob.reads(await alice.writes(bob, 'a turn of one'))
     await alice.reads(await bob.writes(alice, 'an answer'))
@@ -230,7 +228,7 @@ describe('correspondent', () => {
     expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('x')
   })
 
-  it('a clock that is years ahead is trusted for a day only', async () => {
+  it('is trusted to be at most a day ahead, even if its clock is years ahead', async () => {
     const { alice, bob } = await pairOf(suite)
     await bob.reads(await alice.writes(bob, 'hello'))
     bob.keeps({ ...bob.with(alice)!, createdAtMs: NOW + 1_000 * DAY })
@@ -260,7 +258,7 @@ describe('correspondent', () => {
     }
   })
 
-  it('loses messages after it restores an old state, and the session continues', async () => {
+  it('loses some messages after restoring an old state, but can continue the session', async () => {
     const { alice, bob } = await acquainted(suite)
     const before = alice.kept()
     const one = await alice.writes(bob, 'one')
@@ -277,7 +275,7 @@ describe('correspondent', () => {
     expect(await dave.reads(await carol.writes(dave, 'next'))).toBe('next')
   })
 
-  it('sealing twice from one state uses two keys', async () => {
+  it('uses different keys when it seals two messages from the same state', async () => {
     for (const { alice, bob } of [await acquainted(suite), await pairOf(suite)]) {
       await alice.writes(bob, 'the turn begins')
       const [kept, kind] = [
@@ -300,7 +298,7 @@ describe('correspondent', () => {
   })
 })
 
-it('one identity cannot fill the list of known sessions, and ten newcomers get through', async () => {
+it('one identity cannot fill the list of known sessions, so ten new senders are still accepted', async () => {
   const { alice: mallory, bob } = await pairOf(suite)
   const room = MAIL_REMEMBERED_OF_PEER_MAX + 10
   const other = { session: new Uint8Array(16), eraseHour: 600_000 }

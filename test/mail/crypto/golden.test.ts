@@ -25,7 +25,7 @@ beforeAll(async () => {
   envelopes.push(await bob.writes(await Correspondent.no(suite, 3, 0), 'hello'))
 })
 
-describe('golden bytes', () => {
+describe('mail encryption', () => {
   it('matches the golden bytes of a publication of prekeys', () => {
     expect([bob.publication, bob.head].map(digest)).toMatchInlineSnapshot(`
       [
@@ -35,7 +35,7 @@ describe('golden bytes', () => {
     `)
   })
 
-  it('matches the golden bytes of a first message, an answer, a larger message, and a first one without a one-time prekey', () => {
+  it('matches the golden bytes of a first message, a reply, a larger message, and a first message without a one-time prekey', () => {
     expect(envelopes.map(digest)).toMatchInlineSnapshot(`
       [
         "16384 c8cf2c19e2f6cfd8b812073655ba3c384f5e841437a7b5758d3da37ce39b17fb 01a2b9b6a32e7b8497051e0d68bb08a7..24e812b3176c4b2b",
@@ -46,7 +46,7 @@ describe('golden bytes', () => {
     `)
   })
 
-  it('matches the golden bytes of the ids of the sessions', () => {
+  it('matches the golden bytes of the session ids', () => {
     expect([...alice.book, ...bob.book].map(({ sessions }) => hex(sessions[0]!.id))).toMatchInlineSnapshot(`
       [
         "c2d036d0a95d3005444aa46b1366adf0",
@@ -69,8 +69,8 @@ describe('golden bytes', () => {
   })
 })
 
-describe('content size of an envelope', () => {
-  it('each size class holds this many bytes of content', () => {
+describe('an envelope', () => {
+  it('holds the expected number of content bytes in each size class', () => {
     const all = MAIL_ENVELOPE_CLASSES.map((size) => [contentMax('first', size), contentMax('later', size)])
     expect(all).toEqual([
       [undefined, 1_677],
@@ -80,7 +80,7 @@ describe('content size of an envelope', () => {
     ])
   })
 
-  it('the largest content fits, and one more byte does not', async () => {
+  it('accepts content of the maximum size, but not one byte more', async () => {
     for (const [i, size] of MAIL_ENVELOPE_CLASSES.entries()) {
       const most = contentMax('later', size)!
       expect((await bob.writes(alice, new Uint8Array(most))).length).toBe(size)
@@ -122,7 +122,7 @@ const u32 = (value: number) => {
   return bytes
 }
 
-describe('later message', () => {
+describe('a message in an established session', () => {
   it("can be decrypted as the README says, from the last root and the peer's ratchet key", async () => {
     const [one, other] = [await Correspondent.no(suite, 5, 1), await Correspondent.no(suite, 6, 1)]
     await other.reads(await one.writes(other, 'hello'))

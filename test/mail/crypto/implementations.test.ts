@@ -1,4 +1,4 @@
-// Sealed boxes and mail between peers with different implementations of the cryptography.
+// Tests sealed boxes and mail between peers that use different cryptography backends.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -12,7 +12,7 @@ beforeAll(async () => {
 })
 
 describe.each(SUITE_PAIRS)('%s with %s', (one, other) => {
-  it.each(Object.entries(MAIL_COMPARISONS))('agrees: %s', async (_, compare) => {
+  it.each(Object.entries(MAIL_COMPARISONS))('passes the compatibility check: %s', async (_, compare) => {
     const findings = new Findings()
     await compare(suites[one], suites[other], findings)
     expect(findings.wrong).toEqual([])

@@ -1,5 +1,5 @@
-// Mail between honest peers: first messages, answers, late and lost messages, and messages from both sides at once. The
-// state can be stored and restored after each step.
+// Tests mail between honest peers: first messages, replies, late and lost messages, and both sides writing at once. The state can be stored
+// and restored after each step.
 
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -24,19 +24,19 @@ beforeAll(async () => {
   suite = await suiteOf('native')
 })
 
-/** Returns the session in which each of them would write. */
+/** Returns the session that each peer would use for its next message. */
 const settledOn = ({ alice, bob }: { alice: Correspondent; bob: Correspondent }) =>
   [alice.with(bob), bob.with(alice)].map((one) => hex(sessionToSendOn(one!, NOW)?.id ?? utf8('none')))
 
-describe('first message', () => {
-  it.each([true, false])('can be read, with a one-time prekey: %s', async (oneTime) => {
+describe('a first message', () => {
+  it.each([true, false])('can be decrypted (one-time prekey: %s)', async (oneTime) => {
     const { alice, bob } = await pairOf(suite)
     const opened = await bob.opens(await alice.writes(bob, 'hello', { oneTime }))
     expect(opened).toMatchObject({ kind: 'opened', from: alice.id, content: utf8('hello'), introduced: true })
     expect(opened.kind === 'opened' && opened.sessionRecord.mailbox).toEqual(alice.mailbox)
   })
 
-  it('uses up its one-time prekey, or its session is remembered', async () => {
+  it('uses up its one-time prekey, or has its session recorded if it has no such prekey', async () => {
     const { alice, bob } = await pairOf(suite)
     const before = bob.prekeys
     await bob.reads(await alice.writes(bob, 'hello'))
@@ -48,7 +48,7 @@ describe('first message', () => {
     expect([bob.prekeys.oneTime.length, bob.prekeys.remembered.length]).toEqual([2, 1])
   })
 
-  it('the sender introduces itself in each message until it gets an answer', async () => {
+  it("is followed by messages that repeat the sender's introduction until a reply arrives", async () => {
     const { alice, bob } = await pairOf(suite)
     const said = [0, 1, 2, 3].map((number) => `${number}`)
     const envelopes: Uint8Array[] = []
@@ -64,7 +64,7 @@ describe('first message', () => {
     expect(await bob.reads(envelopes[1]!)).toBe('1')
   })
 
-  it('without an answer for a week, the next message needs a new bundle', async () => {
+  it('must be followed by a new prekey bundle if it gets no reply for a week', async () => {
     const { alice, bob } = await pairOf(suite)
     const first = await alice.writes(bob, 'first')
     const sessionRecord = alice.with(bob)!
@@ -84,7 +84,7 @@ describe('first message', () => {
 })
 
 describe('an established session', () => {
-  it('continues turn by turn', async () => {
+  it('keeps working as the peers take turns writing', async () => {
     const { alice, bob } = await acquainted(suite)
     for (let turn = 0; turn < 3; turn++) {
       for (const number of [1, 2]) {
@@ -95,7 +95,7 @@ describe('an established session', () => {
     expect([...alice.book, ...bob.book].map(({ sessions }) => sessions[0]?.turn)).toEqual([13, 13])
   })
 
-  it('accepts each late message of earlier turns once', async () => {
+  it('accepts each late message from an earlier ratchet turn exactly once', async () => {
     const { alice, bob } = await acquainted(suite)
     const late: Uint8Array[] = []
     for (const turn of [1, 2, 3]) {
@@ -108,7 +108,7 @@ describe('an established session', () => {
     expect(await bob.reads(await alice.writes(bob, 'still here'))).toBe('still here')
   })
 
-  it('accepts the last messages of a turn after the next one began', async () => {
+  it('accepts the last messages of a ratchet turn after the next turn has begun', async () => {
     const { alice, bob } = await pairOf(suite)
     const ends: Uint8Array[] = []
     for (const turn of [0, 1, 2]) {
@@ -122,7 +122,7 @@ describe('an established session', () => {
     expect(read).toEqual(['2 2', '2 1', '1 2', '1 1', '0 2', '0 1'])
   })
 
-  it('continues after whole turns were lost', async () => {
+  it('keeps working after several consecutive messages were lost in each direction', async () => {
     const { alice, bob } = await acquainted(suite)
     for (let lost = 0; lost < 3; lost++) await alice.writes(bob, 'lost')
     expect(await bob.reads(await alice.writes(bob, 'here'))).toBe('here')
@@ -130,7 +130,7 @@ describe('an established session', () => {
     expect(await alice.reads(await bob.writes(alice, 'there'))).toBe('there')
   })
 
-  it('survives any order, loss and repetition, with the state restored after each step', async () => {
+  it('survives arbitrary reordering, loss and duplication, with the state restored after each step', async () => {
     const step = fc.record({
       who: fc.boolean(),
       what: fc.constantFrom('write', 'write', 'deliver', 'deliver', 'lose', 'repeat'),
@@ -200,8 +200,8 @@ describe('first messages from both sides at once', () => {
   })
 })
 
-describe('peer that lost its state', () => {
-  it('begins a new session, and gets answers in it', async () => {
+describe('a peer that lost its state', () => {
+  it('starts a new session, and receives replies in it', async () => {
     for (let round = 0; round < 4; round++) {
       const { alice, bob } = await acquainted(suite)
       bob.loses()
@@ -215,7 +215,7 @@ describe('peer that lost its state', () => {
     }
   })
 
-  it('keeps at most four sessions if that happens repeatedly, and the latest one works', async () => {
+  it('leaves the other peer with at most four sessions if it does so repeatedly, and the latest session works', async () => {
     const { alice, bob } = await acquainted(suite)
     for (let time = 1; time <= 6; time++) {
       const nowMs = NOW + time * HOUR
@@ -231,7 +231,7 @@ describe('peer that lost its state', () => {
   })
 })
 
-describe('crash', () => {
+describe('crash safety', () => {
   it('a message can be read again after a crash before its state was stored', async () => {
     const { alice, bob } = await pairOf(suite)
     const envelope = await alice.writes(bob, 'hello')
@@ -262,7 +262,7 @@ describe('crash', () => {
 })
 
 describe('invalid arguments', () => {
-  it('seal() names the problem if its bundle is missing, expired or of another peer', async () => {
+  it('seal() reports whether its bundle is missing, has expired or belongs to another peer', async () => {
     const { alice, bob } = await pairOf(suite)
     const carol = await Correspondent.no(suite, 3)
     const [ofBob, ofCarol] = [await alice.draws(bob), await alice.draws(carol)]

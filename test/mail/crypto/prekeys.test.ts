@@ -40,7 +40,7 @@ beforeAll(async () => {
   mallory = await Correspondent.no(suite, 3, 3)
 })
 
-/** Returns the edge's verdict on a publication, and that of a sender who gets its first one-time prekey. */
+/** Returns the results of verifying a publication at the edge, and at a sender who gets its first one-time prekey. */
 async function judged(publication: Uint8Array, owner = bob.id, nowMs = NOW) {
   const atEdge = await verifyPublication(suite, publication, owner, nowMs)
   const bundle = await readBundle(suite, publication.slice(0, HEAD_BYTES + ONE_TIME_BYTES), owner, nowMs)
@@ -51,8 +51,8 @@ async function judged(publication: Uint8Array, owner = bob.id, nowMs = NOW) {
 const AT = { made: 5, end: 9, key: 13, root: 1_229, owner: 1_261, signature: 3_213 } as const
 const ONE = { index: HEAD_BYTES, id: HEAD_BYTES + 1, key: HEAD_BYTES + 9, path: HEAD_BYTES + 1_225 } as const
 
-describe('prekey publication', () => {
-  it('has a length that follows from its count, up to 97,210 bytes', async () => {
+describe('a prekey publication', () => {
+  it('has a length that depends on its number of prekeys, up to 97,210 bytes', async () => {
     expect(bob.publication.length).toBe(HEAD_BYTES + 3 * ONE_TIME_BYTES)
     expect(PUBLICATION_BYTES_MAX).toBe(97_210)
     const { publication } = await makePrekeys(suite, bob.identity, NOW)
@@ -60,13 +60,13 @@ describe('prekey publication', () => {
     expect(await judged(publication)).toEqual([undefined, 'bundle'])
   })
 
-  it('one-time prekeys are optional', async () => {
+  it('does not need to contain one-time prekeys', async () => {
     const { publication } = await makePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 0)
     expect(await verifyPublication(suite, publication, bob.id, NOW)).toBeUndefined()
     expect((await readBundle(suite, publication, bob.id, NOW)).kind).toBe('bundle')
   })
 
-  it('each one-time prekey makes a bundle with the head', async () => {
+  it('yields a bundle when its head is combined with any of its one-time prekeys', async () => {
     const split = splitPublication(bob.publication)
     expect(split?.oneTime.length).toBe(3)
     for (const { id, bytes } of split!.oneTime) {
@@ -93,7 +93,7 @@ describe('prekey publication', () => {
     expect(await judged(flipped(bob.publication, 8 * at + 4))).toEqual([atEdge, drawn])
   })
 
-  it('is refused if it is cut or extended, or has a one-time prekey twice', async () => {
+  it('is refused if it is truncated or extended, or contains a one-time prekey twice', async () => {
     const { publication } = bob
     const twice = new Uint8Array([
       ...publication.slice(0, HEAD_BYTES + ONE_TIME_BYTES),
@@ -143,7 +143,7 @@ describe('prekey publication', () => {
     expect(await judged(await lasting(30 * DAY))).toEqual([undefined, 'bundle'])
   })
 
-  /** Returns a publication with a valid signature that lasts this long. */
+  /** Returns a correctly signed publication that is valid for `forMs`. */
   async function lasting(forMs: number): Promise<Uint8Array> {
     const key = {
       ...bob.identity.key,
@@ -159,7 +159,7 @@ describe('prekey publication', () => {
     return longer(publication, 0)
   }
 
-  it('senders refuse one with an invalid key', async () => {
+  it('is refused by senders if it contains an invalid key', async () => {
     const none = (publicKey: Uint8Array) => publicKey.slice().fill(0, 1_184)
     const kem = {
       ...suite.kem,
@@ -173,14 +173,14 @@ describe('prekey publication', () => {
   })
 })
 
-describe('malicious edge', () => {
-  it('cannot give out a one-time prekey of its own, or of another publication', async () => {
+describe('a malicious edge', () => {
+  it('cannot hand out a one-time prekey that it made itself or took from another publication', async () => {
     const ours = bob.publication.slice(0, HEAD_BYTES + ONE_TIME_BYTES)
     const others = mallory.publication.subarray(ONE.id, HEAD_BYTES + ONE_TIME_BYTES)
     expect(await readBundle(suite, patched(ours, ONE.id, others), bob.id, NOW)).toMatchObject({
       reason: 'path',
     })
-    // With a valid path to the root of the edge's own tree.
+    // The forged prekey has a valid Merkle path, but to the root of the edge's own tree.
     const key = mallory.publication.subarray(ONE.key, ONE.path)
     const tree = await treeOf(suite.hash, [await leafOf(suite.hash, new Uint8Array(8), key)])
     const forged = patched(
@@ -191,7 +191,7 @@ describe('malicious edge', () => {
     expect(await readBundle(suite, forged, bob.id, NOW)).toMatchObject({ reason: 'path' })
   })
 
-  it('cannot give out a one-time prekey with a wrong index', async () => {
+  it('cannot hand out a one-time prekey with the wrong index', async () => {
     const second = bob.publication.slice(HEAD_BYTES + ONE_TIME_BYTES, HEAD_BYTES + 2 * ONE_TIME_BYTES)
     for (const index of [0, 2, 65, 129, 255]) {
       const bundle = new Uint8Array([...bob.head, index, ...second.subarray(1)])
@@ -199,7 +199,7 @@ describe('malicious edge', () => {
     }
   })
 
-  it('prekey verification imports no cipher and no key encapsulation, since the edge uses it', () => {
+  it('prekey verification imports no cipher or key encapsulation code, because it also runs on the edge', () => {
     const seen = new Set<string>()
     const visit = (path: string) => {
       if (seen.has(path)) return
@@ -232,7 +232,7 @@ describe('malicious edge', () => {
   })
 })
 
-describe('owner of prekeys', () => {
+describe('an owner of prekeys', () => {
   it('keeps its prekeys until no more messages for them can arrive', async () => {
     let prekeys = NO_PREKEYS
     for (let week = 0; week < 12; week++)
@@ -283,7 +283,7 @@ describe('owner of prekeys', () => {
   })
 })
 
-describe('prekey publication with arbitrary bytes', () => {
+describe('prekey verification', () => {
   it('rejects arbitrary bytes with a reason, and never throws', async () => {
     const near = fc
       .tuple(fc.nat(bob.publication.length - 1), fc.uint8Array({ maxLength: 40 }))

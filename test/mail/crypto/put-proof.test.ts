@@ -63,21 +63,21 @@ async function proven({ on = ofEnvelope, to = mailbox, scope = SCOPE.mail }: Pro
 const verify = (proof: Proof, rules = BOTH, nowMs = NOW_MS, at = desk, sealed = envelope) =>
   verifyProof(at, { proof, envelope: sealed }, rules, nowMs)
 
-describe('contact', () => {
-  it("can use any of the access keys, and the envelope's id is the beginning of its hash", async () => {
+describe('a contact', () => {
+  it("can use any of the access keys, and gets an envelope id that is a prefix of the envelope's hash", async () => {
     const contact = { sender: 'contact', id: ofEnvelope.slice(0, 16) }
     for (const key of keys) expect(await verify(await access(key))).toEqual(contact)
     expect(envelopeIdOf(ofEnvelope)).toEqual(contact.id)
     expect(await verify(await access(), { keys, strangers: false })).toEqual(contact)
   })
 
-  it('its clock can be wrong by one day', async () => {
+  it('may have a clock that is off by one day', async () => {
     for (const off of [-1, 0, 1]) expect(await verify(await access(keys[0], day + off))).toBeTypeOf('object')
     for (const off of [-2, 2]) expect(await verify(await access(keys[0], day + off))).toBe('bad-access')
     expect(await verify(await access(), BOTH, NOW_MS + 3 * DAY_MS)).toBe('bad-access')
   })
 
-  it('an access proof is valid for one key, envelope, day and mailbox', async () => {
+  it('can use an access proof for only one key, envelope, day and mailbox', async () => {
     expect(await verify(await access(random(32)))).toBe('bad-access')
     expect(await verify(await access(), { keys: [], strangers: true })).toBe('bad-access')
     expect(await verify(await access(keys[0], day, other))).toBe('bad-access')
@@ -94,7 +94,7 @@ describe('contact', () => {
     }
   })
 
-  it('an access proof is compared with every key, even after a match', async () => {
+  it('has its access proof compared with every key, even after a match', async () => {
     let macs = 0
     const hmac: Hash['hmac'] = (...parts) => {
       macs++
@@ -110,7 +110,7 @@ describe('contact', () => {
   })
 })
 
-describe('unknown sender', () => {
+describe('an unknown sender', () => {
   it('needs a proof of work for its envelope', async () => {
     expect(await verify(await proven())).toEqual({ sender: 'stranger', id: envelopeIdOf(ofEnvelope) })
   })
@@ -125,7 +125,7 @@ describe('unknown sender', () => {
     expect(await verify(await proven(), rules, NOW_MS, { ...desk, hash: none })).toBe('blocked')
   })
 
-  it('a proof of work for another envelope, mailbox, purpose or edge is refused', async () => {
+  it('cannot use a proof of work that was made for another envelope, mailbox, purpose or edge', async () => {
     expect(await verify(await proven({ on: random(32) }))).toBe('bad-proof-of-work')
     expect(await verify(await proven({ to: other }))).toBe('bad-proof-of-work')
     expect(await verify(await proven({ scope: SCOPE.pass }))).toBe('bad-proof-of-work')
@@ -136,14 +136,14 @@ describe('unknown sender', () => {
     expect(await verify({ ...proof, proofOfWork: new Uint8Array(64) })).toBe('bad-proof-of-work')
   })
 
-  it('reports an expired challenge with its own error', async () => {
+  it('gets a specific error if its challenge has expired', async () => {
     const proof = await proven()
     expect(await verify(proof, BOTH, NOW_MS + CHALLENGE_LIFETIME_MS)).toBeTypeOf('object')
     expect(await verify(proof, BOTH, NOW_MS + CHALLENGE_LIFETIME_MS + 1_000)).toBe('stale-proof-of-work')
   })
 })
 
-it('an invalid size is refused before the proof is checked', async () => {
+it('an envelope with an invalid size is refused before its proof is checked', async () => {
   const proof = await access()
   expect(await verify(proof, BOTH, NOW_MS, desk, new Uint8Array(4_097))).toBe('malformed')
   expect(await verify(proof, BOTH, NOW_MS, desk, new Uint8Array(256 * 1_024 + 1))).toBe('too-large')

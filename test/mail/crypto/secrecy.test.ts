@@ -1,6 +1,5 @@
-// Forward secrecy and post-compromise security: what a thief can decrypt with everything that a peer has
-// stored, including its identity. Earlier messages stay secret, and later ones are secret again once both
-// sides have had a turn.
+// Tests forward secrecy and post-compromise security, by checking what a thief can decrypt with everything that a peer has stored,
+// including its identity. Earlier messages stay secret, and later messages become secret again once both sides have sent a new ratchet key.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -52,7 +51,7 @@ describe('earlier messages', () => {
     expect(await canRead(thief, envelopes)).toEqual([])
   })
 
-  it('with a one-time prekey, the signed prekey alone reveals neither text nor sender', async () => {
+  it('reveal neither text nor sender to a thief of the signed prekey if they used a one-time prekey', async () => {
     const { alice, bob } = await pairOf(suite)
     const envelope = await alice.writes(bob, 'first')
     const thief = bob.stolen()
@@ -64,7 +63,7 @@ describe('earlier messages', () => {
     expect(await bob.reads(envelope)).toBe('first')
   })
 
-  it('without a one-time prekey, they are secret once the signed prekey is deleted', async () => {
+  it('become secret once the signed prekey is deleted if they used no one-time prekey', async () => {
     const { alice, bob } = await pairOf(suite)
     const envelope = await alice.writes(bob, 'first', { oneTime: false })
     await bob.reads(envelope)
@@ -77,7 +76,7 @@ describe('earlier messages', () => {
     expect(await canRead(bob.stolen(), [envelope])).toEqual([])
   })
 
-  it('their keys are stored for thirty days', async () => {
+  it('that were skipped have their keys stored for thirty days', async () => {
     const { alice, bob } = await acquainted(suite)
     const late = await alice.writes(bob, 'late')
     await bob.reads(await alice.writes(bob, 'on time'))
@@ -89,7 +88,7 @@ describe('earlier messages', () => {
     expect(forgetOldKeys(tidied, NOW + MAIL_LATE_MS)).toBe(tidied)
   })
 
-  it('a thousand keys are stored at most, and the oldest are deleted first', async () => {
+  it('that were skipped have at most a thousand keys stored, and the oldest keys are deleted first', async () => {
     const { alice, bob } = await acquainted(suite)
     const late: Uint8Array[] = []
     for (const [turn, nowMs] of [
@@ -115,7 +114,7 @@ describe('earlier messages', () => {
     ])
   })
 
-  /** Advances the sending chain by this many messages without sending them. */
+  /** Advances the sending chain by `count` messages without sending them. */
   async function loses(speaker: Correspondent, count: number): Promise<void> {
     const [sessionRecord] = speaker.book
     let session = sessionRecord!.sessions[0]!
@@ -123,7 +122,7 @@ describe('earlier messages', () => {
     speaker.keeps({ ...sessionRecord!, sessions: [session] })
   }
 
-  it('stores keys for only a few past turns', async () => {
+  it('have their keys stored for only a few past ratchet turns', async () => {
     const { alice, bob } = await acquainted(suite)
     for (let turn = 0; turn < MAIL_CHAINS_MAX + 3; turn++) {
       await alice.writes(bob, 'lost')
@@ -162,11 +161,11 @@ async function mirrored(thief: Correspondent): Promise<Correspondent> {
 }
 
 describe('later messages', () => {
-  it('are secret again after each side has had a turn', async () => {
+  it('become secret again after each side has sent a new ratchet key', async () => {
     const { alice, bob } = await acquainted(suite)
     const thief = bob.stolen()
     const follows = async (envelope: Uint8Array) => thief.reads(envelope)
-    // Alice writes to a key that the thief has.
+    // Alice encrypts this message to a key that the thief has.
     const hers = await alice.writes(bob, 'still open')
     expect([await bob.reads(hers), await follows(hers)]).toEqual(['still open', 'still open'])
     // Bob answers with new randomness. The thief knows the previous root, so it can decrypt the header, but not the
@@ -174,7 +173,7 @@ describe('later messages', () => {
     const asAlice = await mirrored(thief)
     const answer = await bob.writes(alice, 'healing')
     expect([await alice.reads(answer), await asAlice.reads(answer)]).toEqual(['healing', '(unopened)'])
-    // Alice writes to a key made after the theft, under a root that the thief does not know.
+    // Alice encrypts to a key that was generated after the theft, under a root key that the thief does not know.
     const healed = await alice.writes(bob, 'closed')
     expect([await bob.reads(healed), await follows(healed)]).toEqual(['closed', '(not-for-us)'])
     // The thief has only Bob's secrets, so it cannot read what Bob writes.
@@ -182,7 +181,7 @@ describe('later messages', () => {
     expect([await alice.reads(his), await follows(his)]).toEqual(['his', '(not-for-us)'])
   })
 
-  it("a thief of the sender's state cannot read the answer to her next message", async () => {
+  it("cannot be read with the sender's stolen state, starting with the reply to her next message", async () => {
     const { alice, bob } = await acquainted(suite)
     const thief = alice.stolen()
     await bob.reads(await alice.writes(bob, 'with fresh randomness'))
@@ -190,7 +189,7 @@ describe('later messages', () => {
     expect([await alice.reads(answer), await thief.reads(answer)]).toEqual(['to a fresh key', '(not-for-us)'])
   })
 
-  it('a stolen ratchet key reveals nothing without the root', async () => {
+  it('cannot be read with a stolen ratchet key alone, without the root key', async () => {
     const { alice, bob } = await acquainted(suite)
     await bob.reads(await alice.writes(bob, 'your turn'))
     const thief = alice.stolen()

@@ -11,23 +11,28 @@ import { BACKENDS, suiteOf } from '../../core/crypto/suites.ts'
 const folder = join(root, '..', 'shared', 'vectors')
 const hex = (text = '') => Uint8Array.from(Buffer.from(text, 'hex'))
 
-it.skipIf(!existsSync(folder)).each(BACKENDS)('HPKE with our suite, %s', async (backend) => {
-  const all = JSON.parse(readFileSync(join(folder, 'hpke-pq', 'test-vectors.json'), 'utf8')) as Record<
-    string,
-    unknown
-  >[]
-  const ours = all.filter(({ kem_id, kdf_id, aead_id }) => kem_id === 0x647a && kdf_id === 1 && aead_id === 3)
-  expect(ours.length).toBeGreaterThan(0)
-  for (const vector of ours as Record<string, string>[]) {
-    const suite = await suiteOf(backend)
-    const pair = await suite.kem.keyPair(hex(vector.skRm))
-    expect(pair.publicKey).toEqual(hex(vector.pkRm))
-    const secret = (await pair.decapsulate(hex(vector.enc))) as Uint8Array
-    expect(secret).toEqual(hex(vector.shared_secret))
-    const { key, keyBytes, nonce } = await schedule(suite, secret, { info: hex(vector.info) })
-    expect(keyBytes).toEqual(hex(vector.key))
-    expect(nonce).toEqual(hex(vector.base_nonce))
-    const [first] = vector.encryptions as unknown as Record<string, string>[]
-    expect(await key.open(nonce, hex(first?.aad), hex(first?.ct))).toEqual(hex(first?.pt))
-  }
-})
+it.skipIf(!existsSync(folder)).each(BACKENDS)(
+  'HPKE with our cipher suite matches the test vectors (%s)',
+  async (backend) => {
+    const all = JSON.parse(readFileSync(join(folder, 'hpke-pq', 'test-vectors.json'), 'utf8')) as Record<
+      string,
+      unknown
+    >[]
+    const ours = all.filter(
+      ({ kem_id, kdf_id, aead_id }) => kem_id === 0x647a && kdf_id === 1 && aead_id === 3,
+    )
+    expect(ours.length).toBeGreaterThan(0)
+    for (const vector of ours as Record<string, string>[]) {
+      const suite = await suiteOf(backend)
+      const pair = await suite.kem.keyPair(hex(vector.skRm))
+      expect(pair.publicKey).toEqual(hex(vector.pkRm))
+      const secret = (await pair.decapsulate(hex(vector.enc))) as Uint8Array
+      expect(secret).toEqual(hex(vector.shared_secret))
+      const { key, keyBytes, nonce } = await schedule(suite, secret, { info: hex(vector.info) })
+      expect(keyBytes).toEqual(hex(vector.key))
+      expect(nonce).toEqual(hex(vector.base_nonce))
+      const [first] = vector.encryptions as unknown as Record<string, string>[]
+      expect(await key.open(nonce, hex(first?.aad), hex(first?.ct))).toEqual(hex(first?.pt))
+    }
+  },
+)

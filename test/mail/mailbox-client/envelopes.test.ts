@@ -1,5 +1,5 @@
-// Receiving and acknowledging envelopes. The client delivers each envelope once, batches the acknowledgements
-// of one turn into one frame, and holds a limited number of envelopes.
+// Tests receiving and acknowledging envelopes. The client delivers each envelope once, batches the acknowledgements from one turn of the
+// event loop into one frame, and holds a limited number of envelopes.
 
 import { describe, expect, it } from 'vitest'
 import { MAILBOX_ACK_IDS_MAX } from '../../../protocol/mail/mailbox/limits.ts'
@@ -16,7 +16,7 @@ const upTo = (count: number, from = 1) => Array.from({ length: count }, (_, i) =
 const dropped = (scene: Scene, reason: string) =>
   scene.told.filter((each) => each === `drop ${reason}`).length
 
-describe('received envelopes', () => {
+describe('a mailbox client that receives envelopes', () => {
   it('delivers the envelopes of one WebSocket message together', () => {
     const envelope = new Uint8Array(4_096).fill(7)
     const scene = ownerSocket()
@@ -27,7 +27,7 @@ describe('received envelopes', () => {
     expect([scene.machine.held, scene.machine.heldBytes]).toEqual([3, 4_296])
   })
 
-  it('mailbox client drops an envelope that it already holds', () => {
+  it('drops an envelope that it already holds', () => {
     const scene = reopened(ownerSocket().says(envelopeFrame(1), envelopeFrame(2))).saysTogether(
       envelopeFrame(1),
       envelopeFrame(2),
@@ -39,8 +39,8 @@ describe('received envelopes', () => {
   })
 })
 
-describe('acknowledgements', () => {
-  it('sends all acknowledgements of one turn in one frame', () => {
+describe('a mailbox client that acknowledges envelopes', () => {
+  it('sends all acknowledgements from one turn of the event loop in one frame', () => {
     const scene = ownerSocket().says(envelopeFrame(1), envelopeFrame(2), envelopeFrame(3))
     scene.give({ kind: 'ack', ids: [idOf(2)] }).give({ kind: 'ack', ids: [idOf(1), idOf(3)] })
     expect(scene.acked).toEqual([])
@@ -64,7 +64,7 @@ describe('acknowledgements', () => {
     expect(scene.acked.flat()).toEqual(numbers)
   })
 
-  it('sends acknowledgements made while disconnected on the next socket', () => {
+  it('uses the next socket to send acknowledgements that were made while it was disconnected', () => {
     const scene = ownerSocket().says(envelopeFrame(1), envelopeFrame(2)).closes().takes(1).after(250)
     expect([scene.opened, scene.acked]).toEqual([[1, 2], []])
     scene.isReady()
@@ -104,19 +104,19 @@ describe('acknowledgements', () => {
   })
 })
 
-describe('floods of envelopes', () => {
+describe('a mailbox client that is flooded with envelopes', () => {
   const window = { envelopes: 4, bytes: 1_000 }
   const most = window.envelopes * MAILBOX_HELD_WINDOWS
   const small = (number: number) => envelopeFrame(number, { envelope: new Uint8Array(10) })
   const narrow = () => new Scene({ window }).starts().isReady()
 
-  it('mailbox client drops and counts envelopes above its limit', () => {
+  it('drops and counts envelopes above its limit', () => {
     const scene = narrow().says(...upTo(100).map(small))
     expect([scene.handed.flat(), dropped(scene, 'over-window')]).toEqual([upTo(most), 100 - most])
     expect(scene.machine.held).toBe(most)
   })
 
-  it('mailbox client limits the bytes too, but accepts a single envelope of any size', () => {
+  it('also limits the bytes that it holds, but accepts a single envelope of any size', () => {
     const large = (number: number) => envelopeFrame(number, { envelope: new Uint8Array(900) })
     const scene = narrow().says(...upTo(10).map(large))
     expect([scene.handed.flat(), dropped(scene, 'over-window')]).toEqual([[1, 2], 8])
@@ -130,7 +130,7 @@ describe('floods of envelopes', () => {
     expect([scene.machine.held, dropped(scene, 'over-window')]).toEqual([most, 80 - most])
   })
 
-  it('mailbox client reconnects to get dropped envelopes when it has room for a window of them', () => {
+  it('reconnects to fetch the dropped envelopes once it has room for a full window', () => {
     const scene = narrow().says(...upTo(most + 2).map(small))
     scene.takes(1, 2, 3)
     expect(scene.closed).toEqual([])
@@ -143,7 +143,7 @@ describe('floods of envelopes', () => {
     expect([scene.opened, scene.closed]).toEqual([[1, 2], [1]])
   })
 
-  it('mailbox client does not reconnect twice if the connection broke after envelopes were dropped', () => {
+  it('does not reconnect twice if the connection broke after envelopes were dropped', () => {
     const scene = narrow().says(...upTo(most + 1).map(small))
     scene.closes().takes(...upTo(most))
     expect([scene.opened, scene.closed]).toEqual([[1], []])
@@ -154,7 +154,7 @@ describe('floods of envelopes', () => {
     expect([scene.opened, scene.closed, scene.handed.flat()]).toEqual([[1, 2], [], upTo(most + 1)])
   })
 
-  it('mailbox client counts undecodable frames, and stays connected', () => {
+  it('counts undecodable frames, and stays connected', () => {
     const scene = ownerSocket()
     for (let i = 0; i < 1_000; i++) scene.sends(Uint8Array.of(0x65, i & 255))
     expect([dropped(scene, 'malformed'), scene.machine.held, scene.machine.state]).toEqual([

@@ -1,5 +1,4 @@
-// A mailbox client with a scripted mailbox, which can send any frame. The scene checks the client's
-// invariants.
+// Connects a mailbox client to a scripted mailbox that can send any frame. `Scene` also checks the client's invariants.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { messagesOf } from '../../../protocol/core/wire/batch.ts'
@@ -46,12 +45,12 @@ export function envelopeFrame(number: number, fields: Partial<EnvelopeFrame> = {
 }
 
 export class Scene extends KeptSocketScene<MailboxClientMachine, MailboxClientInput, MailboxClientEffect> {
-  /** The numbers of the envelopes that were handed over, by message. */
+  /** The numbers of the envelopes that were delivered to the host, grouped by WebSocket message. */
   readonly handed: number[][] = []
   readonly envelopes: ReceivedEnvelope[] = []
   /** The numbers in each `ack` frame. */
   readonly acked: number[][] = []
-  /** The tokens of requests in each message, and their answers. */
+  /** The tokens of the requests in each message, and their responses. */
   readonly asked: number[][] = []
   readonly answers: [token: number, kind: string | undefined][] = []
   passWanted = 0
@@ -59,7 +58,7 @@ export class Scene extends KeptSocketScene<MailboxClientMachine, MailboxClientIn
   /** Whether the newest socket has received `ready`. */
   #ready = false
   #ended = false
-  /** Ids of the envelopes that the machine has handed over. It must not repeat one. */
+  /** Ids of the envelopes that the machine has delivered. It must not deliver any of them twice. */
   readonly #known = new Set<string>()
 
   constructor(config: Partial<MailboxClientConfig> = {}) {
@@ -82,7 +81,7 @@ export class Scene extends KeptSocketScene<MailboxClientMachine, MailboxClientIn
     return this.sends(messages[0] as Uint8Array)
   }
 
-  /** Acknowledges the envelopes in one turn. */
+  /** Acknowledges the envelopes in a single turn of the event loop. */
   takes(...numbers: number[]): this {
     for (const number of numbers) this.give({ kind: 'ack', ids: [idOf(number)] })
     return this.give({ kind: 'endOfTurn' })

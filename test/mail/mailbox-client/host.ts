@@ -1,5 +1,5 @@
-// Hosts a mailbox client on the core's reconnecting socket as a state machine, so that tests control time and
-// see every effect. In the real client, FeatureSocket does this.
+// Runs a mailbox client and the core's reconnecting socket as one state machine, so that tests can control time and see every effect. In
+// the real client, FeatureSocket connects the two.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { Random } from '../../../protocol/core/base/machine-interface.ts'

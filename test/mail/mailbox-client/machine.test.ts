@@ -21,7 +21,7 @@ const ownerSocket = () => new Scene().starts().isReady()
 const codeOf = (refusal: RefusalCode) => CLOSE_CODE_BASE + REFUSAL[refusal]
 const HOUR_MS = 3_600_000
 
-describe('opening a mailbox socket', () => {
+describe('a mailbox socket that is opening', () => {
   it('sends its window, and is open when the mailbox is ready', () => {
     const scene = new Scene().starts()
     expect(scene.hello).toEqual({
@@ -52,12 +52,12 @@ describe('opening a mailbox socket', () => {
     expect([scene.machine.state === 'ended', scene.opened.length > 100]).toEqual([false, true])
   })
 
-  it('mailbox socket opens once if it is started twice', () => {
+  it('opens only once if it is started twice', () => {
     expect(ownerSocket().starts().opened).toEqual([1])
   })
 })
 
-describe('refusals by the edge', () => {
+describe('a mailbox socket that the edge refuses', () => {
   it.each([
     'superseded',
     'version-mismatch',
@@ -65,7 +65,7 @@ describe('refusals by the edge', () => {
     'too-large',
     'pass-foreign',
     'pass-malformed',
-  ] as const)('mailbox socket does not reconnect after the refusal %s', (refusal) => {
+  ] as const)('does not reconnect after the refusal %s', (refusal) => {
     for (const scene of [new Scene().starts(), ownerSocket()]) {
       scene.closes(codeOf(refusal))
       expect([scene.told.at(-1), scene.machine.state]).toEqual([`ended ${refusal}`, 'ended'])
@@ -76,7 +76,7 @@ describe('refusals by the edge', () => {
   })
 
   it.each(['flooding', 'vanished', 'edge-busy', 'internal', 'misconfigured'] as const)(
-    'mailbox socket reconnects after the refusal %s',
+    'reconnects after the refusal %s',
     (refusal) => {
       const scene = ownerSocket().closes(codeOf(refusal)).after(RECONNECT_BASE_MS)
       expect([scene.told, scene.opened]).toEqual([
@@ -102,7 +102,7 @@ describe('refusals by the edge', () => {
     expect(Math.round(scene.nowMs - sinceMs)).toBe(250)
   })
 
-  it('mailbox socket ignores events of an old socket', () => {
+  it('ignores events from a previous socket', () => {
     const scene = ownerSocket().closes().after(1_000).isReady()
     const late = encodeMail(envelopeFrame(1))
     scene.give({ kind: 'socketMessage', socket: 1, bytes: late })
@@ -111,7 +111,7 @@ describe('refusals by the edge', () => {
   })
 })
 
-describe('open mailbox socket', () => {
+describe('an open mailbox socket', () => {
   it('is pinged, and replaced if it does not answer', () => {
     const scene = ownerSocket().after(10 * KEEP_ALIVE_MS)
     expect([scene.texts.length, scene.opened]).toEqual([10, [1]])
@@ -163,8 +163,8 @@ describe('open mailbox socket', () => {
   })
 })
 
-describe('messages from the mailbox', () => {
-  it('mailbox client reports how many prekeys the mailbox has left', () => {
+describe('a mailbox client that receives messages', () => {
+  it('reports how many prekeys the mailbox has left', () => {
     expect(ownerSocket().says({ kind: 'prekeysLeft', left: 7 }).told.at(-1)).toBe('prekeysLeft 7')
   })
 
@@ -173,7 +173,7 @@ describe('messages from the mailbox', () => {
     { kind: 'hello', version: 1, envelopes: 1, bytes: 1, cursor: new Uint8Array() },
     { kind: 'ack', ids: [] },
   ]
-  it.each(never)('mailbox client drops and counts an unexpected frame: $kind', (frame) => {
+  it.each(never)('drops and counts an unexpected frame: $kind', (frame) => {
     const scene = ownerSocket().says(frame)
     expect([scene.told, scene.machine.state]).toEqual([['ready 3 50', 'drop unexpected'], 'joined'])
   })
@@ -186,7 +186,7 @@ describe('messages from the mailbox', () => {
     },
   )
 
-  it('mailbox client drops and counts frames of rooms, and waits for the close after a refusal', () => {
+  it('drops and counts room frames, and waits for the socket to close after a refusal', () => {
     const scene = ownerSocket()
     scene.sends(encode({ kind: 'left', address: 1, reason: 'lost' }))
     scene.sends(encode({ kind: 'refusal', code: 'malformed', refusedType: 0x66, retryAfterMs: 0 }))
@@ -199,19 +199,19 @@ describe('messages from the mailbox', () => {
     ['no frame', Uint8Array.of(0xee, 1, 2)],
     ['a truncated envelope', encodeMail(envelopeFrame(1)).subarray(0, 12)],
     ['ready, cut short', encodeMail(READY).subarray(0, 5)],
-  ])('mailbox client counts a malformed message (%s)', (_, bytes) => {
+  ])('counts a malformed message (%s)', (_, bytes) => {
     expect(ownerSocket().sends(bytes).told.at(-1)).toBe('drop malformed')
     expect(new Scene().starts().sends(bytes).machine.state).toBe('connecting')
   })
 
-  it('mailbox client drops and counts a message above the size limit', () => {
+  it('drops and counts a message above the size limit', () => {
     const room = MAILBOX_FRAME_BYTES_MAX - encodeMail(envelopeFrame(1, { envelope: new Uint8Array() })).length
     const scene = ownerSocket().says(envelopeFrame(1, { envelope: new Uint8Array(room + 1) }))
     expect([scene.told.at(-1), scene.handed]).toEqual(['drop too-large', []])
     expect(scene.says(envelopeFrame(1, { envelope: new Uint8Array(room) })).handed).toEqual([[1]])
   })
 
-  it('mailbox client accepts `ready` and envelopes in one message', () => {
+  it('accepts `ready` and envelopes in one message', () => {
     const scene = new Scene().starts().saysTogether(READY, envelopeFrame(1), envelopeFrame(2))
     expect([scene.told, scene.handed]).toEqual([['ready 3 50'], [[1, 2]]])
   })

@@ -1,5 +1,5 @@
-// The mailbox socket and the real mailbox, while the connection, the edge and the store fail. Each stored envelope is
-// handed over once, and is deleted after it was acknowledged.
+// Tests the mailbox client against the real mailbox while the connection, the edge and the store fail. Each stored envelope must be
+// delivered once, and deleted after it is acknowledged.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -44,7 +44,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
           world.after(ms),
     ),
   ),
-  // More urgent than the envelopes that the client holds, so these come first after a reconnect.
+  // These envelopes are more urgent than those that the client holds, so they arrive first after a reconnect.
   weighted(
     3,
     always((world) => {
@@ -114,7 +114,7 @@ describe('mailbox client with a real mailbox', () => {
     )
   })
 
-  it('gets each envelope once, even if more and more urgent ones exceed its limit', () => {
+  it('receives each envelope once, even if increasingly urgent envelopes exceed its limit', () => {
     const world = new World(() => 0.5)
     for (const priority of [...PRIORITIES].reverse()) {
       world.cut()

@@ -1,4 +1,4 @@
-// The pass that opens a mailbox socket. The client gets a new one if it is refused, and renews it before it expires.
+// Tests the pass that authorizes a mailbox socket. The client replaces a refused pass, and renews a pass before it expires.
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -17,15 +17,15 @@ const awaiting = () => {
   return scene.starts()
 }
 
-describe('mailbox pass', () => {
-  it('waits for a pass before opening the socket, however long that takes', () => {
+describe('the pass of a mailbox client', () => {
+  it('is awaited before the socket opens, however long that takes', () => {
     const scene = awaiting().after(3_600_000)
     expect([scene.passesWanted, scene.opened, scene.machine.state]).toEqual([1, [], 'admitting'])
     scene.give({ kind: 'pass', pass: 'mine', renewAtMs: Number.POSITIVE_INFINITY }).isReady()
     expect([scene.shown, scene.told]).toEqual([['mine'], ['ready 3 50']])
   })
 
-  it('requests a pass again after a temporary failure, and gives up after a permanent one', () => {
+  it('is requested again after a temporary failure, but not after a permanent one', () => {
     const scene = awaiting().give({ kind: 'noPass', forGood: false })
     expect([scene.told, scene.machine.state]).toEqual([['interrupted'], 'waiting'])
     scene.after(1_000)
@@ -34,7 +34,7 @@ describe('mailbox pass', () => {
     expect([scene.told, scene.machine.wakeAtMs]).toEqual([['interrupted', 'ended no-pass'], undefined])
   })
 
-  it.each(['pass-expired', 'pass-forged'] as const)('is replaced after %s', (refusal) => {
+  it.each(['pass-expired', 'pass-forged'] as const)('is replaced after the refusal %s', (refusal) => {
     const scene = new Scene().starts().closes(codeOf(refusal)).after(1_000)
     expect(scene.told).toEqual(['passRefused pass 1'])
     expect([scene.shown, scene.isReady().machine.state]).toEqual([['pass 1', 'pass 2'], 'joined'])
@@ -43,7 +43,7 @@ describe('mailbox pass', () => {
   it.each([
     ['end a client that never connected', false, 'ended'],
     ['do not end a client that the edge accepted before', true, 'connecting'],
-  ])('repeated refusals %s', (_, wasReady, state) => {
+  ])('may be refused repeatedly, and these refusals %s', (_, wasReady, state) => {
     const scene = new Scene().starts()
     const refused = () => {
       scene.closes(codeOf('pass-forged'))
@@ -60,7 +60,7 @@ describe('mailbox pass', () => {
   })
 })
 
-describe('mailbox pass renewal', () => {
+describe('a mailbox pass', () => {
   const renewing = () => {
     const scene = new Scene()
     scene.renewAtMs = START_MS + 60_000

@@ -68,10 +68,10 @@ export class World {
   readonly store = new FlakyStore()
   readonly ownerSocket: MailboxClientMachine
   mailbox: MailboxMachine
-  /** Envelopes that the mailbox answered with `stored`. */
+  /** Envelopes that the mailbox confirmed with `stored`. */
   readonly stored = new Set<number>()
   readonly handed: number[] = []
-  /** Envelopes that were handed over and not acknowledged. */
+  /** Envelopes that were delivered but not yet acknowledged. */
   readonly held: number[] = []
   readonly drops = new Map<string, number>()
   sockets = 0
@@ -122,7 +122,7 @@ export class World {
     }
   }
 
-  /** Breaks the connection. Both ends notice, and messages on their way are lost. */
+  /** Breaks the connection. Both ends notice, and messages in flight are lost. */
   cut(): void {
     const line = this.#line
     if (line === undefined) return

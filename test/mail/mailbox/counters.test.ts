@@ -1,4 +1,4 @@
-// A mailbox's counters and settings.
+// Tests a mailbox's counters and settings.
 
 import { describe, expect, it } from 'vitest'
 import { mailboxConfig } from '../../../protocol/mail/mailbox/config.ts'
@@ -22,7 +22,7 @@ function eventful(): TestMailbox {
 }
 
 describe('mailbox counters', () => {
-  it('counts each event of an envelope once', () => {
+  it('count each event in the life of an envelope once', () => {
     const { machine } = eventful()
     const none = { critical: 0, high: 0, normal: 0, low: 0 }
     expect(machine.counters.all()).toEqual({
@@ -35,7 +35,7 @@ describe('mailbox counters', () => {
     })
   })
 
-  it('reports a change when an envelope is stored, but not when a put is refused', () => {
+  it('report a change when an envelope is stored, but not when a put is refused', () => {
     const { machine } = eventful()
     const { events } = machine.counters
     expect(events).toBeGreaterThan(0)
@@ -47,7 +47,7 @@ describe('mailbox counters', () => {
     expect(machine.counters.events).toBeGreaterThan(events)
   })
 
-  it('survives hibernation, except for repeated puts since the last deletion', () => {
+  it('survive hibernation, except for the count of repeated puts since the last deletion', () => {
     const box = eventful()
     const before = box.machine.counters.all()
     box.hibernate()
@@ -60,7 +60,7 @@ describe('mailbox counters', () => {
     expect({ known, accepted }).toEqual({ known: before.known, accepted: { ...before.accepted, high: 1 } })
   })
 
-  it('counts an expired envelope once, however often the object restarts', () => {
+  it('count an expired envelope once, however often the object restarts', () => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     box.put(1, { ttlMs: HOUR_MS })
     box.nowMs += 2 * HOUR_MS
@@ -74,7 +74,7 @@ describe('mailbox counters', () => {
     expect(box.machine.counters.all()).toMatchObject({ accepted: { normal: 1 }, expired: { normal: 1 } })
   })
 
-  it('does not count an acknowledgement if the store could not delete the envelope', () => {
+  it('do not count an acknowledgement if the store could not delete the envelope', () => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     box.put(1)
     box.owner()
@@ -86,7 +86,7 @@ describe('mailbox counters', () => {
     expect(box.machine.counters.all().acknowledged.normal).toBe(1)
   })
 
-  it('describes the envelopes that are currently stored', () => {
+  it('describe the envelopes that are currently stored', () => {
     const box = eventful()
     expect(box.machine.stats(box.nowMs)).toEqual({
       envelopes: 1,
@@ -98,7 +98,7 @@ describe('mailbox counters', () => {
 })
 
 describe('mailbox settings', () => {
-  it('uses the documented defaults', () => {
+  it('use the documented defaults', () => {
     const config = mailboxConfig({ MAILBOX_MESSAGES_MAX: '' })
     expect(config).toEqual(DEFAULT_MAILBOX_CONFIG)
     expect(config.envelopesMax).toBe(10_000)
@@ -107,14 +107,17 @@ describe('mailbox settings', () => {
     expect(config.rates.stranger.bytes.burst).toBe(2 * 2 ** 20)
   })
 
-  it('scales the burst with a configured rate', () => {
+  it('scale the burst size with the configured rate', () => {
     const config = mailboxConfig({ MAILBOX_MESSAGES_MAX: '500', MAILBOX_STRANGERS_PER_SECOND: 2 })
     expect(config.envelopesMax).toBe(500)
     expect(config.rates.stranger.envelopes).toEqual({ perSecond: 2, burst: 100 })
     expect(config.rates.contact).toEqual(DEFAULT_MAILBOX_CONFIG.rates.contact)
   })
 
-  it.each(['3', '100001', '1.5', 'many', '-1', '1e9'])('refuse %s envelopes', (given) => {
-    expect(() => mailboxConfig({ MAILBOX_MESSAGES_MAX: given })).toThrow(/^MAILBOX_MESSAGES_MAX must be/)
-  })
+  it.each(['3', '100001', '1.5', 'many', '-1', '1e9'])(
+    'reject %s as the maximum number of envelopes',
+    (given) => {
+      expect(() => mailboxConfig({ MAILBOX_MESSAGES_MAX: given })).toThrow(/^MAILBOX_MESSAGES_MAX must be/)
+    },
+  )
 })

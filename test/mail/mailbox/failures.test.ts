@@ -1,4 +1,4 @@
-// A mailbox whose store fails must keep its earlier promises and recover afterwards.
+// A mailbox whose store fails must not lose the envelopes that it has confirmed, and must recover afterwards.
 
 import { describe, expect, it } from 'vitest'
 import { FREE, HOUR_MS, idOf, NO_RATE_LIMITS, TestMailbox } from './mailbox.ts'
@@ -11,7 +11,7 @@ describe('mailbox with a failing store', () => {
     box.store.failing.add('insert')
     const outcomes = [box.put(1), box.put(2), box.put(3, { bytes: 3 }), box.put(2), box.put(4)]
     expect(outcomes.map((each) => (each.ok ? 'ok' : each.reason))).toEqual([
-      'ok', // it is stored already
+      'ok', // this envelope is already stored
       'internal',
       'malformed',
       'internal',

@@ -16,7 +16,7 @@ import {
 } from './mailbox.ts'
 import { MemoryEnvelopeStore } from './memory-store.ts'
 
-describe('mailbox: storing envelopes', () => {
+describe('a mailbox that stores envelopes', () => {
   it('confirms a put once the envelope is stored', () => {
     const box = new TestMailbox()
     const outcome = box.put(1)
@@ -76,7 +76,7 @@ describe('mailbox: storing envelopes', () => {
     },
   )
 
-  it('refuses an envelope above the largest size, and stores one of each size class', () => {
+  it('refuses an envelope above the maximum size, and stores one of each size class', () => {
     const box = new TestMailbox()
     expect(box.put(1, { bytes: 256 * KIB + 1 })).toMatchObject({ reason: 'too-large' })
     for (const [at, bytes] of MAIL_ENVELOPE_CLASSES.entries())
@@ -101,7 +101,7 @@ describe('mailbox: storing envelopes', () => {
   })
 })
 
-describe('mailbox: expiry of envelopes', () => {
+describe('a mailbox with expiring envelopes', () => {
   const DAYS_30 = 30 * DAY_MS
   it.each([
     ['nothing', 0, START_MS + 60_000],
@@ -133,7 +133,7 @@ describe('mailbox: expiry of envelopes', () => {
     expect(box.machine.stats(box.nowMs)).toMatchObject({ envelopes: 0, bytes: 0, oldestHour: undefined })
   })
 
-  it('an expired envelope is not pushed, read or counted, even if the alarm is late', () => {
+  it('does not push, return or count an expired envelope, even if the alarm is late', () => {
     const box = new TestMailbox({ envelopesMax: 4 })
     for (const n of [1, 2]) box.put(n, { ttlMs: HOUR_MS, priority: 'low' })
     box.put(3, { priority: 'low', ttlMs: HOUR_MS + 1 })
@@ -174,7 +174,7 @@ describe('mailbox: expiry of envelopes', () => {
   })
 })
 
-describe('mailbox: pages', () => {
+describe('a mailbox that is read in pages', () => {
   it('ends a page at the limit, and returns a cursor for the next page', () => {
     const box = new TestMailbox()
     for (const n of [1, 2, 3, 4, 5]) box.put(n)

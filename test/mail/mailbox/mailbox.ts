@@ -21,7 +21,7 @@ export const DEFAULT_MAILBOX_CONFIG = mailboxConfig({})
 export const KIB = 1024
 export const HOUR_MS = 3_600_000
 export const DAY_MS = 24 * HOUR_MS
-/** A minute past the hour, so that rounding is visible. */
+/** The start time is a minute past the hour, so that rounding is visible. */
 export const START_MS = 490_000 * HOUR_MS + 60_000
 export const WIDE: Window = { envelopes: 1_024, bytes: 4 * KIB * KIB }
 
@@ -60,7 +60,7 @@ export class FailingStore implements EnvelopeStore {
     return this.#store.envelope(head)
   }
 
-  /** Loses an envelope without telling the mailbox, as a disk may do. */
+  /** Loses an envelope without notifying the mailbox, as a faulty disk might. */
   lose(id: Uint8Array): void {
     const lost = [...this.heads()].filter((head) => keyOf(head.id) === keyOf(id))
     this.#store.remove(lost, this.#store.counts() ?? NO_MAIL_COUNTS)
@@ -72,7 +72,7 @@ export class FailingStore implements EnvelopeStore {
   }
 }
 
-/** Returns the id of the n-th envelope, which contains the number. */
+/** Returns the id of the n-th envelope. The id encodes `n`. */
 export function idOf(n: number): Uint8Array {
   const id = new Uint8Array(16)
   new DataView(id.buffer).setUint32(0, n)
@@ -123,7 +123,7 @@ export class TestMailbox {
     for (const effect of effects) {
       if (effect.kind === 'push') {
         if (effect.stored.expiresAtMs <= this.nowMs) throw new Error('the mailbox pushed an expired envelope')
-        // Copies the cursor like a socket does, because its buffer may be used again.
+        // Copies the cursor as a socket would, because its buffer may be reused.
         this.#pushed.push({ stored: effect.stored, cursor: effect.cursor.slice() })
       } else if (effect.kind === 'save') this.state = effect.state.slice()
       else if (effect.kind === 'storeFailed') this.failures.push(effect.error)

@@ -6,7 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { PRIORITIES, type Priority, PriorityQueue } from '../../../protocol/core/base/priority-queue.ts'
 import { NO_RATE_LIMITS, numberOf, TestMailbox } from './mailbox.ts'
 
-/** Stores this many envelopes of each priority, interleaved. */
+/** Stores `each` envelopes of every priority, interleaved. */
 function fill(box: TestMailbox, each: number): void {
   for (let n = 0; n < each * 4; n++) box.put(n + 1, { priority: PRIORITIES[n % 4] as Priority })
 }
@@ -39,14 +39,14 @@ function pagedBy(box: TestMailbox, limit: number, count: number): Priority[] {
   return served.slice(0, count)
 }
 
-describe('mailbox order: weights of 4 : 2 : 1 : 0.5 between priorities', () => {
-  it.each([1, 2, 7, 64])('follows the weights through a window of %i', (window) => {
+describe('a mailbox with priority weights of 4 : 2 : 1 : 0.5', () => {
+  it.each([1, 2, 7, 64])('follows the weights with a window size of %i', (window) => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     fill(box, 100)
     expect(shares(pushedWith(box, window, 150))).toEqual([80, 40, 20, 10])
   })
 
-  it.each([1, 2, 7, 64])('follows the weights on pages of %i', (limit) => {
+  it.each([1, 2, 7, 64])('follows the weights with a page size of %i', (limit) => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     fill(box, 100)
     expect(shares(pagedBy(box, limit, 150))).toEqual([80, 40, 20, 10])
@@ -68,8 +68,8 @@ describe('mailbox order: weights of 4 : 2 : 1 : 0.5 between priorities', () => {
   })
 })
 
-describe('mailbox order under a constant stream of critical envelopes', () => {
-  it.each([1, 3])('still pushes a low-priority envelope through a window of %i', (window) => {
+describe('a mailbox under a constant stream of critical envelopes', () => {
+  it.each([1, 3])('still pushes a low-priority envelope with a window size of %i', (window) => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     box.put(1, { priority: 'low' })
     for (let n = 2; n < 20; n++) box.put(n, { priority: 'critical' })
@@ -98,7 +98,7 @@ describe('mailbox order under a constant stream of critical envelopes', () => {
   })
 })
 
-describe('mailbox order: random events', () => {
+describe('a mailbox under random events', () => {
   const step = fc.oneof(
     { weight: 3, arbitrary: fc.constantFrom(...PRIORITIES) },
     { weight: 2, arbitrary: fc.constantFrom('take', 'sleep') },
@@ -129,7 +129,7 @@ describe('mailbox order: random events', () => {
     )
   })
 
-  it('envelopes of one priority are sent in order of arrival', () => {
+  it('sends envelopes of the same priority in order of arrival', () => {
     fc.assert(
       fc.property(steps, (steps) => {
         const box = new TestMailbox(NO_RATE_LIMITS)

@@ -14,7 +14,7 @@ import {
 } from './mailbox.ts'
 import { MemoryEnvelopeStore } from './memory-store.ts'
 
-describe("owner's socket", () => {
+describe("the owner's socket", () => {
   it('receives the stored envelopes first, then new ones', () => {
     const box = new TestMailbox()
     box.put(1)
@@ -89,7 +89,7 @@ describe("owner's socket", () => {
   })
 })
 
-describe('owner that reconnects', () => {
+describe('an owner that reconnects', () => {
   it('resumes after its cursor', () => {
     const box = new TestMailbox()
     for (const n of [1, 2, 3]) box.put(n)
@@ -148,7 +148,7 @@ describe('owner that reconnects', () => {
   })
 })
 
-describe('hibernating mailbox', () => {
+describe('a hibernating mailbox', () => {
   it('keeps the window state and pushes new envelopes', () => {
     const box = new TestMailbox()
     box.owner({ envelopes: 3, bytes: 1 << 20 })
@@ -186,7 +186,7 @@ describe('hibernating mailbox', () => {
     expect(box.numbers()).toEqual([1, 2, 3, 4])
   })
 
-  it('saves little state with the socket, and resends everything if that state is invalid', () => {
+  it('saves only a small state with the socket, and resends everything if that state is invalid', () => {
     const box = new TestMailbox()
     box.owner()
     box.put(1)

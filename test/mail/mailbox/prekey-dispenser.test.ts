@@ -34,7 +34,7 @@ describe('prekey dispenser', () => {
     expect(store.opened).toBe(false)
   })
 
-  it('gives out each prekey once, and reports when few are left', () => {
+  it('hands out each prekey once, and reports when few are left', () => {
     const { dispenser: drawn } = published(18)
     const draws = Array.from({ length: 19 }, () => drawn.draw(0))
     expect(draws.map((each) => each?.oneTime?.[0])).toEqual([...prekeys(18).map(({ id }) => id), undefined])
@@ -42,7 +42,7 @@ describe('prekey dispenser', () => {
     expect(draws.map((each) => each?.few)).toEqual([false, ...Array(17).fill(true), false])
   })
 
-  it('allows 32 draws at once and then one every ten seconds, and otherwise returns only the signed prekey', () => {
+  it('hands out 32 prekeys at once and then one every ten seconds, and otherwise returns only the signed prekey', () => {
     const { dispenser: drawn } = published(64)
     for (let n = 0; n < 32; n++) expect(drawn.draw(1_000)?.oneTime).toBeDefined()
     expect(drawn.draw(1_000)).toEqual({ head: HEAD, oneTime: undefined, left: 32, few: false })

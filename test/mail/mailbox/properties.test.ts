@@ -56,7 +56,7 @@ const weighted = (steps: Partial<typeof STEPS>) =>
 const script = (steps: Partial<typeof STEPS>) =>
   fc.array(weighted(steps), { minLength: 5, maxLength: 60, size: 'max' })
 
-/** A mailbox and a model of its owner, with the checks that must hold for both. */
+/** A mailbox, a model of its owner, and the invariants that must hold between them. */
 class Scenario {
   readonly box = new TestMailbox(NO_RATE_LIMITS)
   /** The envelopes that were confirmed as stored, with their expiry times. */
@@ -185,7 +185,7 @@ class Scenario {
     expect(bytes <= this.window.bytes || inFlight.length === 1 || inFlight.length === 0).toBe(true)
   }
 
-  /** Invariants 1 and 2: an envelope that was answered as stored stays until it is acknowledged or expires. */
+  /** Invariants 1 and 2: an envelope that was confirmed as stored remains stored until it is acknowledged or expires. */
   expectKept(): void {
     const stored = new Set(this.box.stored())
     for (const [n, endMs] of this.promised) {
@@ -242,8 +242,8 @@ function dispatch(steps: readonly Step[]): Scenario {
   return scenario
 }
 
-describe('mailbox: random events', () => {
-  it('every stored envelope reaches the owner or expires (invariants 1 to 4)', () => {
+describe('a mailbox under random events', () => {
+  it('delivers every stored envelope to the owner unless it expires (invariants 1 to 4)', () => {
     fc.assert(
       fc.property(script(HEALTHY_STEPS), (steps) => dispatch(steps).settle()),
       { numRuns: 300 },
@@ -257,7 +257,7 @@ describe('mailbox: random events', () => {
     )
   })
 
-  it('behaves the same for the owner whenever it hibernates', () => {
+  it("behaves the same from the owner's point of view, no matter when it hibernates", () => {
     const steps = script({ put: STEPS.put, ack: STEPS.ack, waits: STEPS.waits, disconnect: STEPS.disconnect })
     fc.assert(
       fc.property(steps, fc.array(fc.boolean(), { maxLength: 60 }), (steps, hibernate) => {

@@ -56,7 +56,7 @@ describe('mailbox quota', () => {
     expect(flood(wide, 1, { priority: 'critical', bytes: 64 * KIB }).kept).toBe(1_024)
   })
 
-  it('limits strangers to a quarter at any priority, and still accepts contacts', () => {
+  it('limits unknown senders to a quarter of the space at any priority, and still accepts mail from contacts', () => {
     const box = new TestMailbox({ ...NO_RATE_LIMITS, envelopesMax: 1_000 })
     expect(flood(box, 1, { priority: 'critical', sender: 'stranger' })).toEqual({
       kept: 250,
@@ -80,7 +80,7 @@ describe('mailbox quota', () => {
     expect(box.put(11, { priority: 'critical' })).toMatchObject({ ok: true })
   })
 
-  it('urgent envelopes do not use the share of lower priorities while there is room', () => {
+  it('does not count urgent envelopes against the share of lower priorities while there is room', () => {
     const box = new TestMailbox({ ...NO_RATE_LIMITS, envelopesMax: 10 })
     for (let n = 1; n <= 6; n++) box.put(n, { priority: 'critical' })
     expect(flood(box, 10, { priority: 'low' })).toEqual({ kept: 4, why: 'over-quota' })
@@ -119,7 +119,7 @@ describe('mailbox quota', () => {
 })
 
 describe('mailbox rate limit', () => {
-  it('allows strangers 50 envelopes at once and then one per second, without affecting contacts', () => {
+  it('allows unknown senders 50 envelopes at once and then one per second, without affecting contacts', () => {
     const box = new TestMailbox()
     expect(flood(box, 1, { sender: 'stranger' })).toEqual({ kept: 50, why: 'rate-limited' })
     expect(box.put(1_000)).toMatchObject({ ok: true })
@@ -169,10 +169,10 @@ describe('mailbox rate limit', () => {
   })
 })
 
-describe('one attacker among unknown senders', () => {
+describe('a mailbox with an attacker among its unknown senders', () => {
   const first = { sender: 'stranger', bytes: 16 * KIB, ttlMs: 30 * DAY_MS } as const
 
-  it('leaves room for ten newcomers when many addresses send large envelopes, which also expire first', () => {
+  it('leaves room for ten new senders when many addresses send large envelopes, and expires the large ones first', () => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     for (let n = 100; n < 164; n++) box.put(n, { ...first, source: n, bytes: 256 * KIB })
     for (let n = 1; n <= 10; n++) expect(reasonOf(box.put(n, { ...first, source: n }))).toBe('ok')
@@ -182,7 +182,7 @@ describe('one attacker among unknown senders', () => {
     expect(flood(box, 200, { ...first, source: 100, bytes: 256 * KIB }).kept).toBe(16)
   })
 
-  it('leaves enough of the rate limit for ten newcomers when one address floods', () => {
+  it('leaves enough of the rate limit for ten new senders when one address floods it', () => {
     const box = new TestMailbox()
     expect(flood(box, 100, { ...first, source: 100 }).why).toBe('rate-limited')
     for (let n = 1; n <= 10; n++) expect(reasonOf(box.put(n, { ...first, source: n }))).toBe('ok')

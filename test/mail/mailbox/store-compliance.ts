@@ -85,7 +85,7 @@ const ENVELOPE_TESTS: Tests = {
     for (const each of [stores, stores.again()])
       for (const item of envelopes) {
         const kept = each.envelopes.envelope(headOf(item)) ?? new Uint8Array()
-        expect(equalBytes(kept, item.envelope), `${item.bytes} bytes`).toBe(true) // toEqual takes a second
+        expect(equalBytes(kept, item.envelope), `${item.bytes} bytes`).toBe(true) // toEqual would take a second here
       }
   },
 
@@ -152,7 +152,7 @@ const ENVELOPE_TESTS: Tests = {
       expect(each.envelopes.counts()).toEqual(counted(2))
       expect(headsIn(each).map(({ seq }) => seq)).toEqual([3])
     }
-    // Rows with deleted envelopes are filled again, also after a restart. The counters stay.
+    // Rows that were freed by deleted envelopes are reused, even after a restart. The counters are preserved.
     const next = stores.again()
     insertAll(next.envelopes, [storedEnvelopeOf(5), storedEnvelopeOf(6), storedEnvelopeOf(7)])
     next.envelopes.remove([headOf(storedEnvelopeOf(3))], counted(3))
@@ -218,7 +218,7 @@ const OWNER_TESTS: Tests = {
     owner.publish(noise(1, 6_000), prekeysOf(0, 3))
     expect(owner.prekeyHead()).toEqual(noise(1, 6_000))
     for (let left = 3; left > 0; left--) {
-      const { owner } = stores.again() // a restart must not give out a prekey again
+      const { owner } = stores.again() // a prekey must not be handed out again after a restart
       expect(owner.oneTimeLeft).toBe(left)
       expect(owner.drawOneTime()).toEqual({ head: noise(1, 6_000), oneTime: noise(3 - left, 1_300) })
     }
@@ -300,7 +300,7 @@ export function storeCompliance(name: string, inStores: InStores, { guardsIds = 
     for (const [what, test] of Object.entries(ENVELOPE_TESTS)) it(what, () => inStores(test))
     for (const [what, envelopes] of Object.entries(REFUSED)) {
       if (what.startsWith('an id') && !guardsIds) continue
-      it(`mailbox store refuses ${what}, and keeps nothing of that insert`, () =>
+      it(`refuses ${what}, and stores nothing from that insert`, () =>
         inStores((stores) => keepsNothingOf(envelopes, stores)))
     }
   })

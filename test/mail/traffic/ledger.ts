@@ -24,11 +24,11 @@ export interface Tracked {
   readonly line: string
   readonly sequence: number
   readonly priority: Priority
-  /** Undefined after the envelope was answered and seen. */
+  /** The envelope's bytes. Set to undefined once its put was confirmed and it was delivered. */
   envelope: Uint8Array | undefined
   readonly bytes: number
   attempts: number
-  /** The last run of the object in which a put of it ended, with or without an answer. */
+  /** The last run of the object in which a put of this envelope finished, with or without a response. */
   lastPutRun: number
   putting: boolean
   answered: boolean
@@ -44,7 +44,7 @@ export interface Tracked {
  * object.
  */
 export interface Reading {
-  /** The incarnation in its cursor, and the envelopes that came before that cursor. */
+  /** The incarnation in the reader's cursor, and the envelopes that were received before that cursor. */
   incarnation: string | undefined
   readonly seen: Set<string>
 }
@@ -52,7 +52,7 @@ export interface Reading {
 export const incarnationOf = (cursor: Uint8Array) => toBase64url(cursor.subarray(0, 6))
 
 export class Ledger {
-  /** Number of kills of the edge or of one of its objects. Increased before each kill. */
+  /** Number of times that the edge or one of its objects was killed. It is incremented before each kill. */
   run = 0
   readonly faults: string[] = []
   readonly counts = {
@@ -66,7 +66,7 @@ export class Ledger {
   }
   readonly envelopes = new Map<string, Tracked>()
   readonly #delivered = new Map<string, number>()
-  /** For each owner, the envelopes that were answered and not seen yet. */
+  /** For each owner, the envelopes that were confirmed as stored but have not been delivered yet. */
   readonly #due = new Map<number, Set<Tracked>>()
 
   fault(text: string): void {
@@ -158,10 +158,7 @@ export class Ledger {
     return [...this.#dueTo(owner)]
   }
 
-  /**
-   * Reports the envelopes that the mailbox skipped. They were stored before the owner asked for more, and it got none
-   * of them.
-   */
+  /** Reports the envelopes that the mailbox skipped: they were stored before the owner requested more, but were not delivered. */
   reportSkipped(due: readonly Tracked[]): void {
     for (const tracked of due) if (!tracked.delivered) this.fault(`${named(tracked)} was passed over`)
   }
@@ -188,7 +185,7 @@ export class Ledger {
     }
   }
 
-  /** The edge has confirmed that these envelopes are deleted. */
+  /** Records that the edge has confirmed the deletion of these envelopes. */
   taken(ids: readonly string[]): void {
     for (const id of ids) {
       const tracked = this.envelopes.get(id)
@@ -198,7 +195,7 @@ export class Ledger {
     }
   }
 
-  /** Compares the ledger with the envelopes on disk while no process runs. */
+  /** Compares the ledger with the envelopes on disk while the edge is not running. */
   compare(onDisk: ReadonlyMap<string, { readonly priority: Priority; readonly bytes: number }>): void {
     for (const tracked of this.envelopes.values()) {
       const row = onDisk.get(tracked.id)
@@ -216,7 +213,7 @@ export class Ledger {
       if (!this.envelopes.has(id)) this.fault(`${id} is on disk, and nobody put it`)
   }
 
-  /** Envelopes that were answered, and did not arrive or have no confirmed acknowledgement. */
+  /** Envelopes that were confirmed as stored, but have not arrived or whose acknowledgement has not been confirmed. */
   get open(): readonly Tracked[] {
     return [...this.envelopes.values()].filter(
       ({ answered, delivered, taken }) => answered && (!delivered || !taken),

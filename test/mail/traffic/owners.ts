@@ -20,21 +20,21 @@ export interface OwnerTerms {
 }
 
 export interface Reader {
-  /** From now on, the owner acknowledges everything at once, and stays connected. */
+  /** Makes the owner stay connected and acknowledge everything immediately from now on. */
   hurry(): void
   stop(): Promise<void>
 }
 
 const AGAIN_MS = 30
 const TAKE_MS_MAX = 60
-/** The longest time that an owner stays connected before it reconnects. */
+/** Maximum time that an owner stays connected before it reconnects. */
 const STAY_MS_MAX = 3_000
 const AWAY_MS_MAX = 800
 const LOT_MAX = 64
-/** An owner's rate limit allows five requests for a pass per second. */
+/** An owner's rate limit allows five pass requests per second. */
 const PROBE_EVERY_MS = 300
 const WINDOW_ENVELOPES_MIN = 16
-/** Enough for the smallest window of envelopes, in the largest size that is used here. */
+/** Large enough to hold the smallest window of envelopes at the largest envelope size used here. */
 const WINDOW_BYTES = 2 ** 21
 
 /** Envelopes that arrived, and whose acknowledgement is not confirmed yet. */
@@ -49,7 +49,7 @@ class Unconfirmed {
     this.#ids.add(id)
   }
 
-  /** Removes some ids and returns them, the oldest or the newest first. */
+  /** Removes and returns up to `most` ids, starting with either the oldest or the newest. */
   batch(most: number, newest: boolean): string[] {
     const batch = newest ? [...this.#ids].slice(-most) : [...this.#ids].slice(0, most)
     for (const id of batch) this.#ids.delete(id)
@@ -108,13 +108,13 @@ interface AckBatch {
   readonly due: readonly Tracked[]
 }
 
-/** An open mailbox socket, the envelopes that it got, and its acknowledgements that are not confirmed yet. */
+/** An open mailbox socket, with the envelopes that it has received and its unconfirmed acknowledgements. */
 class OwnerSocket implements Reading {
-  /** The run of the edge in which it was opened. */
+  /** The run of the edge in which the socket was opened. */
   readonly run: number
   readonly seen: Set<string>
   readonly batches: AckBatch[] = []
-  /** Acknowledged since the last request for a pass. */
+  /** Ids that were acknowledged since the last pass request. */
   readonly unprobed: string[] = []
   probedAtMs = 0
   incarnation: string | undefined
@@ -179,7 +179,10 @@ export class HomeOwner extends Base {
     this.#left(ownerSocket)
   }
 
-  /** Often long enough for many new envelopes. After a restart of the object, these may have lower sequence numbers. */
+  /**
+   * Sometimes stays offline long enough for many new envelopes to arrive. If the object has restarted, they may have lower sequence
+   * numbers.
+   */
   async #stayAway(): Promise<void> {
     const { random } = this.terms
     if (!this.hurries && random() < 0.5) await sleep(random() * AWAY_MS_MAX)
@@ -197,8 +200,8 @@ export class HomeOwner extends Base {
   #receiveEnvelope(ownerSocket: OwnerSocket, frame: EnvelopeFrame): void {
     const { ledger, number } = this.terms
     const incarnation = incarnationOf(frame.cursor)
-    // If the cursor was from another run of the object, everything comes again. A later restart has no such effect,
-    // because the object stores the reading position with the socket.
+    // If the cursor came from another run of the object, all envelopes are resent. A later restart does not cause this, because the object
+    // stores the read position with the socket.
     if (ownerSocket.cursor === undefined && ownerSocket.incarnation !== incarnation) ownerSocket.seen.clear()
     ownerSocket.incarnation = incarnation
     ownerSocket.cursor = frame.cursor
@@ -262,7 +265,7 @@ export class PageOwner extends Base {
     const { random } = this.terms
     while (this.going) {
       await sleep(random() * TAKE_MS_MAX)
-      // Without a cursor, a reader gets all envelopes again that it has not acknowledged.
+      // Without a cursor, a reader receives all of its unacknowledged envelopes again.
       if (random() < 0.1 || this.hurries) this.#cursor = undefined
       await this.#page()
       await this.#take()

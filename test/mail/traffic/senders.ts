@@ -8,7 +8,7 @@ import { accessProof, idOf, KIB, type MailOwner, newEnvelope } from '../particip
 import type { Ledger, Tracked } from './ledger.ts'
 import { sleep, type Transport } from './transport.ts'
 
-/** The result of a put. `againInMs`: the mailbox cannot store it now, or the answer is lost. */
+/** The result of a put. It has `againInMs` if the mailbox cannot store the envelope yet, or if the response was lost. */
 type Answer = { readonly known: boolean } | { readonly againInMs: number } | { readonly refused: string }
 
 interface Putting {
@@ -22,12 +22,12 @@ export interface SenderTerms {
   readonly owners: readonly MailOwner[]
   readonly ledger: Ledger
   readonly random: () => number
-  /** The longest pause between two envelopes of a flow. */
+  /** Maximum pause between two envelopes of a flow. */
   readonly pauseMs: number
 }
 
 const AGAIN_MS = 30
-/** The longest wait before a retry. A full mailbox asks for more, but the test cannot wait that long. */
+/** Maximum delay before a retry. A full mailbox requests a longer delay, but the test cannot wait that long. */
 const AGAIN_MS_MAX = 500
 
 export class Sender {
@@ -35,7 +35,7 @@ export class Sender {
   readonly #putting: Putting
   readonly #lines: Promise<void>[] = []
   #going = true
-  /** While true, the sender begins no new envelope, and repeats the current ones until they are answered. */
+  /** While this is true, the sender starts no new envelopes, but retries the current ones until it gets a response. */
   paused = false
 
   constructor(terms: SenderTerms) {
@@ -44,7 +44,7 @@ export class Sender {
     for (let line = 0; line < terms.lines; line++) this.#lines.push(this.#write(line))
   }
 
-  /** Resolves when the current envelopes are answered. */
+  /** Resolves when the current puts have all received a response. */
   async stop(): Promise<void> {
     this.#going = false
     await Promise.all(this.#lines)
@@ -88,7 +88,7 @@ export class Sender {
     ledger.putEnded(tracked)
     if ('refused' in answer) ledger.fault(`a put of line ${tracked.line} was refused: ${answer.refused}`)
     const againInMs = 'refused' in answer ? AGAIN_MS_MAX : Math.min(answer.againInMs, AGAIN_MS_MAX)
-    // Sometimes so late that the envelope was acknowledged and its object killed in the meantime.
+    // Some retries come so late that the envelope has been acknowledged and its object killed in the meantime.
     return AGAIN_MS * (random() < 0.2 ? 30 : 0.5 + random()) + againInMs
   }
 }

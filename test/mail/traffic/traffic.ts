@@ -30,7 +30,7 @@ export class Traffic {
     const { way, seed, pauseMs } = terms
     this.ledger = ledger
     this.mailboxes = mailboxes
-    // The last owner reads pages.
+    // The last owner reads pages over HTTP instead of using a socket.
     this.#owners = mailboxes.map((owner, number) => {
       const own = { number, owner, way, ledger, random: seeded(seed + 1_000 + number) }
       return (number === mailboxes.length - 1 ? new PageOwner(own) : new HomeOwner(own)).begin()
@@ -62,10 +62,7 @@ export class Traffic {
     for (const sender of this.#senders) sender.paused = paused
   }
 
-  /**
-   * Stops the senders, and waits until everything is delivered and acknowledged. Reports what is missing then as
-   * faults.
-   */
+  /** Stops the senders, and waits until everything is delivered and acknowledged. Anything still missing is reported as a fault. */
   async rest(): Promise<void> {
     const deadlineMs = performance.now() + REST_MS_MAX
     const stopping = Promise.all(this.#senders.map((sender) => sender.stop()))

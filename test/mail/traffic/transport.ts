@@ -14,7 +14,7 @@ export interface TestRequest {
 
 export interface TestResponse {
   readonly status: number
-  /** The parsed JSON. Undefined if the answer has no body. */
+  /** The parsed JSON body, or undefined if the response has none. */
   readonly body: unknown
 }
 
@@ -29,9 +29,9 @@ export interface Wire {
 }
 
 export interface Transport {
-  /** Rejects if there is no answer. */
+  /** Sends a request, and rejects if there is no response. */
   ask(path: string, what: TestRequest): Promise<TestResponse>
-  /** Rejects if the socket does not open. Calls `receiving` only after it resolves, and not after `closed`. */
+  /** Opens a socket, and rejects if that fails. `receiving` is called only after the promise resolves, and never after `closed`. */
   open(path: string, protocols: readonly string[], receiving: SocketListener): Promise<Wire>
 }
 
@@ -55,7 +55,7 @@ export const CROWDED = {
   REPORT_EVERY_MS: 1_000,
 }
 
-/** An edge that has not answered for this long is dead. */
+/** An edge that has not responded within this time is considered dead. */
 const SILENT_MS = 10_000
 
 export function overNetwork(url: string): Transport {

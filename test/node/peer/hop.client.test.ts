@@ -1,4 +1,5 @@
-// The always-on peer as a hop of private routes.
+// Tests the always-on peer as a hop for private routes.
+//
 // @module-tag slow
 
 import { mkdtempSync, rmSync } from 'node:fs'

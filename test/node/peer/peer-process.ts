@@ -15,7 +15,7 @@ export async function until<Value>(what: string, read: () => Value, timeoutMs = 
   throw new Error(`${what} did not happen`)
 }
 
-/** Optimized code and its data would fill the heap for days, and hide a leak. */
+/** Disables V8's compilers, because optimized code and its data would grow the heap for days and hide a leak. */
 const NO_COMPILERS = ['--no-turbofan', '--no-maglev', '--no-sparkplug']
 
 export class PeerProcess {
@@ -42,7 +42,7 @@ export class PeerProcess {
     this.ended = once(this.#child, 'close').then(([code]) => code)
   }
 
-  /** Resolves to the first group of the pattern. */
+  /** Resolves to the first capture group once the output matches the pattern. */
   async prints(pattern: RegExp): Promise<string> {
     await until(`${pattern}`, () => pattern.test(this.output) || this.#child.stdout?.closed).catch(() => {})
     const match = pattern.exec(this.output)

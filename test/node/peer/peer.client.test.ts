@@ -96,7 +96,7 @@ it('provides content after its owner has left, respects its disk limit, and obey
   expect(bytes.equals(await openDht(await openNode(edge.url)).get(small))).toBe(true)
 })
 
-it('stops keeping a document that outgrows the disk limit', { tags: ['slow'] }, async () => {
+it('stops hosting a document that outgrows the disk limit', { tags: ['slow'] }, async () => {
   const document = await openDocument(await openNode(edge.url), 'growing')
   const documents = [await document.members.invite('read')]
   await using peer = await startPeer(edge.url, { identity: 'small-disk', directory, documents, diskMb: 0.1 })
@@ -108,23 +108,26 @@ it('stops keeping a document that outgrows the disk limit', { tags: ['slow'] }, 
 it.each([
   [true, 'signal'],
   [false, 'closed'],
-])('with relay set to %s, a frame between two neighbours ends as %s', async (relay, outcome) => {
-  const room = newRoom()
-  await using peer = await startPeer(edge.url, { identity: 'relay', directory, rooms: [room], relay })
-  const [alice, bob] = [await openNode(edge.url), await openNode(edge.url)]
-  const outcomes: string[] = []
-  for (const each of [alice, bob]) {
-    await each.join(room)
-    await expect.poll(() => nodeStatus(peer.waypost).connections.map(({ peer }) => peer)).toContain(each.id)
-    const link = await hold(peer.waypost, each.id)
-    await expect.poll(() => link.state).toBe('up')
-    hostOf(each, 'connections').onMessage((_, bytes) => {
-      const frame = tryDecodeFrame(bytes)
-      if (frame?.kind === 'forwarded') outcomes.push(frame.as)
-    })
-  }
-  const to = keyOf(hostOf(bob, 'connections').self)
-  const frame = encodeFrame({ kind: 'forward', as: 'signal', peer: to, bytes: Uint8Array.of(1) })
-  await hostOf(alice, 'connections').send(hostOf(peer.waypost, 'connections').self, frame)
-  await expect.poll(() => outcomes).toEqual([outcome])
-})
+])(
+  'with relay set to %s, forwarding a frame between two neighbours has the outcome %s',
+  async (relay, outcome) => {
+    const room = newRoom()
+    await using peer = await startPeer(edge.url, { identity: 'relay', directory, rooms: [room], relay })
+    const [alice, bob] = [await openNode(edge.url), await openNode(edge.url)]
+    const outcomes: string[] = []
+    for (const each of [alice, bob]) {
+      await each.join(room)
+      await expect.poll(() => nodeStatus(peer.waypost).connections.map(({ peer }) => peer)).toContain(each.id)
+      const link = await hold(peer.waypost, each.id)
+      await expect.poll(() => link.state).toBe('up')
+      hostOf(each, 'connections').onMessage((_, bytes) => {
+        const frame = tryDecodeFrame(bytes)
+        if (frame?.kind === 'forwarded') outcomes.push(frame.as)
+      })
+    }
+    const to = keyOf(hostOf(bob, 'connections').self)
+    const frame = encodeFrame({ kind: 'forward', as: 'signal', peer: to, bytes: Uint8Array.of(1) })
+    await hostOf(alice, 'connections').send(hostOf(peer.waypost, 'connections').self, frame)
+    await expect.poll(() => outcomes).toEqual([outcome])
+  },
+)

@@ -1,4 +1,5 @@
-// Loaded into the process of a peer before its own code. Moves its clock and measures it, as the parent process asks.
+// This module is loaded into a peer's process before the peer's own code. It advances the clock and takes measurements when the parent
+// process requests them.
 
 import { readdirSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -6,7 +7,7 @@ import { getHeapCodeStatistics } from 'node:v8'
 import { installClock, jump } from '../../support/jumping-clock.ts'
 
 export interface Sample {
-  /** The heap without compiled code, which grows for days as V8 optimizes it. */
+  /** Heap size, excluding compiled code, which grows for days as V8 optimizes it. */
   readonly dataMb: number
   readonly heapMb: number
   readonly rssMb: number

@@ -1,5 +1,5 @@
-// An always-on peer over hours, with a topic, a document, content and a mapped port. Visitors come and go, by TCP and by WebRTC.
-// In simulated time, the clocks of the peer, the edge and the visitors jump together between visits.
+// Runs an always-on peer for hours, with a topic, a document, content and a mapped port. Clients come and go over TCP and WebRTC. In
+// simulated time, the clocks of the peer, the edge and the clients all jump forward together between connections.
 
 import { randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -27,7 +27,7 @@ export interface SoakOptions {
 
 const STEP_MS = 60_000
 const MESSAGES = 20
-/** Measured over the second half of the run, when all code has been loaded. */
+/** Maximum heap growth, measured over the second half of the run, when all code has been loaded. */
 const HEAP_GROWTH_MB_MAX = 0.5
 const RSS_GROWTH_MB_MAX = 15
 
@@ -79,7 +79,7 @@ export async function soak({ minutes, visits, isSimulated, print }: SoakOptions)
   return judge(samples, router, faults)
 }
 
-/** The owner edits the document. It and a newcomer link to the peer, and talk in the topic. */
+/** The owner edits the document. The owner and a new client then link to the peer and exchange messages on the topic. */
 async function visit(edge: string, directory: string, peer: string): Promise<void> {
   await using owner = await connect(edge, { identity: 'owner', directory })
   await using guest = await connect(edge, { tcp: false })

@@ -61,7 +61,7 @@ const usersAt = (network: SimNetwork, { id }: SimHop) =>
   usersOf(network).filter(({ machine }) => machine.hopAt('entry') === id)
 const endsOf = ({ machine }: SimUser) => `${machine.hopAt('entry')} ${machine.hopAt('delivery')}`
 
-/** Returns the share of messages that get lost or need a second attempt, some time after a hop began to drop cells. */
+/** Returns the fraction of messages that are lost or need a retry, some time after a hop has started dropping cells. */
 function shareRepeated(layer: Layer): number {
   const network = new SimNetwork({ seed: 1, users: 30, hopsOfLayer: 4 }).warmUp()
   dropCells(network.living(layer)[0] as SimHop)
@@ -73,7 +73,7 @@ function shareRepeated(layer: Layer): number {
 }
 
 export const ATTACKS = {
-  /** A hostile entry hop sends a box twice, and looks for two equal boxes at the far side. */
+  /** A hostile entry hop sends a box twice, and looks for two identical boxes in the next hop's output. */
   async replay() {
     const hop = await hopUnderAttack('middle')
     const box = await hop.newBox()
@@ -155,7 +155,7 @@ export const ATTACKS = {
   droppingEntry: () => shareRepeated('entry') > 0.1,
   droppingDelivery: () => shareRepeated('delivery') > 0.1,
 
-  /** A middle hop drops cells, so that users change their entry hops until they meet a hostile one. */
+  /** A middle hop drops cells, so that users keep changing their entry hop until they pick a hostile one. */
   drivingAway() {
     const network = new SimNetwork({ seed: 1, users: 30 }).warmUp()
     const before = usersOf(network).map(endsOf)
@@ -164,7 +164,7 @@ export const ATTACKS = {
     return usersOf(network).some((user, at) => endsOf(user) !== before[at])
   },
 
-  /** Peers with a user's address fill its queue, so that its loops get lost and it changes its hops. */
+  /** Peers that know a user's address fill its queue, so that its loop cells are lost and it changes its hops. */
   drivingAwayByFlood() {
     const network = new SimNetwork({ seed: 1, users: 30 }).warmUp()
     const [victim, ...others] = usersOf(network)
@@ -175,7 +175,7 @@ export const ATTACKS = {
     return endsOf(victim) !== before
   },
 
-  /** An entry hop says that it reaches only its accomplice among the middle hops. */
+  /** An entry hop claims that its accomplice is the only middle hop that it can reach. */
   lyingEntry() {
     const network = new SimNetwork({ seed: 1, users: 30 }).warmUp()
     const [liar, accomplice] = [network.living('entry')[0], network.living('middle')[0]] as [SimHop, SimHop]
@@ -190,7 +190,7 @@ export const ATTACKS = {
     return steered > 0
   },
 
-  /** Entry and middle hop together see where a user's cells go. They count the cells to each delivery hop. */
+  /** Colluding entry and middle hops see where a user's cells go, and count the cells to each delivery hop. */
   countingDestinations() {
     const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
     const [from, to] = usersOf(network)
@@ -202,7 +202,7 @@ export const ATTACKS = {
     return surplus > 8
   },
 
-  /** One provider lists as many hops as it can. */
+  /** One hosting provider registers as many hops as it can. */
   sybils() {
     const hops: Hop[] = []
     for (const asn of [1, 2, 3, 4, 5, 6, ...Array<number>(50).fill(666)]) {
@@ -231,7 +231,7 @@ export const ATTACKS = {
     return message.attempts > 0
   },
 
-  /** A peer with a user's address sends envelopes that look like cover, to delay its loops unnoticed. */
+  /** A peer that knows a user's address sends envelopes that look like cover traffic, to delay the user's loop cells unnoticed. */
   falseCover() {
     const ports = {
       tickMs: 1,
@@ -250,7 +250,7 @@ export const ATTACKS = {
       .some((effect) => effect.kind === 'send' && (effect.frame as Cell).box === envelope)
   },
 
-  /** A delivery hop drops loops, but lets two pass after each change of the entry hop. */
+  /** A delivery hop drops loop cells, but lets two through after each change of entry hop. */
   walkingThroughEntries() {
     const network = new SimNetwork({ seed: 1, users: 30, hopsOfLayer: 4 }).warmUp()
     const [{ machine }] = usersOf(network)

@@ -39,7 +39,7 @@ export interface SentCell extends CellOrder<Item> {
 export interface SimUser {
   readonly id: PeerId
   readonly machine: SenderMachine<Item>
-  /** The delivery hop of each contact, as far as this user knows. */
+  /** The last known delivery hop of each of this user's contacts. */
   readonly known: Map<SimUser, PeerId>
   isOffline: boolean
 }
@@ -77,7 +77,7 @@ export class SimNetwork {
   readonly hops = new Map<PeerId, SimHop>()
   readonly users = new Map<PeerId, SimUser>()
   readonly messages: Message[] = []
-  /** Sees each cell on a link. `cell` is undefined for cover from a delivery hop. */
+  /** Called for each cell on a link. `cell` is undefined for cover traffic from a delivery hop. */
   onCell: (from: PeerId, to: PeerId, tick: number, cell: SentCell | undefined) => void = () => {}
   onPut: (cell: SentCell) => void = () => {}
   readonly #misses: number
@@ -162,7 +162,7 @@ export class SimNetwork {
     }
   }
 
-  /** Runs until all users that are here have been ready for a while. */
+  /** Runs until all online users have been ready for a while. */
   warmUp(): this {
     for (let calm = 0, left = 600; calm < 2 * POLL_TICKS; left--) {
       if (left === 0) throw new Error('the users do not become ready')

@@ -3,13 +3,13 @@
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { SentCell, SimNetwork, SimUser } from './network.ts'
 
-/** The hops that also tell the observer what they know. */
+/** The hops that collude with the observer. */
 export type Accomplices = 'none' | 'delivery' | 'entry and delivery'
 
 interface TickRecord {
   /** Cell counts per link (key `from + to`), per sender (key `from`) and per recipient (key `'>' + to`). */
   readonly counts: Map<string, number>
-  /** The cell of each user. */
+  /** The cell that each user sent. */
   readonly sent: Map<PeerId, SentCell>
 }
 
@@ -20,7 +20,7 @@ export class Observer {
   readonly #network: SimNetwork
   readonly #ticks = new Map<number, TickRecord>()
 
-  /** With `seesCover`, the observer can leave out cover and loops, as if peers sent none. */
+  /** With `seesCover`, the observer can ignore cover and loop cells, as if peers sent none. */
   constructor(network: SimNetwork, seesCover = false) {
     this.#network = network
     const next = network.onCell
@@ -112,7 +112,7 @@ export class Correlation {
     }
   }
 
-  /** Returns the share of the other users that look more like the sender. 0 is a hit, and 0.5 is chance. */
+  /** Returns the fraction of other users that look more like the sender than the real one. 0 is a correct guess, and 0.5 is chance. */
   rankOf(sender: SimUser, users: readonly SimUser[], draw: () => number): number {
     const scores = users.map((_, user) => {
       const covariance =

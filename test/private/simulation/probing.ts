@@ -1,5 +1,5 @@
-// An attacker has a user's address, and finds out whether the user writes to a third peer. No defence stops it:
-// docs/decisions/0035-probing-by-address.md says why.
+// An attacker who knows a user's address finds out whether the user is writing to a third peer. There is no defence against this attack;
+// docs/decisions/0035-probing-by-address.md explains why.
 
 import { SEND_TICKS } from '../../../protocol/private/limits.ts'
 import { SimNetwork, type SimUser } from './network.ts'
@@ -13,10 +13,10 @@ import { SimNetwork, type SimUser } from './network.ts'
 export const SIGNALS = ['receipts', 'arrivals', 'mail'] as const
 type Signal = (typeof SIGNALS)[number]
 
-/** Identities of the attacker. Together they can send the user more than one cell in a tick. */
+/** Number of identities that the attacker uses. Together they can send the user more than one cell per tick. */
 const ATTACKERS = { receipts: 6, arrivals: 4, mail: 12 }
 
-/** Returns the attacker's count in four minutes, in which the user sends this many messages. */
+/** Returns the number of events that the attacker counts in four minutes, during which the user sends `messages` messages. */
 function countOf(signal: Signal, messages: number, seed: number): number {
   const network = new SimNetwork({ seed, users: 24 }).warmUp()
   const [user, contact, ...others] = [...network.users.values()] as [SimUser, SimUser, ...SimUser[]]
@@ -39,7 +39,10 @@ function countOf(signal: Signal, messages: number, seed: number): number {
   return count
 }
 
-/** Returns how often the attacker tells a user that writes from a silent one, in percent. Chance is 50, and a tie counts half. */
+/**
+ * Returns how often the attacker correctly distinguishes a sending user from a silent one, in percent. Random guessing scores 50, and a tie
+ * counts as half.
+ */
 export function probing(signal: Signal, messages: number, pairs: number, seed: number): number {
   let right = 0
   for (let pair = 0; pair < pairs; pair++) {

@@ -16,7 +16,7 @@ function pairsOf(network: SimNetwork, count: number): [from: SimUser, to: SimUse
   return users.slice(0, count).map((from, at) => [from, users[users.length - 1 - at] as SimUser])
 }
 
-/** Makes a hop drop all cells. A silent delivery hop would be replaced at once, so it sends cover in their place. */
+/** Makes a hop drop all cells. A silent delivery hop would be replaced immediately, so it sends cover traffic instead. */
 export function dropCells(hop: SimHop): void {
   hop.tamper = (frame) => {
     if (frame.kind !== 'cell') return frame
@@ -59,8 +59,9 @@ export function possibleSenders(
 }
 
 /**
- * Half of the users write to the other half, who are online. The observer correlates the cells of each user with those that a recipient
- * gets, and with those that its delivery hop gets. Returns for both how often the best guess is right, and the mean rank of the sender.
+ * Half of the users write to the other half, who are online. The observer correlates each user's cells with those that a recipient
+ * receives, and with those that the recipient's delivery hop receives. For each method, returns how often the best guess is right, and the
+ * sender's mean rank.
  */
 export function correlationAttack(setup: NetworkSetup, messages: number, seesCover = false) {
   const network = new SimNetwork(setup).warmUp()
@@ -95,11 +96,11 @@ export interface Trouble {
    * notice.
    */
   readonly churn?: number
-  /** The chance that a hop drops all cells, and otherwise behaves well. */
+  /** The probability that a hop drops all cells while otherwise behaving normally. */
   readonly droppers?: number
 }
 
-/** Each user writes to one other every five minutes. Returns what became of the messages, and their times in seconds. */
+/** Each user writes to one other user every five minutes. Returns the outcomes of the messages, and their latencies in seconds. */
 export function deliveries(setup: NetworkSetup, ticks: number, { churn = 0, droppers = 0 }: Trouble = {}) {
   const network = new SimNetwork(setup).warmUp()
   const { random } = network

@@ -39,7 +39,7 @@ describe('mesh rooms', () => {
     expect(['mesh', 'lobby', 'waypost'].some(isReservedName)).toBe(false)
   })
 
-  it("are named, for a bucket, after our node id's prefix with the last bit flipped", () => {
+  it('for a bucket are named after the prefix of our node id, with its last bit flipped', () => {
     expect(bucketRoom(placed(0b1010_0000), 0, 1, () => 0)).toBe('0')
     expect(bucketRoom(placed(0b1010_0000), 2, 5, () => 0.9)).toBe('10011')
   })
@@ -78,7 +78,7 @@ describe('a few mesh nodes', () => {
     expect(asked).toEqual(['ghost', 'ghost'])
   })
 
-  it('let a newcomer initiate its links', () => {
+  it('let a newly joined node initiate its links', () => {
     const world = new MeetingWorld(3, 0)
     const one = world.arrives()
     world.runs(1_000)
@@ -98,7 +98,7 @@ describe('many mesh nodes', () => {
   world.runs(120_000)
   const nodes = [...world.nodes.values()]
 
-  it('each live in the neighbourhood of their own prefix, whose size is limited', () => {
+  it('each join the size-limited neighbourhood that matches their own prefix', () => {
     for (const { meeting, place } of nodes) {
       const { neighbourhood: home } = meeting
       expect(home).toBeDefined()
@@ -110,7 +110,7 @@ describe('many mesh nodes', () => {
     expect(Math.max(...depths)).toBeLessThanOrEqual(3)
   })
 
-  it('leave a few keepers in each split room to direct newcomers', () => {
+  it('leave a few keeper nodes in each split room to redirect joining nodes', () => {
     const keepers = nodes.filter(({ rooms }) => rooms.get('')?.isKeeper).length
     expect(keepers).toBeGreaterThanOrEqual(1)
     expect(keepers).toBeLessThanOrEqual(2 * DISCOVERY_KEEPERS)
@@ -150,8 +150,8 @@ describe('many mesh nodes', () => {
   })
 })
 
-describe('mesh links and the application', () => {
-  it('are closed when the application needs the connections, with links to the closest nodes going last', () => {
+describe('mesh links', () => {
+  it('are closed when the application needs the connections, and those to the closest nodes are closed last', () => {
     const world = new MeetingWorld(5, 0)
     const one = world.arrives()
     for (let i = 0; i < 12; i++) world.arrives()
@@ -182,7 +182,7 @@ describe('mesh links and the application', () => {
 })
 
 describe('mesh rooms that refuse a node', () => {
-  it('are retried after a while, except that a full room sends the node straight to its child room', () => {
+  it('are retried after a while, except that the node moves straight from a full room to its child room', () => {
     const world = new MeetingWorld(7)
     const one = world.arrives(placed(0))
     world.gives(one, { kind: 'ended', room: '', isFull: true })

@@ -9,7 +9,7 @@ import {
 } from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import { Alone, among, asked, enter, moved, names, placed, say } from './single-machine.ts'
 
-describe('discovery of links', () => {
+describe('link discovery', () => {
   it('opens no link when the connection limit is reached', () => {
     expect(asked(among(0, 3, 0, true).came)).toBeGreaterThan(0)
     expect(asked(among(0, 3, 0, false).came)).toBe(0)
@@ -22,7 +22,7 @@ describe('discovery of links', () => {
     expect(one.fails('peer 0')).toEqual([last])
   })
 
-  it('connects to the four closest nodes on joining, and later to a newcomer that does not connect first', () => {
+  it('connects to the four closest nodes on joining, and later to a new node that does not connect first', () => {
     const one = new Alone(placed(0))
     const came = one.comesInto('', DISCOVERY_NEAREST + 1, 0, (i) => placed(0x80, 9 - i))
     expect(names(came)).toEqual(['peer 4', 'peer 3', 'peer 2', 'peer 1'])
@@ -36,7 +36,7 @@ describe('discovery of links', () => {
     expect(names(one.onWake(1))).toEqual(['nearer'])
   })
 
-  it('links only to residents, and tracks a limited number of members', () => {
+  it('links only to nodes that belong to the neighbourhood, and tracks a limited number of members', () => {
     const askedBehind = (visitors: number) => {
       const one = new Alone(placed(0))
       one.comesInto('', DISCOVERY_KEEPERS, DISCOVERY_KEEPERS)
@@ -57,7 +57,7 @@ describe('discovery of links', () => {
     ])
   })
 
-  it('gives up a link in the fullest bucket, but keeps its nearest nodes', () => {
+  it('closes a link in the fullest bucket, but keeps the links to its closest nodes', () => {
     const one = new Alone(placed(0))
     const far = { 'alone there': 0x40, 'one of two': 0x80, 'the other': 0x81 }
     for (const [peer, first] of Object.entries(far)) one.tell({ kind: 'linked', peer, node: placed(first) })
@@ -71,7 +71,7 @@ describe('discovery of links', () => {
     expect(one.meeting.leastUseful(peers)).toBeUndefined()
   })
 
-  it('gives up an inbound link before an outbound one', () => {
+  it('closes an inbound link before an outbound one', () => {
     const { one } = among(0, 1)
     for (let i = 0; i < DISCOVERY_NEAREST; i++)
       one.tell({ kind: 'linked', peer: `near ${i}`, node: placed(0, i + 1) })

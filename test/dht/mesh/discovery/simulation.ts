@@ -32,11 +32,11 @@ export class Node {
   readonly rooms = new Map<Bits, { isKeeper: boolean }>()
   readonly linked = new Map<Node, number>()
   readonly making = new Set<Node>()
-  /** The most rooms that the node was in at once, and how many it joined in total. */
+  /** The peak number of rooms that the node was in at once, and the total number that it joined. */
   roomsMost = 0
   entries = 0
   linksMost = 0
-  /** Nodes that its application is connected to. */
+  /** The nodes that this node's application is connected to. */
   readonly met = new Set<Node>()
 
   constructor(name: string, place: Uint8Array, random: () => number, nowMs: () => number) {
@@ -74,7 +74,7 @@ export class MeetingWorld {
   readonly #rooms = new Map<Bits, Set<Node>>()
   readonly #random: Random
 
-  /** How many pairs in ten cannot connect. */
+  /** How many out of every ten pairs of nodes cannot connect. */
   readonly #unconnectable: number
   lastLink = 0
 

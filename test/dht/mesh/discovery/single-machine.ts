@@ -57,7 +57,7 @@ export class Alone {
     return [...before.flat(), ...this.tell({ kind: 'entered', room })]
   }
 
-  /** Descends through split rooms until it reaches one with the given number of residents. */
+  /** Descends through split rooms until the machine reaches one with the given number of other members. */
   livesIn(home: Bits, others: number): void {
     for (let bits = ''; bits.length < home.length; bits += '0')
       this.comesInto(bits, DISCOVERY_KEEPERS, DISCOVERY_KEEPERS)

@@ -1,5 +1,5 @@
-// Tests the decisions of a single discovery machine: which neighbourhood it joins, where it stays as a keeper, and where it
-// looks for links.
+// Tests the decisions of a single discovery machine: which neighbourhood it joins, where it looks for links, and where it stays as a keeper
+// (a node that remains in a split room to redirect joining nodes).
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -27,7 +27,7 @@ describe('a node choosing its neighbourhood', () => {
     expect([between(DISCOVERY_KEEPERS - 1).length, between(DISCOVERY_KEEPERS).length]).toEqual([2, 0])
   })
 
-  it('moves on from a split room when it is new, and stays as a keeper if there are too few', () => {
+  it('moves on from a split room that it has just joined, but stays as a keeper if the room has too few keepers', () => {
     expect(moved(among(0, DISCOVERY_KEEPERS - 1, DISCOVERY_KEEPERS - 1).came)).toEqual([
       say('', true),
       enter('0'),
@@ -37,7 +37,7 @@ describe('a node choosing its neighbourhood', () => {
     expect(moved(one.comesInto('', DISCOVERY_KEEPERS, DISCOVERY_KEEPERS))).toEqual([leave(''), enter('0')])
   })
 
-  it('follows a split at a random time, unless the keepers have left', () => {
+  it('moves to a child room at a random time after a split, unless the keepers have left', () => {
     const one = new Alone(placed(0))
     one.comesInto('', DISCOVERY_OTHERS_MIN)
     one.random = 0.5
@@ -57,7 +57,7 @@ describe('a node choosing its neighbourhood', () => {
     }
   })
 
-  it('is the keeper of only one room, and of another only after being removed from the first', () => {
+  it('is the keeper of only one room, and becomes the keeper of another only after being removed from the first', () => {
     const { one } = among(0, 1, 1)
     expect(moved(one.comesInto('0', 1, 1))).toEqual([leave('0'), enter('00')])
     one.tell({ kind: 'ended', room: '', isFull: false })
@@ -101,7 +101,7 @@ describe('a node choosing its neighbourhood', () => {
     expect(moved(one.onWake(1))).toEqual([leave('0'), enter('')])
   })
 
-  it('stops being a keeper when it moves back up into the room that it was keeping', () => {
+  it('stops being a keeper when it moves back up into the room for which it was a keeper', () => {
     const { one: lonely } = among(0, 1, 1)
     lonely.comesInto('0')
     expect(moved(lonely.onWake(DISCOVERY_LONELY_MS))).toEqual([leave('0'), say('', false)])
@@ -139,7 +139,7 @@ describe('the discovery timer', () => {
     isBusy(true)
     for (let i = 0; i < DISCOVERY_OTHERS_MIN; i++)
       one.tell({ kind: 'linked', peer: `peer ${i}`, node: placed(0, 0, i + 1) })
-    isBusy(true) // They have just arrived.
+    isBusy(true) // The members have just joined.
     one.onWake(DISCOVERY_NEWCOMER_MS)
     isBusy(false)
     one.tell({ kind: 'seen', room: '000', member: { peer: 'late', node: placed(0x10), isKeeper: false } })
@@ -164,7 +164,7 @@ describe('an empty bucket', () => {
   const WANTED = { kind: 'wanted', buckets: [0] } as const
   const OTHER = (peer: string) => ({ peer, node: placed(0x80), isKeeper: false })
 
-  /** Returns a machine that lives in a neighbourhood, and has links with its residents. */
+  /** Returns a machine that has joined a neighbourhood and has links to its members. */
   function settled(home: Bits = '000'): Alone {
     const one = new Alone(placed(0))
     one.livesIn(home, DISCOVERY_OTHERS_MIN)
@@ -173,7 +173,7 @@ describe('an empty bucket', () => {
     return one
   }
 
-  it('is filled by visiting a room at our own depth, and then larger rooms one at a time', () => {
+  it('is filled by briefly joining a room at our own depth, and then larger rooms one at a time', () => {
     const one = settled('00000')
     expect(one.tell({ kind: 'wanted', buckets: [1] })).toEqual([enter('01000')])
     expect(one.tell(WANTED)).toEqual([])
@@ -182,7 +182,7 @@ describe('an empty bucket', () => {
     expect(one.comesInto('01')).toEqual([leave('01'), enter('10000')])
   })
 
-  it('is searched for as soon as the node has joined a neighbourhood', () => {
+  it('triggers a search as soon as the node has joined a neighbourhood', () => {
     const one = new Alone(placed(0))
     one.tell({ kind: 'seen', room: '', member: OTHER('far') })
     expect(one.tell(WANTED)).toEqual([])
@@ -199,14 +199,14 @@ describe('an empty bucket', () => {
     ])
   })
 
-  it('is searched for again on request, even if the last search was interrupted', () => {
+  it('triggers another search on request, even if the last search was interrupted', () => {
     const one = settled()
     one.tell(WANTED)
     expect(one.tell({ kind: 'ended', room: '100', isFull: true })).toEqual([])
     expect(one.tell(WANTED)).toEqual([enter('100')])
   })
 
-  it('is no longer searched for once one of its nodes has been tried or linked', () => {
+  it('triggers no more searches once one of its nodes has been tried or linked', () => {
     const one = settled()
     one.tell(WANTED)
     for (const peer of ['far', 'farther']) one.tell({ kind: 'seen', room: '100', member: OTHER(peer) })
@@ -222,7 +222,7 @@ describe('an empty bucket', () => {
     expect(one.tell(WANTED)).toEqual([])
   })
 
-  it('is not searched for when the connection limit is reached', () => {
+  it('triggers no search when the connection limit is reached', () => {
     const one = settled()
     one.hasCapacity = false
     expect(one.tell(WANTED)).toEqual([])

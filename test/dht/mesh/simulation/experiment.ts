@@ -32,7 +32,7 @@ export interface ExperimentOptions {
 
 /** Another DHT to compare the mesh with. */
 export interface Baseline {
-  /** Returns the peers that hold a record which is stored now. */
+  /** Returns the peers that would hold a record if it were stored now. */
   holdersOf(key: Uint8Array): readonly number[]
   finds(
     origin: number,
@@ -62,14 +62,14 @@ export interface Outcome {
   readonly kilobytesOfLookup: number
   readonly drops: Readonly<Record<string, number>>
   readonly ours: LookupStats
-  /** Share of lookups for records with versions that returned the newest version. */
+  /** Fraction of the lookups for versioned records that returned the newest version. */
   readonly newestShare: number
-  /** Time until a lookup ended without a result. */
+  /** Median duration of the lookups that ended without a result. */
   readonly nothingP50Ms: number
-  /** Time until a lookup for a record with versions ended. */
+  /** Median duration of the lookups for versioned records. */
   readonly settledP50Ms: number
   readonly baseline: LookupStats
-  /** Share of successful lookups in each fifth of the time. */
+  /** Fraction of successful lookups in each fifth of the experiment. */
   readonly successByTime: readonly number[]
 }
 
@@ -180,7 +180,7 @@ class Experiment {
     const item = this.#itemOf(record)
     this.#crowd.puts(record.owner, record.key, item, ({ copies }) => this.#copies.push(copies))
     this.#storeInBaseline(record)
-    // The record is stored now, and its owner publishes it again later. A name gets a new version half-way.
+    // The record is stored now, and its owner republishes it later. A name gets a new version halfway through the experiment.
     this.#world.after(REPUBLISH_MS, () => this.#publishes(record))
     if (record.isFinal) return
     this.#world.after((this.#untilMs - LOOK_FROM_MS) / 2, () => {
@@ -264,7 +264,7 @@ class Experiment {
   }
 }
 
-/** Lookups that did not end, because their peer left, are not counted. Times are those of successful lookups. */
+/** Lookups that never finished because their peer left are not counted. Durations are measured for successful lookups only. */
 function statsOf(samples: readonly Sample[]): LookupStats {
   const found = samples.filter(({ found }) => found)
   const times = found.map(({ ms }) => ms)

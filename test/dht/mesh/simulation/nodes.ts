@@ -1,5 +1,5 @@
-// Many mesh nodes that run the client's own code, with simulated links. New nodes connect to others. If a node leaves,
-// its neighbours notice it at once or after a while. Messages take time, and some nodes are liars.
+// Simulates many mesh nodes that run the client's own code over simulated links. New nodes connect to existing ones. When a node leaves,
+// its neighbours notice either immediately or after a delay. Messages have latency, and some nodes are malicious.
 
 import { DropCounts } from '../../../../protocol/core/base/drops.ts'
 import { sharedBits } from '../../../../protocol/dht/key-space.ts'
@@ -24,7 +24,7 @@ const HANDLING_MS = 1
 const JITTER_SHARE = 0.1
 /** Time that ICE and the handshake take for a new link. */
 const LINKING_MS = 1_500
-/** Share of tabs that vanish without closing their links. Their neighbours notice that later. */
+/** Fraction of tabs that vanish without closing their links, which their neighbours notice only later. */
 const VANISH_SHARE = 0.3
 const NOTICED_AFTER_MS = 5_000
 const RELINK_MS = 2_000
@@ -98,7 +98,7 @@ export class Crowd {
     return this.#peers.has(number)
   }
 
-  /** Starts the first peers together with their links. All others arrive and leave at their own time. */
+  /** Starts the initial peers together with their links. All other peers arrive and leave at their scheduled times. */
   begins(): void {
     const first: number[] = []
     this.#lives.all.forEach(({ fromMs, untilMs }, number) => {
@@ -127,7 +127,7 @@ export class Crowd {
     this.#give(number, { kind: 'publish', itemKind: 'record', key, item })
   }
 
-  /** Returns 0 for a liar, which accepts every link. */
+  /** Returns 0 for a malicious node, which accepts every link. */
   #linksOf(number: number): number {
     const peer = this.#peers.get(number)
     return peer?.machine === undefined ? 0 : peer.links.size
@@ -182,7 +182,7 @@ export class Crowd {
     this.#makeRoom(b)
   }
 
-  /** Closes a link above the limit, like the client. A liar has no limit. */
+  /** Closes a link if the node is above its limit, as the client does. Malicious nodes have no limit. */
   #makeRoom(number: number): void {
     if (this.#linksOf(number) <= LINKS_MAX) return
     const { links } = this.#peers.get(number) as Peer
@@ -275,7 +275,7 @@ export class Crowd {
     })
   }
 
-  /** All liars act alike: they deny a record or return a false one, and confirm copies that they did not store. */
+  /** All malicious nodes act alike: they deny having a record or return a forged one, and confirm copies that they did not store. */
   #cheats(liar: number, from: number, bytes: Uint8Array): void {
     const message = tryDecodeMesh(bytes)
     if (message === undefined) return

@@ -1,5 +1,5 @@
-// Records without real signatures, for the simulated mesh. Their bytes have the key, the version, and a mark whether
-// they are genuine. Verifying them takes as long as in a browser.
+// Records without real signatures, for the simulated mesh. Each contains its key, its version, and a flag that says whether it is genuine.
+// Verifying one takes as much simulated time as it would in a browser.
 
 import { equalBytes } from '../../../../protocol/core/base/bytes.ts'
 import type { VerifiedItem } from '../../../../protocol/dht/mesh/types.ts'
@@ -25,7 +25,7 @@ export function recordOf(
   return checkedOf(bytes, expiresAtMs)
 }
 
-/** Returns a false record with the right key, the highest version and no signature. */
+/** Returns a forged record with the right key, the highest version and no signature. */
 export function forgedRecord(key: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(BYTES)
   bytes.set(key)

@@ -19,7 +19,7 @@ export interface Life {
 }
 
 export interface LivesOptions {
-  /** About this many peers are online at any moment. */
+  /** Approximate number of peers that are online at any moment. */
   readonly peers: number
   /** New peers arrive until this time. */
   readonly arrivalsMs: number
@@ -30,7 +30,7 @@ export interface LivesOptions {
   readonly churn: boolean
 }
 
-/** Peers are numbered in the order of their node ids. Those that share a prefix are in one range. */
+/** Peers are numbered in the order of their node ids, so those that share a prefix form a contiguous range. */
 export class Lives {
   readonly all: readonly Life[]
   readonly #there: Uint8Array
@@ -88,7 +88,7 @@ export class Lives {
     return [this.#firstNotBelow(place, bits, 0), this.#firstNotBelow(place, bits, 0xff)]
   }
 
-  /** Returns the online peers that are nearest to a place, the nearest first. */
+  /** Returns the online peers that are nearest to the id `place`, nearest first. */
   nearest(place: Uint8Array, count: number, isMeant = (peer: number) => this.isThere(peer)): number[] {
     for (let bits = Math.min(40, Math.ceil(Math.log2(this.all.length)) + 8); ; bits--) {
       const [from, to] = this.range(place, bits)
@@ -116,8 +116,8 @@ function sessionMs(random: Random): number {
 }
 
 /**
- * Returns the remaining time of a session that runs at the start. Long sessions are more likely to be among them. The
- * share (1 + u) e^-u, with u = √(t/λ), lasts longer than t.
+ * Returns the remaining duration of a session that is already running at the start. Long sessions are overrepresented among these: the
+ * fraction that lasts longer than t is (1 + u) e^-u, where u = √(t/λ).
  */
 function residualMs(random: Random): number {
   // The sum of two exponential variables has exactly this distribution.
