@@ -1,4 +1,4 @@
-// The features of the Durable Objects that peers connect to, one line each.
+// The list of features that run inside Durable Objects.
 
 export { blacklist } from './admin/blacklist/index.ts'
 export { drain } from './admin/drain/index.ts'

@@ -1,4 +1,4 @@
-// The bundler gives .sql files as their text (a rule of the platform's own tools).
+// Importing a .sql file yields its contents as a string, which is one of wrangler's default module rules.
 declare module '*.sql' {
   const text: string
   export default text

@@ -19,7 +19,10 @@ interface Configurable {
   configure?(option: unknown): unknown
 }
 
-/** The built dashboard. Its files are plain text, because decompressing one takes most of the CPU time that a free request may use. */
+/**
+ * The built dashboard. Its files are plain text, because decompressing one takes most of the CPU time that a request may use on the Free
+ * plan.
+ */
 export interface DashboardFiles {
   readonly headers: Readonly<Record<string, string>>
   readonly files: Readonly<Record<string, { readonly text: string; readonly etag: string }>>
@@ -36,7 +39,7 @@ const TYPES: Readonly<Record<string, string>> = {
   svg: 'image/svg+xml',
 }
 
-/** Returns `edge()`. It loads the dashboard at the first request for one of its files. */
+/** Returns `edge()`. The dashboard is loaded when one of its files is first requested. */
 export function edgeWith(
   loadDashboard: () => Promise<DashboardFiles>,
   features: Readonly<Record<string, EdgeFeature>>,
@@ -88,7 +91,7 @@ function fileOf({ files, headers }: DashboardFiles, name: string, request: Reque
   const file = Object.hasOwn(files, name) ? files[name] : undefined
   if (file === undefined) return undefined
   const type = TYPES[name.slice(name.lastIndexOf('.') + 1)] ?? 'application/octet-stream'
-  // The tag comes back with the prefix W/ if Cloudflare has compressed the file.
+  // The browser sends the ETag back with the prefix W/ if Cloudflare has compressed the file.
   const isUnchanged = request.headers.get('If-None-Match')?.includes(file.etag)
   return new Response(isUnchanged ? null : file.text, {
     status: isUnchanged ? 304 : 200,

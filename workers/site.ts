@@ -6,7 +6,7 @@ interface Handler {
 }
 
 interface SiteEnv {
-  /** Absent if the application has functions and no files. */
+  /** Absent if the application has only functions and no static files. */
   readonly ASSETS?: { fetch(request: Request): Promise<Response> }
 }
 
@@ -41,7 +41,7 @@ const isHtml = ({ headers }: Response) => headers.get('Content-Type')?.startsWit
 async function fallbackOf(request: Request, { ASSETS }: SiteEnv): Promise<Response | undefined> {
   const { method, url, headers } = request
   if (ASSETS === undefined || (method !== 'GET' && method !== 'HEAD')) return undefined
-  // With `run_worker_first`, a path with a file comes here too.
+  // With `run_worker_first`, requests for existing files reach the Worker too.
   const file = await ASSETS.fetch(request)
   if (file.status !== 404) return file
   if (!headers.get('Accept')?.includes('text/html')) return undefined

@@ -1,5 +1,4 @@
-// The Durable Object of one agreement. It manages the sockets for stored-log.ts, and forwards bans to the
-// room.
+// The Durable Object of one agreement. It manages the sockets on behalf of stored-log.ts, and forwards bans to the room.
 
 import { NEW_AGREEMENT_COST } from '../../protocol/agreement/cost.ts'
 import { EDGE_FRAME, isSync } from '../../protocol/agreement/crypto/wire.ts'
@@ -67,7 +66,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   protected readonly sockets = new LeasedSockets<Attachment>(this.ctx, this.env, {
     version: 1,
     unreadMax: AGREEMENT_UNREAD_MAX,
-    // A hidden page may ping only once a minute.
+    // Browsers throttle timers in background tabs, so a client may ping only once a minute.
     silenceMs: 5 * AGREEMENT_PING_MS,
   })
   readonly #outbox = new Outbox({
@@ -120,7 +119,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     })
   }
 
-  /** Called by the Worker for an administrator. */
+  /** Called by the Worker when an administrator erases the agreement. */
   erase(): Promise<void> {
     return this.#enqueue(async () => {
       await this.#notifyRoom(this.#allBans().map(([key]) => [key, false]))
@@ -226,7 +225,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   }
 
   async #notifyRoom(changes: BanChanges): Promise<void> {
-    // The name of a password-protected agreement includes its tag. No room enforces such an agreement's bans.
+    // The name of a password-protected agreement includes the password's tag. Rooms do not enforce the bans of such agreements.
     if (changes.length > 0 && !this.#name.includes('\n'))
       await this.env.ROOMS.getByName(this.#name).callFeature('agreement', changes)
   }

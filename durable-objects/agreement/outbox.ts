@@ -1,6 +1,5 @@
-// Paces the frames that an agreement's log sends. The platform copies a frame for each socket, and 400 copies
-// of a large certificate would not fit in memory. A large frame therefore waits until other sockets have read
-// theirs.
+// Paces the frames that an agreement's log sends. The platform copies a frame for each socket, and 400 copies of a large certificate would
+// not fit in memory. A large frame therefore waits until other sockets have read the large frames that were sent to them.
 
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 
@@ -12,10 +11,10 @@ const OUTBOX = {
    */
   unreadMax: 24 * MIB,
   addressUnreadMax: 12 * MIB,
-  /** A frame that is unread for this time no longer holds up others. */
+  /** A frame that stays unread for this long no longer delays frames for other sockets. */
   waitMaxMs: 4_000,
   checkEveryMs: 20,
-  /** The most bytes queued for one socket before it is closed with `slow-reader`. */
+  /** Maximum number of bytes queued per socket. A socket that exceeds it is closed with `slow-reader`. */
   queueBytesMax: 8 * MIB,
 } as const
 
@@ -23,7 +22,7 @@ interface OutboxOwner {
   /** Returns the address of the socket, or undefined if it is closed. */
   sourceOf(socket: WebSocket): string | undefined
   send(socket: WebSocket, frame: Uint8Array): void
-  /** Too many bytes are queued for this socket. */
+  /** Called when too many bytes are queued for the socket. */
   overflowed(socket: WebSocket): void
 }
 
@@ -37,7 +36,7 @@ interface Unread {
 export class Outbox {
   readonly #owner: OutboxOwner
   readonly #queues = new Map<WebSocket, { readonly frames: Uint8Array[]; bytes: number }>()
-  /** A socket gets a frame only once, however often its peer asks for it. */
+  /** Each frame is sent to a socket only once, however often the peer requests it. */
   readonly #receivers = new WeakMap<Uint8Array, WeakSet<WebSocket>>()
   readonly #retries = new Map<WebSocket, () => unknown>()
   #unread: Unread[] = []

@@ -70,7 +70,7 @@ export class StoredLog {
   readonly #owner: LogOwner
   readonly #key: SigningKey
   #machine: LogMachine | undefined
-  /** One copy of the stored lock serves all members that ask for it. */
+  /** The encoded frame of the stored lock, shared by all members that request it. */
   #lockFrame: Uint8Array | undefined
 
   static exists(kv: SyncKvStorage): boolean {
@@ -99,8 +99,8 @@ export class StoredLog {
   }
 
   /**
-   * Accepts the first founding vertex that any peer sends. Resolves to false unless the bytes are a valid
-   * founding signed by that peer.
+   * Accepts the first founding vertex that any peer sends. Resolves to false unless the bytes are a valid founding vertex signed by that
+   * peer.
    */
   async found(peer: string, bytes: Uint8Array, payer?: Payer): Promise<boolean> {
     const message = await decodeMessage(suite.hash, bytes).catch(() => undefined)

@@ -19,7 +19,10 @@ import type { ObjectFeature } from './feature.ts'
 // the write before it is on disk, so a restart or hibernation never forgets a grant.
 
 const KEY = 'ledger'
-/** Only a write shows whether Cloudflare still accepts writes, so a status check makes one if the last is older than this. */
+/**
+ * Only a write shows whether Cloudflare still accepts writes, so a status check performs a write if the previous one is older than this
+ * interval.
+ */
 const WRITE_CHECK_MS = 10 * 60_000
 
 interface Stored {
@@ -90,7 +93,7 @@ export class Bookkeeper extends EdgeObject<unknown> {
   /** Called by the health route. */
   probe(): void {}
 
-  /** Starts the service at its first call, so that health probes and backups do not have to load it. */
+  /** Starts the service on its first call, so that health probes and backups do not have to load it. */
   #started(): Methods {
     if (this.#service !== undefined) return this.#service
     const { service, name } = parseBookkeeperName(this.ctx.id.name ?? '')

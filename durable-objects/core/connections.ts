@@ -1,5 +1,5 @@
-// Tracks a room's members and their sockets. Each socket's attachment stores the member's record and a note with the room's metrics, so
-// that both survive hibernation.
+// Tracks a room's members and their sockets. Each socket's attachment stores the member's record and a note in which the room keeps its
+// metrics, so that both survive hibernation.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -23,7 +23,7 @@ export interface Connection {
   unreadBytes: number
   /** Frames waiting to be sent as one message (see frame-batcher.ts). */
   queue: Uint8Array[]
-  /** The number of the last event in which something was sent to the member. */
+  /** The sequence number of the last event in which a frame was sent to the member. */
   turn: number
   /** True if the attachment is older than the member's record. */
   stale: boolean
@@ -111,7 +111,7 @@ export class Connections implements Members {
     return socket && this.sockets.tagsOf(socket).payer
   }
 
-  /** Accepts the socket as the member's, and closes the one that it replaces. */
+  /** Accepts the member's socket, and closes the member's previous socket if there is one. */
   add(member: Member, newcomer: Newcomer): Connection {
     const before = this.connectionOf(member)
     if (before !== undefined) this.sockets.remove(before.socket, 'superseded')

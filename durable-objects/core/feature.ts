@@ -38,14 +38,14 @@ export interface ConnectedObject {
 
 export interface Refusal {
   readonly code: RefusalCode
-  /** How long the client should wait before it retries, or 0 if it should not retry. */
+  /** Time that the client should wait before it retries, or 0 if it should not retry. */
   readonly retryAfterMs: number
   /** For a refused join: the message of the client's error, in at most 110 ASCII characters. */
   readonly detail?: string
 }
 
 export interface PeerAdmission {
-  /** Returns undefined if the peer may connect. The answer is a promise only if another object must be asked. */
+  /** Returns undefined if the peer may connect. The result is a promise only if the check requires a call to another object. */
   admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined>
   /** Called when a connected peer sends something to other peers. */
   peerActive(peer: Uint8Array): void
@@ -60,9 +60,12 @@ export interface ObservedRoom extends ConnectedObject {
   members(): Iterable<Member>
   /** Returns the member's region, or an empty string if it is unknown. */
   regionOf(member: Member): Region | ''
-  /** Returns the member's note, also just after it has left. A member has one note. It survives hibernation, and holds the room's metrics. */
+  /**
+   * Returns the member's note, even just after the member has left. Each member has one note, which survives hibernation and holds the
+   * room's metrics.
+   */
   noteOf(member: Member): string | undefined
-  /** This still works just after the member has left. */
+  /** Returns the budget to charge for the member's writes, even just after the member has left. */
   payerOf(member: Member): Payer
   saveNote(member: Member, note: string): void
   /** This is undefined on an open edge, which has no access control. */

@@ -1,23 +1,25 @@
 // Combines the frames for a member into one WebSocket message, because sending a message costs about the same whatever its length.
 //
-// Frames from the same event always share a message. In a busy room, frames from several events do too: we flush from a 0 ms timer, which
-// fires after all queued events. In a quiet room that timer costs as much as a message and saves nothing. The batcher therefore tries a
-// timer when events arrive close together, and keeps using timers while they save more than they cost.
+// Frames from the same event are always sent in one message. In a busy room, frames from several events do too: we flush from a 0 ms timer,
+// which fires after all queued events. In a quiet room that timer costs as much as a message and saves nothing. The batcher therefore tries
+// a timer when events arrive close together, and keeps using timers while they save more than they cost.
 
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import { BATCH_FRAMES_MAX, messagesOf } from '../../protocol/core/wire/batch.ts'
 import type { Connection, Connections } from './connections.ts'
 import { sendTo } from './websocket.ts'
 
-/** Events that arrive this close together suggest that more are queued. At a few events per second, no frame is ever delayed. */
+/**
+ * Events that arrive within this interval of each other suggest that more are queued. At a few events per second, no frame is ever delayed.
+ */
 const NEAR_MS = 2
-/** The room is quiet after this long without an event. */
+/** The room counts as quiet after this long without an event. */
 const QUIET_AFTER_MS = 10
-/** How many messages a timer must save to be worth its cost. */
+/** Minimum number of messages that a timer must save to be worth its cost. */
 const SAVED_MIN = 2
 /** Each timer that saves too little doubles the number of closely spaced events needed for the next attempt, up to this limit. */
 const NEAR_EVENTS_MAX = 64
-/** Frames wait no longer than this, even if more events are waiting. Under full load, the timer fires after about half this time. */
+/** Maximum delay of a frame, even if more events are queued. Under full load, the timer fires after about half this time. */
 const WAIT_MS_MAX = 100
 
 export class FrameBatcher {
@@ -27,7 +29,7 @@ export class FrameBatcher {
   /** A counter that identifies the current event. */
   #turn = 0
   #turnMs = 0
-  /** True while frames of several events share messages. */
+  /** True while frames from several events are being combined into one message. */
   #gathering = false
   #timerSet = false
   #waitingSinceMs = 0
@@ -65,7 +67,7 @@ export class FrameBatcher {
       this.#saved++
     }
     connection.queue.push(frame)
-    // A full message gains nothing by waiting longer.
+    // The batch is full, so there is no benefit in waiting longer.
     if (connection.queue.length === BATCH_FRAMES_MAX) this.#flush(connection)
     if (connection.unreadBytes > UNREAD_BYTES_CEILING) this.#overflowing(connection)
   }

@@ -1,7 +1,7 @@
 // Sends the state of an object to the metrics service whenever it changes, and coalesces changes that come in quick succession.
 //
 // A timer keeps an object awake, and a second of that costs about as much as one report. So a few changes in a row are each sent at once.
-// Only an object that changes more than once a second waits, and the wait grows with the number of changes in its last report.
+// Reports are delayed only if an object changes more than once a second, and the delay grows with the number of changes in its last report.
 
 import { type BookkeeperEnv, bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -18,11 +18,11 @@ export interface MetricsEnv extends BookkeeperEnv, ReportSettings {}
 
 /** Each change in a report delays the following reports by this long. */
 const DELAY_PER_CHANGE_MS = 1_000
-/** This much delay is forgiven, so three reports in a row need no timer. */
+/** This much accumulated delay is ignored, so that three consecutive reports need no timer. */
 const DELAY_FREE_MS = 2_000
 /** A change reaches the service within this time, or within the reporting period if that is shorter. */
 const DELAY_MAX_MS = 30_000
-/** A failed report is sent again after each of these delays. After the last one, it waits for the next change. */
+/** Delays between retries of a failed report. If the last retry fails too, the report is sent with the next change. */
 const RETRY_MS = [1_000, 5_000]
 
 export class MetricsReporter {
@@ -45,8 +45,8 @@ export class MetricsReporter {
   }
 
   /**
-   * Schedules a report. `payer` is whoever caused the change, or undefined if the report was paid for with a write. A large source passes
-   * a `weight` above 1, so that it reports less often.
+   * Schedules a report. `payer` identifies who caused the change, and is undefined if the cost of a write already covered the report. A
+   * large source passes a `weight` above 1, so that it reports less often.
    */
   changed(payer: Payer, weight = 1): void {
     this.#payer = payer
@@ -54,12 +54,12 @@ export class MetricsReporter {
     if (this.everyMs > 0 && !this.#isSending) void this.#sendChanges()
   }
 
-  /** Removes the source for good. Rejects if the service did not confirm that. */
+  /** Removes the source permanently. Rejects if the service did not confirm that. */
   async remove(): Promise<void> {
     if (this.everyMs > 0) await this.#send({ gauges: undefined })
   }
 
-  /** Only one report is under way at a time, so an older state cannot overwrite a newer one. */
+  /** Only one report is in flight at a time, so an older state cannot overwrite a newer one. */
   async #sendChanges(): Promise<void> {
     this.#isSending = true
     for (let failures = 0; this.#changes > 0; ) {
@@ -73,7 +73,8 @@ export class MetricsReporter {
       try {
         await this.#send(this.#read(), this.#payer)
       } catch {
-        // No user waits for a report, so there is nobody to tell. The service's failure shows in /health and in the routes that read it.
+        // No caller waits for a report, so the error cannot be returned to anyone. A failing metrics service is visible in /health and in
+        // the routes that read from it.
         const retryMs = RETRY_MS[failures++]
         if (retryMs === undefined) break
         this.#changes++

@@ -1,4 +1,4 @@
-// How one Durable Object calls another. Cloudflare's rules are that a stub stays broken after a failure, and that a call must not be
+// Helpers for calls between Durable Objects. Cloudflare documents that a stub stays broken after a failure, and that a call must not be
 // repeated if its error has `overloaded` set (developers.cloudflare.com/durable-objects/best-practices/error-handling, 2026-12).
 
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
@@ -30,7 +30,7 @@ export class Shards<Shard> {
   }
 }
 
-/** Repeats a failed call once, because its object may just have restarted. `call` must take a new stub, and be safe to run twice. */
+/** Retries a failed call once, because the called object may just have restarted. `call` must create a new stub and be idempotent. */
 export function retryOnce<Result>(call: () => Promise<Result>): Promise<Result> {
   return call().catch((error) => {
     if (error?.overloaded === true) throw error

@@ -18,7 +18,7 @@ export class PassRenewal {
     this.#secrets = secrets
   }
 
-  /** Returns the frame that answers `passWanted`: a pass, or a refusal if the edge has no valid secret. */
+  /** Returns the response to a `passWanted` frame: a new pass, or a refusal if the edge has no valid secret. */
   async answer(subject: Uint8Array, grant: Uint8Array): Promise<Uint8Array> {
     try {
       return encode({ kind: 'pass', pass: await this.#newPass(subject, grant) })

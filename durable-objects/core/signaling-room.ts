@@ -146,7 +146,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     else this.#receive({ kind: 'disconnect', member, clean: wasClean && code !== CLOSE_RECONNECTING })
   }
 
-  /** Called by the health route, to see that objects of this class work. */
+  /** Called by the health route, to check that objects of this class work. */
   probe(): { readonly members: number; readonly drops: ReturnType<DropCounts['all']> } {
     return { members: this.#connections.count, drops: this.#drops.all() }
   }
@@ -180,7 +180,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     for (const observer of this.#observers.values()) observer.observe(effects, nowMs)
   }
 
-  /** Counts a drop that the machine did not see. */
+  /** Counts a frame that was dropped outside the state machine. */
   #drop(reason: DropReason, times: number, nowMs: number): void {
     this.#drops.count(reason, times)
     this.#observe([{ kind: 'drop', reason, times }], nowMs)

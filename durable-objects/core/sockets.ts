@@ -1,8 +1,8 @@
 // The hibernating WebSockets of one Durable Object. Every object that clients connect to keeps its sockets here (decision 42).
 //
-// A socket has two kinds of data, and both survive hibernation. Its *tags* never change: they say who the Worker admitted, and let us
-// find one socket among thousands. Its *attachment* is the object's own state for it. A socket without an attachment has been removed,
-// and whatever it still sends is ignored, because a hostile client need not answer a close frame.
+// A socket has two kinds of data, and both survive hibernation. Its *tags* never change: they identify whom the Worker admitted, and let us
+// find one socket among thousands. Its *attachment* is the object's own state for it. A socket without an attachment has been removed, and
+// whatever it still sends is ignored, because a hostile client need not answer a close frame.
 //
 // Sockets are restored one at a time, when they are first needed, so waking a large room for one frame stays cheap.
 //
@@ -49,11 +49,11 @@ export class Admissions implements PeerAdmission {
 export interface SocketSettings extends ProtectionSettings, TraceSettings {}
 
 export interface SocketOptions<State> {
-  /** The format of the attachments. Raise it when the format changes, so that sockets from before the deployment are closed. */
+  /** The version of the attachment format. Increment it when the format changes, so that sockets from before the deployment are closed. */
   readonly version: number
-  /** For `send`: the unread bytes that all sockets may have together. */
+  /** Maximum number of unread bytes across all sockets. Enforced by `send`. */
   readonly unreadMax?: number
-  /** For `isSilent` and `sweep`: how long a client may go without a ping. */
+  /** Maximum time that a client may go without pinging. Used by `isSilent` and `sweep`. */
   readonly silenceMs?: number
   /** Rebuilds a socket's state from its attachment. By default, the attachment is the state. */
   restore?(attachment: unknown, socket: WebSocket): State | undefined
@@ -63,7 +63,7 @@ export interface SocketOptions<State> {
   onClose?(socket: WebSocket, state: State, closure: Closure): void
 }
 
-/** Has a `refusal` if the object closed the socket, and a `code` if the client or the network did. */
+/** Describes how a socket was closed. It has a `refusal` if the object closed the socket, and a `code` if the client or the network did. */
 export interface Closure {
   readonly refusal?: RefusalCode
   readonly retryAfterMs?: number
@@ -81,7 +81,7 @@ export interface Tags extends SocketCaller {
 interface Details {
   readonly tags: Tags
   readonly peer: Uint8Array | undefined
-  /** Token buckets are not saved. They are full again after hibernation, which follows ten idle seconds. */
+  /** Token buckets are not persisted. They start full after hibernation, which only happens after ten idle seconds. */
   readonly paidUntilMs: Map<Rate, number>
 }
 
@@ -136,8 +136,8 @@ export class Sockets<State> {
   readonly #details = new WeakMap<WebSocket, Details>()
   readonly #unread: UnreadBytes
   /**
-   * Identifies the settings under which the open sockets were admitted. It starts as this object's own, and follows the Worker's if they
-   * differ.
+   * Identifies the settings under which the open sockets were admitted. It is initially derived from this object's settings, and is
+   * replaced by the Worker's fingerprint if the two differ.
    */
   #fingerprint: string
   /** True if sockets were closed on waking, without notifying the object. */
@@ -174,7 +174,7 @@ export class Sockets<State> {
     return this.#open
   }
 
-  /** True if `all` has nothing left to restore. */
+  /** True if every socket has been restored since the object woke. */
   get isRestored(): boolean {
     return this.#isRestored
   }
@@ -196,15 +196,15 @@ export class Sockets<State> {
   /**
    * Call this before `add`, in the same task. It returns false if the caller's address has too many sockets or unread bytes.
    *
-   * During a deployment the Worker and an object can have different settings, and neither knows which are newer. Clients that were
-   * admitted under different settings must not meet, so the newcomer's settings win and the other sockets are closed.
+   * During a deployment the Worker and an object can have different settings, and neither knows which are newer. Clients that were admitted
+   * under different settings must not communicate, so the new client's settings take precedence and the other sockets are closed.
    */
   admits(caller: SocketCaller): boolean {
     const { fingerprint = this.#fingerprint, address, peer } = caller
     const others = this.all
     if (fingerprint !== this.#fingerprint) {
       const stale = [...others]
-      // Remove all of them first, so that none is told about the others leaving.
+      // Remove all stale sockets first, so that none of them is notified that the others have left.
       for (const [socket] of stale) this.remove(socket, 'edge-changed')
       for (const [socket, state] of stale) this.#end(socket, state, { refusal: 'edge-changed' })
       this.#fingerprint = fingerprint
@@ -231,7 +231,7 @@ export class Sockets<State> {
     if (this.#open.has(socket)) this.attach(socket, attachment)
   }
 
-  /** Takes tokens from the socket's bucket for this rate. Returns false if there are too few. */
+  /** Takes tokens from the socket's bucket for this rate limit. Returns false if the bucket has too few tokens. */
   spend(socket: WebSocket, rate: Rate, cost: number, nowMs = Date.now()): boolean {
     const { paidUntilMs } = this.#detailsOf(socket)
     const paid = take(paidUntilMs.get(rate) ?? FULL, rate, cost, nowMs)
@@ -253,7 +253,7 @@ export class Sockets<State> {
     if (peer !== undefined) this.admissions.peerActive(peer)
   }
 
-  /** Counts something that the client did wrong, which can lead to a ban. */
+  /** Records an offence by the client, which can lead to a ban. */
   noteDropped(socket: WebSocket, reason: string): void {
     const { peer } = this.#detailsOf(socket)
     if (peer !== undefined) this.admissions.dropped(peer, reason)
@@ -272,7 +272,7 @@ export class Sockets<State> {
     )
   }
 
-  /** `activeAtMs` is the last sign of life other than a ping. */
+  /** `activeAtMs` is the time of the client's last activity other than a ping. */
   isSilent(socket: WebSocket, nowMs: number, activeAtMs = this.tagsOf(socket).openedAtMs ?? 0): boolean {
     const sinceMs = nowMs - (this.#options.silenceMs ?? Infinity)
     return (
@@ -288,7 +288,7 @@ export class Sockets<State> {
     for (const socket of this.all.keys()) if (this.isSilent(socket, nowMs)) this.close(socket, 'vanished')
   }
 
-  /** Closes a socket, tells the client why, and notifies the object. */
+  /** Closes a socket, sends the reason to the client, and notifies the object. */
   close(socket: WebSocket, code: RefusalCode, retryAfterMs = 0): void {
     const state = this.of(socket)
     if (state !== undefined) this.#end(socket, state, { refusal: code, retryAfterMs })
@@ -305,7 +305,7 @@ export class Sockets<State> {
     if (peer !== undefined && refusal !== undefined) this.closePeer(peer, refusal)
   }
 
-  /** Forgets a socket without notifying the object, and closes it if there is a code. */
+  /** Removes a socket without notifying the object. If `code` is given, the socket is also closed. */
   remove(socket: WebSocket, code?: RefusalCode, retryAfterMs?: number): void {
     if (!this.#open.delete(socket)) return
     this.detach(socket)
@@ -326,7 +326,7 @@ export class Sockets<State> {
     this.#open.set(socket, state)
   }
 
-  /** Returns what the platform holds, which includes removed sockets whose clients have not answered the close frame. */
+  /** Returns the sockets that the platform knows of, including removed ones whose clients have not yet answered the close frame. */
   protected held(name?: string, value?: string | number): WebSocket[] {
     return this.ctx.getWebSockets(name && `${name}:${value}`)
   }
@@ -384,9 +384,10 @@ export class Sockets<State> {
 
   #closeIfStale(socket: WebSocket): boolean {
     const { fingerprint, version } = this.tagsOf(socket)
-    // An application can route sockets to its own class past the edge. Those have no fingerprint, and say nothing about the others.
+    // An application can route sockets directly to its own class, bypassing the edge. Those sockets have no fingerprint, so they do not
+    // show whether the others are stale.
     if (fingerprint === undefined && version === this.#options.version) return false
-    // After finding stale sockets we go on checking, because those with a pending close event are not listed.
+    // Keep checking after stale sockets have been found, because the platform does not list sockets that have a pending close event.
     this.#isChecked = fingerprint === this.#fingerprint && version === this.#options.version
     if (this.#isChecked) return false
     for (const each of new Set([socket, ...this.held()])) {
@@ -421,7 +422,7 @@ interface HeldLease extends Lease {
  */
 export class LeasedSockets<State> extends Sockets<State> {
   readonly #leases = new WeakMap<WebSocket, HeldLease>()
-  /** No lease ends before this time. Zero after waking, when it is not known. */
+  /** A lower bound for the next lease expiry. It is 0 after waking, when the expiry times are not yet known. */
   #nextEndMs = 0
 
   constructor(ctx: DurableObjectState, env: SocketSettings, options: SocketOptions<State>) {
@@ -446,7 +447,10 @@ export class LeasedSockets<State> extends Sockets<State> {
     return this.#leases.get(socket)
   }
 
-  /** Ignores renewals by other peers, and early ones. Returns the socket's state if its user or its rights have changed. */
+  /**
+   * Renews a lease, unless the renewal comes too early or from a different peer. Returns the socket's state if its user or its rights have
+   * changed.
+   */
   renew(id: string, lease: Lease): State | undefined {
     this.closeExpired()
     const [socket] = this.find('leaseId', id)
@@ -508,13 +512,13 @@ export class LeasedSockets<State> extends Sockets<State> {
 export abstract class SocketObject<Settings extends SocketSettings> extends EdgeObject<Settings> {
   protected abstract readonly sockets: Pick<Sockets<unknown>, 'closed' | 'admissions'> &
     Partial<Pick<LeasedSockets<unknown>, 'closeExpired' | 'renew'>>
-  /** Names the object's spans. The name of the class itself does not survive minification. */
+  /** The name used in the object's trace spans. The name of the class itself does not survive minification. */
   protected abstract readonly className: string
 
-  /** Accepts the newcomer, or returns a refusal. To answer in another way, return a response. */
+  /** Accepts the new socket, or returns a refusal. Subclasses can also return a custom response. */
   protected abstract accept(newcomer: Newcomer): Answer | Promise<Answer>
 
-  /** Called when a newcomer is refused, for any reason. */
+  /** Called when a new socket is refused for any reason. */
   protected onRefused(_refusal: Refusal): void {}
 
   /** Stays synchronous where possible, so that sockets are accepted in arrival order. */

@@ -1,5 +1,5 @@
-// Notifies a feature, such as backups, when an object has begun to store data or has deleted all of it. `Tables.write()` does this by
-// itself. An object that keeps lasting data in key-value storage calls `markStored`.
+// Notifies a feature, such as backups, when an object has begun to store data or has deleted all of it. `Tables.write()` does this
+// automatically. An object that keeps persistent data in key-value storage calls `markStored`.
 
 export interface StorageListener {
   stored(): void

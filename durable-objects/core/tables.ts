@@ -1,7 +1,7 @@
 // Durable Objects and Bookkeeper services store their data in drizzle tables, which are created on the first write.
 //
 // Declare the tables in a `schema.ts` and run `npm run migrations`, which writes the `migrations/` folder beside it. One object can hold
-// several schemas. Cloudflare bills the rows that `CREATE TABLE` writes, and keeps an object that has stored anything for ever, so an
+// several schemas. Cloudflare bills the rows that `CREATE TABLE` writes, and retains an object forever once it has stored anything, so an
 // object that is only read must not create its tables. Drizzle's own migrator is not used, because it is asynchronous and other events must
 // not run between two statements.
 
@@ -52,7 +52,7 @@ export class Tables {
     return applied === undefined ? undefined : this.#migrate(applied)
   }
 
-  /** Returns the database, after creating the tables if necessary. Backups learn of the object through this call. */
+  /** Returns the database, after creating the tables if necessary. This call also registers the object for backups. */
   write(): Database {
     markStored(this.#storage)
     return this.read() ?? this.#migrate(0)

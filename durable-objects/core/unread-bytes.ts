@@ -3,21 +3,22 @@
 
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 
-/** A socket is a slow reader when it has more unread bytes than this, not counting its largest frame. */
+/** A socket counts as a slow reader when its unread bytes exceed this limit, not counting its largest frame. */
 const UNREAD_MAX = MIB
-/** While an object has more unread bytes than this, a socket may have only `UNREAD_MAX_CROWDED`. */
+/** While an object's total unread bytes exceed this threshold, each socket is limited to `UNREAD_MAX_CROWDED`. */
 const UNREAD_CROWDED_AT = 8 * MIB
 const UNREAD_MAX_CROWDED = 32 * KIB
-/** An object that stays above `objectUnreadMax` for this time restarts, because nothing else frees the bytes. */
+/** An object that stays above `objectUnreadMax` for this long restarts, because that is the only way to free the buffers. */
 const UNREAD_RESTART_MS = 5_000
 /** An address that holds this share of `objectUnreadMax` gets no more frames or sockets, so that it cannot force a restart by itself. */
 const UNREAD_ADDRESS_SHARE = 0.25
-/** An object adds up the unread bytes of all sockets each time it has sent this much. */
+/** An object recounts the unread bytes of all sockets each time it has sent this many bytes. */
 const UNREAD_COUNT_EVERY = 2 * MIB
 
 interface Backlog {
   /**
-   * The reference is weak because `bufferedAmount` never drops after a connection breaks, so only garbage collection shows that it is gone.
+   * The reference is weak because `bufferedAmount` never drops after a connection breaks, so only garbage collection shows that the buffer
+   * has been freed.
    */
   readonly socket: WeakRef<WebSocket>
   readonly address: AddressBacklogs
@@ -26,7 +27,7 @@ interface Backlog {
 
 interface AddressBacklogs {
   readonly name: string | undefined
-  /** The sockets that were sent a frame since they were last seen without unread bytes. */
+  /** The sockets that may have unread bytes, because a frame was sent to them after their buffer was last seen empty. */
   readonly backlogs: Set<Backlog>
   /** An upper bound: the unread bytes at the last recount, plus everything sent since. */
   atMost: number

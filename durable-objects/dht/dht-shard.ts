@@ -1,6 +1,6 @@
-// The Durable Object that hosts a DHT shard. It provides storage and an alarm for the shard machine
-// (protocol/dht/shard/machine.ts), and carries its calls to the parent shard. Cloudflare holds back responses until preceding
-// writes are durable, so nothing here has to wait for them.
+// The Durable Object that hosts a DHT shard. It provides storage and an alarm for the shard machine (protocol/dht/shard/machine.ts), and
+// forwards the machine's calls to the parent shard. Cloudflare holds back responses until preceding writes are durable, so nothing here has
+// to wait for them.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
@@ -17,7 +17,7 @@ import { retryOnce } from '../core/object-calls.ts'
 import { Admissions } from '../core/sockets.ts'
 import { SqliteShardStore } from './sqlite-store.ts'
 
-/** Most pages swept per alarm. A longer sweep continues in another alarm, which costs one row write. */
+/** Maximum number of pages swept per alarm. A longer sweep continues in another alarm, which costs one row write. */
 const SHARD_SWEEP_PAGES = 100
 
 /** The RPC methods that a shard calls on its parent. */
@@ -110,7 +110,7 @@ export class DhtShard extends EdgeObject<Settings> {
     return this.#made
   }
 
-  /** A sweep has no payer, because the records have paid for its report. */
+  /** A sweep has no payer, because the cost of its metrics report was included when the records were stored. */
   #receive(input: ShardInput<Answer, ChildAnswer>, payer?: Payer): void {
     const machine = this.#machine
     for (const effect of machine.receive(input, Date.now())) this.#perform(effect)

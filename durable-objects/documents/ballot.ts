@@ -15,7 +15,7 @@ import { entryFrom, type LogStore, type Rows, type StoredEntry, storedForm } fro
 const EMPTY_ROUND_MS = 10 * 60_000
 /** An admin may confirm its own checkpoint if no other member has done so within this time. */
 const SELF_CONFIRM_MS = 30 * DAY_MS
-/** How many unconfirmed votes the edge stores. The oldest is dropped first. */
+/** Maximum number of unconfirmed votes that the edge stores. The oldest is dropped first. */
 const VOTES_MAX = 8
 
 interface Round {

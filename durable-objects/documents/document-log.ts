@@ -27,8 +27,8 @@ import { type LogClient, LogServer, type SocketRecord } from './log-server.ts'
 /** Large enough for the largest possible removal. A larger frame closes the socket with `too-large`. */
 const DOCUMENT_FRAME_BYTES_MAX = 640 * KIB
 /**
- * Limits the fan-out of live frames. At the limit, an unauthenticated socket or one of the member with the
- * most sockets is closed with `edge-busy`.
+ * Limits the fan-out of live frames. At the limit, one socket is closed with `edge-busy`: either an unauthenticated one, or one that
+ * belongs to the member with the most sockets.
  */
 const DOCUMENT_SOCKETS_MAX = 1_000
 /**
@@ -208,8 +208,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
   }
 
   /**
-   * Frees a socket by closing one that is unauthenticated or belongs to the member with the most sockets.
-   * This keeps one member from locking out the admin.
+   * Makes room for a new socket by closing one that is unauthenticated or belongs to the member with the most sockets. This keeps one
+   * member from locking out the admin.
    */
   #evict(): void {
     const bySlot = Map.groupBy(this.sockets.all, ([, { record }]) => record.slot)

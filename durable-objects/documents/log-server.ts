@@ -61,7 +61,7 @@ export interface LogClient {
   /** Charges a write to the client's storage budget. Rejects if the budget is used up. */
   pay?(amount: Amount): Promise<void>
   payer?(): Payer
-  /** Tells the storage budget that a checkpoint has replaced this many bytes. */
+  /** Credits the storage budget with the bytes that a checkpoint has freed. */
   release?(bytes: number): void
 }
 
@@ -225,7 +225,7 @@ export class LogServer {
     const { bytesMax, nowMs } = this.#options
     if (nowMs() < this.#pausedUntilMs) return 'stale'
     if (log.bytes + sizeOfEntry(entry) > bytesMax) {
-      // Only ask for a checkpoint if it would free enough space to be worth the upload.
+      // Only request a checkpoint if it would free enough space to be worth the upload.
       if (log.tailBytes > bytesMax / 16) this.#ballot.open(nowMs())
       return 'over-quota'
     }
@@ -273,7 +273,7 @@ export class LogServer {
     for (const other of this.clients) {
       const ended = change.ended?.find(({ number }) => number === other.record.slot)
       if (ended === undefined || ended.invitation !== undefined) continue
-      // A member that joins again for a higher role keeps its sockets.
+      // A member that rejoins with a higher role keeps its sockets.
       other.record.slot = log.roster.find(ended.id)?.number
       if (other.record.slot === undefined) this.#deny(other, true)
       else other.save()

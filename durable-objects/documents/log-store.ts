@@ -81,7 +81,7 @@ export class LogStore {
     return this.rosterBytes + this.checkpoint.length + this.tailBytes
   }
 
-  /** Returns when the edge stored the entry that made this version of the roster. */
+  /** Returns when the edge stored the entry that created this version of the roster. */
   storedAtMs(version: number): number {
     return this.#rosterRow(version - 1)?.atMs ?? 0
   }

@@ -13,7 +13,7 @@ import { MAILBOX_ABANDONED_MS } from '../../protocol/mail/mailbox/limits.ts'
 import type { Alarm } from '../core/alarm.ts'
 import type { MetricsReporter } from '../core/metrics-reporter.ts'
 
-/** The owner's last visit is stored with this precision, because each write costs a row. */
+/** The time of the owner's last connection is stored only to this precision, because each update costs a row write. */
 const MAILBOX_VISIT_PRECISION_MS = 7 * 24 * 3_600_000
 
 const DEVICES_KEY = 'devices'
@@ -56,8 +56,8 @@ export class MailboxExpiry {
   }
 
   /**
-   * Records a visit by the owner. Postponing the expiry is charged, so that one address cannot keep any number
-   * of mailboxes alive for free. The first expiry is included in the cost of the mailbox.
+   * Records that the owner has connected. Postponing the expiry is charged to the storage budget, so that one address cannot keep any
+   * number of mailboxes alive for free. The first expiry is included in the cost of the mailbox.
    */
   noteVisit(budget: Budget, payer: Payer): void {
     const storedMs = this.#ctx.storage.kv.get<number>(EXPIRY_KEY) ?? Number.POSITIVE_INFINITY

@@ -1,6 +1,5 @@
-// Stores the owner's prekeys, and hands out one-time prekeys fairly among senders.
-// The draws since the last publication are persisted, so an attacker cannot reset its allowance by waiting
-// for the object to hibernate.
+// Stores the owner's prekeys, and hands out one-time prekeys fairly among senders. The record of who has taken prekeys since the last
+// publication is persisted, so an attacker cannot reset its allowance by waiting for the object to hibernate.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'

@@ -13,10 +13,7 @@ import type { AccessRules } from '../../protocol/mail/mailbox/types.ts'
 /** An edge normally has one origin, and perhaps a few former ones. */
 const CACHED_AUDIENCES_MAX = 8
 
-/**
- * Room for the owner's access keys and four challenge keys: today's and yesterday's, for the current and the
- * previous secret.
- */
+/** Large enough for the owner's access keys and four challenge keys: today's and yesterday's, for the current and the previous secret. */
 const CACHED_KEYS_MAX = MAILBOX_ACCESS_KEYS_MAX + 4
 
 const subtle = crypto.subtle as unknown as Subtle

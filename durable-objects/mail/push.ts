@@ -5,7 +5,7 @@ import { type Given, readSettings } from '../../protocol/core/edge/settings/sett
 import { type VapidSubtle, vapidKey } from '../../protocol/mail/crypto/vapid.ts'
 import { isPushService, PUSH_SETTINGS, type Subscription } from '../../protocol/mail/push.ts'
 
-/** An offline device gets at most one push in this period, however much mail arrives. */
+/** An offline device gets at most one push per interval, however much mail arrives. */
 const PUSH_EVERY_MS = 600_000
 /** The shorter quiet period that applies after the push service failed to accept a push. */
 const PUSH_RETRY_MS = 30_000
@@ -48,12 +48,12 @@ export class Pusher {
       this.#store(subscription ?? NONE, quietUntilMs)
   }
 
-  /** The rows that `notify` may write: starting the quiet period, shortening it on failure, and ending it. */
+  /** Maximum number of rows that `notify` writes, for starting the quiet period, shortening it on failure, and ending it. */
   get rowsPerPush(): number {
     return this.#stored === undefined ? 0 : 3
   }
 
-  /** Sends a push, unless the device has no subscription or has had one recently. */
+  /** Sends a push, unless the device has no subscription or has recently been sent a push. */
   notify(): void {
     const stored = this.#stored
     if (stored === undefined || stored.quietUntilMs > Date.now()) return

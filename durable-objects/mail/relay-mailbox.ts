@@ -327,8 +327,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const slot = devices.findIndex((device) => device.id === id)
     if (slot < 0) await this.#budget.pay(payer, NEW_DEVICE_COST)
     else {
-      // A known device must always be able to read its mail, so if it cannot pay we only skip recording the
-      // visit.
+      // A known device must always be able to read its mail, so if its budget is used up we just skip updating its last-seen time.
       const isDue = Date.now() - (devices[slot]?.seenAtMs ?? 0) >= SEEN_PRECISION_MS
       const isPaid = isDue && (await this.#budget.tryToPay(payer, ownerCost(1)))
       if (!isPaid) return { slot, hasEvicted: false }
@@ -387,7 +386,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       sendTo(socket, await this.#renewal.answer(this.#mailbox.id, grant))
   }
 
-  /** No backpressure is needed here, because the owner's window bounds the unread bytes. */
+  /** No backpressure is needed here, because the flow control window bounds the unread bytes. */
   #sendToOwner(frames: readonly Uint8Array[]): void {
     this.sockets.closeExpired()
     for (const message of messagesOf(frames))
@@ -420,7 +419,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return result
   }
 
-  /** Reports envelopes that were stored or deleted. Their cost includes these reports. */
+  /** Reports stored and deleted envelopes to the metrics service. The cost of these reports is included in the cost of each envelope. */
   #reportChanges(): void {
     const { events } = this.#machine.counters
     if (events !== this.#reportedEvents) this.#reporter.changed(undefined)
@@ -435,7 +434,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** Creates the mailbox if it does not exist. Only the creation is charged to the payer. */
   async #open(payer: Payer): Promise<void> {
     if (!this.#owner.opened) {
-      // The requests of a first visit arrive concurrently, and share one payment.
+      // A new owner's first requests arrive concurrently, and share a single charge for creating the mailbox.
       this.#payingToOpen ??= this.#budget.pay(payer, NEW_MAILBOX_COST)
       await this.#payingToOpen.finally(() => {
         this.#payingToOpen = undefined

@@ -1,4 +1,4 @@
-// Checks the recent metrics against their thresholds, keeps the alerts in the backlog's row, and sends them to the webhook ALERT_URL.
+// Checks the recent metrics against their thresholds, stores the alerts in the backlog's row, and sends them to the webhook ALERT_URL.
 
 import { type Rate, take } from '../../protocol/core/base/token-bucket.ts'
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
@@ -49,7 +49,8 @@ export class Alerting {
       ...this.#history.totals(MINUTE_MS, nowMs - ms + 1, nowMs + 1).values(),
     ]
     const recent = lastMinutes(ALERT_WINDOW_MS)
-    // Only availability needs the whole hour, and reading it for every report would use a fifth of the Free plan's rows read.
+    // Only the availability alert needs a whole hour of history. Reading that for every report would use a fifth of the Free plan's quota
+    // of row reads.
     const isActive = this.#alerts.all.some(
       ({ name, untilMs }) => name === 'availability' && untilMs > nowMs - HOUR_MS,
     )

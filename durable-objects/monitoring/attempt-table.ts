@@ -1,14 +1,18 @@
-// Stores the votes about direct attempts (protocol/monitoring/attempts.ts), with one row for each pair of providers and NAT types.
+// Stores the reported outcomes of direct connection attempts (protocol/monitoring/attempts.ts), with one row for each pair of providers and
+// NAT types.
 
 import { desc, eq, gt, notInArray } from 'drizzle-orm'
 import { type Attempt, hopelessUntilMs, pairOf, withVote } from '../../protocol/monitoring/attempts.ts'
 import type { Tables } from '../core/tables.ts'
 import { attempts } from './schema.ts'
 
-/** The most pairs in the table. Beyond this, the least recently reported pair is dropped, and its peers start trying again. */
+/**
+ * Maximum number of pairs in the table. Beyond this, the least recently reported pair is dropped, and its peers try direct connections
+ * again.
+ */
 const ATTEMPT_PAIRS_MAX = 2_000
 
-/** Stores the reported attempts, and returns all pairs that are hopeless now. */
+/** Stores the reported attempts, and returns all pairs for which direct connections are currently expected to fail. */
 export function recordAttempts(tables: Tables, reported: readonly Attempt[], nowMs: number): string[] {
   const db = tables.write()
   for (const [pair, ofPair] of Map.groupBy(reported, pairOf)) {

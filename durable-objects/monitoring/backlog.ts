@@ -1,9 +1,10 @@
-// Bounds the rows that the metrics service writes, however many reports strangers cause (docs/decisions/0044-one-metrics-system.md).
+// Bounds the rows that the metrics service writes, however many reports anonymous clients trigger
+// (docs/decisions/0044-one-metrics-system.md).
 //
-// Each report names the payer who caused it, and goes straight into the tables while that payer has some of its daily allowance left.
-// Other reports wait in the backlog, which is a single row that is written at most once a minute. Reads see the sources in the backlog,
-// and a timer keeps the object awake until it is saved, so the peer count stays right. Alerts share the row, because strangers can
-// raise them too.
+// Each report names the payer who caused it, and goes straight into the tables while that payer has some of its daily allowance left. Other
+// reports wait in the backlog, which is a single row that is written at most once a minute. Reads see the sources in the backlog, and a
+// timer keeps the object awake until it is saved, so the peer count stays accurate. Alerts share the row, because anonymous clients can
+// trigger them too.
 //
 // Counting each payer's rows exactly would take a second row for every report. Instead, one row in sixteen is chosen at random and
 // counted sixteen times.
@@ -19,7 +20,7 @@ const KEY = 'backlog'
 const SAMPLED_ROWS = 16
 /** This cannot be longer, because Cloudflare may evict an object after 70 s without a request, even if a timer is pending. */
 const SAVE_EVERY_MS = 60_000
-/** A row holds 2 MB, and a character can take two bytes. Above this length of JSON, the oldest sources are dropped. */
+/** A row holds 2 MB, and a character can take two bytes. If the JSON exceeds this length, the oldest sources are dropped. */
 const SOURCES_LENGTH_MAX = 900_000
 
 export type SourceRow = typeof sources.$inferSelect
@@ -27,15 +28,15 @@ export type SourceRow = typeof sources.$inferSelect
 export class Backlog {
   readonly state = {
     day: 0,
-    /** The estimated number of rows that each payer has caused on that day. */
+    /** The estimated number of row writes that each payer has caused during the day. */
     spent: new Map<number, number>(),
-    /** Reports that replace their source's row in the table, the oldest first. */
+    /** Deferred reports, oldest first. Each one supersedes its source's row in the table. */
     sources: new Map<string, SourceRow>(),
     /** Counts that are not in the history yet, by network, and when they were last flushed without a payer. */
     counts: new Map<string, Metrics>(),
     countsTakenAtMs: 0,
     alerts: [] as Alert[],
-    /** The token bucket of the alerts' alarm. */
+    /** The token bucket that limits how often the alarm for alerts is set. */
     alarmsPaidUntilMs: 0,
     nextSaveAtMs: 0,
   }
@@ -49,7 +50,7 @@ export class Backlog {
     Object.assign(this.state, kv.get(KEY))
   }
 
-  /** Returns true if the payer may write these rows now, and counts them. */
+  /** Returns true if the payer's allowance covers these rows, and charges them to it. */
   allows(payer: Payer, rows: number, nowMs: number): boolean {
     if (payer === undefined) return true
     const { state } = this
@@ -81,7 +82,7 @@ export class Backlog {
     return true
   }
 
-  /** Saves the state immediately. The caller is responsible for limiting how often. */
+  /** Saves the state immediately. The caller is responsible for limiting how often this is called. */
   save(): void {
     let length = 0
     for (const [key, row] of [...this.state.sources].reverse()) {

@@ -51,14 +51,14 @@ export class HistoryTable {
     return true
   }
 
-  /** Returns the counts of the whole deployment by the start of their step. Steps without reports are missing. */
+  /** Returns the counts of the whole deployment, keyed by the start time of each step. Steps without reports are omitted. */
   totals(stepMs: StepMs, fromMs: number, untilMs: number): Map<number, Metrics> {
     const unfinished =
       stepMs === MINUTE_MS ? [] : this.rows(MINUTE_MS, Math.max(fromMs, this.#rolledUpUntilMs()), untilMs)
     return grouped([...this.rows(stepMs, fromMs, untilMs), ...unfinished], stepMs)
   }
 
-  /** Returns the rows of one network or of all, the oldest first. */
+  /** Returns the rows of one network, or of all networks, oldest first. */
   rows(stepMs: StepMs, fromMs: number, untilMs: number, network?: string): Row[] {
     const isInRange = and(eq(history.stepMs, stepMs), gte(history.atMs, fromMs), lt(history.atMs, untilMs))
     const where = and(isInRange, network === undefined ? undefined : eq(history.network, network))

@@ -1,4 +1,4 @@
-// Metrics, as a feature of the Durable Objects: the service that stores them, and the reports of rooms.
+// The Durable Object side of monitoring: the service that stores metrics, and the reporting from rooms.
 
 import { METRICS_SERVICE } from '../../protocol/core/edge/metrics.ts'
 import type { ObjectFeature } from '../core/feature.ts'

@@ -1,7 +1,7 @@
 // The metrics service. There is one for the whole deployment: rooms, mailboxes, shards, topics and isolates report to it, and the routes
-// below /network/ read from it. A report is stored before it is confirmed, or else the object stays awake until it is (backlog.ts). So
-// hibernation loses nothing. The service never calls another object.
-// protocol/monitoring/README.md has the costs, and the scale at which one object is no longer enough.
+// below /network/ read from it. Hibernation loses no report, because each is either stored before it is confirmed, or keeps the object
+// awake until it has been stored (backlog.ts). The service never calls another object. protocol/monitoring/README.md describes the costs,
+// and the scale at which one object is no longer enough.
 
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -30,19 +30,22 @@ import { HistoryTable, startOf } from './history-table.ts'
 import { migrations } from './migrations/index.ts'
 import { SourceTable, sumCacheMs } from './source-table.ts'
 
-/** The thresholds are checked at most this often. */
+/** Minimum interval between two checks of the alert thresholds. */
 const ALERT_CHECK_MS = 5_000
 
 /**
- * The gauges in a network's history are summed again whenever a room sends counts. From this many rooms on, that happens only once a
- * minute.
+ * The gauges in a network's history are summed again whenever a room sends counts. In a network with at least this many rooms, that happens
+ * only once a minute.
  */
 const MANY_ROOMS = 50
 /** The rows charged for a batch of counts or an attempt: one to insert it, and one to delete it later. */
 const ROWS_PER_ENTRY = 2
-/** Counts in the backlog are written together with the next counts that a payer covers, or with any counts after this time. */
+/**
+ * Counts in the backlog are written together with the next counts that are within a payer's allowance. After this delay, they are written
+ * with the next counts of any kind.
+ */
 const COUNTS_WAIT_MS = 10 * MINUTE_MS
-/** The most networks with their own counts in the backlog. Counts from further networks only go into the deployment's totals. */
+/** Maximum number of networks with separate counts in the backlog. Counts from further networks only go into the deployment's totals. */
 const WAITING_NETWORKS_MAX = 8
 
 interface Settings extends ReportSettings {

@@ -1,7 +1,8 @@
 // Hosts the room monitor (protocol/monitoring/room-monitor.ts) in a room, and keeps its state while the room hibernates.
 //
 // The state lives in the attachments of the members' sockets, which cost no rows. Each member's note holds its own last report, and the
-// first member's note also holds the state of the room. Older copies of that may remain with other members, so each has a version.
+// first member's note also holds the state of the room. Other members' notes may still hold older copies of the room's state, so each copy
+// has a version.
 
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import { addMetric, type SourceState } from '../../protocol/core/edge/metrics.ts'
@@ -17,9 +18,9 @@ import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 const UNDELIVERED: ReadonlySet<DropReason> = new Set<DropReason>(['no-such-member', 'slow-receiver'])
 /** Frames that the room relays from one member to others. */
 const RELAYED: ReadonlySet<number | undefined> = new Set([FRAME.relay, FRAME.signal, FRAME.broadcast])
-/** A busy room saves its counts at most this often. The wait is short, because the room is billed for it. */
+/** Minimum interval at which a busy room saves its counts. It is short because the room is billed while it waits. */
 const SAVE_EVERY_MS = 10
-/** Each change weighs one more for every this many members, so that large rooms send their long reports less often. */
+/** The weight of a change increases by one for each group of this many members, so that large rooms send their long reports less often. */
 const MEMBERS_PER_WEIGHT = 50
 
 interface Note {
@@ -73,14 +74,14 @@ export class RoomReporter implements RoomObserver {
       hasCounted = this.#count(effect) || hasCounted
       if (effect.kind === 'accept' || effect.kind === 'remove') changed = effect.member
       if (effect.kind === 'remove') {
-        // If its closing socket woke the room, this member was not among those that the constructor saw.
+        // If this member's close event woke the room, the constructor did not see the member, so restore it now.
         this.#restore(effect.member)
         this.#monitor.members.delete(effect.member.address)
       }
       // A member that resumes has a new socket, which has no note yet.
       if (effect.kind === 'accept') this.#save(effect.member)
     }
-    // The first member pays for periodic reports.
+    // Periodic reports are charged to the first member.
     const [due] = this.#monitor.takeDue(memberCount, nowMs) ? this.#room.members() : []
     const cause = changed ?? due
     if (cause !== undefined)

@@ -1,4 +1,5 @@
-// The tables of the metrics service. Each report writes one row of `sources`, of `history`, or of both, so neither has a second index.
+// The tables of the metrics service. Each report writes one row of `sources`, of `history`, or of both, so neither table has a secondary
+// index, which would add row writes.
 
 import { sql } from 'drizzle-orm'
 import { index, integer, primaryKey, sqliteTable, text } from 'drizzle-orm/sqlite-core'
@@ -17,13 +18,16 @@ export const sources = sqliteTable(
     reportedAtMs: integer().notNull(),
     expiresAtMs: integer().notNull(),
     gauges: metrics().notNull(),
-    /** The last column, so that adding up gauges does not touch its pages. */
+    /** This column comes last, so that summing gauges does not read its overflow pages. */
     detail: text({ mode: 'json' }),
   },
   (table) => [primaryKey({ columns: [table.kind, table.network, table.name] })],
 )
 
-/** Counts by minute, hour and day. Minutes have a row for each network. Isolates, hours and days use the empty name. */
+/**
+ * Counts by minute, hour and day. Each minute has one row per network. Rows for hours, days and the counts of isolates have an empty
+ * network name.
+ */
 export const history = sqliteTable(
   'history',
   {
@@ -31,13 +35,16 @@ export const history = sqliteTable(
     atMs: integer().notNull(),
     network: text().notNull(),
     counts: metrics().notNull(),
-    /** The sum of the network's rooms at some time in this minute. */
+    /** The sum of the gauges of the network's rooms, sampled during this minute. */
     gauges: metrics(),
   },
   (table) => [primaryKey({ columns: [table.stepMs, table.atMs, table.network] })],
 )
 
-/** Direct attempts, by pair of providers and NAT types. The partial index lets isolates read the hopeless pairs without a scan. */
+/**
+ * Direct connection attempts, by pair of providers and NAT types. The partial index lets isolates read the pairs that are expected to fail
+ * without scanning the table.
+ */
 export const attempts = sqliteTable(
   'attempts',
   {

@@ -1,5 +1,5 @@
-// Stores the last report of each room, mailbox, shard and topic, and adds up their gauges. A report that nobody's allowance covers is kept
-// in the backlog (backlog.ts), where it hides the source's row.
+// Stores the last report of each room, mailbox, shard and topic, and adds up their gauges. A report that exceeds its payer's allowance is
+// held in the backlog (backlog.ts), where it takes precedence over the source's row.
 
 import { and, eq, gt, inArray, lte } from 'drizzle-orm'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
@@ -22,7 +22,7 @@ const PAGE_ROWS = 100
  */
 const SUM_CACHE_PER_SOURCE_MS = 200
 
-/** A stored sum is in the backlog. It has the kind `sum`, and the kind of its sources as its name. */
+/** Cached sums are stored in the backlog as entries of kind `sum`, named after the kind of source that they add up. */
 type Kind = SourceKind | 'sum'
 type RowId = Omit<SourceId, 'kind'> & { readonly kind: Kind }
 
@@ -75,7 +75,7 @@ export class SourceTable {
     return rows.reduce<Metrics>((sum, { gauges }) => addMetrics(sum, gauges), { sources: rows.length })
   }
 
-  /** Like `sum`, for kinds that stay stored while nobody is online. The result may be as old as `sumCacheMs` says. */
+  /** Like `sum`, for kinds of source that persist while nobody is online. The result is cached for up to `sumCacheMs`. */
   cachedSum(kind: SourceKind, network: string, nowMs: number): Metrics {
     for (const { name, gauges } of this.#deferred('sum', network, nowMs)) if (name === kind) return gauges
     const gauges = this.sum(kind, network, nowMs)

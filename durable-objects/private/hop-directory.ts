@@ -45,8 +45,7 @@ export class HopDirectory implements HopDirectoryService {
   /** Leaves out the records and envelope ids from before `sinceMs`. */
   list(sinceMs: number): HopList {
     const rows = this.#current()
-    // Everyone gets the same list during a round. Otherwise a hop could identify users by giving each a
-    // different key.
+    // Everyone gets the same list during a round. Otherwise a hop could identify users by serving each of them a different key.
     const roundOf = (atMs: number) => Math.floor(atMs / (POLL_TICKS * this.#settings.PRIVATE_TICK_MS))
     if (roundOf(Date.now()) !== roundOf(this.#frozen.atMs)) this.#freeze(rows)
     return {
@@ -101,8 +100,8 @@ export class HopDirectory implements HopDirectoryService {
   }
 
   /**
-   * Fixes the list for this round. It is stored because the object may be evicted between requests. An empty
-   * list is not stored, so reads alone never cause writes.
+   * Freezes the list for this round. It is stored because the object may be evicted between requests. An empty list is not stored, so reads
+   * alone never cause writes.
    */
   #freeze(rows: readonly Row[]): void {
     const set = { one: 1, atMs: Date.now(), hops: rows.map(({ hop }) => hop) }

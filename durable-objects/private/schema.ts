@@ -7,11 +7,11 @@ export const hops = sqliteTable('hops', {
   id: text().primaryKey(),
   renewedAtMs: integer().notNull(),
   hop: text({ mode: 'json' }).$type<ListedHop>().notNull(),
-  /** Envelopes that the hop has recently put into mailboxes. */
+  /** Envelopes that the hop has recently stored in mailboxes. */
   stored: text({ mode: 'json' }).$type<readonly { readonly id: string; readonly atMs: number }[]>().notNull(),
 })
 
-/** One row, with the list that all readers of the current round get. */
+/** A single row with the hop list that is served to everyone during the current round. */
 export const rounds = sqliteTable('rounds', {
   one: integer().primaryKey(),
   atMs: integer().notNull(),

@@ -55,10 +55,7 @@ import { sendTo } from '../core/websocket.ts'
 /** A subscriber is considered gone after three missed pings, and is removed at the object's next event. */
 const TOPIC_SILENCE_MS = 3 * TOPIC_PING_MS + 5_000
 
-/**
- * The shortest window for measuring the message rate. It equals the time for which an idle object stays in
- * memory.
- */
+/** Minimum length of the window for measuring the message rate. It equals the time for which an idle object stays in memory. */
 const WINDOW_MIN_MS = 10_000
 
 /**
@@ -127,7 +124,7 @@ export class TopicRelay extends SocketObject<Settings> {
   readonly #signatures: TopicSignatures
   readonly #reporter: TopicReporter | undefined
   readonly #alarm: Alarm
-  /** Calls through one stub keep their order. */
+  /** Calls made through the same stub arrive in order. */
   readonly #relays = new OrderedCalls((node: string) => {
     const locationHint = regionOfNode(node)
     const name = relayObjectName(this.#topic, node)
@@ -203,8 +200,7 @@ export class TopicRelay extends SocketObject<Settings> {
     this.#sweep()
     const earlier = new Set(this.#calls)
     this.#dispatch({ kind: 'call', call })
-    // An object without subscribers cannot detect its own crash, so it keeps the caller waiting until it has
-    // forwarded the call.
+    // An object without subscribers cannot detect its own crash, so it does not respond until it has forwarded the call.
     if (this.#machine.subscribers.size === 0)
       await Promise.all([...this.#calls].filter((each) => !earlier.has(each)))
     return this.#machine.replyTo(call, Date.now())
@@ -260,8 +256,7 @@ export class TopicRelay extends SocketObject<Settings> {
     const { edgeKey } = await this.#loadKeys()
     if (publisherKey.peer !== lease.peer)
       return (await this.#signatures.isEndorsed(publisherKey, edgeKey.publicKey)) ? publisherKey : undefined
-    // Refuse keys that are dated in the future, because they would let the user publish long after losing
-    // access.
+    // Refuse keys whose expiry is too far in the future, because they would let the user publish long after losing access.
     if (publisherKey.expiresAtMs > Date.now() + PUBLISHER_KEY_LIFETIME_MS + RELAYED_AHEAD_MAX_MS)
       return undefined
     return this.#signatures.endorse(publisherKey, edgeKey, lease.user)
@@ -277,7 +272,7 @@ export class TopicRelay extends SocketObject<Settings> {
     return this.#keys
   }
 
-  /** Returns the verification that the machine asks for, if any. */
+  /** Returns the verification that the machine requests, if any. */
   #dispatch(input: RelayInput<WebSocket>): Verify | undefined {
     const nowMs = Date.now()
     let verify: Verify | undefined
@@ -331,8 +326,8 @@ export class TopicRelay extends SocketObject<Settings> {
   }
 
   /**
-   * Tries the call twice. If both attempts fail, the machine arranges to notify the subscribers behind that
-   * object of the loss.
+   * Makes the call, and retries it once. If both attempts fail, the machine makes sure that the subscribers behind the called object are
+   * notified of the loss.
    */
   async #call(node: string, call: RelayCall): Promise<void> {
     const relay = (stub: RelayStub) => withDeadline(stub.relay(call), RELAY_CALL_TIMEOUT_MS)

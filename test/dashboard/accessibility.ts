@@ -74,7 +74,7 @@ export function faintTexts(page: Page, contrastMin: number): Promise<string[]> {
 }
 
 export interface TabOrder {
-  /** Controls in the order of the page, and in the order of the Tab key. */
+  /** The controls in document order, and in the order in which the Tab key reaches them. */
   readonly present: readonly string[]
   readonly reached: readonly string[]
   /** Controls that Tab reached without a visible focus outline. */

@@ -1,4 +1,4 @@
-// Runs axe on a page: the accessibility rules that a script can check.
+// Runs axe on a page, which checks the accessibility rules that can be tested automatically.
 
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'

@@ -1,4 +1,4 @@
-// The dashboard's first page in one tab, with a method for each action of a user.
+// A page object for the dashboard's first page in one tab, with a method for each user action.
 
 import type { Locator, Page } from 'playwright-core'
 import type { TestBrowser } from '../support/browser.ts'
@@ -39,7 +39,7 @@ export class DashboardPage {
   async joined(): Promise<void> {
     await this.find('#room-pill')
       .and(this.page.getByText('Joined', { exact: true }))
-      // A starting development server may lose a request. The client repeats it after 20 s.
+      // A development server that is still starting may lose a request, which the client retries after 20 s.
       .waitFor({ timeout: 60_000 })
     // Opens the collapsed sections: the name, the other rooms and the code.
     const closed = this.find('#page-try details:not([open]) > summary')
@@ -71,7 +71,7 @@ export class DashboardPage {
     await this.row(name).locator('.badge').getByText(via, { exact: true }).waitFor()
   }
 
-  /** Returns the message's line. */
+  /** Sends a chat message, and returns the element that displays it. */
   async says(text: string): Promise<Locator> {
     await this.find('#text').fill(text)
     await this.find('#text').press('Enter')

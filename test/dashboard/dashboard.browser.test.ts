@@ -1,5 +1,5 @@
-// The dashboard's first page in real browsers on a real edge: two tabs find each other and talk. The page works on a phone, by
-// keyboard, and in both colour schemes.
+// Tests the dashboard's first page in real browsers against a real edge. Two tabs must find each other and chat, and the page must work on
+// a phone, by keyboard, and in both colour schemes.
 
 // @module-tag slow
 
@@ -38,7 +38,7 @@ async function pair(): Promise<{ a: DashboardPage; b: DashboardPage }> {
   return { a, b }
 }
 
-/** A pair for several tests, since a tab costs two seconds of a core. The last test may close one of the tabs. */
+/** A pair of tabs that several tests share, because opening a tab costs two seconds of CPU time. The last test may close one of them. */
 function sharedPair() {
   const tabs = {} as Awaited<ReturnType<typeof pair>>
   beforeAll(async () => void Object.assign(tabs, await pair()))
@@ -63,7 +63,7 @@ describe('dashboard: two tabs in one room', () => {
     expect(second.page.url()).toBe(first.page.url())
   })
 
-  it('a peer is shown with its direct connection and the round trip', async () => {
+  it('a peer is shown with its direct connection and its round-trip time', async () => {
     const { a, b } = tabs
     await Promise.all([a.reaches('Bob', 'direct'), b.reaches('Alice', 'direct')])
     await a
@@ -89,7 +89,7 @@ describe('dashboard: two tabs in one room', () => {
     await a.sees('Bob')
   })
 
-  it('names and messages of others are shown as text, never as markup', async () => {
+  it('names and messages from other peers are shown as text, never as markup', async () => {
     const { a, b } = tabs
     const markup = '<img src=x onerror=alert(1)>'
     await b.renames(`  ${markup}\u202e `)
@@ -102,7 +102,7 @@ describe('dashboard: two tabs in one room', () => {
     await a.sees('Bob')
   })
 
-  it('the code on the page joins the room from the console', async () => {
+  it('the code sample on the page joins the room when it is run in the console', async () => {
     const { a, b } = tabs
     const code = await a.find('#snippet').textContent()
     await a.page.evaluate(`(async () => { ${code} })()`)
@@ -130,7 +130,7 @@ describe('dashboard: the room', () => {
     await sent.getByText(/^delivered · relay · [<\d]+ ms$/).waitFor()
   })
 
-  it('a tab that goes to another room leaves the first', async () => {
+  it('a tab that switches to another room leaves the previous one', async () => {
     const { a, b } = await pair()
     await b.find('#room').fill('somewhere / else')
     await b.find('#room').press('Enter')
@@ -157,7 +157,7 @@ describe('dashboard: the room', () => {
     await tab.joined()
   })
 
-  it('while the edge is down, the page says so and direct messages arrive; then the room is joined again', async () => {
+  it('while the edge is down, the page says so and direct messages still arrive, and afterwards it rejoins the room', async () => {
     const { a, b } = await pair()
     await Promise.all([a.reaches('Bob', 'direct'), b.reaches('Alice', 'direct')])
     await edge.kill()
@@ -187,7 +187,7 @@ describe('dashboard: the first page', () => {
     expect((box?.y ?? height) + (box?.height ?? 0)).toBeLessThan(height)
   })
 
-  it('fits a phone, also with long names and messages', async () => {
+  it('fits on a phone screen, even with long names and messages', async () => {
     const { a, b } = tabs
     await a.page.setViewportSize({ width: 360, height: 740 })
     await b.renames('WWWWWWWWWWWWWWWWWWWWWWWWWWWWWWWW')

@@ -1,5 +1,5 @@
-// The doctor's page in a real browser on a real edge. Tests block UDP, WebRTC or WebSockets and read the findings. The
-// STUN servers are real, and answer as if the browser were behind the NAT that a test needs.
+// Tests the doctor's page in a real browser against a real edge. Tests block UDP, WebRTC or WebSockets and read the findings. The STUN
+// servers are real, and answer as if the browser were behind the NAT that a test needs.
 
 // @module-tag slow
 
@@ -18,7 +18,7 @@ let edge: LocalEdge
 let turn: TurnServer | undefined
 let browser: TestBrowser
 let stun: StunServer[] = []
-/** A page that tests share if they run no script before the page's own. A new page costs a second of a core. */
+/** This page is shared by the tests that need no init script, because opening a new page costs a second of CPU time. */
 let shared: Page | undefined
 
 beforeAll(async () => {
@@ -108,7 +108,7 @@ describe('doctor', () => {
     expect(await page.locator('#verdict').textContent()).toMatch(/^This browser connects/)
   })
 
-  it('detects a NAT that uses another port for each server', async () => {
+  it('detects a NAT that uses a different port for each server', async () => {
     const servers = [40_000, 40_001].map((port) => ({ address: '203.0.113.7', port }))
     const page = await examine({ servers })
     expect(await finding(page, 'udp')).toMatchObject({ state: 'ok' })
@@ -117,7 +117,7 @@ describe('doctor', () => {
     expect(await finding(page, 'turn')).toMatchObject({ state: 'warn' })
   })
 
-  it('does not guess the type of a NAT from one answer', async () => {
+  it('does not guess the NAT type from a single STUN response', async () => {
     const one = await examine({ servers: [{ address: '203.0.113.7', port: 40_000 }] })
     expect((await finding(one, 'nat')).text).toContain('takes two STUN servers')
   })
@@ -132,7 +132,7 @@ describe('doctor', () => {
     expect(await page.locator('#verdict').textContent()).toContain('has problems')
   })
 
-  it('reports that WebRTC is disabled, and does not test UDP then', async () => {
+  it('reports that WebRTC is disabled, and skips the UDP test in that case', async () => {
     const page = await examine({
       servers: [undefined],
       before: () => {
@@ -188,7 +188,7 @@ describe('doctor', () => {
     expect(await ids(page)).not.toContain('turn')
   })
 
-  it('shows the error message of an edge that refuses', async () => {
+  it('shows the error message if the edge refuses the request', async () => {
     const page = await examine({})
     const error = { code: 'misconfigured', message: 'TURN_URLS is set, and TURN_SECRET is not' }
     await page.route('**/v1/bootstrap*', (route) => route.fulfill({ status: 500, json: { error } }))
@@ -201,7 +201,7 @@ describe('doctor', () => {
     expect(await page.locator('#verdict').textContent()).toContain('the edge refuses it')
   })
 
-  it('copies a report without secrets and full addresses', async () => {
+  it('copies a report that contains no secrets and no full IP addresses', async () => {
     const servers = [{ address: '203.0.113.7', port: 40_000 }]
     const page = await examine({ servers })
     await page.context().grantPermissions(['clipboard-read', 'clipboard-write'])
@@ -246,7 +246,7 @@ describe('doctor: accessibility', () => {
     expect(await faintTexts(page, 4.5)).toEqual([])
   })
 
-  it('works by keyboard, and all its controls have names', async () => {
+  it('can be used with the keyboard, and has a name for every control', async () => {
     const page = await examine({})
     expect((await controlsOf(page)).filter(({ name }) => name === '')).toEqual([])
     const { present, reached, unmarked } = await tabOrder(page)
@@ -254,7 +254,7 @@ describe('doctor: accessibility', () => {
     expect([reached, unmarked]).toEqual([present, []])
   })
 
-  it('is linked with the dashboard in both directions, and fits a phone', async () => {
+  it('links to and from the dashboard, and fits on a phone screen', async () => {
     const page = await examine({})
     await page.setViewportSize({ width: 360, height: 740 })
     const overflow = () => page.evaluate(() => document.documentElement.scrollWidth - innerWidth)

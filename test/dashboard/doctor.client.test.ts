@@ -1,11 +1,11 @@
-// Which STUN servers the doctor queries, and how it formats its report.
+// Tests which STUN servers the doctor queries, and how it formats its report.
 
 import { describe, expect, it } from 'vitest'
 import { stunUrls } from '../../client/core/webrtc/local-network.ts'
 import { reportOf, shortAddress, verdictOf } from '../../dashboard/doctor/finding.ts'
 
 describe('doctor: STUN servers', () => {
-  it('uses each STUN and TURN server over UDP once', () => {
+  it('queries each STUN server and each UDP TURN server once', () => {
     const servers = [
       { urls: 'stun:stun.example' },
       { urls: ['stun:stun.example:3478', 'turn:turn.example:80?transport=udp', 'turn:[2001:db8::1]:3478'] },
@@ -34,7 +34,7 @@ describe('doctor: report', () => {
     expect(report).toContain('1970-01-01T00:00:00.000Z')
   })
 
-  it('the verdict follows the worst finding', () => {
+  it('the overall verdict is determined by the worst finding', () => {
     const of = (id: string, state: 'ok' | 'warn' | 'bad') => ({ id, title: id, state, what: 'x' })
     expect(verdictOf([of('edge', 'ok')])).toContain('everything')
     expect(verdictOf([of('edge', 'ok'), of('nat', 'warn')])).toContain('warnings')

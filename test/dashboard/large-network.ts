@@ -20,7 +20,7 @@ export interface LargeOptions {
   readonly peers: number
   readonly rooms: number
   readonly links: number
-  /** Time of all data. The default is now. */
+  /** The timestamp of all generated data. Defaults to the current time. */
   readonly atMs?: number
 }
 
@@ -29,7 +29,7 @@ export class LargeNetwork {
   readonly #server: Server
   readonly #topology: ReturnType<typeof topologyOf>
   readonly #atMs: number
-  /** Requests that wait while the server is silent. Undefined while it answers. */
+  /** The requests that are held while the server is paused. Undefined while it is responding normally. */
   #waiting: ServerResponse[] | undefined
 
   private constructor(server: Server, url: string, options: LargeOptions) {
@@ -255,7 +255,7 @@ async function serveFile(pathname: string, response: ServerResponse): Promise<vo
   const name = pathname === '/' ? 'index.html' : pathname.slice(1)
   files ??= dashboardFiles()
   const content = (await files).get(name)
-  // The same policy as deployed: a script, style or worker that it forbids fails the test.
+  // Use the same content security policy as a deployment, so that any forbidden script, style or worker fails the test.
   for (const [header, value] of Object.entries(DASHBOARD_HEADERS)) response.setHeader(header, value)
   response.setHeader('Content-Type', TYPES[extname(name)] ?? 'application/octet-stream')
   response.statusCode = content === undefined ? 404 : 200

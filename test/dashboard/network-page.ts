@@ -1,4 +1,4 @@
-// The dashboard's network and administration pages, with a method for each action of a user.
+// A page object for the dashboard's network and administration pages, with a method for each user action.
 
 import type { Locator, Page } from 'playwright-core'
 import type { TestBrowser } from '../support/browser.ts'

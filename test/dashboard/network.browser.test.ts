@@ -1,5 +1,5 @@
-// The dashboard's network and administration pages in a real browser. Real peers join and leave on a real edge, and an
-// administrator blacklists one. A fake network of a thousand peers measures the speed of the page.
+// Tests the dashboard's network and administration pages in a real browser. Real peers join and leave on a real edge, and an administrator
+// blacklists one. The page's performance is measured with a fake network of a thousand peers.
 
 // @module-tag slow
 
@@ -20,9 +20,9 @@ import { OperatorPage } from './network-page.ts'
 import { PICTURES, takePictures } from './screenshots.ts'
 
 const ADMIN_TOKEN = 'a-token-of-tests-and-of-nothing-else-0123456789a'
-/** Runs a script if the page inserts it as HTML. */
+/** This text runs a script if the page inserts it as HTML. */
 const MARKUP = '<img src=x onerror=alert(1)><script>alert(2)</script>'
-/** Keeps the README quick to load on slow connections. */
+/** This size limit keeps the README quick to load on slow connections. */
 const PICTURE_BYTES_MAX = 200_000
 const VARS = { NETWORK_VIEW: 'open', REPORT_EVERY_MS: 500, ADMIN_TOKEN }
 
@@ -108,7 +108,7 @@ describe('network page', () => {
     expect(new URL(tab.page.url()).hash).toBe('#network/somewhere-else')
   })
 
-  it('works by keyboard alone, with a visible focus', async () => {
+  it('can be used with the keyboard alone, and shows a visible focus indicator', async () => {
     const tab = await open('#network', small.url)
     await tab.settled()
     await tab.shows('.tiles', '1,204912 gets, 847 found; 61 puts')
@@ -133,7 +133,7 @@ describe('network page', () => {
     const network = await LargeNetwork.start({ peers: 3, rooms: 1, links: 2 })
     try {
       const tab = await open('about:blank', '')
-      // A fake clock, so that the test does not wait.
+      // Use a fake clock, so that the test does not have to wait.
       await tab.page.clock.install()
       await tab.page.goto(`${network.url}/#network`)
       await tab.shows('#network-freshness', 'Updated every 30 s')
@@ -178,12 +178,12 @@ describe('network page: a thousand peers with six thousand links', () => {
     const pictures = after.pictures - before.pictures
     const strokes = (after.strokes - before.strokes) / pictures
     process.stdout.write(`${pictures} pictures of ${Math.round(strokes)} strokes in ${work.frames} frames\n`)
-    // The page draws once per frame, however many events arrive, and many links per stroke. Drawing each link alone is
-    // slow.
+    // The page must draw only once per frame, however many events arrive, and must batch many links into each stroke, because drawing them
+    // one by one is slow.
     expect(pictures).toBeGreaterThan(10)
     expect(pictures).toBeLessThanOrEqual(work.frames + 2)
     expect(strokes).toBeLessThan(6_000 / 16)
-    // The page's main thread does nothing else meanwhile. A worker computes the layout.
+    // The layout is computed in a worker, so the page's main thread has no other long tasks.
     expect(work.longestTaskMs).toBeLessThan(8 * work.perFrameMs)
   })
 })
@@ -197,7 +197,7 @@ async function listingOf(id: string): Promise<unknown> {
 }
 
 describe('administration', () => {
-  it('accepts the token, blacklists a peer, logs that, and removes the peer again', async () => {
+  it('accepts the token, blacklists a peer, records that in the audit log, and lifts the ban again', async () => {
     const banned = await peerIn('administered', 'lobby')
     const tab = await open('#admin/administered')
     await tab.signIn('not-the-token-of-this-deployment-at-all')
@@ -225,13 +225,13 @@ describe('administration', () => {
     await removal.click()
     await tab.shows('#blacklist-status', 'No peers are banned.')
     await tab.shows('#audit-rows', 'DELETE /network/blacklist/:id')
-    // The ban has removed the peer from its room, so without its listing the edge no longer knows it.
+    // The ban has removed the peer from its room, so once its entry is deleted the edge no longer knows the peer.
     await expect.poll(() => listingOf(banned.id)).toBeUndefined()
   })
 
-  it('an administrator blacklists the chosen peer and removes it again, after a confirmation', async () => {
+  it('an administrator can blacklist the selected peer and lift the ban again, after confirming', async () => {
     const [good, banned] = [await peerIn('administered', 'square'), await peerIn('administered', 'square')]
-    // The page asks about a peer once, so the edge must know both first.
+    // The page requests a peer's details only once, so the edge must know both peers first.
     for (const { id } of [good, banned]) await expect.poll(() => listingOf(id)).toBeNull()
     const tab = await open('#network/administered')
     await tab.shows('.peer-finder .empty', /^2 peers/)
@@ -241,7 +241,7 @@ describe('administration', () => {
     }
     await chooses(banned.id)
     await tab.shows('.details', 'Not banned.')
-    // Without the admin token the page has no button for it.
+    // Without the admin token, the page shows no button for banning a peer.
     expect(await tab.find('.peer-listing button').count()).toBe(0)
     await tab.page.goto(`${edge.url}/#admin/administered`)
     await tab.signIn(ADMIN_TOKEN)
@@ -306,7 +306,7 @@ describe('dashboard: every page', () => {
     }
   })
 
-  it('the network and administration pages fit a phone', async () => {
+  it('the network and administration pages fit on a phone screen', async () => {
     const tab = await open('#network', small.url)
     await tab.page.setViewportSize({ width: 360, height: 740 })
     await tab.settled()
@@ -339,7 +339,7 @@ describe('README pictures', () => {
           readFileSync(join(each, name)),
         )
         expect(kept?.length, name).toBeLessThan(PICTURE_BYTES_MAX)
-        // Bytes 16 to 19 of a PNG are its width. Another width means that the page changed.
+        // Bytes 16 to 19 of a PNG are its width. A different width means that the page changed.
         expect(taken?.subarray(16, 20), name).toEqual(kept?.subarray(16, 20))
         expect(readme).toContain(`docs/images/${name}`)
       }

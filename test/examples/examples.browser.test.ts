@@ -1,5 +1,5 @@
-// Each example in two tabs of Chromium, served as `npx waypost dev` serves it.
-// test/project/first-app.build.test.ts runs own-worker, which needs the built package.
+// Runs each example in two Chromium tabs, served in the same way as by `npx waypost dev`. test/project/first-app.build.test.ts runs
+// own-worker, which needs the built package.
 
 // @module-tag slow
 
@@ -96,7 +96,9 @@ it('the editor example shows the text and the cursor on another device that open
   await shows(one, 'output', /^Saved$/)
 })
 
-it('the chat-history example shows a latecomer the last 1,000 messages', { tags: ['slow'] }, async () => {
+it('the chat-history example shows the last 1,000 messages to a peer that joins later', {
+  tags: ['slow'],
+}, async () => {
   const chat = await openDocument(await openClient(edge.url), 'chat', { password: '#secret' })
   const earlier = Array.from({ length: 1_000 }, (_, id) => ({ id, from: 'Ada', text: `number ${id}` }))
   chat.doc.getArray('messages').push(earlier)

@@ -1,4 +1,4 @@
-// examples/functions as `npx waypost deploy dist` publishes it, run by `npx waypost dev dist`.
+// Tests examples/functions with `npx waypost dev dist`, which serves what `npx waypost deploy dist` would publish.
 // @module-tag slow
 
 import { readdirSync, readFileSync } from 'node:fs'
@@ -72,9 +72,9 @@ describe('waypost dev dist', () => {
 
   it('routes a path to a matching file first, then to the functions, and then to the page', expectRoutes)
 
-  it('gives Chromium Brotli, early hints and the right cache rule for each kind of response', async () => {
+  it('serves Chromium with Brotli, early hints and the correct cache rule for each kind of response', async () => {
     const page = await browser.emptyPage()
-    // The local runtime takes the first encoding that the browser names. Cloudflare takes the best.
+    // The local runtime uses the first encoding that the browser lists, whereas Cloudflare picks the best one.
     await page.setExtraHTTPHeaders({ 'Accept-Encoding': 'br' })
     const script = page.waitForResponse(/\/assets\/index-.*\.js$/)
     const start = await (await page.goto(server.url))?.allHeaders()

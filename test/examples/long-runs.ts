@@ -26,7 +26,7 @@ async function deployAll(): Promise<LongRunResult> {
   return { faults, counts }
 }
 
-/** Alternates the deployed Worker with an empty one, and takes the best time of each. */
+/** Measures the deployed Worker and an empty one alternately, and uses the best time of each. */
 async function compareColdStarts(rounds: number): Promise<LongRunResult> {
   const app = new ExampleApp('functions')
   await app.run('waypost', 'deploy', '--dry-run')
@@ -71,8 +71,8 @@ async function compareColdStarts(rounds: number): Promise<LongRunResult> {
 }
 
 export const runs: LongRuns = {
-  /** `npx waypost deploy dist --dry-run` for each example. */
+  /** Runs `npx waypost deploy dist --dry-run` for each example. */
   deploy: { run: deployAll },
-  /** `wrangler check startup`, this many times. */
+  /** Runs `wrangler check startup`. `size` is the number of rounds. */
   startup: { size: 5, run: compareColdStarts },
 }

@@ -12,7 +12,7 @@ export interface ActorOptions {
   readonly name: string
   readonly transport: Transport
   readonly activities: readonly Activity[]
-  /** Call rate of each client. Default: 3. */
+  /** Number of calls per second that each client makes. Default: 3. */
   readonly callsPerSecond?: number
   /** The number of clients, which act as tabs of one peer if the identity is persistent. Default: 1. */
   readonly clients?: number
@@ -32,11 +32,11 @@ export interface Surroundings {
 
 export class Actor {
   readonly options: ActorOptions
-  /** One for each edge. */
+  /** One proxy for each edge. */
   readonly proxies: readonly FlakyProxy[]
   readonly identity: string | undefined
   readonly device: string
-  /** The running clients, the oldest first. */
+  /** The running clients, oldest first. */
   clients: readonly ClientName[] = []
   readonly #surroundings: Surroundings
   #runtime: Runtime | undefined

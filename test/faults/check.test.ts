@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { undelivered, violations } from './check.ts'
 import type { CallKind, Event, Key, MessageKind, Recorded } from './events.ts'
 
-/** A time in seconds, and what happened then. */
+/** A time in seconds, and the event that happened at that time. */
 type Step = readonly [number, Event]
 
 const started = (client: string, identity = client, device = client): Step => [

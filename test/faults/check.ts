@@ -1,7 +1,7 @@
 // Checks a history against docs/guarantees.md, and against what the guides promise for documents, agreements and the DHT.
 //
-// Each rule is a generator that yields a sentence for each violation. The rules know only what an application could know, plus the times
-// of the faults. They excuse a lost message only for a reason that the contract gives: the receiver ended, or it was told of the loss.
+// Each rule is a generator that yields a description of each violation. The rules know only what an application could know, plus the times
+// of the faults. They excuse a lost message only for a reason that the contract gives: the receiver ended, or it was notified of the loss.
 
 import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../protocol/core/base/timeouts.ts'
 import { type ClientName, type Key, numberOf, type Recorded, senderOf, type Violation } from './events.ts'
@@ -27,7 +27,7 @@ function* lostMessage(timeline: Timeline) {
       yield timeline.describe(call)
 }
 
-/** Mail must reach every device of its recipient, whatever crashes. */
+/** Mail must reach every device of its recipient, regardless of crashes. */
 function* lostMail(timeline: Timeline) {
   const clients = [...timeline.clients.values()]
   for (const call of timeline.successes('mail')) {
@@ -35,7 +35,8 @@ function* lostMail(timeline: Timeline) {
     const endsSoon = (client: ClientName, ms: number) =>
       timeline.endMsOf(client) > call.atMs && timeline.endMsOf(client) < call.outcome.atMs + ms
     const isByLink = call.outcome.via !== 'mailbox'
-    // A link delivers to one running client. The sender then mails copies to the other devices, if it lives long enough.
+    // A link delivers to one running client. The sender then mails copies to the other devices, provided that it keeps running for long
+    // enough.
     if (isByLink && recipients.some(({ client }) => endsSoon(client, SLACK_MS))) continue
     if (isByLink && call.deliveries.length > 0 && endsSoon(call.client, RECOVERY_MS)) continue
     for (const [device, tabs] of Map.groupBy(recipients, ({ device }) => device))
@@ -49,7 +50,7 @@ function* corruptMessage(timeline: Timeline) {
     const { client, key, kind, isIntact } = delivery
     const call = timeline.calls.get(key)
     const recipient = kind === 'mail' ? timeline.clients.get(client)?.identity : client
-    // The record of the call can be lost with a page that crashed.
+    // The record of the call may have been lost when the sender's page crashed.
     if (!isIntact || (call?.kind ?? kind) !== kind) yield `${client} received a damaged ${kind} ${key}`
     else if (call?.to !== undefined && call.to !== recipient)
       yield `${client} received ${timeline.describe(call)}`
@@ -94,7 +95,10 @@ function* broadcastInVacuum(timeline: Timeline) {
   }
 }
 
-/** Returns when `receiver` got the next of these messages from the call's sender. By then it must know that the call's message is lost. */
+/**
+ * Returns the time at which `receiver` got a later message of these kinds from the same sender. By then it must have been notified that the
+ * call's message was lost.
+ */
 function gapEndMs(
   timeline: Timeline,
   call: Call,
@@ -107,7 +111,7 @@ function gapEndMs(
   return next?.atMs ?? Infinity
 }
 
-/** A member gets each broadcast, or a `missed` event, or sees its sender leave. */
+/** For each broadcast, a member must receive the message, get a `missed` event, or see the sender leave. */
 function* lostBroadcast(timeline: Timeline) {
   for (const call of timeline.successes('broadcast'))
     for (const member of call.members!.flatMap((id) => timeline.nameOf(id) ?? [])) {
@@ -133,7 +137,7 @@ function* lostBroadcast(timeline: Timeline) {
 
 // ---- 3. Order
 
-/** The contract promises no order for topics. Mail also keeps its order from one run of a device to the next. */
+/** The contract promises no order for topics. Mail must stay in order even across restarts of a device. */
 function* reorderedMessage(timeline: Timeline) {
   const isLater = (key: Key, other: Key, isMail: boolean) => {
     if (senderOf(key) === senderOf(other)) return numberOf(key) > numberOf(other)
@@ -172,7 +176,7 @@ function* foreignError(timeline: Timeline) {
 
 // ---- 5. A reconnect is not a leave
 
-/** `missed` is left out: like a peer's last messages, it may follow the `leave`. */
+/** `missed` events are not checked, because they may arrive after the `leave`, as a peer's last messages may. */
 function* peerEventOrder(timeline: Timeline) {
   /** The presence version of each peer that is in a client's room. */
   const present = new Map<string, number>()
@@ -222,7 +226,7 @@ function* lateLeave(timeline: Timeline) {
     const faults = [end.client, leave.client].flatMap((each) =>
       timeline.faultsOf(each, end.atMs - RECOVERY_MS, leave.atMs),
     )
-    // `close()` waits up to two seconds for its last messages. A direct link to a crashed peer needs some seconds to count as dead.
+    // `close()` waits up to two seconds for its last messages. A direct link to a crashed peer takes a few seconds to be detected as dead.
     const allowedMs = 2 * SLACK_MS + (end.how === 'killed' ? RECONNECT_GRACE_MS + 10_000 : 0)
     if (
       faults.every(({ kind }) => kind === 'crash') &&
@@ -240,7 +244,10 @@ function* gaveUp(timeline: Timeline) {
       yield `the ${event.of} of ${event.client} closed at ${timeline.time(event)}: ${event.error}`
 }
 
-/** Between convergence and the next fault, a call may fail only because the caller aborted it, or with an error that names the clock. */
+/**
+ * Between convergence and the next fault, a call may fail only because the caller aborted it, or with an error that identifies the clock as
+ * the cause.
+ */
 function* failureWithoutFault(timeline: Timeline) {
   for (const rejection of timeline.all('rejected')) {
     const call = timeline.calls.get(rejection.key)!
@@ -254,7 +261,7 @@ function* failureWithoutFault(timeline: Timeline) {
 
 // ---- 7. Topics never lose messages silently
 
-/** The contract exempts a publisher that uses another edge than the subscriber. */
+/** The contract exempts a publisher that uses a different edge from the subscriber. */
 function* lostTopicMessage(timeline: Timeline) {
   const subscriptions = timeline.successes('open-topic')
   for (const call of timeline.successes('topic'))

@@ -1,5 +1,5 @@
-// Everything that one run consists of: real edges, the actors, and the history that they write. A cluster shares nothing with other
-// clusters, so several can run at once.
+// All the parts of one run: real edges, the actors, and the history that they write. A cluster shares nothing with other clusters, so
+// several can run at once.
 
 import { appendFileSync, mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -17,7 +17,7 @@ export interface ClusterOptions {
   /** Default: 1. All clients list the edges in the same order. */
   readonly edges?: number
   readonly vars?: EdgeVars
-  /** Above 0, the edges run in the production-like mode, and evict a random idle object this often. */
+  /** If this is above 0, the edges run in the production-like mode, and evict random idle objects at this rate. */
   readonly evictionsPerSecond?: number
 }
 
@@ -34,7 +34,7 @@ const VARS: EdgeVars = {
  */
 const ANSWER_MS = 20_000
 
-/** Resolves like the promise, or to `late` after this time. */
+/** Resolves to the promise's value, or to `late` if the promise has not settled within `ms`. */
 export async function within<T>(ms: number, promise: Promise<T>): Promise<T | 'late'> {
   const done = new AbortController()
   try {
@@ -45,7 +45,7 @@ export async function within<T>(ms: number, promise: Promise<T>): Promise<T | 'l
 }
 
 export class Cluster implements AsyncDisposable {
-  /** Holds the history, the log of the edges and the devices' storage. It stays after the run, for debugging. */
+  /** The folder with the history, the edges' logs and the devices' storage. It is kept after the run, for debugging. */
   readonly folder: string
   readonly history: string
   readonly edges: LocalEdge[] = []

@@ -3,7 +3,7 @@
 import type { Violation } from './events.ts'
 import type { Snapshot } from './workload.ts'
 
-/** Above this many subscribers, a topic's `size` is an estimate. */
+/** Above this number of subscribers, a topic's `size` is an estimate. */
 const EXACT_TOPIC_SIZE_MAX = 10
 
 export function divergences(all: readonly Snapshot[]): Violation[] {

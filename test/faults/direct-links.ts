@@ -1,5 +1,5 @@
-// Faults on the direct links of one process or page. Peers find each other's addresses by themselves, so no proxy can sit between them.
-// Instead, the host routes its TCP sockets and data channels through this gate, below the client, which is unchanged.
+// Injects faults into the direct links of one process or page. Peers find each other's addresses by themselves, so no proxy can sit between
+// them. Instead, the host routes its TCP sockets and data channels through this gate, so the client itself needs no changes.
 
 /**
  * - `stalled`: nothing passes in either direction, and everything arrives late when the gate opens.
@@ -20,13 +20,13 @@ export class DirectLinkGate {
     this.#closers.clear()
   }
 
-  /** Sends or delivers data now, or when the gate opens. The action must do nothing if its connection has closed meanwhile. */
+  /** Sends or delivers data now, or when the gate opens. The action must do nothing if its connection has closed in the meantime. */
   pass(action: () => void): void {
     if (this.#state === 'open') action()
     else this.#held.push(action)
   }
 
-  /** Registers a connection for the next cut. */
+  /** Registers a connection to be closed the next time that links are cut. */
   onCut(close: () => void): void {
     this.#closers.add(close)
   }

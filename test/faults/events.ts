@@ -1,6 +1,6 @@
 // The events of a history. Clients record some (workload.ts), and the cluster records the others (cluster.ts).
 
-/** One client from its start to its end: `ada.2` is the client that replaced `ada.1` after a crash. */
+/** Names one client instance. For example, `ada.2` is the client that replaced `ada.1` after a crash. */
 export type ClientName = string
 
 /** Identifies a call and the message that it sends. For example, `ada.2:17` is the 17th call of `ada.2`. */
@@ -26,7 +26,7 @@ export type CallKind =
   | 'open-agreement'
 
 export interface CallDetails {
-  /** A client, or an identity for mail and for names in the DHT. */
+  /** The recipient. This is a client name, or an identity in the case of mail and DHT names. */
   readonly to?: string
   /** The members of the room at the time of a broadcast, by connection id. */
   readonly members?: readonly string[]
@@ -75,7 +75,7 @@ export type ClientEvent =
   | { readonly type: 'topic-missed' }
   /** The client's event loop did not run for this long, because it was frozen or the machine was busy. */
   | { readonly type: 'lag'; readonly ms: number }
-  /** The client has switched to the edge at this position of its list. */
+  /** The client has switched to the edge at this index in its list. */
   | { readonly type: 'edge'; readonly index: number }
   | {
       readonly type: 'state'
@@ -83,7 +83,7 @@ export type ClientEvent =
       readonly state: string
       readonly error: string | undefined
     }
-  /** The first `edits` edits of this client are stored at this level. */
+  /** The client's first `edits` edits have been saved at the given level. */
   | { readonly type: 'saved'; readonly level: 'memory' | 'device' | 'edge'; readonly edits: number }
   /** The content of the document as it came from the device, from the edge alone, or at the end of the run. */
   | { readonly type: 'content'; readonly source: 'device' | 'edge' | 'end'; readonly edits: readonly Key[] }

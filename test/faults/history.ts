@@ -1,6 +1,6 @@
-// The history of a run: what each client asked and saw, and which faults happened when. All processes append to one file, one JSON
-// line per event, and write it synchronously, so that a killed process loses none of its events. A page cannot write the file,
-// so its events come late, and its last ones can be lost in a crash.
+// The history of a run: which calls each client made, what it observed, and which faults happened when. All processes append to one file,
+// one JSON line per event, and write it synchronously, so that a killed process loses none of its events. A page cannot write the file, so
+// its events are recorded with a delay, and its last ones can be lost in a crash.
 
 import { appendFileSync, readFileSync } from 'node:fs'
 import type { Event, Recorded } from './events.ts'

@@ -30,7 +30,7 @@ export const NORMAL_CONDITIONS: Conditions = {
   directLinks: 'open',
 }
 
-/** Short, so that tokens expire during outages. */
+/** The lifetime is short so that tokens expire during outages. */
 const TOKEN_LIFETIME_MS = 20_000
 
 const LAG_CHECK_MS = 250
@@ -88,7 +88,7 @@ export class Host {
       if (ms > LAG_CHECK_MS)
         for (const client of this.#clients.keys()) this.#record({ type: 'lag', client, ms })
     }, LAG_CHECK_MS)
-    // In a page, a timer is a number.
+    // In a page, a timer is just a number and has no `unref` method.
     timer.unref?.()
   }
 }

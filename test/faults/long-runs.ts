@@ -1,4 +1,5 @@
-// The long runs of the black-box checker: all reproductions, all scenarios, or any one of them by its name. README.md explains them.
+// The long runs of the black-box checker. They cover all reproductions, all scenarios, or a single one selected by name. README.md explains
+// them.
 
 import { setMaxListeners } from 'node:events'
 import { availableParallelism } from 'node:os'

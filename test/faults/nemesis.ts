@@ -1,5 +1,5 @@
 // The faults that a scenario can inject. Each method records its fault in the history, and resolves when the fault has been healed.
-// Durations are in seconds. A scenario may overlap faults freely, except two of the same sort on one actor.
+// Durations are in seconds. A scenario may overlap faults freely, except two of the same kind on one actor.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { FlakyProxy } from '../support/flaky-proxy.ts'
@@ -7,9 +7,9 @@ import type { Actor } from './actor.ts'
 import type { Cluster } from './cluster.ts'
 import { Random } from './payloads.ts'
 
-/** What can happen to an actor's connections to the edges. */
+/** The faults that can affect an actor's connections to the edges. */
 const NETWORK_FAULTS = {
-  /** Connections are reset, and so are new ones. */
+  /** Existing connections are reset, and new ones are refused. */
   refuse: (proxy: FlakyProxy) => proxy.refuse(),
   /** All data is held back, and delivered when the fault ends. */
   stall: (proxy: FlakyProxy) => proxy.goSilent(),
@@ -45,7 +45,7 @@ export class Nemesis {
     return sleep(seconds * 1_000)
   }
 
-  /** Injects one fault after another for about this long, with pauses of up to `pauseMax` seconds. */
+  /** Injects one fault after another for about `seconds`, with pauses of up to `pauseMax` seconds. */
   async repeat(seconds: number, pauseMax: number, inject: () => Promise<unknown>): Promise<void> {
     const endMs = performance.now() + seconds * 1_000
     while (performance.now() < endMs) {
@@ -120,7 +120,7 @@ export class Nemesis {
     })
   }
 
-  /** Stops all traffic. The edge's objects hibernate after ten seconds of it, and lose what they had in memory. */
+  /** Stops all traffic. After ten idle seconds the edge's objects hibernate, and lose their in-memory state. */
   idle(seconds: number): Promise<void> {
     return this.#fault('idle', [], async () => {
       await this.#cluster.commandAll('pause')
@@ -147,7 +147,9 @@ export class Nemesis {
     })
   }
 
-  /** Kills the edge and all clients at once. Before the clients return, a stranger reads the document from the edge alone. */
+  /**
+   * Kills the edge and all clients at once. Before the clients return, a new client reads the document using only what the edge has stored.
+   */
   blackout(): Promise<void> {
     const [edge, actors] = [this.#cluster.edges[0]!, [...this.actors]]
     return this.#fault('blackout', actors, async () => {

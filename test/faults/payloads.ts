@@ -1,10 +1,11 @@
-// Seeded choices, and payloads whose bytes follow from their key, so that a receiver can verify them without asking the sender.
+// Seeded random choices, and payloads whose bytes are derived from their key, so that a receiver can verify them without contacting the
+// sender.
 
 import { seeded } from '../support/seeded-random.ts'
 import type { Key } from './events.ts'
 
 export class Random {
-  /** Returns a number from 0 to below 1. */
+  /** Returns a number in [0, 1). */
   readonly next: () => number
 
   constructor(seed: string) {

@@ -1,7 +1,7 @@
-// Each bug that the checker has found, reduced to its shortest form. A reproduction throws if the guarantee is broken.
+// A minimal reproduction of each bug that the checker has found. A reproduction throws if the guarantee is broken.
 //
-// Most clients here run in the process of the test, each behind its own proxy. Those that must be frozen, have a wrong clock or exit
-// are actors, as in the scenarios.
+// Most clients here run in the process of the test, each behind its own proxy. Clients that need to be frozen, to have a wrong clock or to
+// exit run as actors instead, as in the scenarios.
 
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -30,7 +30,7 @@ interface Member extends Client {
 
 interface Subscriber extends Client {
   readonly topic: Topic
-  /** The messages, and `missed` for each such event. */
+  /** The received messages, with the entry `missed` for each `missed` event. */
   readonly received: unknown[]
 }
 
@@ -147,7 +147,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
   'sleep-freezes-without-room': (stage) => sleepWithDocument(stage, ['edit'], [2]),
   'sleep-of-others-freezes': (stage) => sleepWithDocument(stage, ['presence', 'edit'], [0, 1]),
 
-  /** Bob's socket breaks for a second, and he writes meanwhile. Ada still sees his presence. */
+  /** Bob's socket breaks for a second, and he writes during that time. Ada must still see his presence. */
   async 'presence-after-reconnect'(stage) {
     const [ada, bob] = await stage.members(2)
     await Promise.all([cutFor(1_000, bob), sleep(900).then(() => bob.chat.send('Am I back?'))])
@@ -155,7 +155,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     assert.deepEqual(ada.room.peers[0]?.presence, { name: 'peer 1' })
   },
 
-  /** A reconnect is an update to `reconnecting` and one back, never a leave and a join. */
+  /** A reconnect must appear as an update to `reconnecting` and an update back, never as a leave followed by a join. */
   async 'join-after-reconnect'(stage) {
     const [ada, bob] = await stage.members(2)
     bob.proxy.refuse()
@@ -165,7 +165,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     assert.deepEqual(withoutUpdates(ada), [])
   },
 
-  /** Ada's socket breaks while Bob's listener works on her request. */
+  /** Ada's socket breaks while Bob's listener is handling her request. */
   async 'relay-request'(stage) {
     const [ada, bob] = await stage.members(2)
     bob.room.channel('sum').on('message', async () => {
@@ -186,7 +186,9 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     assert.equal(await outcomeOf(ada.chat.request('question', { to: ada.room.peers[0]! })), 'resolved')
   },
 
-  /** Ada is without the edge for longer than the grace period. Bob gets everything that she sends over the direct link. */
+  /**
+   * Ada is disconnected from the edge for longer than the grace period. Bob must receive everything that she sends over the direct link.
+   */
   async 'direct-lost'(stage) {
     const [ada, bob] = await stage.members(2, { isDirect: true })
     const seconds = Array.from({ length: RECONNECT_GRACE_MS / 1_000 + 5 }, (_, second) => second)
@@ -230,7 +232,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     assert.deepEqual(bob.received, numbers)
   },
 
-  /** While Ada is cut off, a send to everyone fails: both before and after Bob has left her list of peers. */
+  /** While Ada is offline, her broadcasts must fail, both before and after Bob has been removed from her list of peers. */
   async 'offline-send'(stage) {
     const [ada] = await stage.members(2)
     ada.proxy.refuse()
@@ -261,7 +263,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     assert.deepEqual(bob.received, ['before', 'meanwhile', 'after'])
   },
 
-  /** Peers with a direct link stay in the room without the edge, however long that lasts. */
+  /** Peers with a direct link must stay in the room while the edge is unreachable, however long the outage lasts. */
   async 'direct-peers'(stage) {
     const [ada, bob] = await stage.members(2, { isDirect: true })
     for (const { proxy } of [ada, bob]) proxy.refuse()
@@ -281,7 +283,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     await assert.rejects(within(3 * DEFAULT_TIMEOUT_MS, sending), WaypostError)
   },
 
-  /** Bob adds his listener late. Each of Ada's messages must either wait for him or fail to send. */
+  /** Bob adds his listener late. Each of Ada's messages must either be buffered for him, or make her send fail. */
   async 'first-listener'(stage) {
     const [ada, bob] = await stage.members(2)
     const send = (number: number) =>
@@ -295,7 +297,10 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     assert.ok(acknowledged.length >= 100)
   },
 
-  /** A subscriber gets a message from a short outage. After a longer one the relay has hibernated, and `missed` is enough. */
+  /**
+   * After a short outage, a subscriber must receive the message that it missed. After a longer outage the relay has hibernated, so a
+   * `missed` event is acceptable.
+   */
   async 'topic-replay'(stage) {
     const [ada, bob] = [await stage.subscriber(), await stage.subscriber()]
     await Promise.all([cutFor(3_000, bob), sleep(500).then(() => ada.topic.send('short'))])
@@ -305,7 +310,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     assert.match(bob.received.join(), /^short,(long|missed)/)
   },
 
-  /** Bob's connection stalls while he asks for the key of a publisher that is new to him. */
+  /** Bob's connection stalls while he is requesting the key of a publisher that he has not seen before. */
   async 'topic-new-sender'(stage) {
     const ada = await stage.subscriber()
     await ada.topic.send('before Bob')

@@ -25,7 +25,7 @@ export interface Scenario extends ClusterOptions {
 
 export interface ScenarioResult {
   readonly violations: readonly Violation[]
-  /** Counts of what happened, so that a run in which nothing happened cannot pass. */
+  /** Event counts, which ensure that a run in which nothing happened cannot pass. */
   readonly counts: Readonly<Record<string, number>>
   readonly history: string
 }
@@ -63,7 +63,7 @@ async function play(cluster: Cluster, scenario: Scenario, nemesis: Nemesis): Pro
   if (!(await converge(cluster, (snapshots) => atOtherEdges(cluster, snapshots)))) return
 
   await cluster.commandAll('probe')
-  // One proposal needs all members. Several would queue up, and could time out on a busy machine.
+  // Make only one proposal, because each needs all members. Several proposals would queue up, and could time out on a busy machine.
   const [firstActor, firstClient] = cluster.clients[0]!
   await within(CONVERGENCE_MS, firstActor.command(firstClient, 'perform', 'vote'))
   if (!(await converge(cluster))) return
@@ -134,7 +134,7 @@ function countsOf(events: readonly Recorded[]): Record<string, number> {
   }
 }
 
-/** Returns one line for each broken rule, with its first examples. */
+/** Returns one line for each broken rule, with its first few violations. */
 export function summarize(found: readonly Violation[]): string[] {
   return [...Map.groupBy(found, ({ rule }) => rule)].map(([rule, all]) => {
     const examples = all.slice(0, 3).map(({ text }) => text.slice(0, 400))

@@ -1,4 +1,4 @@
-// The two places in which clients run, as the cluster sees them: a Node process, and a Chromium with one tab per client.
+// The cluster's interface to the two runtimes in which clients run: a Node process, and a Chromium instance with one tab per client.
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -17,7 +17,7 @@ import type { Host } from './host.ts'
 export interface Runtime {
   /** Calls the host that holds this client. Never settles while the host is frozen or hangs, and rejects if it has been killed. */
   call(client: ClientName, method: keyof Host, ...args: unknown[]): Promise<unknown>
-  /** Stops all code, like a laptop with a closed lid. Resolves to a function that continues it. */
+  /** Stops all code, like a laptop with a closed lid. Resolves to a function that resumes execution. */
   freeze(): Promise<() => void>
   /** Kills all clients immediately, without letting them run any cleanup code. */
   kill(): Promise<void>
@@ -110,7 +110,7 @@ export class NodeRuntime implements Runtime {
 export class BrowserRuntime implements Runtime {
   readonly #browser: TestBrowser
   readonly #history: string
-  /** An empty tab that keeps the browser context, and so the storage of the identity, while the other tabs crash. */
+  /** An empty tab that keeps the browser context, and with it the stored identity, alive while the other tabs crash. */
   readonly #anchor: Page
   readonly #tabs = new Map<ClientName, Promise<Page>>()
 

@@ -1,7 +1,8 @@
 // The scenarios: who takes part, and which faults happen. All durations are in seconds.
 //
-// A scenario costs little CPU time but much waiting, so each one overlaps its faults and lasts about a minute and a half. Outages fall on
-// both sides of the grace period of 30 seconds. The seed chooses the victims, the kinds of fault and their exact lengths.
+// A scenario costs little CPU time but much waiting, so each one overlaps its faults and lasts about a minute and a half. Some outages are
+// shorter than the 30-second grace period, and some are longer. The seed chooses the affected actors, the kinds of fault and their exact
+// lengths.
 
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import type { Actor, ActorOptions } from './actor.ts'
@@ -39,8 +40,8 @@ function briefFault(nemesis: Nemesis, actor: Actor, secondsMax = 10): Promise<vo
 }
 
 /**
- * Stalls and breaks direct links in three situations: while the edge works, while they are a peer's only connection, and together with the
- * edge.
+ * Stalls and breaks direct links in three situations: while the edge works, while they are a peer's only connection, and while the edge is
+ * unreachable too.
  */
 function directLinkFaults(transport: 'tcp' | 'webrtc'): Scenario {
   return {
@@ -88,7 +89,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
       forEach(nemesis.actors, (actor) => nemesis.repeat(55, 14, () => briefFault(nemesis, actor))),
   },
 
-  /** Presence never changes here, so no later update can hide one that was lost. */
+  /** Presence never changes here, so no later update can mask a lost one. */
   'constant-presence': {
     actors: mixed(['unicast', 'broadcast', 'request', 'stream']).slice(0, 4),
     inject: (nemesis) =>
@@ -123,7 +124,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     },
   },
 
-  /** Laptops sleep. Three of them have direct links to each other, which documents hold open. */
+  /** Several laptops go to sleep. Three of them have direct links to each other, which stay open because they share a document. */
   sleep: {
     actors: mixed().map((actor) => (actor.name === 'bob' ? { ...actor, transport: 'tcp' } : actor)),
     inject: (nemesis) =>
@@ -170,7 +171,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
       ),
   },
 
-  /** Tokens last 20 seconds. They expire during outages, and the server that issues them fails too. */
+  /** Tokens last 20 seconds. They expire during outages, and the token server also fails at times. */
   tokens: {
     actors: mixed(),
     vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 16_000 },
@@ -192,7 +193,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     },
   },
 
-  /** The edge's objects hibernate, also while a client is offline. */
+  /** The edge's objects hibernate, including while a client is offline. */
   hibernation: {
     actors: mixed(),
     async inject(nemesis) {
@@ -209,7 +210,10 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     },
   },
 
-  /** Rooms of more than ten use broadcasts, and keep presence at the edge. The long outage shrinks this one to nine for a while. */
+  /**
+   * Rooms with more than ten members use broadcasts and store presence at the edge. The long outage temporarily shrinks this room to nine
+   * members.
+   */
   'large-room': {
     actors: ['ada', 'bob', 'cyd', 'dan'].map((name) => ({
       name,
@@ -280,7 +284,10 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     },
   },
 
-  /** The first of two edges fails for everyone, and later for one client only. Each edge has its own DHT and agreements, so neither is used. */
+  /**
+   * The first of two edges fails for everyone, and later for one client only. Each edge has its own DHT and agreements, so this scenario
+   * uses neither feature.
+   */
   failover: {
     actors: mixed([...MESSAGING, 'edit'], 'webrtc'),
     edges: 2,

@@ -1,4 +1,4 @@
-// A history, indexed for the questions that the rules in check.ts ask.
+// A run's history, indexed for the queries that the rules in check.ts need.
 
 import { type ClientName, type Event, type Key, type Recorded, senderOf } from './events.ts'
 

@@ -1,5 +1,6 @@
 // One client under test. It behaves like a busy application: it uses several features at once, through the public API only, and records
-// every call, result and event. It judges nothing; check.ts does that afterwards. The same code runs in Node and in a page.
+// every call, result and event. It makes no assertions, because check.ts evaluates the history afterwards. The same code runs in Node and
+// in a page.
 
 import { type Agreement, openAgreement, verifyDecision } from '../../client/agreement/index.ts'
 import { openDht } from '../../client/dht/index.ts'
@@ -74,7 +75,7 @@ export interface Roster {
   readonly voters: readonly string[]
 }
 
-/** What a client shows at one moment. Features that it does not use are undefined. */
+/** The state of a client at one moment. The fields of features that the client does not use are undefined. */
 export interface Snapshot {
   readonly name: ClientName
   readonly isOnline: boolean
@@ -143,7 +144,7 @@ export class Workload {
     return this.#waypost.id
   }
 
-  /** Opens what the activities need, and tries again after a failure, as an application would. */
+  /** Opens the rooms, topics and documents that the activities need, and retries after a failure, as an application would. */
   async open({ ids, voters }: Roster): Promise<void> {
     this.#ids = ids
     const insist = async (kind: CallKind, open: () => Promise<undefined>) => {
@@ -174,7 +175,10 @@ export class Workload {
     clearTimeout(this.#timer)
   }
 
-  /** Does each activity except voting once, and writes to each member. It runs after the faults, when all of it must work. */
+  /**
+   * Performs each activity except voting once, and sends a message to each member. This runs after the faults have ended, so every call
+   * must succeed.
+   */
   async probe(): Promise<void> {
     const { name, activities } = this.#options
     const joinSideRoom = async (): Promise<undefined> => {

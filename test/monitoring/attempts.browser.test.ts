@@ -1,5 +1,5 @@
 // @module-tag slow
-// Pages report their direct attempts to a real edge, and skip those that it has learned to be hopeless.
+// Tests that pages report their direct connection attempts to a real edge, and skip attempts that the edge expects to fail.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import type { AttemptInfo } from '../../protocol/core/edge/bootstrap.ts'
@@ -67,7 +67,7 @@ async function meet(chance: number, reports: unknown[] = []): Promise<readonly [
   return peers
 }
 
-it('attempts: pages skip an attempt that has rarely worked, except one in twenty, which they report', async () => {
+it('attempts: pages skip a kind of attempt that has rarely worked, but still try and report one in twenty', async () => {
   for (let i = 0; i < 24; i++) await reportFailure(i)
   await expect.poll(async () => (await attemptInfo('10.4.0.1')).hopeless, { timeout: 10_000 }).toHaveLength(1)
 

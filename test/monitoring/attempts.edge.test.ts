@@ -42,7 +42,7 @@ let askers = 0
 const hopelessFor = async (asn: number) => (await bootstrap(caller(asn, 250, ++askers))).attempts?.hopeless
 
 describe('attempts', () => {
-  it('marks a pair as hopeless after failures from many networks but not from one, until attempts succeed again', async () => {
+  it('marks a pair as hopeless after failures from many networks (not just one), and clears the mark after successes', async () => {
     for (let i = 0; i < 24; i++) await attempt(caller(3, 0, i), caller(2, i))
     for (let i = 0; i < 24; i++) await attempt(caller(1, i), caller(2, i))
     await expect.poll(() => hopelessFor(1)).toEqual(['cone 2 symmetric'])
@@ -68,7 +68,7 @@ describe('attempts', () => {
     expect(await report(caller(4, 1), { ticket })).toBe(204)
   })
 
-  it('issues no ticket when reports are disabled, but still names the site', async () => {
+  it('issues no ticket when reports are disabled, but still returns the site id', async () => {
     const off = { REPORT_EVERY_MS: 0 }
     const [one, same, other] = await Promise.all([1, 1, 2].map((host) => bootstrap(caller(7, 1, host), off)))
     expect(one?.attempts).toBeUndefined()

@@ -1,4 +1,4 @@
-// The rules that mark a pair of providers as hopeless, and how much a dishonest client can influence them.
+// Tests the rules that mark direct connections between two providers as hopeless, and how much a dishonest client can influence the result.
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -27,7 +27,7 @@ const votesOf = (attempts: readonly Attempt[]) =>
 const isHopeless = (...attempts: Attempt[][]) => hopelessUntilMs(votesOf(attempts.flat()), NOW_MS) > 0
 
 describe('attempts', () => {
-  it('a pair is hopeless if fewer than 5 % of at least 20 succeeded', () => {
+  it('a pair is marked as hopeless if fewer than 5% of at least 20 attempts succeeded', () => {
     expect([isHopeless(failures(19)), isHopeless(failures(20))]).toEqual([false, true])
     expect(isHopeless(failures(39), successes(2))).toBe(true)
     expect(isHopeless(failures(38), successes(2))).toBe(false)
@@ -49,7 +49,7 @@ describe('attempts', () => {
     expect(isHopeless(successes(2), failures(30), lies)).toBe(false)
   })
 
-  it('a pair keeps a limited number of votes', () => {
+  it('stores a limited number of votes per pair', () => {
     expect(votesOf(failures(300))).toHaveLength(ATTEMPT_VOTES_MAX)
   })
 })

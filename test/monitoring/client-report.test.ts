@@ -1,5 +1,4 @@
-// The bytes of a client report. Encoding and decoding agree, the length is limited, and malformed
-// reports are rejected.
+// Tests the encoding of client reports: decoding reverses encoding, the length is limited, and malformed reports are rejected.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -78,7 +77,7 @@ describe('client report', () => {
   })
 })
 
-describe('too many links', () => {
+describe('a client with more links than fit in a report', () => {
   it('makes both ends choose mostly the same links', () => {
     const peers = Array.from({ length: 100 }, (_, number) => idOf(number))
     const chosen = peers.map((own, self) => {

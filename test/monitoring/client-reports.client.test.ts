@@ -1,4 +1,4 @@
-// Clients report their links, and the edge shows them as the network's topology and health.
+// Tests that clients report their links, and that the edge shows them in the network's topology and health.
 
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { openClient } from '../support/clients.ts'

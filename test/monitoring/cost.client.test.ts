@@ -1,4 +1,5 @@
-// What the metrics show and cost under Cloudflare's conditions: objects hibernate, isolates are short-lived, and settings are the defaults.
+// Tests the accuracy and cost of the metrics under production conditions, where objects hibernate, isolates are short-lived, and settings
+// are the defaults.
 
 import { describe, expect, it } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
@@ -22,7 +23,7 @@ async function networkPaths(edge: TestEdge): Promise<string[]> {
     .map((path) => path.replace('{id}', peerIdText(new Uint8Array(32))))
 }
 
-/** Sends 40 anonymous requests, half of them at once, and returns the object requests of the following minute. */
+/** Sends 40 anonymous requests, half of them at once, and returns the number of Durable Object requests in the following minute. */
 async function costOf40(edge: TestEdge, path: string): Promise<number> {
   await edge.resetMeters()
   const request = async () => {
@@ -52,14 +53,14 @@ describe('anonymous requests', { tags: ['slow'] }, () => {
   })
 })
 
-it('the peer count follows each change within 60 s, survives hibernation, and an idle edge costs nothing', {
+it('the peer count reflects each change within 60 s and survives hibernation, and an idle edge costs nothing', {
   tags: ['slow'],
 }, async () => {
   await using edge = await startCloudEdge()
   const clients = await Promise.all(Array.from({ length: 10 }, () => openClient(edge.url)))
   await Promise.all(clients.map((client) => client.join('lobby')))
   expect((await read(edge, 'health')).peers).toBeLessThanOrEqual(10)
-  // The clients' clocks do not move, so the edge's must stay below the time after which a room drops silent members.
+  // The clients' clocks do not advance, so the edge's clock must advance by less than the timeout after which a room drops silent members.
   await edge.advance(16_000)
   await edge.evict()
   await edge.replaceIsolates()
@@ -77,7 +78,7 @@ it('the peer count follows each change within 60 s, survives hibernation, and an
   expect(await edge.meters()).toMatchObject({ objectRequests: 0, rowsWritten: 0, awakeMs: 0 })
 })
 
-it('an isolate reports a single request, and many requests with a single call', async () => {
+it('an isolate reports even a single request, and batches many requests into one report', async () => {
   await using edge = await startCloudEdge({ cloud: { isolates: 1, requestsPerIsolate: 100 } })
   const reported = async (requests: number) => {
     await edge.resetMeters()

@@ -1,4 +1,4 @@
-// What an open dashboard tab costs under Cloudflare's conditions, in its most expensive case.
+// Measures the worst-case cost of an open dashboard tab under production conditions.
 
 import { extname } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
@@ -37,7 +37,7 @@ it("an administrator's tab on a changing network costs at most 500 object reques
       })
     },
   )
-  // Every answer shows another number of peers, so that the page also reloads the topology each time.
+  // Every response reports a different number of peers, so that the page also reloads the topology each time.
   let peers = 0
   await page.route('**/network/health?*', async (route) => {
     await route.fulfill({ json: { ...(await (await route.fetch()).json()), peers: ++peers } })

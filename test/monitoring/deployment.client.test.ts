@@ -32,7 +32,7 @@ it('the deployment metrics show the links, errors and offline time of real clien
   }
 })
 
-it('stops counting the peers whose sockets were closed because the edge was closed', async () => {
+it('stops counting peers whose sockets were closed when access control was turned on', async () => {
   await using edge = await startCloudEdge({ cloud: { latencyMs: 0 } })
   const peers = async () => {
     await edge.advance(20_000) // Answers are cached for 15 seconds.

@@ -1,4 +1,4 @@
-// The history of the whole deployment's metrics, and its route.
+// Tests the history of the deployment-wide metrics, and the route that serves it.
 
 import { evictDurableObject } from 'cloudflare:test'
 import { afterEach, expect, it, vi } from 'vitest'
@@ -10,7 +10,7 @@ import { metricsObject, service } from './network.edge.ts'
 
 afterEach(() => void vi.useRealTimers())
 
-it('GET /network/metrics: needs the admin token, and matches its description', () =>
+it('GET /network/metrics: requires the admin token, and matches its OpenAPI description', () =>
   administered(async () => {
     expect((await ask('/network/metrics')).status).toBe(401)
     expect((await ask('/network/metrics?range=week', { headers: ADMIN })).status).toBe(400)
@@ -20,7 +20,7 @@ it('GET /network/metrics: needs the admin token, and matches its description', (
     expect(body.regions).toMatchObject([{ region: 'unknown', requests: 3, errors: 0 }])
   }))
 
-it('history: keeps minutes for a day, hours for 90 days, and days for longer, across restarts', async () => {
+it('history: retains per-minute data for a day, hourly data for 90 days and daily data for longer, across restarts', async () => {
   vi.useFakeTimers({ toFake: ['Date'] })
   const startMs = Date.UTC(2040, 0, 1)
   for (let day = 0; day < 100; day++)

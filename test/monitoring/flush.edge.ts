@@ -1,5 +1,5 @@
-// Set-up of every edge test file. The Worker waits 20 s before it reports its metrics, and the test runner would wait for that at the end
-// of each file. So this sends the report when the file's tests are over, and ends the wait.
+// Setup for every edge test file. The Worker waits 20 s before it reports its metrics, and the test runner would wait for that at the end
+// of each file. This module therefore sends the report as soon as the file's tests have finished, which ends the wait.
 
 import { env } from 'cloudflare:workers'
 import { afterAll } from 'vitest'

@@ -1,4 +1,4 @@
-// The metrics of a deployment: client counters, room partitions, alert thresholds, and the lifecycle of alerts.
+// Tests a deployment's metrics: client counters, room partitions, alert thresholds, and the lifecycle of alerts.
 
 import { describe, expect, it } from 'vitest'
 import type { Metrics } from '../../protocol/core/edge/metrics.ts'
@@ -53,7 +53,7 @@ describe('metrics', () => {
     expect(alertsOf({ 'rooms split': 10, 'rooms whole': 90 })).toEqual(['partitions'])
   })
 
-  it('names a slow region that the total would hide', () => {
+  it('identifies a slow region that would be hidden in the overall figures', () => {
     const metrics: Metrics = {}
     for (let sample = 0; sample < 10_000; sample++) addRoundTrip(metrics, 'edgeRtt', 'weur', 20)
     for (let sample = 0; sample < 100; sample++) addRoundTrip(metrics, 'edgeRtt', 'sam', 200)

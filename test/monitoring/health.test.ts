@@ -1,4 +1,4 @@
-// The rules for the health of a network, its history, and the histogram of round trips.
+// Tests how a network's health, its history and its histogram of round-trip times are computed.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -50,7 +50,7 @@ it('estimates round-trip percentiles to within 20 %', () => {
 const MINUTE_MS = 60_000
 const EMPTY = { rooms: [], roomSum: {}, mailboxSum: {}, shardSum: {}, minutes: [] }
 
-it('network health: counts a peer in several rooms once, with the region that is known', () => {
+it('network health: counts a peer that is in several rooms once, using whichever region is known', () => {
   const rooms = [
     summaryOf({ members: [1, 2, 3], regions: ['wnam', 'enam'] }),
     summaryOf({ members: [3, 4, 1], regions: ['weur'] }),

@@ -1,4 +1,4 @@
-// Metrics of single networks in GET /metrics.
+// Tests the per-network metrics in GET /metrics.
 
 import { describe, expect, it, vi } from 'vitest'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
@@ -17,7 +17,7 @@ describe('GET /metrics', () => {
     expect((await Metrics.read()).value('waypost_dependency_health', health)).toBe(1)
   })
 
-  it('has the mailboxes of the requested networks, and limits their number', async () => {
+  it('includes the mailbox metrics of the requested networks, and limits the number of networks', async () => {
     const owner = await newOwner('figures')
     await allows(owner)
     await put(owner, await contactPut(owner, { priority: 'high' }))
@@ -35,7 +35,7 @@ describe('GET /metrics', () => {
     })
   })
 
-  it('has the peers, links and DHT records of a network, and asks the metrics service once for all readers', async () => {
+  it('includes the peers, links and DHT records of a network, and calls the metrics service once for all readers', async () => {
     const network = 'gauged'
     await tell(network, summaryOf({ room: 'lobby', members: [1, 2, 3], links: [[0, 1]] }))
     await tell(network, summaryOf({ room: 'annex', members: [3] }))
@@ -54,7 +54,7 @@ describe('GET /metrics', () => {
     expect(value('health', { status: 'healthy' })).toBe(1)
     expect(value('health')).toBe(1)
     await Metrics.read(`?network=${network}`)
-    // A page does not count the calls that it causes itself.
+    // A metrics response does not include the calls that were made to produce it.
     expect(calls(await Metrics.read()) - before).toBe(1)
   })
 })

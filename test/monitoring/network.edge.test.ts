@@ -109,7 +109,7 @@ describe('a network with reports', () => {
     })
   })
 
-  it('shows the region of each peer, also after the room was evicted', async () => {
+  it('shows the region of each peer, even after the room has been evicted', async () => {
     await watched(async () => {
       const network = 'placed'
       const peer = newPeer()
@@ -144,7 +144,7 @@ describe('hibernation, with the default period', () => {
     onTestFinished(() => clock.mockRestore())
   }
 
-  it('follows joins and leaves without any report of a client, while everything hibernates', async () => {
+  it('tracks joins and leaves without any client reports, while all objects hibernate', async () => {
     const network = 'followed'
     const { a, b } = await pair(network)
     for (const [peers, leaver] of [
@@ -161,7 +161,7 @@ describe('hibernation, with the default period', () => {
     }
   })
 
-  it('keeps the links and counts that it has not reported yet while it hibernates', async () => {
+  it('preserves unreported links and counts across hibernation', async () => {
     const network = 'slept'
     const { a, b, first, second } = await pair(network)
     const sleep = () => evictDurableObject(roomObject('lobby', network))
@@ -182,7 +182,7 @@ describe('hibernation, with the default period', () => {
     await expect.poll(() => status(network)).toMatchObject({ traffic: { messages: 4, successRate: 0.75 } })
   })
 
-  it('keeps a quiet room that reports, and drops one that has stopped after 21 minutes', async () => {
+  it('keeps listing a quiet room that still reports, and drops a room 21 minutes after its last report', async () => {
     const network = 'crashed'
     const quiet = await RoomSocket.join('quiet', newPeer(), { network })
     await quiet.welcomed()
@@ -246,7 +246,7 @@ describe('a hostile member', () => {
     })
   })
 
-  it('disconnects a member that floods it with reports', async () => {
+  it('disconnects a member that floods the room with reports', async () => {
     await watched(
       async () => {
         const network = 'flood'
@@ -260,7 +260,7 @@ describe('a hostile member', () => {
   })
 })
 
-it('GET /v1/bootstrap: returns the time between reports', async () => {
+it('GET /v1/bootstrap: returns the reporting interval', async () => {
   await watched(async () => {
     expect((await ask('/v1/bootstrap')).body.reportEveryMs).toBe(EVERY_MS)
   })

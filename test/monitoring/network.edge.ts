@@ -17,7 +17,7 @@ export const EVERY_MS = 1_000
 export const ADMIN_TOKEN = 'A'.repeat(43)
 export const asAdmin = { headers: { Authorization: `Bearer ${ADMIN_TOKEN}` } }
 
-/** Runs a test with a report every second. Only administrators see the details of the network. */
+/** Runs a test with a reporting interval of one second. Only administrators see the details of the network. */
 export function watched<T>(run: () => Promise<T>, settings = {}): Promise<T> {
   return deployedWith({ REPORT_EVERY_MS: EVERY_MS, NETWORK_VIEW: 'admin', ADMIN_TOKEN, ...settings }, run)
 }

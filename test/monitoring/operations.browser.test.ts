@@ -1,4 +1,4 @@
-// The dashboard's page "Operations", and the webhook, on an edge with a planted fault.
+// Tests the dashboard's Operations page and the alert webhook, on an edge with an injected fault.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'

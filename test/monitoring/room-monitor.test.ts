@@ -1,4 +1,4 @@
-// What a room reports to the metrics service and when, and which reports of its members it accepts.
+// Tests what a room reports to the metrics service and when, and which reports of its members it accepts.
 
 import { describe, expect, it } from 'vitest'
 import type { ReportedLink } from '../../protocol/monitoring/client-report.ts'
@@ -54,7 +54,7 @@ describe('reports to the metrics service', () => {
     expect([watch.takeDue(2, 2 * EVERY_MS + 2), watch.takeDue(0, 9 * EVERY_MS)]).toEqual([true, false])
   })
 
-  it('attaches its counts once per period, and when the room is empty', () => {
+  it('includes its counts once per period, and when the room becomes empty', () => {
     const { watch, members } = room(3)
     const countsAt = (nowMs: number, present = members) => {
       watch.receive(nowMs, 'weur', { ...SILENT, delivered: 1 }, nowMs)
@@ -81,7 +81,7 @@ describe('links', () => {
     expect(links()).toEqual([{ a: 0, b: 1, path: 'direct', rttMs: 30, oneSided: false }])
   })
 
-  it('treats a link as relayed if only one end calls it direct', () => {
+  it('treats a link as relayed if only one end reports it as direct', () => {
     const { says, links } = room(2)
     says(0, [link(1, true, 3)])
     says(1, [link(0, false)])
@@ -100,7 +100,7 @@ describe('links', () => {
     expect(links()).toEqual([])
   })
 
-  it('drops a link when its member leaves, or after three periods', () => {
+  it('drops a link when one of its members leaves, or after three periods without a report', () => {
     const { watch, says, links } = room(2)
     says(0, [link(1, true)])
     says(1, [link(0, true)])
@@ -112,7 +112,7 @@ describe('links', () => {
   })
 })
 
-describe('reports of a member', () => {
+describe('reports from a member', () => {
   it('ignores reports that come too often', () => {
     const { says } = room(2)
     expect(says(0, [], 1_000)).toBe(true)

@@ -1,4 +1,4 @@
-// When a DHT shard reports its metrics, and what a report contains.
+// Tests when a DHT shard reports its metrics, and what a report contains.
 
 import { describe, expect, it } from 'vitest'
 import { READS_REPORTED_AFTER_MS, ShardMonitor } from '../../protocol/dht/shard/monitor.ts'

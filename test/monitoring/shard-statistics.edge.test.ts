@@ -1,5 +1,5 @@
-// Statistics about the DHT shards of a network: in /network/health, after objects were evicted, and
-// for a peer that floods a shard.
+// Tests the statistics of a network's DHT shards: how they appear in /network/health, whether they survive eviction, and what happens to a
+// peer that floods a shard.
 
 import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it, vi } from 'vitest'
@@ -22,7 +22,7 @@ const put = (at: number, prefix: string, owner = peerOf(1)) =>
 const eventually = (look: () => Promise<void>) => vi.waitFor(look, { timeout: 20_000 })
 
 describe('DHT statistics', () => {
-  it('has the records, requests and refusals of the DHT', async () => {
+  it('includes the records, requests and refusals of the DHT', async () => {
     const network = 'dht-health'
     await askShard(network, '0101', put(1, '0101'), put(2, '0101'))
     await eventually(async () =>
@@ -86,7 +86,7 @@ describe('DHT statistics', () => {
 describe('a peer that keeps writing to a shard above its quota', () => {
   const REFUSALS = OFFENCE_LISTED_AT / OFFENCE_WEIGHTS['over-quota']
 
-  /** A new peer exceeds its quota by this number of writes. Returns the peer. */
+  /** Makes a new peer exceed its quota by `times` writes, and returns the peer. */
   const floods = async (network: string, times: number) => {
     const [prefix, peer] = ['0110', peerOf(`flooder of ${network}`)]
     for (let at = 0; at <= times; at += SHARD_CALL_REQUESTS_MAX) {
@@ -109,7 +109,7 @@ describe('a peer that keeps writing to a shard above its quota', () => {
       expect(await listingOf(spared, 'dht-nearly')).toBeUndefined()
     }))
 
-  it('is blacklisted itself, and not the peer that signed the records', () =>
+  it('is blacklisted, whereas the peer that signed the records is not', () =>
     deployedWith({ DHT_PEER_RECORDS: 1 }, async () => {
       const [network, prefix] = ['dht-replayed', '0110']
       const [victim, attacker] = [peerOf('who signed'), peerOf('who puts what others signed')]

@@ -1,4 +1,4 @@
-// The /network/ routes: access control, response sizes, caching, and the event stream.
+// Tests the /network/ routes: access control, response sizes, caching, and the event stream.
 
 import { env } from 'cloudflare:workers'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -27,7 +27,7 @@ function edgeWith(before: () => void) {
 }
 
 describe('without the admin token', () => {
-  it('shows totals, and no peer, room or link', async () => {
+  it('shows totals, but no peers, rooms or links', async () => {
     await watched(async () => {
       const network = 'private'
       await tell(network, summaryOf({ room: 'our secret room', members: [1, 2], links: [[0, 1]] }))
@@ -63,11 +63,10 @@ describe('without the admin token', () => {
 })
 
 describe('a large network', () => {
-  it('limits its size, and answers for 1,000 peers within 10 s', async () => {
+  it('limits the response size, and responds within 10 s for 1,000 peers', async () => {
     await watched(async () => {
       const network = 'large'
-      // A thousand peers in ten rooms, each with links to the 12 that follow it. One more room has
-      // all of them.
+      // A thousand peers in ten rooms, each linked to the next 12 peers. An additional room contains all of them.
       const members = Array.from({ length: 100 }, (_, at) => at)
       const links = members.flatMap((a): TestLink[] =>
         Array.from({ length: 12 }, (_, next): TestLink => {
@@ -106,7 +105,7 @@ describe('a large network', () => {
   })
 })
 
-describe('shared answers', () => {
+describe('cached responses', () => {
   it('fails if the metrics service fails, and calls it only once for all callers', async () => {
     let asked = 0
     const broken = edgeWith(() => {
@@ -119,7 +118,7 @@ describe('shared answers', () => {
     expect([new Set(answers.map(({ status }) => status)), asked]).toEqual([new Set([500]), 1])
   })
 
-  it('reloads the health after 15 s', async () => {
+  it('reloads the network health after 15 s', async () => {
     const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
     onTestFinished(() => clock.mockRestore())
     const peersAfter = async (ms: number) => {
@@ -162,7 +161,7 @@ class Events {
 }
 
 describe('GET /network/events', () => {
-  it('starts with the health, and then reports each change', { tags: ['slow'] }, async () => {
+  it('sends the network health first, and then reports each change', { tags: ['slow'] }, async () => {
     await watched(
       async () => {
         const network = 'events'
@@ -207,7 +206,7 @@ describe('GET /network/events', () => {
         await events.next('health')
         const annex = summaryOf({ room: 'annex', members: [2], counts: { 'refused flooding': 3 } })
         await tell(network, annex)
-        // Refusals are the last event of a change.
+        // The `refusals` event is always the last one sent for a change.
         await events.next('refusals')
         expect([...events.names]).toEqual(['health', 'refusals'])
         await events.cancel()

@@ -10,7 +10,7 @@ interface Scenario {
   readonly event: string
   /** Each step is a command for the lab, or a number of seconds to wait. */
   readonly steps: readonly (string | number)[]
-  /** The longest allowed interruption, in addition to the time for which the network was down. */
+  /** Maximum allowed interruption, not counting the time for which the network was down. */
   readonly silenceMs: number
 }
 
@@ -25,7 +25,7 @@ const SCENARIOS: readonly Scenario[] = [
 ]
 const BEAT_MS = 50
 
-/** Makes Alice send continuously. Returns when Bob received each message, and the path that reaches him at the end. */
+/** Makes Alice send continuously. Returns the times at which Bob received the messages, and the path that is in use at the end. */
 async function speak(alice: Page, bob: Page, to: string, during: () => Promise<void>) {
   await alice.evaluate(
     ([to, beatMs]) => {

@@ -12,7 +12,7 @@ import { root } from '../../scripts/paths.ts'
 import { pageSdk } from '../support/browser.ts'
 
 const LAB = process.env.NAT_LAB ?? ''
-/** Labs of different names can run at the same time. */
+/** Labs with different names can run at the same time. */
 const NAME = process.env.NATLAB ?? 'waypostnat'
 const SERVER = '198.51.100.10'
 const EDGE = `http://${SERVER}:8787`

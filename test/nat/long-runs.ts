@@ -1,4 +1,4 @@
-// Links between real browsers behind emulated NATs. They need root, a kernel with network namespaces, and the NAT emulator.
+// Tests links between real browsers behind emulated NATs. These runs need root, a kernel with network namespaces, and the NAT emulator.
 
 import type { LongRun, LongRuns } from '../support/long-run.ts'
 import { diagnoses } from './doctor.ts'

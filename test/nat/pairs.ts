@@ -1,6 +1,6 @@
 // Connects every pair of NAT types, and prints how quickly they exchange messages and over which path. There is no TURN server, so our
-// relay carries whatever ICE cannot. Fails if a pair cannot communicate, is relayed although ICE could connect it, or persists with a
-// hopeless direct attempt.
+// relay carries whatever ICE cannot. Fails if a pair cannot communicate, is relayed although ICE could connect it, or does not skip a
+// direct attempt that cannot succeed.
 
 import type { Page } from 'playwright-core'
 import type { Room, Waypost } from '../../client/index.ts'
@@ -24,7 +24,7 @@ declare global {
   }
 }
 
-/** Time in which a path must be found, or an attempt skipped. An attempt that is not skipped takes longer to fail. */
+/** Time limit for finding a direct path or skipping the attempt. An attempt that is not skipped takes longer than this to fail. */
 const VERDICT_WITHIN_MS = 14_000
 
 /** Returns whether STUN is enough for a direct connection. UDP must pass, and one side must be able to predict the other's port. */
@@ -74,7 +74,7 @@ function verdictOf(page: Page, timeout: number): Promise<string | undefined> {
   )
 }
 
-/** Two new clients meet. Neither knows its NAT yet. */
+/** Connects two new clients, neither of which knows its NAT type yet. */
 async function meet(a: Page, b: Page, room: string, waitMs = VERDICT_WITHIN_MS): Promise<Outcome> {
   const idA = await enter(a, room)
   const startedAtMs = Date.now()
@@ -114,7 +114,7 @@ async function checkPair(a: Page, b: Page, typeA: Type, typeB: Type): Promise<[s
   const { talksAfterMs, verdict, verdictAfterMs } = await meet(a, b, room, expected ? undefined : 5_000)
   const cell = `${talksAfterMs} ms; ${verdict === undefined ? 'tries' : `${verdict} ${verdictAfterMs} ms`}`
   if (verdict !== expected) return [cell, `ended as ${verdict}, not as ${expected}`]
-  // A client that knows that it has no UDP needs nothing else to refuse an offer.
+  // A client that knows that its UDP is blocked can refuse an offer without knowing anything about the peer.
   if (typeA === 'udp-blocked') {
     await a.waitForFunction(() => here.waypost.status().nat === 'udp-blocked')
     if ((await checksWithNewcomer(a, b, room)) > 0) return [cell, 'made a hopeless attempt with a newcomer']

@@ -1,5 +1,5 @@
-// The ways in which one anonymous address can make the edge store something. Each attack makes one round of writes, and resolves to
-// false once the edge has refused it with `quota`.
+// Attacks with which a single anonymous address can make the edge store data. Each attack makes one round of writes, and resolves to false
+// once the edge has refused it with `quota`.
 
 import { once } from 'node:events'
 import { CID } from 'multiformats/cid'
@@ -130,7 +130,7 @@ export const ATTACKS = {
   },
 } satisfies Record<string, Attack>
 
-/** Opens a socket as a new peer. Resolves at the edge's first message. */
+/** Opens a socket as a new peer. Resolves when the edge's first message arrives. */
 export async function openSocket(url: string, path: string): Promise<WebSocket> {
   const [peer, session, none] = [random(32), random(16), new Uint8Array()]
   const offer = await offerOf({

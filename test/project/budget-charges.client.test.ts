@@ -23,7 +23,7 @@ async function ledger({ url } = edge): Promise<{ rowsToday: number; storedBytes:
   return (await (await fetch(`${url}/health`, { headers })).json()).budget
 }
 
-it('charges nothing for a repeated prekey publication, and no bytes for one that replaces others', async () => {
+it('charges nothing for republishing the same prekeys, and no bytes for a publication that replaces an earlier one', async () => {
   const [url, owner] = [edge.url, await newOwner()]
   const publish = async (publication: Uint8Array) =>
     expect(
@@ -80,7 +80,7 @@ it('charges for a replayed list of provider records, because it wakes many shard
   expect((await ledger()).rowsToday - before.rowsToday).toBeGreaterThan(5 * objectRequests)
 })
 
-it('writes no row for each refused mail, once the address has used up its allowance for metrics', async () => {
+it('does not write a row per refused message once the address has used up its metrics allowance', async () => {
   await using scarce = await startCloudEdge({ vars: { BUDGET_SCALE: '0.01' }, cloud: { latencyMs: 0 } })
   const [url, owner] = [scarce.url, await newOwner()]
   await openMailbox(url, owner)
@@ -98,7 +98,7 @@ it('writes no row for each refused mail, once the address has used up its allowa
   expect((await scarce.meters()).rowsWritten).toBeLessThan(8)
 })
 
-it('charges spaced DHT values for the rows of their shards, and for the report of each sweep', async () => {
+it('charges infrequent DHT writes for the rows that their shards write, including the report of each sweep', async () => {
   await using quiet = await startCloudEdge({ cloud: { latencyMs: 0 } })
   const [url, peer, count] = [quiet.url, await newOwner(), 6]
   const put = async (ttlS: number) => {

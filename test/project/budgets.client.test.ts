@@ -1,4 +1,4 @@
-// The storage budgets and the error `quota`, in the production-like mode, whose meters count rows as Cloudflare does.
+// Tests the storage budgets and the `quota` error. The tests use the production-like mode, which counts rows as Cloudflare does.
 
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -43,7 +43,7 @@ async function healthOf(edge: TestEdge, headers = {}) {
   }
 }
 
-/** Repeats the attacks in turn, until the edge has refused each. */
+/** Repeats the attacks in turn, until the edge has refused all of them. */
 async function exhaust(url: string, attacks: readonly Attack[]): Promise<void> {
   const left = new Set(attacks)
   for (let round = 0; round < 2_000 && left.size > 0; round++)
@@ -51,7 +51,7 @@ async function exhaust(url: string, attacks: readonly Attack[]): Promise<void> {
   expect(left.size).toBe(0)
 }
 
-describe('each way to store something', () => {
+describe('cost estimates for each kind of write', () => {
   let edge: TestEdge
   beforeAll(async () => {
     edge = await startCloudEdge({ vars: ALL, cloud: { ...FAST, requestsPerIsolate: 1 } })
@@ -59,7 +59,7 @@ describe('each way to store something', () => {
   afterAll(() => edge.close())
 
   for (const [name, attack] of Object.entries(ATTACKS))
-    it(`pays for at least what it writes: ${name}`, { tags: SHORT_FORM.has(name) ? [] : ['slow'] }, () =>
+    it(`charges at least as much as it writes: ${name}`, { tags: SHORT_FORM.has(name) ? [] : ['slow'] }, () =>
       expectPaid(attack),
     )
 
@@ -93,7 +93,7 @@ async function pester(edge: TestEdge, url: string, minutes: number, times: numbe
   return (await edge.meters()).rowsWritten - before
 }
 
-it('one address writes at most 10,000 rows and 100 MB in a day, including their deletion', {
+it('one address can write at most 10,000 rows and 100 MB per day, including the rows needed to delete them', {
   tags: ['slow'],
   timeout: 360_000,
 }, async () => {
@@ -116,7 +116,7 @@ it('one address writes at most 10,000 rows and 100 MB in a day, including their 
   expect(rowsWritten + restOfDay).toBeLessThanOrEqual(10_000)
 })
 
-it('writes a row a minute for an address that keeps joining, and still counts its peers after sleep', async () => {
+it('writes one row per minute for an address that keeps joining, and still counts its peers after hibernation', async () => {
   await using edge = await startCloudEdge({ vars: { BUDGET_SCALE: '0.001' }, cloud: FAST })
   const url = edge.urlFrom('203.0.113.7')
   const peers = async () => {
@@ -182,7 +182,7 @@ it('refuses every write with `quota` once an address has no budget, but keeps it
   expect((await healthOf(edge)).status).toBe('ok')
 })
 
-it('gives each user of a closed edge a budget, whatever their addresses', async () => {
+it('gives each user of a closed edge one budget, regardless of the addresses that they use', async () => {
   await using edge = await startCloudEdge({ vars: { ...CLOSED, BUDGET_SCALE: '0.002' }, cloud: FAST })
   const put = async (userId: string, address: string) => {
     const waypost = await openClient(edge.urlFrom(address), withAccess({ userId }))
@@ -193,7 +193,7 @@ it('gives each user of a closed edge a budget, whatever their addresses', async 
   expect(await put('bob', '203.0.113.1')).toBe('none')
 })
 
-it("reports the deployment's budget in /health and doctor until the next day", async () => {
+it('reports an exhausted deployment budget in /health and in the doctor until the next day', async () => {
   await using edge = await startCloudEdge({ vars: { BUDGET_SCALE: '0.002' }, cloud: FAST })
   for (let address = 0; address < 6; address++)
     await ATTACKS['DHT values'](edge.url).then(() => ATTACKS['single provider records'](edge.url))
@@ -232,7 +232,7 @@ it("reports the Free plan's limit on Worker requests as the cause of a failure",
   await waypost.join('lobby', { timeoutMs: 30_000 })
 })
 
-it('lets an administrator read, but not change, while Cloudflare accepts no more rows', async () => {
+it('lets an administrator read but not write while the Cloudflare limit on row writes is exhausted', async () => {
   await using edge = await startCloudEdge({ cloud: FAST })
   const headers = { Authorization: `Bearer ${ADMIN_TOKEN}` }
   const admin = (method: string, path: string) =>

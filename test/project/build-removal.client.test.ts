@@ -1,5 +1,5 @@
-// Runs the real build in a copy without any feature. It fails if a build script, the command line or
-// the dashboard needs one. The other removal tests delete the features one by one.
+// Runs the real build in a copy of the repository with all features removed. The test fails if a build script, the CLI or the dashboard
+// depends on a feature. The other removal tests delete the features one by one.
 
 // @module-tag slow
 

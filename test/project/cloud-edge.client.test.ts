@@ -1,4 +1,4 @@
-// The production-like mode itself, tested with a small Worker whose costs are known (cloud-fixture.edge.ts).
+// Tests the production-like mode itself, using a small Worker whose costs are known (cloud-fixture.edge.ts).
 
 import { expect, it } from 'vitest'
 import { type EdgeOptions, startEdge, type TestEdge } from '../../cli/test-edge.ts'
@@ -31,7 +31,7 @@ async function openSocket(edge: TestEdge) {
   return { socket, ask }
 }
 
-it('gives clients addresses, and spreads their requests over short-lived isolates', async () => {
+it('assigns addresses to clients, and spreads their requests over short-lived isolates', async () => {
   await using edge = await startFixture({ cloud: { isolates: 2, requestsPerIsolate: 3 } })
   expect(await (await fetch(`${edge.urlFrom('203.0.113.7', { country: 'NZ' })}/who`)).text()).toBe(
     '203.0.113.7 NZ',
@@ -68,7 +68,7 @@ it('meters calls, messages, pings, rows, stored bytes, alarms and awake time', a
   expect(Math.round(meters.awakeMs / 100_000)).toBe(6)
 })
 
-it('reports the sequential calls of a request, without parallel and background calls', async () => {
+it('reports the sequential calls of a request, excluding parallel and background calls', async () => {
   await using edge = await startFixture()
   await get(edge, 'chain')
   const [request] = await edge.requests()
@@ -76,7 +76,7 @@ it('reports the sequential calls of a request, without parallel and background c
   expect(request?.calls.length).toBe(5)
 })
 
-it('keeps sockets through evictions and deploys, and resets an object that stays busy', async () => {
+it('keeps sockets open across evictions and deploys, and resets an object that stays busy', async () => {
   await using edge = await startFixture({ vars: { WORD: 'old' } })
   const { socket, ask } = await openSocket(edge)
   expect([await ask('a'), await ask('a')]).toEqual(['old 1', 'old 2'])
@@ -106,7 +106,7 @@ it('evicts objects at random', async () => {
     .toBeGreaterThan(3)
 })
 
-it("fails with Cloudflare's errors at a daily limit, until the next day", async () => {
+it("fails with Cloudflare's errors from the moment that a daily limit is reached until the next day", async () => {
   await using edge = await startFixture()
   await edge.setLimits({ rowsWritten: 1, objectRequests: 3, workerRequests: 4 })
   expect(await get(edge, 'write')).toBe('3')

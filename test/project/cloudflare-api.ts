@@ -1,4 +1,4 @@
-// A stand-in for api.cloudflare.com, with just enough of it for the real wrangler to deploy one Worker.
+// A fake api.cloudflare.com that implements just enough of the API for the real wrangler to deploy one Worker.
 
 import { once } from 'node:events'
 import { createServer, type IncomingMessage } from 'node:http'

@@ -1,4 +1,4 @@
-// Copies of the repository without some features, for tests that delete them.
+// Creates copies of the repository with some features removed, for the feature removal tests.
 
 import {
   cpSync,
@@ -28,7 +28,9 @@ export function featuresOf(layers: readonly string[]): readonly string[] {
   return [...new Set(names)].filter((name) => !['core', 'testing'].includes(name))
 }
 
-/** Copies these layers and the protocol without some features, and without those built on them. The caller deletes the copy. */
+/**
+ * Copies the given layers and the protocol, leaving out the given features and those that depend on them. The caller must delete the copy.
+ */
 export function copyWithout(features: readonly string[], layers: readonly string[]): string {
   const copy = mkdtempSync(join(tmpdir(), 'waypost-without-'))
   for (const name of [...layers, 'protocol', 'package.json', 'tsconfig.json', 'wrangler.toml'])

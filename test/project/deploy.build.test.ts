@@ -1,4 +1,4 @@
-// `npx waypost deploy` with the real wrangler against a stand-in for Cloudflare's API, and what the uploaded Worker contains.
+// Tests `npx waypost deploy` with the real wrangler against a fake Cloudflare API, and checks what the uploaded Worker contains.
 
 // @module-tag slow
 
@@ -9,7 +9,7 @@ import { ExampleApp } from '../examples/example-app.ts'
 import { CloudflareApi, type Upload } from './cloudflare-api.ts'
 import { readJson } from './repository-files.ts'
 
-/** Text from the code of each optional feature, which survives minification. */
+/** For each optional feature, a string from its code that survives minification. */
 const TRACES = {
   agreement: 'this room may have no agreement',
   ipfs: 'application/vnd.ipfs.ipns-record',
@@ -23,7 +23,7 @@ const TRACES = {
 const featuresIn = ({ script }: Upload) =>
   Object.entries(TRACES).flatMap(([name, trace]) => (script.includes(trace) ? [name] : []))
 
-/** An application without a page, so that it deploys the edge alone. */
+/** Sets up an application without a page, so that only the edge is deployed. */
 async function setUp(api: CloudflareApi) {
   const app = new ExampleApp('chat')
   onTestFinished(() => app.remove())

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { root } from '../../scripts/paths.ts'
 
-/** Names that a page has introduced before its examples. */
+/** Declarations for the names that a documentation page introduces before its examples use them. */
 const KNOWN = `import type { PeerId, Room, RoomChannel, Waypost } from 'waypost'
 declare global {
   const waypost: Waypost

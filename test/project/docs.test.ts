@@ -1,4 +1,4 @@
-// Compares the documents with the repository: links, names of files, settings, examples and versions.
+// Checks the documentation against the repository: links, file names, settings, examples and versions.
 
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -12,7 +12,7 @@ import * as features from '../../workers/features.ts'
 import { trackedFiles } from './repository-files.ts'
 
 const read = (path: string) => readFileSync(join(root, path), 'utf8')
-/** The names of files and folders in documents and comments. Code blocks and link targets do not count. */
+/** Returns the file and folder names that a document or its comments mention. Code blocks and link targets are ignored. */
 function pathsNamedIn(path: string): readonly string[] {
   const text = read(path)
   const prose = path.endsWith('.md')

@@ -42,7 +42,7 @@ it('the doctor sends a message through the edge and reports the NAT type', async
 })
 
 const lacking = findTurnServer() === undefined ? ' (not run: there is no turnserver on this machine)' : ''
-it.skipIf(lacking !== '')(`the doctor tries the credentials of a TURN server${lacking}`, async () => {
+it.skipIf(lacking !== '')(`the doctor tests the credentials of a TURN server${lacking}`, async () => {
   const server = await TurnServer.start()
   try {
     for (const [secret, state] of [

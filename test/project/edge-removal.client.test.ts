@@ -1,5 +1,5 @@
-// Deletes each feature of the edge in a copy, with the features built on it. The copy must still compile. An edge without any feature must
-// still carry messages between the members of a room.
+// Deletes each edge feature, together with the features that depend on it, from a copy of the repository. The copy must still compile. An
+// edge without any feature must still carry messages between the members of a room.
 
 // @module-tag slow
 

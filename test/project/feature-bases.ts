@@ -21,7 +21,7 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
 /** These folders are not features themselves. Each folder inside them is one, such as `compat/peerjs`. */
 export const GROUPS: readonly string[] = ['admin', 'compat']
 
-/** Returns a feature and all features that are built on it. A cycle in `BASES` throws. */
+/** Returns a feature and all features that are built on it. Throws if `BASES` contains a cycle. */
 export function withDependents(feature: string, below: readonly string[] = []): readonly string[] {
   if (below.includes(feature)) throw new Error(`features are built on each other: ${below.join(', ')}`)
   const dependents = Object.keys(BASES).filter((other) => BASES[other]?.includes(feature))

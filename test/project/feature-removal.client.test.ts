@@ -1,5 +1,5 @@
-// Deletes each feature of the client in a copy, with the features built on it. The copy must still compile, and two clients made from it
-// must still exchange a message.
+// Deletes each client feature, together with the features that depend on it, from a copy of the repository. The copy must still compile,
+// and two clients built from it must still exchange a message.
 
 // @module-tag slow
 

@@ -1,4 +1,4 @@
-// The full form of the budget tests, including those that `npm test` leaves out as slow.
+// Runs all budget tests, including the slow ones that `npm test` skips.
 
 import { spawnSync } from 'node:child_process'
 import { root } from '../../scripts/paths.ts'

@@ -1,5 +1,5 @@
-// Checks /openapi.json itself: it is valid and complete, and describes every route.
-// test/support/edge/openapi-response.ts compares the real answers of the edge with it.
+// Checks /openapi.json itself: it is valid and complete, and describes every route. test/support/edge/openapi-response.ts compares the
+// edge's actual responses with it.
 
 import { Validator } from '@seriousme/openapi-schema-validator'
 import { describe, expect, it } from 'vitest'

@@ -38,7 +38,7 @@ const commandsOf = (needsMore: boolean) =>
     .filter(({ language, text }) => language === 'sh' && text.startsWith(NEEDS_MORE) === needsMore)
     .flatMap(({ text }) => text.trim().split(/(?<!\\)\n/))
 
-/** Resolves to the output. A stream of events is ended after its first one. */
+/** Resolves to the command's output. An event stream is closed after its first event. */
 function run(command: string): Promise<string> {
   const env = { ...process.env, EDGE: edge.url, ADMIN_TOKEN, PEER }
   const line = command.replace('npx waypost', `"${process.execPath}" "${CLI}"`)

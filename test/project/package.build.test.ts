@@ -1,5 +1,4 @@
-// The package as applications get it from npm: its files, types and dependencies, and how much of
-// it a bundler keeps.
+// Tests the package as applications install it from npm: its files, types and dependencies, and how well it tree-shakes.
 
 import { execFileSync, spawnSync } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -66,7 +65,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
 
   afterAll(() => rmSync(consumer, { recursive: true, force: true }))
 
-  /** Bundles an application. Returns the length of its first file. */
+  /** Bundles an application, and returns the size of its first output file. */
   async function bundledLength(code: string): Promise<number> {
     const input = join(consumer, 'app.js')
     writeFileSync(input, code)
@@ -99,7 +98,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
     for (const target of targets) expect(files).toContain(target.replace('./', '').replace('*', 'peerjs'))
   })
 
-  it('the package imports only its declared dependencies, and none in the file that a page loads first', () => {
+  it('the package imports only its declared dependencies, and the file that a page loads first imports none', () => {
     const scripts = files.filter((path) => /^dist\/(?:chunks|client)\/.*\.js$/.test(path))
     const sources = parse(
       Object.fromEntries(
@@ -192,7 +191,7 @@ export default {
         304,
       )
       expect((await harness.fetch('/p2p/main.js', { headers: { 'If-None-Match': etag } })).status).toBe(200)
-      // IPFS routing is exported above, so it gets as far as rejecting this CID. PeerJS is not.
+      // IPFS routing is exported above, so its handler runs and rejects this CID. PeerJS is not exported.
       expect((await harness.fetch('/p2p/routing/v1/providers/no-cid')).status).toBe(422)
       expect(await (await harness.fetch('/p2p/compat/peerjs')).text()).toContain(
         "export * from 'waypost/edge/peerjs'",

@@ -61,7 +61,7 @@ async function run(page: Page, code: string): Promise<string[]> {
 
 const logs = (lines: string[], line: string) => expect.poll(() => lines, { timeout: 20_000 }).toContain(line)
 
-it("the README's chat example lets two pages talk", async () => {
+it("the README's chat example lets two pages exchange messages", async () => {
   const first = await run(await openPage(), example('A chat'))
   await logs(first, 'the end')
   const second = await run(await openPage(), example('A chat'))

@@ -1,4 +1,4 @@
-// Tests all features together while the token endpoint is failing, and that a process can close them over a dead connection.
+// Tests all features together while the token endpoint is failing, and checks that a process can close them while its connection is dead.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -31,7 +31,7 @@ afterAll(async () => {
   rmSync(directory, { recursive: true, force: true })
 })
 
-/** Starts a call of each feature, and resolves to their errors. */
+/** Starts one call for each feature, and resolves to the errors with which they fail. */
 async function errorsWith(endpoint: TokenEndpoint, timeoutMs: number) {
   const waypost = await openClient(edge.url, {
     token: endpoint.token,
@@ -47,7 +47,7 @@ async function errorsWith(endpoint: TokenEndpoint, timeoutMs: number) {
   return { waypost, errors: await Promise.all(calls.map((call) => call.catch((error: unknown) => error))) }
 }
 
-it('blames a failing token endpoint when topics, agreements and mail time out, and recovers afterwards', {
+it('reports a failing token endpoint as the cause when topics, agreements and mail time out, and recovers afterwards', {
   tags: ['slow'],
 }, async () => {
   const endpoint = new TokenEndpoint(502)
@@ -70,7 +70,7 @@ it('rejects topic, agreement and mail calls when the token endpoint refuses, and
   expect(endpoint.requests).toBe(2) // One for the topic, and one without a room.
 })
 
-it('stops background requests for tokens that the edge rejects, and resumes after the next successful join', {
+it('stops requesting tokens in the background when the edge rejects them, and resumes after the next successful join', {
   tags: ['slow'],
 }, async () => {
   let secret = 'x'.repeat(32)
@@ -145,7 +145,7 @@ it.each(['websocket', 'http'])(
     child.stdin.end()
     const [[exitMs], [code]] = await Promise.all([once(child.stdout, 'data'), once(child, 'close')])
     expect(code).toBe(0)
-    // The shortest timeout that could end it otherwise is ten seconds.
+    // If closing did not end the process, the earliest timeout that could end it would take ten seconds.
     expect(Number(String(exitMs))).toBeLessThan(9_000)
   },
 )

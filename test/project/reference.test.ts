@@ -1,4 +1,4 @@
-// docs/reference.md is made from the types. `npx vitest run test/project/reference.test.ts -u` updates it.
+// docs/reference.md is generated from the client's types. `npx vitest run test/project/reference.test.ts -u` updates it.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,4 +1,4 @@
-// The access table: every route and socket against every kind of caller.
+// Tests every route and socket with every kind of caller, against a table of expected access.
 //
 // The routes come from their definitions, so a new route fails here until it has a line in POLICY. The expectations are written by hand,
 // from docs/guides/access.md and SECURITY.md. They must never be derived from `Route.access`.
@@ -245,7 +245,7 @@ describe('access table, with an authorize hook', () => {
   const limited: Access = { rooms: ['other'], rights: ['join', 'send'] }
   const admitted: readonly Policy[] = [...PUBLIC, 'join']
 
-  it("the hook's limits apply as those of a token do", () =>
+  it('restrictions from the hook apply in the same way as restrictions in a token', () =>
     expectAdmitted(
       edgeWith({}, () => limited),
       { pass: [PEER] },

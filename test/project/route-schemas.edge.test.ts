@@ -49,7 +49,7 @@ const examplesOf = (fields: Fields = {}) =>
   Object.fromEntries(Object.entries(fields).map(([name, schema]) => [name, exampleOf(schema)]))
 const asJson = (value: unknown): unknown => JSON.parse(JSON.stringify(value))
 
-/** Returns requests that each differ from a valid one in a single place, and whether the schema allows that. */
+/** Returns requests that each differ from a valid one in a single value, together with whether the schema allows that value. */
 function* variantsOf(at: string): Generator<readonly [what: string, parts: Parts, isAllowed: boolean]> {
   const route = ROUTES[at] as (typeof ROUTES)[string]
   const bodySchema = route.body?.content?.[JSON_TYPE]
@@ -89,12 +89,12 @@ it('every route accepts exactly the parameters and JSON bodies that its schemas 
   expect(refusals).toBeGreaterThan(500)
 })
 
-it('every route has a schema for each part of its path', () => {
+it('every route has a schema for each path parameter', () => {
   for (const [at, { path = {} }] of Object.entries(ROUTES))
     expect([at, ...Object.keys(path)]).toEqual([at, ...[...at.matchAll(/:(\w+)/g)].map(([, name]) => name)])
 })
 
-it('the schemas of requests use no keyword that the edge would ignore', () => {
+it('request schemas use no keyword that the edge would ignore', () => {
   const checked = ['type', 'const', 'enum', 'anyOf', 'minimum', 'maximum', 'pattern', 'maxLength', 'items']
   const known = [...checked, 'minItems', 'maxItems', 'properties', 'required', 'additionalProperties']
   const keywordsOf = (schema: Schema): string[] => {
@@ -108,7 +108,7 @@ it('the schemas of requests use no keyword that the edge would ignore', () => {
   expect(used.filter((keyword) => ![...known, ...annotations].includes(keyword))).toEqual([])
 })
 
-it('the schema of room names agrees with the check in the client', () => {
+it('the schema for room names accepts the same names as the client', () => {
   for (const name of [...TEXTS, '.', '..', '...', '\u{1F600}', '\ud800', 'a\u0085', 'a\u2028'])
     expect([name, isValid(roomName, name)]).toEqual([name, isRoomName(name)])
 })

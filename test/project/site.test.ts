@@ -1,4 +1,4 @@
-// The rules and the service worker that a deploy adds to a site.
+// Tests the cache rules and the service worker that a deploy adds to a site.
 
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

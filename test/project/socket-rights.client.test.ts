@@ -1,5 +1,6 @@
-// The second half of the access table (route-access.edge.test.ts): what a user may do on each socket after it has opened. The clients
-// skip their own check of rights, as modified ones would. The sockets come from /openapi.json, so a new one fails until it is listed.
+// Complements the access table in route-access.edge.test.ts by testing what a user may do on each socket after it has opened. The clients
+// skip their local permission checks, as a modified client would. The sockets come from /openapi.json, so a new socket route fails this
+// test until it is listed here.
 
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { openAgreement } from '../../client/agreement/index.ts'
@@ -53,17 +54,17 @@ const ACTIONS = {
     async showCursor(user, other, name) {
       const [own, theirs] = await shareDocument(user, other, name)
       own.awareness.setLocalStateField('name', 'Eve')
-      // The edge stores an edit 0.3 seconds after it was made, which is long after it has passed on the awareness.
+      // The edge stores an edit 0.3 seconds after it was made, which is long after it has relayed the awareness update.
       body(theirs).insert(0, 'later')
       await Promise.all([saved(theirs), shows(own, 'later')])
       return theirs.awareness.getStates().get(own.doc.clientID)?.name === 'Eve'
     },
   },
-  // Votes need four members, and are in test/agreement/closed-edge.client.test.ts.
+  // Voting needs four members, so it is tested in test/agreement/closed-edge.client.test.ts.
   '/v1/agreements/{room}': {
     found: async (user, _, name) => isAccepted(openAgreement(await user.join(name))),
   },
-  // These sockets open only for users who may do all that they offer.
+  // These sockets open only for users who have the right to perform every action on them.
   '/v1/mailboxes/{id}': {},
   '/compat/peerjs/peerjs': {},
   '/compat/tracker': {},

@@ -1,7 +1,6 @@
-// Parses TypeScript files into syntax trees, and answers the questions of the architecture rules.
-// It uses the compiler's own parser on files in memory, so strings and comments cannot confuse the
-// rules. The compiler marks this interface as unstable. So its version is pinned exactly, and only
-// this file uses it.
+// Parses TypeScript files into syntax trees, and provides the queries that the architecture rules need. It uses the compiler's own parser
+// on files in memory, so strings and comments cannot confuse the rules. The compiler marks this interface as unstable, so its version is
+// pinned exactly, and only this file uses it.
 
 import { type Node, type SourceFile, SyntaxKind } from 'typescript/unstable/ast'
 import * as is from 'typescript/unstable/ast/is'
@@ -43,7 +42,7 @@ const files = createVirtualFileSystem({})
 const api = new API({ fs: files })
 let programs = 0
 
-/** Parses these texts, by path, as a separate program. */
+/** Parses the given source texts, keyed by path, as a separate program. */
 export function parse(texts: Readonly<Record<string, string>>): readonly Source[] {
   const folder = `/source-${programs++}`
   const config = `${folder}/tsconfig.json`

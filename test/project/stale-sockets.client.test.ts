@@ -1,5 +1,6 @@
-// Hibernated sockets survive a deployment. If it closes the edge or rotates a secret, sockets of every kind must stop working at once,
-// and honest clients must come back without losing anything. This runs in the production-like mode, whose deployments keep sockets.
+// Hibernated sockets survive a deployment. If the deployment turns on access control or rotates a secret, sockets of every kind must stop
+// working at once, and honest clients must reconnect without losing anything. This runs in the production-like mode, where sockets stay
+// open across deployments.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -47,7 +48,7 @@ async function startFullEdge(vars: Record<string, string> = {}): Promise<TestEdg
   return startEdge({ cloud: true, build, vars: settings })
 }
 
-/** Records every WebSocket of this process, with the messages other than pongs and refusals that it receives. */
+/** Records every WebSocket that this process opens, and all messages that it receives except pongs and refusals. */
 function recordSockets() {
   const all: RecordedSocket[] = []
   class RecordedSocket extends WebSocket {
@@ -98,7 +99,7 @@ async function sendMail(edge: TestEdge, token: () => Promise<string>, recipients
   for (const to of recipients) await carol.channel('mail').send('mail', { to })
 }
 
-/** Opens two sockets to each server for other libraries. Returns a function that makes one of each pair write to the other. */
+/** Opens two sockets to each compatibility server. Returns a function that makes one of each pair write to the other. */
 async function openCompatSockets(edge: TestEdge, token: string): Promise<() => void> {
   const open = async (path: string, greeting?: string) => {
     const url = new URL(edge.url.replace('http', 'ws') + path)
@@ -123,7 +124,7 @@ async function openCompatSockets(edge: TestEdge, token: string): Promise<() => v
   }
 }
 
-/** Deploys while the edge is idle. Returns a function that checks the sockets that were open then. */
+/** Deploys while the edge is idle. Returns a function that checks the sockets that were open during the deployment. */
 async function deploy(
   edge: TestEdge,
   sockets: ReturnType<typeof recordSockets>,
@@ -189,7 +190,7 @@ it.each([
   },
 )
 
-it('stops an already connected stranger from sending or receiving once the edge is closed', {
+it('stops an already connected client without a token from sending or receiving once the edge is closed', {
   tags: ['slow'],
 }, async () => {
   const sockets = recordSockets()
@@ -226,7 +227,7 @@ it("closes a banned peer's open topic, agreement and document", { tags: ['slow']
     body: JSON.stringify({ id: eve.waypost.id, reason: 'admin' }),
   })
   await edge.advance(COPY_FRESH_MS + 1_000)
-  // A newcomer makes an object refresh the list, and the next message makes it apply the list.
+  // A new connection makes an object refresh the blacklist, and the next message makes it enforce the list.
   await (await openEverything(edge, 'ada', {})).topic.send('hello')
   // The ban reaches the room at once, so the client itself closes the room's agreement.
   await expect
@@ -234,7 +235,9 @@ it("closes a banned peer's open topic, agreement and document", { tags: ['slow']
     .toEqual(['blacklisted', '', 'blacklisted'])
 })
 
-it('idle sockets, and offers to absent PeerJS peers, keep no object awake', { tags: ['slow'] }, async () => {
+it('neither idle sockets nor offers to offline PeerJS peers keep an object awake', {
+  tags: ['slow'],
+}, async () => {
   const sockets = recordSockets()
   await using edge = await startFullEdge()
   await openEverything(edge, 'ada', {})

@@ -1,4 +1,4 @@
-// `waypost/test`, as the tests of an application use it.
+// Tests `waypost/test` in the way that an application's tests would use it.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'

@@ -5,7 +5,7 @@ import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { type AeadKey, SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
 import { toySuite } from './toy-suite.ts'
 
-/** Returns the checksum of the joined parts. Beyond 32 bytes, it is padded with zeros. */
+/** Returns the checksum of the concatenated parts. If `length` exceeds 32 bytes, the result is padded with zeros. */
 export function checksum(parts: readonly Uint8Array[], length: number = SIZES.hash): Uint8Array {
   let a = 1
   let b = 2

@@ -1,6 +1,5 @@
-// A client in the simulation: the unchanged membership machine, and a link machine for each peer,
-// connected as in client/. The scenario makes direct connections (direct-line.ts), because the
-// negotiation of browsers is not simulated.
+// A client in the simulation: the unchanged membership machine, and a link machine for each peer, wired together as in client/. Direct
+// connections are created by the scenario (direct-line.ts), because WebRTC negotiation is not simulated.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { concat } from '../../protocol/core/crypto/suite.ts'
@@ -60,7 +59,7 @@ export class Client {
   #lastEpoch = 0
   #gone = false
 
-  /** `life` numbers a peer's sessions. Reloading a page keeps the peer but starts a new session. */
+  /** `life` is the number of the peer's session. Reloading a page keeps the peer but starts a new session. */
   constructor(
     edge: EdgeNode,
     room: string,
@@ -87,7 +86,7 @@ export class Client {
       metadata: new Uint8Array(),
       random: () => random.unit(),
       firstJoinWithinMs: Number.POSITIVE_INFINITY,
-      // These simulations check what the edge reports. The grace period on top of it is simulated with whole clients, in ./clients.
+      // These simulations check what the edge reports. The client's reconnect grace period is simulated with whole clients, in ./clients.
       dropsLostMembers: true,
     })
     this.#host = new MachineHost(world, name, this.machine, (effect) => this.#perform(effect))

@@ -20,7 +20,7 @@ export class DirectLine {
     atB.directUp((frame) => this.#carries(b.name, a.name, atA, frame))
   }
 
-  /** Returns undefined if one client does not know the other. */
+  /** Returns undefined if either client does not know the other. */
   static between(network: Network, a: Client, b: Client): DirectLine | undefined {
     const [atA, atB] = [a.links.get(b.id), b.links.get(a.id)]
     if (!(atA instanceof LinkHost) || !(atB instanceof LinkHost)) return undefined

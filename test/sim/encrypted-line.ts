@@ -41,7 +41,7 @@ export class KeyedLine {
       network.world.after(random.below(200), () => this.over || end.link.directUp(end))
   }
 
-  /** Returns undefined if one client does not know the other, or if one already has a direct connection. */
+  /** Returns undefined if either client does not know the other, or already has a direct connection. */
   static between(network: Network, a: Client, b: Client, swapped = false): KeyedLine | undefined {
     const [atA, atB] = [a.links.get(b.id), b.links.get(a.id)]
     if (!(atA instanceof KeyedLink) || !(atB instanceof KeyedLink)) return undefined
@@ -85,7 +85,7 @@ export class KeyedLine {
       arrivesAtMs: new Map(),
       send: (channel, bytes) => this.#send(end, channel, bytes.slice()),
       giveUp: () => {
-        // The end that gives up closes at once.
+        // The end that abandons the connection closes immediately.
         link.directDown(end)
         this.closes()
       },

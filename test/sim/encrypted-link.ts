@@ -1,6 +1,5 @@
-// An encrypted link of a client in the simulation. It replaces client/core/link/peer-link.ts,
-// without the negotiation. The link machine, the handshakes and the encryption are the client's own
-// code.
+// A simulated client's encrypted link. It replaces client/core/link/peer-link.ts, but omits WebRTC negotiation. The link machine, the
+// handshakes and the encryption are the client's own code.
 
 import { bothEnds, type Path } from '../../client/core/base/path.ts'
 import { SecureLink, type SecureLinkOptions } from '../../client/core/link/secure-link.ts'

@@ -4,7 +4,10 @@ import { runSchedule } from '../core/streams/schedule.ts'
 import { roomsSchedule } from './rooms-schedule.ts'
 import { schedule } from './schedule.ts'
 
-/** Encrypted links in one room with an edge and failures, encrypted links in several rooms, and streams over links. */
+/**
+ * `town` tests encrypted links in one room with an edge and failures, `rooms` tests encrypted links in several rooms, and `streams` tests
+ * streams over links.
+ */
 export const KINDS = ['town', 'rooms', 'streams'] as const
 export type Kind = (typeof KINDS)[number]
 

@@ -16,7 +16,9 @@ export interface Place {
   readonly accessMs: number
 }
 
-/** Centres of the regions on the map, in ms of round trip. `weight` is the percentage of hosts in the region. */
+/**
+ * The centres of the regions on the map, where distance is round-trip time in milliseconds. `weight` is the region's percentage of hosts.
+ */
 const REGIONS = [
   { region: 'enam', x: 0, y: 0, weight: 33 },
   { region: 'wnam', x: 68, y: 10, weight: 17 },
@@ -39,7 +41,7 @@ export function seededLatency(random: Random): Latency {
   return (from, to) => oneWayMs(placeOf(from), placeOf(to))
 }
 
-/** Returns the region of each host, as `seededLatency` places it for the same `random`. */
+/** Returns a function that gives each host's region. For the same `random`, it matches the positions that `seededLatency` uses. */
 export function seededRegion(random: Random): (name: string) => Region {
   return (name) => drawn(random.fork(name)).region
 }

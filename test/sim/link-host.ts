@@ -1,6 +1,5 @@
-// A link of a client in the simulation, without encryption. It has the link machine, a relay
-// through the room, and a direct connection if the scenario makes one. It replaces
-// client/core/link/peer-link.ts, without the negotiation.
+// A simulated client's link, without encryption. It has the link machine, a relay through the room, and a direct connection if the scenario
+// creates one. It replaces client/core/link/peer-link.ts, but omits WebRTC negotiation.
 
 import { concat } from '../../protocol/core/crypto/suite.ts'
 import { type LinkEffect, type LinkInput, LinkMachine } from '../../protocol/core/link/machine.ts'

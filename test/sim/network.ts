@@ -10,7 +10,7 @@ export interface Weather {
   /** Fraction of packets that are lost. Connections retransmit them after a delay. */
   readonly lossShare: number
   readonly duplicateShare: number
-  /** Each packet takes up to this much longer than the latency. This reorders packets. */
+  /** Maximum random delay that is added to each packet's latency. It causes packets to be reordered. */
   readonly jitterMs: number
 }
 

@@ -35,7 +35,7 @@ export class RoomHost implements Members {
   readonly #config: RoomConfig
   readonly #connections = new Map<RoomSocketPort, Connection>()
   readonly #bySlot = new Map<number, Connection>()
-  /** Called with each effect, for tests that check the decisions of the machine. */
+  /** Called with each effect, for tests that check the machine's decisions. */
   readonly #watch: (effect: RoomEffect) => void
   #machine: RoomMachine
 

@@ -37,14 +37,14 @@ export class Town {
   readonly sent: Sent[] = []
   readonly #keysOf: TownOptions['keysOf']
   readonly #lives = new Map<string, number>()
-  /** When each client ended, by connection id. Running clients are not in it. */
+  /** The time at which each client ended, keyed by connection id. Running clients have no entry. */
   readonly #goneAtMs = new Map<string, number>()
   readonly #cutOff = new Map<string, number>()
   readonly #order = new Map<string, number>()
   #oldestGhostMs = 0
   /** Errors from callbacks and promises, which the test must throw itself. */
   readonly failures: unknown[] = []
-  /** How often a client saw another one leave. */
+  /** Number of times that a client saw another client leave. */
   departures = 0
 
   constructor(seed: number | string, options: TownOptions = {}) {
@@ -81,13 +81,13 @@ export class Town {
     this.#goes(name)
   }
 
-  /** Reloads the page. The same peer joins again after 300 ms, in another session. */
+  /** Reloads the page. The same peer joins again after 300 ms, with a new session. */
   reloads(name: string): void {
     this.leaves(name)
     this.world.after(300, () => this.alive.has(name) || this.joins(name))
   }
 
-  /** Disconnects a client from the network for this time. Then its device reports a change of network, as browsers do. */
+  /** Disconnects a client from the network for `ms`. Afterwards its device reports a network change, as browsers do. */
   cutsOff(client: Client, ms: number): void {
     this.#cutOff.set(client.name, (this.#cutOff.get(client.name) ?? 0) + 1)
     this.network.partition(...[...this.#cutOff.keys()].map((name) => [name]))

@@ -1,6 +1,5 @@
-// Two peers that share several rooms. Rooms can report joins late, drop messages, or give wrong
-// addresses. Only links and keys run here, without the room machine. So these rooms can behave
-// worse than real ones.
+// Two peers that share several rooms. Rooms can report joins late, drop messages, or give wrong addresses. Only links and key exchange are
+// simulated, without the room machine, so these rooms can misbehave more than real ones.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
@@ -84,7 +83,7 @@ export class RoomsOfTwo {
     return this.people[0] === person ? this.people[1] : this.people[0]
   }
 
-  /** Reloads the page of a peer, which gets another session. Both peers get a new link. */
+  /** Reloads a peer's page, which starts a new session. Both peers get a new link. */
   begins(person: Person): void {
     person.life++
     person.session = this.world.random(`${person.name} ${person.life}`).bytes(16)
@@ -134,7 +133,7 @@ export class RoomsOfTwo {
     this.tells(room)
   }
 
-  /** Notifies each peer of the current addresses, each after its own delay. */
+  /** Notifies each peer of the current addresses, with a separate delay for each peer. */
   tells(room: Room): void {
     for (const person of this.people) {
       const { life } = person

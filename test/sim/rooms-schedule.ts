@@ -1,5 +1,5 @@
-// A random schedule of two peers in several rooms. At the end, one room works well. Then all
-// messages must have arrived once and in order, and new ones must arrive soon.
+// A random schedule of two peers in several rooms. At the end, one room is made reliable. All messages must then have arrived exactly once
+// and in order, and new ones must arrive promptly.
 
 import { identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import type { Lane } from '../../protocol/core/wire/frames.ts'

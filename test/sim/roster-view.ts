@@ -33,13 +33,13 @@ export class RosterView {
       case 'relay':
       case 'signal':
       case 'broadcast':
-        // A member may send to itself. The room allows it.
+        // The room allows a member to send messages to itself.
         if (frame.address !== this.address) this.#known(frame.address)
         return
     }
   }
 
-  /** Returns all other members as sorted text, for comparison with other views and with the truth. */
+  /** Returns all other members as sorted text, for comparison with other views and with the room's actual state. */
   peers(): string[] {
     return [...this.members.values()].map(describeMember).sort()
   }

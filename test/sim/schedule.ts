@@ -18,7 +18,10 @@ const ROOMS: readonly RoomWeather[] = [
   { lossShare: 0.15, duplicateShare: 0.1, lateShare: 0.2 },
   { lossShare: 0.4, duplicateShare: 0, lateShare: 0.1 },
 ]
-/** After the faults end, every member must see all others within this time. It follows from the limits in protocol/core/room/client/. */
+/**
+ * After the faults end, every member must see all others within this time. The value is derived from the limits in
+ * protocol/core/room/client/.
+ */
 const SETTLES_MS = 90_000
 /**
  * After the faults end, all earlier messages must settle within this time. The worst case is a dead direct connection, followed by the
@@ -37,7 +40,7 @@ export interface Told {
   /** How long it took after the faults ended for all earlier messages to settle, and then for new ones to be acknowledged. */
   readonly settledMs: number
   readonly pathMs: number
-  /** Number of links, of changes to a direct connection, and of dropped messages by reason. */
+  /** The number of links, the number of switches to a direct connection, and the number of dropped messages by reason. */
   readonly links: number
   readonly direct: number
   readonly drops: Readonly<Record<string, number>>
@@ -74,7 +77,7 @@ class Story {
     return world.nowMs - sinceMs
   }
 
-  /** Returns two different clients, or undefined if there are fewer. */
+  /** Returns two different clients, or undefined if there are fewer than two. */
   pair(): [Client, Client] | undefined {
     const { alive, random } = this.town
     const all = [...alive.values()]
@@ -149,7 +152,7 @@ class Story {
     this.town.reloads(name)
   }
 
-  /** Reloads a page while it receives long messages. Its new session must ignore the rest of them. */
+  /** Reloads a page while it receives long messages. Its new session must ignore the remaining parts of those messages. */
   #reloadsWhileHearing(a: Client, b: Client): void {
     const { town } = this
     for (const lane of LANES) town.tells(b, a, lane, 20_000 + town.random.below(200_000))

@@ -58,7 +58,7 @@ describe.each([
   ['made from a seed', seededLatency],
   ['measured on PlanetLab, where the measurement is here', measuredLatency],
 ])('latency %s', (_, make) => {
-  it('simulated latency is distributed like that between Internet hosts', () => {
+  it('simulated latencies are distributed like real latencies between Internet hosts', () => {
     const latency = make(new Random('map')) ?? seededLatency(new Random('map'))
     const roundTrips: number[] = []
     for (let a = 0; a < 300; a++)
@@ -73,7 +73,7 @@ describe.each([
   })
 })
 
-describe('a line', () => {
+describe('a simulated connection', () => {
   function line(weather = ROUGH) {
     const world = new World('line')
     const network = new Network(world, weather, () => 40)

@@ -24,10 +24,9 @@ const PAGE = pageOf('sdk.js')
 const PUBLISHED_PAGE = pageOf('waypost.js')
 
 /**
- * Chromium features that only cost time here. The address bar of newer versions consists of several
- * pages, which take a second of CPU time to start. Chromium also prepares a process for the next
- * page, at a tenth of the cost of a page. This list replaces that of Playwright, so it repeats the
- * entries of that list that matter on loopback.
+ * Chromium features that are disabled because they only slow tests down. The address bar of newer versions consists of several pages, which
+ * take a second of CPU time to start. Chromium also starts a spare process for the next page, at a tenth of the cost of a page. This list
+ * overrides Playwright's, so it repeats those of Playwright's entries that matter on loopback.
  */
 const FEATURES_OFF = [
   'WebUIOmniboxPopup',
@@ -44,7 +43,7 @@ const FEATURES_OFF = [
 ]
 
 export interface BrowserOptions {
-  /** WebRTC may use only TURN servers, and none is configured. So no direct connection opens, as on a restrictive network. */
+  /** Restricts WebRTC to TURN servers without configuring any, so that no direct connection can open, as on a restrictive network. */
   readonly webrtcBlocked?: boolean
   /** Load the client bundle that an edge serves. */
   readonly asPublished?: boolean
@@ -209,7 +208,7 @@ async function published(): Promise<ReadonlyMap<string, string>> {
   return new Map((await bundlePageClient()).map(({ fileName, code }) => [fileName, code]))
 }
 
-/** Returns the script behind the global `sdk`: the client, and what each feature adds. */
+/** Returns the script that defines the global `sdk`, which contains the client and each feature's additions. */
 export async function pageSdk(cheapNodeIds = false): Promise<string> {
   const parts = globSync('test/*/page-sdk.ts', { cwd: root }).sort()
   const contents = parts.map((path) => `export * from ${JSON.stringify(`./${path}`)}`).join('\n')

@@ -55,7 +55,7 @@ export class ChatPage {
     }
   }
 
-  /** Opens two pages. Returns what each loads until a message has arrived. */
+  /** Opens two pages, and returns the scripts that each of them loads before the first message arrives. */
   async firstMessage(browser: TestBrowser, edge: string): Promise<readonly LoadedScripts[]> {
     const pages: Page[] = []
     for (const _ of ['waits', 'writes']) {

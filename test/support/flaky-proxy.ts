@@ -14,7 +14,7 @@ export interface Slowness {
 export class FlakyProxy {
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
-  /** Closes the other ends of connections that were closed during a silence. */
+  /** Callbacks that close the other end of each connection that was closed while the proxy was silent. */
   readonly #hungUp: (() => void)[] = []
   /** Connections that will never forward anything again, not even a close. */
   readonly #lost = new WeakSet<Socket>()
@@ -76,7 +76,7 @@ export class FlakyProxy {
     this.#slowness = slowness
   }
 
-  /** Drops the open connections without telling either end, as when a phone changes networks. New ones work. */
+  /** Drops the open connections without notifying either end, as when a phone changes networks. New connections still work. */
   loseConnections(): void {
     for (const socket of this.#sockets) this.#lost.add(socket)
     this.#hungUp.length = 0

@@ -14,7 +14,7 @@ interface TraceEvent {
 
 export interface Work {
   readonly frames: number
-  /** CPU time for each frame in ms, on the page's thread: in total, and for scripts alone. */
+  /** CPU time per frame on the page's main thread, in milliseconds: in total, and for scripts alone. */
   readonly perFrameMs: number
   readonly scriptPerFrameMs: number
   /** CPU time of the longest task on the page's thread. */
@@ -62,7 +62,7 @@ function mainThread(events: readonly TraceEvent[]): string {
 export interface Drawn {
   /** Number of full redraws, detected by the background that each one paints first. */
   readonly pictures: number
-  /** Number of drawn lines and outlines, with any number of parts. */
+  /** Number of stroke operations. Each one can draw any number of lines or outlines. */
   readonly strokes: number
 }
 

@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net'
 import type { Duplex } from 'node:stream'
 
 export class HttpOnlyProxy {
-  /** `refuses` answers each upgrade with 403. `ignores` never answers. `allows` lets upgrades pass. */
+  /** `refuses` responds to each upgrade with 403, `ignores` never responds, and `allows` forwards upgrades. */
   upgrades: 'refuses' | 'ignores' | 'allows' = 'refuses'
   readonly #server: Server
   readonly #sockets = new Set<Duplex>()

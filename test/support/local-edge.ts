@@ -39,13 +39,13 @@ export function comingFrom(address: string): Record<string, string> {
 export interface EdgeOptions {
   /** Overrides individual [vars] of wrangler.toml. */
   readonly vars?: EdgeVars
-  /** A changed copy of the repository to run instead of this one. */
+  /** The path of a modified copy of the repository to run instead of this one. */
   readonly repository?: string
-  /** Replaces `main` of wrangler.toml, for another kind of edge. */
+  /** Overrides `main` in wrangler.toml, to run a different Worker. */
   readonly entry?: string
   /** Additional Durable Object classes exported by `entry`. Each is bound under its class name. */
   readonly classes?: readonly string[]
-  /** Receives the log of the edge. By default, the log goes to the terminal. */
+  /** Receives the edge's log output, which otherwise goes to the terminal. */
   readonly heard?: (text: string) => void
   /** Runs the edge inside the simulated platform of `waypost/test`, for tests that also kill or freeze it. Clients keep their loopback address. */
   readonly cloud?: CloudOptions
@@ -111,12 +111,12 @@ export class LocalEdge {
     return join(this.#folder, 'config.capnp')
   }
 
-  /** Starts the edge on the same port and with the same objects as before. Resolves when it listens. */
+  /** Starts the edge on the same port and with the same objects as before. Resolves once it accepts connections. */
   async up(): Promise<void> {
     await portOf(this.spawn())
   }
 
-  /** Starts the process without waiting until it listens, so that a test can kill it before that. */
+  /** Starts the process without waiting for it to listen, so that a test can kill it during startup. */
   spawn(): ChildProcess {
     const heard = this.#heard
     const { default: binary } = createRequire(import.meta.url)('workerd') as { default: string }
@@ -164,7 +164,7 @@ export class LocalEdge {
     writeFileSync(join(this.#folder, 'worker.js'), mainModule(build, cloud))
     writeFileSync(join(this.#folder, 'platform.js'), build.platform)
     this.#ticker = setTimeout(async () => {
-      // A tick fails while the edge is down.
+      // The request fails while the edge is down, which is expected.
       this.evictions += Number(await control(new URL(this.url), 'tick', []).catch(() => 0))
       this.#ticker?.refresh()
     }, TICK_MS)
@@ -221,7 +221,7 @@ function setting(toml: string, name: string): string {
   return value
 }
 
-/** Returns the [vars] of wrangler.toml: text in single quotes, or numbers. */
+/** Returns the [vars] of wrangler.toml. Only single-quoted strings and numbers are supported. */
 function deployed(toml: string): EdgeVars {
   const [, section] = /^\[vars\]\n([\s\S]*?)(?:^\[|$(?![\s\S]))/m.exec(toml) ?? []
   const vars = [...(section ?? '').matchAll(/^([A-Z_]+) = (?:'(.*)'|(\d+))$/gm)]
@@ -273,8 +273,9 @@ const FIRST_PORT = 20_000
 const PORTS = 6_000
 
 /**
- * Returns a port that is free, and that no other test is given while this process runs. A test can leave it unused to stand for an edge
- * that is down, or restart an edge on it. The reservation is a listener on a companion port, which the system releases with the process.
+ * Returns a free port, and reserves it so that no other test gets it while this process runs. A test can leave it unused to simulate an
+ * edge that is down, or restart an edge on it. The reservation is a listener on a companion port, which the operating system releases when
+ * the process exits.
  */
 export async function freePort(): Promise<number> {
   const port = FIRST_PORT + randomInt(PORTS)
@@ -297,7 +298,7 @@ async function listenOn(port: number): Promise<Server | undefined> {
   }
 }
 
-/** Returns a module with the exports of `entry`, and the object classes that it leaves out. */
+/** Returns a module that re-exports `entry`, and adds any object classes that `entry` does not export. */
 function entryOf(toml: string, entry = setting(toml, 'main')): string {
   const classes = [...toml.matchAll(/class_name = "(.*?)"/g)].map(([, name]) => name)
   return `import * as own from ${JSON.stringify(`./${entry}`)}

@@ -1,5 +1,4 @@
-// The interface of long random runs. `npm run test:long` finds them in the file long-runs.ts of
-// each feature's tests.
+// The interface for long-running randomized tests. `npm run test:long` finds them in the file long-runs.ts of each feature's tests.
 
 export interface LongRun {
   /** The default number of kills, peers or schedules, which the command line can override. Absent if the run has a fixed size. */
@@ -15,7 +14,7 @@ export interface LongRunOptions {
 }
 
 export interface LongRunResult {
-  /** One sentence for each fault. */
+  /** A one-sentence description of each failure that the run found. */
   readonly faults: readonly string[]
   readonly counts: Readonly<Record<string, unknown>>
 }

@@ -1,5 +1,4 @@
-// A member of a room on a real edge. It sends and receives frames over any WebSocket with the API
-// of browsers.
+// A member of a room on a real edge. It sends and receives frames over any WebSocket that implements the browser API.
 
 import { framesOf } from '../../protocol/core/wire/batch.ts'
 import { type FrameKind, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'

@@ -35,7 +35,9 @@ declare global {
   var tab: Tab
 }
 
-/** Time between two checks in ms. By default, Playwright checks at each frame, which keeps the page painting while a test waits. */
+/**
+ * Polling interval in milliseconds. By default, Playwright polls on each animation frame, which keeps the page painting while a test waits.
+ */
 const polling = 50
 
 export type Plain = string | number | boolean | null | Plain[] | { [key: string]: Plain }
@@ -159,7 +161,7 @@ export class PageClient {
   }
 }
 
-/** Two pages in one room. Resolves when they see each other. */
+/** Opens two pages in the same room. Resolves when they see each other. */
 export async function openPair(
   browser: TestBrowser,
   edge: string,

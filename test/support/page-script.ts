@@ -1,4 +1,4 @@
-// Loads code of the repository into a page. The code is bundled and minified like the published client.
+// Loads code from this repository into a page. The code is bundled and minified like the published client.
 
 import { browserBundle } from '../../scripts/bundle.ts'
 import { bundled } from './bundles.ts'
@@ -9,8 +9,8 @@ export interface ScriptedPage {
 }
 
 /**
- * Returns a script that puts the exports of `source` into a global. Paths in `source` begin at the root of the repository.
- * `alias` replaces packages.
+ * Returns a script that puts the exports of `source` into a global. Paths in `source` are relative to the repository root. `alias` maps
+ * packages to replacements.
  */
 export async function pageScript(
   globalName: string,

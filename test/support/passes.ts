@@ -1,6 +1,5 @@
-// Passes for the peers of tests and benchmarks. They are signed with the secret of the test edges,
-// so they need no proof of work. This module also builds the subprotocols of raw sockets. It runs
-// in Node and in workerd.
+// Creates passes for peers in tests and benchmarks. They are signed with the secret of the test edges, so they need no proof of work. This
+// module also builds the subprotocols of raw sockets. It runs in Node and in workerd.
 
 import { type EdgeKeys, edgeKeys, parseSecret } from '../../protocol/core/admission/keys.ts'
 import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'

@@ -29,7 +29,7 @@ export class RawSocket {
       this.#changed()
     })
     tcp.on('error', () => {
-      // The close event follows, and is enough.
+      // Errors can be ignored, because a close event always follows.
     })
   }
 

@@ -1,4 +1,4 @@
-// The fields that tests read in the report of a client's status.
+// The fields of a client's status report that tests read.
 
 import type { Status } from '../../client/index.ts'
 
@@ -6,7 +6,7 @@ export interface LinkReport {
   readonly peer: string
   readonly connectionId: string
   readonly via?: 'direct' | 'relay'
-  /** `reason` says why there is no direct connection. */
+  /** `reason` explains why there is no direct connection. */
   readonly direct: { readonly state: string; readonly reason?: string; readonly turnServer?: string }
   readonly roundTripMs: { readonly direct?: number; readonly relay?: number }
   readonly waitingMessages: number

@@ -28,7 +28,7 @@ export class StunServer {
     })
   }
 
-  /** `mapping`: the address in all answers. By default, it is the real address of the sender. */
+  /** `mapping` is the address to report in every response. It defaults to the sender's real address. */
   static async start(mapping?: Mapping | 'silent'): Promise<StunServer> {
     const socket = createSocket('udp4')
     await new Promise<void>((resolve) => socket.bind(0, '127.0.0.1', resolve))

@@ -105,7 +105,7 @@ export class TurnServer {
     rmSync(this.#folder, { recursive: true, force: true })
   }
 
-  /** Runs commands on coturn's own command line. Returns the output. */
+  /** Runs commands in coturn's admin console, and returns the output. */
   #commands(...commands: string[]): Promise<string> {
     return new Promise((resolve, reject) => {
       let said = ''

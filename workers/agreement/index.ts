@@ -89,7 +89,7 @@ async function openLog(c: EdgeContext): Promise<Response> {
   return log.fetch(await socketRequest(c, { [CALLER_HEADER]: JSON.stringify(caller) }))
 }
 
-/** A block is a /24 of IPv4, or a /48 of IPv6. */
+/** An address block is a /24 in IPv4, or a /48 in IPv6. */
 async function blockOf(c: EdgeContext): Promise<string> {
   const groups = addressOf(c.req.raw)?.split(/[.:]/).slice(0, 3)
   return groups === undefined

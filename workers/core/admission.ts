@@ -17,7 +17,7 @@ import { limitedAddress } from './middleware/client-address.ts'
 import { extraBits, hasFreePass, takeFreePass } from './middleware/rate-limit.ts'
 import type { HttpRefusal } from './refusal.ts'
 
-/** A peer that has proven who it is, and the access token that it presented, which has not been verified yet. */
+/** An authenticated peer, together with the access token that it presented, which has not been verified yet. */
 export interface Caller {
   readonly pass: CheckedPass
   readonly token: string | undefined

@@ -1,9 +1,9 @@
 // Records each use of the admin token in the audit log, and serves that log.
 //
-// `refuseUnlessAdmin` records a request before it lets it through, so no route can be forgotten. An admin route fails if its entry
-// cannot be stored. Other routes that accept the token, such as the metrics, are recorded in the background, because they must work
-// during an outage. An entry has only the parameters that its route declares. It never has headers or bodies, which hold tokens and
-// users' data.
+// `refuseUnlessAdmin` records a request before it lets it through, so no route can be forgotten. An admin route fails if its entry cannot
+// be stored. Other routes that accept the token, such as the metrics, are recorded in the background, because they must work during an
+// outage. An entry contains only the parameters that its route declares. It never includes headers or bodies, which hold tokens and users'
+// data.
 
 import type { Next } from 'hono'
 import { routePath } from 'hono/route'
@@ -46,7 +46,10 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
   else c.executionCtx.waitUntil(recorded.catch(logFailure('auditing a read')))
 }
 
-/** A used-up quota must not keep the administrator from making a backup or reading the audit, so the entry goes to the Worker's log. */
+/**
+ * An exhausted quota must not prevent the administrator from making a backup or reading the audit log, so the entry goes to the Worker's
+ * log.
+ */
 function logInsteadOfStoring(entry: object, error: unknown): void {
   if (quotaProblemOf(error) === undefined) throw error
   // biome-ignore lint/suspicious/noConsole: this is the platform's log

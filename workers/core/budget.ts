@@ -21,12 +21,12 @@ export async function payerOfRequest(request: Request, env: Env, userId?: string
   return new DataView(hash.buffer, hash.byteOffset).getUint32(0) % PAYERS
 }
 
-/** Pays for a write. Rejects if a quota is used up, which the client then sees as the error `quota`. */
+/** Charges a write to the caller's budget. Rejects if a quota is exhausted, which the client sees as the error `quota`. */
 export async function pay(c: EdgeContext, cost: Cost): Promise<void> {
   await new Budget(c.env, Date.now).pay(await payerOf(c), cost)
 }
 
-/** Pays for a write and makes it. The cost is refunded if `wrote` says that nothing was stored. */
+/** Charges a write to the caller's budget and performs it. The cost is refunded if `wrote` reports that nothing was stored. */
 export async function paidWrite<Result>(
   c: EdgeContext,
   cost: Cost,

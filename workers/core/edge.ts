@@ -148,7 +148,7 @@ function answerError(error: Error, c: EdgeContext): Response {
   )
 }
 
-/** Gives each request an id. We cannot add headers to a WebSocket upgrade response, so its id appears only in the log. */
+/** Assigns an id to each request. We cannot add headers to a WebSocket upgrade response, so its id appears only in the log. */
 function nameRequest(c: EdgeContext, next: Next): ReturnType<MiddlewareHandler> {
   if (!isUpgrade(c.req.raw)) return nameHttpRequest(c, next)
   c.set('requestId', crypto.randomUUID())

@@ -154,7 +154,7 @@ function describeAccess(access: Route['access']): { security: readonly Json[]; e
   if (access === 'public') return { security: [], errors: {} }
   if (typeof access === 'string') return { security: [{ admin: [] }], errors: ADMIN_ERRORS }
   if ('compatRoom' in access) return { security: [], errors: COMPAT_ERRORS }
-  // An empty requirement means that the pass is optional.
+  // An empty security requirement means that the pass is optional.
   return { security: [{ pass: [] }, ...(access.anonymous ? [{}] : [])], errors: PASS_ERRORS }
 }
 

@@ -48,7 +48,7 @@ export type HttpRefusal = readonly [
 /** Maps error codes that exist only over HTTP to their closest equivalents on a socket. */
 const SOCKET_CODES: Readonly<Record<string, RefusalCode>> = {
   'bad-name': 'bad-request',
-  // On a socket, `malformed` is about a frame, and is not fatal.
+  // On a socket, `malformed` refers to a single frame and is not fatal, so it cannot be used here.
   malformed: 'bad-request',
   'method-not-allowed': 'bad-request',
   'not-found': 'bad-request',

@@ -60,7 +60,7 @@ export const oneOf = <const Word extends string>(words: readonly Word[]): Schema
 export const only = <const Value extends string | true | false>(value: Value): Schema<Value> => ({
   const: value,
 })
-/** `$comment` says in words what the pattern allows. It completes the error "… must be". */
+/** `$comment` describes what the pattern allows. It is used to complete the error message "… must be". */
 export const text = (
   limits: { readonly pattern?: string; readonly maxLength?: number; readonly $comment?: string } = {},
 ): Schema<string> => ({
@@ -79,7 +79,10 @@ export const decimal: Schema<number> = { type: 'number', minimum: 0 }
 /** A Unix timestamp or a duration, in milliseconds. */
 export const ms: Schema<number> = { type: 'number', minimum: 0 }
 export const base64url = text({ pattern: '^[\\w-]*$' })
-/** Exactly this many bytes in base64url. The unused bits of the last character must be zero, so that each value has only one spelling. */
+/**
+ * A base64url string that encodes exactly `bytes` bytes. The unused bits of the last character must be zero, so that each value has only
+ * one encoding.
+ */
 export function base64urlOf(bytes: number): Schema<string> {
   const last = ['', '[AQgw]', '[AEIMQUYcgkosw048]'][bytes % 3]
   return text({

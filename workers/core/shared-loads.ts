@@ -3,12 +3,12 @@
 import { Unavailable } from './refusal.ts'
 import { sleep } from './sleep.ts'
 
-/** A request waits this long for a value that another request is loading, and checks at this interval. */
+/** Maximum time that a request waits for a value that another request is loading. It polls every `LOAD_CHECK_MS`. */
 const LOAD_MS_MAX = 10_000
 const LOAD_CHECK_MS = 20
 
 export interface Loaded<T> {
-  /** When the value was read from its source, which is earlier than now if it came from another cache. */
+  /** The time at which the value was read from its source. It can be in the past if the value came from another cache. */
   readonly atMs: number
   readonly value: T
 }
@@ -24,13 +24,13 @@ export class SharedLoads<T> {
   readonly #source: string
   readonly #sizeMax: number
 
-  /** `source` names where the values come from, for errors. Above `sizeMax` values, the oldest is dropped. */
+  /** `source` names the origin of the values in error messages. When the cache exceeds `sizeMax` values, the oldest is evicted. */
   constructor(source: string, sizeMax: number) {
     this.#source = source
     this.#sizeMax = sizeMax
   }
 
-  /** Returns a recent result of `load`. A failure is shared too, so that a failing source is not called more often. */
+  /** Returns a recent result of `load`. Failures are cached too, so that a failing source is not called more often than a healthy one. */
   async get(key: string, maxAgeMs: number, load: () => Promise<Loaded<T>>): Promise<T> {
     const entries = this.#entries
     let entry = entries.get(key)

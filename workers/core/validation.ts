@@ -1,7 +1,7 @@
 // Validates a request against the schemas of its route, so that a handler only sees values that /openapi.json allows.
 //
-// Handlers build the names of Durable Objects from parameters. A parameter that escaped its pattern could name another object than the one
-// that the caller's token was checked for, so these checks are part of access control.
+// Handlers build the names of Durable Objects from parameters. An unvalidated parameter could address a different object from the one that
+// the caller's token was checked for, so these checks are part of access control.
 
 import { REQUEST_BYTES_MAX } from '../../protocol/core/edge/rate-limit/limits.ts'
 import type { EdgeContext, Route } from './feature.ts'
@@ -9,7 +9,7 @@ import { refuse } from './refusal.ts'
 import { isJson, readAtMost } from './request-body.ts'
 import { JSON_TYPE, type Schema } from './schema.ts'
 
-/** The keywords of JSON Schema that requests may use. A test fails if a route uses another one. */
+/** The JSON Schema keywords that request schemas may use. A test fails if a route uses any other keyword. */
 interface Keywords {
   readonly type?: string
   readonly const?: unknown
@@ -25,7 +25,7 @@ interface Keywords {
   readonly properties?: Readonly<Record<string, Schema>>
   readonly required?: readonly string[]
   readonly additionalProperties?: Schema | false
-  /** What a valid value looks like, for errors. Without it, an error quotes the pattern. */
+  /** Describes a valid value in error messages. If it is absent, the error quotes the pattern instead. */
   readonly $comment?: string
 }
 
@@ -53,7 +53,7 @@ export async function checkBody(c: EdgeContext, route: Route): Promise<Response 
   const { body, errors = {}, bytesMax = REQUEST_BYTES_MAX } = route
   const schema = body?.content?.[JSON_TYPE]
   if (schema === undefined) return undefined
-  // Routes that do not list this error take any type, so that browsers can call them without a preflight request.
+  // Routes that do not declare status 415 accept any content type, so that browsers can call them without a preflight request.
   if (415 in errors && !isJson(c.req.raw))
     return refuse(c, 415, 'unsupported-media-type', `the Content-Type must be ${JSON_TYPE}`)
   const bytes = await readAtMost(c.req.raw, bytesMax)
@@ -71,7 +71,7 @@ function problemOfParameter(schema: Schema, values: readonly string[], name: str
   const [value] = values
   if (value === undefined) return undefined
   if (schema.type === 'array') return problemOf(schema, values, name)
-  // Parsers disagree about which of several values counts.
+  // Reject repeated parameters, because parsers disagree about which value to use.
   if (values.length > 1) return `${name} must be given only once`
   return problemOf(schema, schema.type === 'integer' && /^\d+$/.test(value) ? Number(value) : value, name)
 }

@@ -24,7 +24,7 @@ import {
 } from '../core/schema.ts'
 import { askShards } from './shard-client.ts'
 
-/** Most networks whose samples are cached, at about ten kilobytes each. */
+/** Maximum number of networks whose samples are cached. Each sample takes about ten kilobytes. */
 const BOOTSTRAP_PEERS_NETWORKS = 256
 
 const Peer = object({ id: peerId, region: text(), record: base64url })

@@ -17,7 +17,7 @@ import { regionOf } from '../core/region.ts'
 import { SharedLoads } from '../core/shared-loads.ts'
 
 interface ShardStub {
-  /** Answers in the order of the requests. */
+  /** Resolves to one answer per request, in the same order. */
   ask(requests: readonly ShardRequest[], payer?: Payer): Promise<readonly ShardAnswer[]>
 }
 
@@ -30,9 +30,9 @@ interface Bindings extends Env {
 
 const tries = new ShardTreeCaches()
 
-/** How long a peer that announced itself through another isolate can be missing from the result of `closest`. */
+/** Maximum delay before a peer that announced itself through another isolate appears in the result of `closest`. */
 const PEER_LISTS_SHARED_MS = 60_000
-/** What each shard last answered to `closest`, by the name of its object. */
+/** Each shard's last response to `closest`, keyed by the shard's object name. */
 const peerLists = new SharedLoads<ShardAnswer | undefined>('a shard of the DHT', 64)
 
 /**
@@ -46,8 +46,8 @@ export function askShards(
   const sites = nearestFirst(sitesOf(c.env as Bindings), regionOf(c.req.raw))
   const cost = costOfRequests(requests, sites.length)
   const ask = () => askSites(c, sites, requests)
-  // A provider list is never refunded, because it wakes many shards and some of them may store it. With several regions, the
-  // others may lack a record that the nearest one already had.
+  // A provider list is never refunded, because it wakes many shards and some of them may store it. Also, in a deployment with several
+  // regions, the other regions may lack a record that the nearest one already had.
   const wrote = (answer: ShardAnswer, index: number) =>
     sites.length > 1 || requests[index]?.kind === 'provide' || (answer.kind === 'stored' && answer.isNew)
   return cost.rows === 0 ? ask() : paidWrite(c, cost, ask, (answers) => answers.some(wrote))
@@ -107,8 +107,8 @@ async function callShard(
 }
 
 /**
- * In a small network, `closest` has to ask every shard to find enough peers, so one anonymous request would cost 16 object requests.
- * But a shard with fewer peers than the limit returns all of them, whatever the target, and the isolate can reuse that answer.
+ * In a small network, `closest` has to query every shard to find enough peers, so one anonymous request would cost 16 object requests.
+ * However, a shard with fewer peers than the limit returns all of them for any target, so the isolate can reuse that answer.
  */
 async function askClosest(
   name: string,

@@ -15,7 +15,7 @@ import { hashAddress } from '../core/middleware/client-address.ts'
 import { regionOf } from '../core/region.ts'
 import { askShards } from './shard-client.ts'
 
-/** Size of each isolate's cache of recently read records, which is a sixteenth of its memory. */
+/** Size of each isolate's cache of recently read records. This is a sixteenth of the isolate's memory. */
 const DHT_HOT_BYTES_MAX = 8 * MIB
 /** How long names and announcements stay in the isolate's cache. */
 const DHT_FRESH_MS = 5_000
@@ -81,7 +81,7 @@ const hot = new RecordCache(DHT_HOT_BYTES_MAX, DHT_FRESH_MS)
 
 const FAILED: DhtAnswer = refusal('internal', 1_000)
 
-/** Answers one request. `asker` is the authenticated peer, which only writes need. */
+/** Handles one request. `asker` is the authenticated peer, which is required only for writes. */
 export async function ask(
   c: EdgeContext,
   query: DhtRequest,

@@ -152,7 +152,7 @@ export const mailboxRoutes: Routes = {
   'GET /v1/mailboxes/:id/prekeys': {
     summary: 'Get prekeys for a first message, and a challenge for its proof of work',
     access: SENDER,
-    // Sending a message begins with this request.
+    // Sending a message starts with this request, so it gets a higher priority than other reads.
     priority: 'normal',
     path,
     query: {

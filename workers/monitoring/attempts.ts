@@ -2,7 +2,7 @@
 // service as part of its own report (isolate-report.ts), so no request waits for the service.
 //
 // The edge gives each endpoint a signed ticket that names its provider and address prefix. A client passes its ticket to the peer, which
-// includes it when it reports their attempt. So neither end can claim a different provider, or vote on behalf of many networks.
+// includes it in its report of the attempt. As a result, neither end can claim a different provider, or vote on behalf of many networks.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -30,9 +30,9 @@ import {
 } from '../core/schema.ts'
 import { directAttempts, reportPeriodMs } from './isolate-report.ts'
 
-/** The most attempts that an isolate buffers until its next report. Further ones are dropped. */
+/** Maximum number of attempts that an isolate buffers until its next report. Further attempts are dropped. */
 const ATTEMPTS_WAITING_MAX = 256
-/** The largest accepted request body. Real reports are about 150 bytes. */
+/** Maximum size of the request body. Real reports are about 150 bytes. */
 const ATTEMPT_REPORT_BYTES_MAX = 512
 /** How long a ticket is accepted in reports. */
 const TICKET_VALID_HOURS = 24
@@ -42,7 +42,7 @@ type Origin = Omit<AttemptEnd, 'nat'>
 const PREFIX_BYTES = 3
 const MAC_BYTES = 12
 
-/** Returns undefined if the platform does not say where the request comes from. */
+/** Returns undefined if the platform provides no location for the request. */
 async function originOf(c: EdgeContext): Promise<Origin | undefined> {
   const provider = (c.req.raw as { cf?: { asn?: unknown } }).cf?.asn
   const address = addressOf(c.req.raw)

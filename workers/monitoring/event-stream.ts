@@ -51,9 +51,9 @@ function release(stream: OpenStream): void {
 }
 
 const RETRY_MS = 3_000
-/** The stream compares snapshots at most this often, however short the reporting period is. */
+/** Minimum interval between two snapshots, even if the reporting period is shorter. */
 const WATCH_EVERY_MIN_MS = 1_000
-/** The most peers whose joins and leaves a stream reports. */
+/** Maximum number of peers whose joins and leaves a stream reports. */
 const WATCH_PEERS_MAX = 500
 
 const EVENTS = `${WHO_SEES}
@@ -107,7 +107,7 @@ interface WatchedNetwork {
 
 interface Snapshot {
   readonly health: Omit<NetworkHealth, 'mail' | 'history'> & { readonly network: string }
-  /** The regions of peers, by PeerId. */
+  /** Each peer's region, keyed by PeerId. */
   readonly peers: ReadonlyMap<string, string>
   readonly listed: ReadonlyMap<string, Listing>
 }
@@ -174,7 +174,7 @@ function changes(before: Snapshot | undefined, now: Snapshot): readonly Change[]
   for (const [id, region] of before.peers) if (!now.peers.has(id)) events.push(['peer-left', { id, region }])
   for (const [id, listing] of now.listed) if (!before.listed.has(id)) events.push(['blacklisted', listing])
   for (const id of before.listed.keys()) if (!now.listed.has(id)) events.push(['unblacklisted', { id }])
-  // A count that has fallen only means that old refusals have left the window.
+  // Ignore counts that have decreased, because that only means that old refusals have left the measurement window.
   const more = Object.entries(now.health.refusals)
     .map(([code, count]) => [code, count - (before.health.refusals[code] ?? 0)] as const)
     .filter(([, count]) => count > 0)

@@ -1,4 +1,4 @@
-// The routes for the health of a network and for the messages that wait in its mailboxes.
+// The routes that report a network's health and the messages waiting in its mailboxes.
 
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/frames.ts'

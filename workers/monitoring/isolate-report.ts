@@ -21,7 +21,7 @@ import { sleep } from '../core/sleep.ts'
 
 /** Cloudflare ends `waitUntil` 30 s after the response, which leaves 10 s for the call. A short reporting period shortens this wait. */
 export const FLUSH_AFTER_MS = 20_000
-/** Requests to these paths are counted, but cause no report of their own. Otherwise watching an idle edge would write rows. */
+/** Requests to these paths are counted, but do not trigger a report. Otherwise, merely monitoring an idle edge would write rows. */
 const MONITORING = /^\w+:\/\/[^/]+\/(?:network\/|(?:health|metrics)(?:\?|$))/
 
 /** Shared by all requests of this isolate. */
@@ -29,7 +29,10 @@ export const directAttempts = { waiting: [] as Attempt[], hopeless: kindsByProvi
 /** When the next report is due, or 0 if there is nothing to report. */
 let flushAtMs = 0
 
-/** Raises an alert for another feature. It is lost if the service does not answer, so callers repeat it while its cause lasts. */
+/**
+ * Raises an alert on behalf of another feature. The alert is lost if the metrics service does not respond, so callers repeat it while the
+ * cause persists.
+ */
 export function raiseAlert({ env, context }: Pick<Exchange, 'env' | 'context'>, alert: Raised): void {
   context.waitUntil(metricsService(env).raiseAlert(alert).catch(logFailure('raising an alert')))
 }
@@ -57,14 +60,14 @@ export function countExchange({ request, response, env, context }: Exchange): vo
   const atMs = Date.now() + waitMs
   flushAtMs = atMs
   const flush = async () => {
-    // The request that began the wait pays for the report. Its payer is unknown only while the settings are invalid.
+    // The report is charged to the request that scheduled it. That request's payer is unknown only while the settings are invalid.
     const payer = await payerOfRequest(request, env).catch(() => NOBODY)
     if (flushAtMs === atMs) await flushMetrics(env, payer)
   }
   context.waitUntil(sleep(waitMs).then(flush))
 }
 
-/** Sends the report now. If that fails, its counts are lost, because the service may have stored them already. */
+/** Sends the report immediately. A failed report is not retried, because the service may already have stored its counts. */
 export async function flushMetrics(env: Env, payer?: Payer): Promise<void> {
   if (flushAtMs === 0) return
   flushAtMs = 0
@@ -76,7 +79,7 @@ export async function flushMetrics(env: Env, payer?: Payer): Promise<void> {
   directAttempts.hopeless = kindsByProvider(pairs ?? [])
 }
 
-/** Returns how often clients and rooms report, or 0 if they never do. */
+/** Returns the interval at which clients and rooms send reports, or 0 if reporting is disabled. */
 export function reportPeriodMs(env: Env): number {
   try {
     return reportEveryMs(env as ReportSettings)

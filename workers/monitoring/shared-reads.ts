@@ -1,6 +1,6 @@
-// Decides who may read a network's metrics, and makes sure that many readers cost no more than one. An answer of the metrics service is
+// Decides who may read a network's metrics, and makes sure that many readers cost no more than one. A response from the metrics service is
 // shared by all requests of an isolate, including those that arrive while it loads. Through the Cache API it is also shared with the other
-// isolates of a data centre. That cache does nothing on workers.dev, where each isolate asks for itself.
+// isolates of a data centre. The Cache API has no effect on workers.dev, where each isolate makes its own call.
 
 import { metricsService, type NetworkStatus } from '../../protocol/monitoring/service.ts'
 import { isViewOpen, refuseUnlessAdmin } from '../core/admin-token.ts'
@@ -11,7 +11,7 @@ import { reportPeriodMs } from './isolate-report.ts'
 
 /** Longer than the 10 s after which an object hibernates, so that watchers do not keep the service awake. */
 export const SHARED_FOR_MS = 15_000
-/** Answers that an isolate keeps. Above this number, the oldest is dropped. */
+/** Maximum number of responses that an isolate caches. The oldest is evicted first. */
 const ANSWERS_MAX = 64
 
 export const WHO_SEES = `Callers with the ADMIN_TOKEN see everything, and so does everybody if NETWORK_VIEW is \`open\`. Others see only totals,
@@ -20,14 +20,14 @@ export const ADMIN_ERRORS = { 401: ['admin-missing'], 403: ['admin-wrong'], 501:
 
 const answers = new SharedLoads<unknown>('the metrics service', ANSWERS_MAX)
 
-/** Returns true if the caller may see single peers, false if it may see only totals, or a refusal. */
+/** Returns true if the caller may see individual peers, false if it may see only totals, or a refusal. */
 export async function maySeePeers(c: EdgeContext): Promise<boolean | Response> {
   if (isViewOpen(c)) return true
   if (c.req.header('Authorization') === undefined) return false
   return (await refuseUnlessAdmin(c)) ?? true
 }
 
-/** Returns how old a shared answer may be. A short reporting period, as in development, shortens that. */
+/** Returns the maximum age of a cached response. It is lower if the reporting period is short, as in development. */
 export function sharedForMs(c: EdgeContext): number {
   return Math.min(SHARED_FOR_MS, Math.round(reportPeriodMs(c.env) / 12) || SHARED_FOR_MS)
 }
@@ -36,7 +36,10 @@ export function statusOf(c: EdgeContext, network: string): Promise<NetworkStatus
   return shared(c, `status/${network}`, () => metricsService(c.env).status(network))
 }
 
-/** Returns a recent result of `load`, which must be JSON. A failure is shared too, so that a failing service is not asked more often. */
+/**
+ * Returns a recent result of `load`, which must be JSON. Failures are cached too, so that a failing service is not called more often than a
+ * healthy one.
+ */
 export async function shared<T>(c: EdgeContext, key: string, load: () => Promise<T>): Promise<T> {
   const maxAgeMs = sharedForMs(c)
   return (await answers.get(key, maxAgeMs, () => loadThroughCache(c, key, maxAgeMs, load))) as T
@@ -44,7 +47,7 @@ export async function shared<T>(c: EdgeContext, key: string, load: () => Promise
 
 async function loadThroughCache(c: EdgeContext, key: string, maxAgeMs: number, load: () => Promise<unknown>) {
   const url = new URL(`/network/shared/${encodeURIComponent(key)}`, c.req.url)
-  // The cache only saves requests, so its failures count as misses.
+  // The cache is only an optimization, so a cache error is treated as a miss.
   const cached = await caches.default
     .match(url)
     .then((hit) => hit?.json() as Promise<Loaded<unknown>> | undefined)

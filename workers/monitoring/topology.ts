@@ -26,7 +26,9 @@ import {
 import { region, rttMs } from './health.ts'
 import { ADMIN_ERRORS, maySeePeers, shared, WHO_SEES } from './shared-reads.ts'
 
-/** The most peers that a topology request can ask for, which is 1.2 MB of JSON with their links. A higher `limit` gets status 400. */
+/**
+ * Maximum `limit` of a topology request. That many peers and their links take 1.2 MB of JSON. A higher limit is refused with status 400.
+ */
 const TOPOLOGY_PEERS_MAX = 2_000
 const TOPOLOGY_PEERS = 500
 

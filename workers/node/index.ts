@@ -1,4 +1,4 @@
-// Tells a Node peer its public IP address, which it needs for TCP hole punching. A Worker cannot see the client's port.
+// Returns a Node peer's public IP address, which the peer needs for TCP hole punching. A Worker cannot see the client's port.
 
 import type { EdgeFeature } from '../core/feature.ts'
 import { described, json, object, optional, text } from '../core/schema.ts'

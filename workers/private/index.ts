@@ -53,7 +53,7 @@ import {
 } from '../core/schema.ts'
 import type { MailboxStub } from '../mail/index.ts'
 
-/** A hop has a key for this period, and perhaps one for the next. */
+/** A hop has one key for the current period, and possibly another for the next. */
 const RECORDS_MAX = 2
 const APPLICATION_BYTES_MAX = 20_000
 /** The cost of rewriting a hop's row. The number of hops is bounded, so their bytes are not charged. */
@@ -204,7 +204,7 @@ async function putForUser(c: EdgeContext): Promise<Response> {
   const put = await readExactly(c.req.raw, PUT_BYTES)
   if (put === undefined) return refuse(c, 400, 'malformed', `the body must have ${PUT_BYTES} bytes`)
   const mailbox = c.req.param('id') ?? ''
-  // The audience matters only for proofs of work, and a body of this size has none.
+  // The audience matters only for proofs of work, and a body of this size cannot contain one.
   const { outcome, id } = await mailboxAt(c, mailbox).put(
     new Uint8Array(SIZES.hash),
     put,

@@ -31,7 +31,7 @@ export function checkLimits(...meters: readonly (keyof Usage)[]): void {
   if (message !== undefined) throw new Error(message)
 }
 
-/** What the platform knows about an object. It outlives the object's instances. */
+/** The simulated platform's record of one object. It outlives the object's instances. */
 export class ObjectRecord {
   /** The deployment that the running instance belongs to. Undefined while the object hibernates. */
   version: number | undefined
@@ -73,7 +73,7 @@ export class ObjectRecord {
     this.billedUntilMs = Date.now()
   }
 
-  /** Called when the instance is gone, and its timers and sockets with it. */
+  /** Called when the instance has been destroyed, together with its timers and sockets. */
   stopped(): void {
     this.billAwakeTime()
     this.#holds.clear()

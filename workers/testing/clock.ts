@@ -25,18 +25,18 @@ const jumps = [{ systemMs: 0, aheadMs: 0 }]
 
 export const clock = {
   aheadMs: 0,
-  /** When clients last count as having sent a ping, because they would have during a jump. */
+  /** The time of the clients' last assumed ping. Real clients would have kept pinging during the time that a jump skips. */
   assumedPingAtMs: 0,
   /** Called for each new timer. The function that it returns is called when the timer ends. */
   onTimer: (): (() => void) | undefined => undefined,
 
   nextTimerAtMs: () => Math.min(...Array.from(timers.values(), ({ dueAtMs }) => dueAtMs)),
 
-  /** Returns what this clock showed at a time that workerd recorded. */
+  /** Converts a timestamp that workerd recorded to the time that this clock showed at that moment. */
   fromSystem: (atMs: number) =>
     atMs + ((jumps.findLast(({ systemMs }) => systemMs <= atMs) ?? jumps[0])?.aheadMs ?? 0),
 
-  /** Moves the clock, and gives the timers that became due the time to fire. */
+  /** Moves the clock forward, and waits for the timers that are now due to fire. */
   async jumpTo(atMs: number): Promise<void> {
     clock.aheadMs = Math.max(clock.aheadMs, atMs - system.now())
     if (jumps.push({ systemMs: system.now(), aheadMs: clock.aheadMs }) > JUMPS_KEPT) jumps.shift()

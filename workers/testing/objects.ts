@@ -1,5 +1,5 @@
-// Stands between the edge and its Durable Objects. Callers get namespaces that count, delay and limit each call. workerd gets host
-// classes, which create the edge's real object from the current deployment and meter every event that they pass on to it.
+// An instrumentation layer between the edge and its Durable Objects. Callers get namespaces that count, delay and limit each call. workerd
+// gets host classes, which create the edge's real object from the current deployment and meter every event that they pass on to it.
 
 import { DurableObject } from 'cloudflare:workers'
 import { parseBookkeeperName } from '../../protocol/core/edge/bookkeeper.ts'
@@ -15,7 +15,7 @@ import {
 import { clock, system } from './clock.ts'
 import { intercept, meterStorage } from './storage.ts'
 
-/** How many calls to objects one invocation may make. */
+/** Maximum number of Durable Object calls per invocation. */
 const SUBREQUESTS_MAX = { free: 1_000, paid: 10_000 }
 const CALL_HEADER = 'waypost-test-call'
 
@@ -25,7 +25,7 @@ export type ObjectClass = new (ctx: DurableObjectState, env: object) => Instance
 
 /** Keyed by object id. */
 export const objects = new Map<string, ObjectRecord>()
-/** The calls in progress, by the id that travels with each. */
+/** The calls in progress, keyed by the id that is passed along with each call. */
 export const callsInProgress = new Map<string, Invocation>()
 let lastCallId = 0
 
@@ -163,7 +163,7 @@ export class ObjectHost extends DurableObject {
     }
   }
 
-  /** Runs an alarm that a jump of the clock made due. workerd's own alarm is still set for the time before the jump. */
+  /** Runs an alarm that became due because the clock jumped. workerd's own alarm is unaware of the jump, and would fire later. */
   async runDueAlarm(): Promise<void> {
     if ((this.#object.alarmAtMs ?? Number.POSITIVE_INFINITY) > Date.now()) return
     void this.ctx.storage.deleteAlarm()

@@ -30,7 +30,7 @@ import {
 const HIBERNATE_AFTER_MS = 10_000
 /** How long Cloudflare lets a busy object run its old code after a deferred update. */
 const UPDATE_DELAY_MS = 300_000
-/** A call that takes longer is waiting for something, or belongs to a request that was cancelled. */
+/** Timeout for calls to settle. A call that takes longer is blocked on something, or belongs to a cancelled request. */
 const SETTLE_MS = 2_000
 const REQUESTS_KEPT = 1_000
 
@@ -51,7 +51,7 @@ export class Platform implements Controls, Housekeeping {
   readonly #vars: Map<string, string | number>
   #workerIsolates: (Isolate | undefined)[] = []
   #objectIsolate: Isolate | undefined
-  /** When each deployment was replaced. The length is the current version. */
+  /** The time at which each deployment was replaced. The array's length is the current version number. */
   readonly #replacedAtMs: number[] = []
   #requests: RequestRecord[] = []
   readonly #randomIsolate: () => number
@@ -191,7 +191,7 @@ export class Platform implements Controls, Housekeeping {
     return isolate
   }
 
-  /** Does what has become due by the test's clock: hibernation, code updates and alarms. */
+  /** Performs everything that is due according to the test's clock: hibernation, code updates and alarms. */
   async #catchUp(): Promise<void> {
     const outdatedSinceMs = ({ version }: ObjectRecord) =>
       this.#replacedAtMs[version ?? -1] ?? Number.POSITIVE_INFINITY
@@ -200,7 +200,7 @@ export class Platform implements Controls, Housekeeping {
     )
     for (const object of objects.values()) {
       if (outdatedSinceMs(object) + UPDATE_DELAY_MS <= Date.now()) {
-        // The call fails with the reset that it causes.
+        // This call resets the object, and therefore always fails.
         await this.#stubOf(object)
           .reset()
           .catch(() => object.stopped())
@@ -231,7 +231,7 @@ export class Platform implements Controls, Housekeeping {
   }
 }
 
-/** A call that is on its way could start a timer during the eviction, which would then wait for that timer. */
+/** A call that is still in flight could start a timer during the eviction, which would then wait for that timer. */
 function isIdle(object: ObjectRecord): boolean {
   const isCalled = [...callsInProgress.values()].some((call) => call.object === object)
   return object.version !== undefined && !object.isBusy && !isCalled
@@ -244,7 +244,7 @@ async function settle(): Promise<void> {
   callsInProgress.clear()
 }
 
-/** Returns a generator of numbers from 0 to below 1: a linear congruential generator with the constants of Numerical Recipes. */
+/** Returns a generator of numbers in [0, 1). It is a linear congruential generator with the constants of Numerical Recipes. */
 function seeded(seed: number): () => number {
   let state = Math.imul(seed, 0x9e3779b9)
   return () => {

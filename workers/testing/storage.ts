@@ -7,7 +7,7 @@ import { clock } from './clock.ts'
 type Method = (...args: unknown[]) => unknown
 type Bill = (counter: 'rowsRead' | 'rowsWritten', rows: () => number) => void
 
-/** Replaces a method of one object by a function that receives the original call. */
+/** Replaces a method of one object with a wrapper that receives the original method. */
 export function intercept(target: object, name: string, around: (call: Method, ...args: never[]) => unknown) {
   const methods = target as Record<string, Method>
   const original = (methods[name] as Method).bind(target)
@@ -24,7 +24,7 @@ export function meterStorage(storage: DurableObjectStorage, object: ObjectRecord
   }
   const bill: Bill = (counter, rows) => {
     const label = invocations.getStore()?.label ?? object.label
-    // A cursor knows its rows only after the caller has read it.
+    // A cursor's row counts are final only after the caller has read its results.
     queueMicrotask(() => {
       count(counter, label, rows())
       if (counter === 'rowsWritten' && rows() > 0) measureSize()
@@ -54,7 +54,7 @@ function meterSql(storage: DurableObjectStorage, bill: Bill): void {
   intercept(storage.sql, 'exec', (exec, ...args: unknown[]) => {
     checkLimits('rowsRead')
     const run = () => exec(...args) as SqlStorageCursor<never>
-    // Only running a statement shows whether it writes. The transaction undoes one that may not.
+    // The only way to find out whether a statement writes is to run it. If that write exceeds a limit, the transaction rolls it back.
     const runWithinLimits = () => {
       const bytesBefore = storage.sql.databaseSize
       const cursor = run()

@@ -65,7 +65,7 @@ interface Bindings extends Env {
   readonly TOPIC_RELAYS: Namespace<RoomStub>
 }
 
-/** The parameter is called `room`, because an `Access` lists topics among its rooms. */
+/** The parameter is called `room`, because a token's `rooms` list covers topics too. */
 const path = {
   room: described('The name of the topic: any text on one line', {
     ...roomName,

@@ -1,8 +1,8 @@
 // Enforces the blacklist in every object that peers connect to, and reports their offences.
 //
-// A join must not wait for a second object, so a peer is admitted by the isolate's copy of the list, and the copy is refreshed in the
-// background. Whenever the copy changes, the object closes the sockets of all banned peers. There is no timer, which would keep the
-// object awake: a refresh happens only during a join or a message. docs/decisions/0017-blacklist.md lists the resulting delays.
+// A join must not wait for a second object, so peers are checked against the isolate's copy of the list, and the copy is refreshed in the
+// background. Whenever the copy changes, the object closes the sockets of all banned peers. There is no timer, which would keep the object
+// awake: a refresh happens only during a join or a message. docs/decisions/0017-blacklist.md lists the resulting delays.
 
 import {
   BlacklistCache,
@@ -30,7 +30,7 @@ export class BlacklistAdmission implements PeerAdmission {
   readonly #offences = new OffenceCounter()
   /** The version of the list whose bans this object has applied to its sockets. */
   #enforced: string | undefined
-  /** Messages since this object last fetched the list. */
+  /** Number of messages since this object last fetched the list. */
   #messages = 0
   /** No fetch starts before this time. It is set while a fetch is in progress, and stays set if the fetch fails. */
   #pausedUntilMs = 0
@@ -48,7 +48,7 @@ export class BlacklistAdmission implements PeerAdmission {
       return refusal
     }
     const refreshed = this.refresh()
-    // Only a peer that was banned waits, because the ban may have been lifted.
+    // Only a peer that is listed as banned waits for the refresh, because its ban may have been lifted.
     return refusal && refreshed.then(() => this.#refusalOf(peer))
   }
 

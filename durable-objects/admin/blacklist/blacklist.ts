@@ -1,7 +1,7 @@
 // The Bookkeeper service that stores a network's blacklist. protocol/admin/blacklist/machine.ts decides who is listed, and for how long.
 //
-// A stranger can get one new key after another banned, so automatic bans are stored at a limited rate. Further ones are enforced from
-// memory, and end when the object hibernates. It stays awake for the term of a first ban.
+// An attacker can trigger any number of bans by generating new keys, so automatic bans are stored at a limited rate. Bans above that rate
+// are enforced from memory, and end when the object hibernates. The object stays awake for the duration of a first ban.
 
 import { eq } from 'drizzle-orm'
 import { STORED_BANS } from '../../../protocol/admin/blacklist/limits.ts'

@@ -9,7 +9,7 @@ export const offenders = sqliteTable('offenders', {
   offender: text({ mode: 'json' }).$type<Offender>().notNull(),
 })
 
-/** The list that Workers and objects copy. It is one row, so that a request for it reads one row however many peers are banned. */
+/** The list that Workers and objects cache. It is stored as a single row, so fetching it costs one row read for any number of bans. */
 export const published = sqliteTable('published', {
   one: integer().primaryKey(),
   list: text({ mode: 'json' }).$type<ListedPeers>().notNull(),

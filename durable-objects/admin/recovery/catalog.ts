@@ -1,5 +1,5 @@
-// The Bookkeeper service that lists the objects that store something, because a Worker cannot ask Cloudflare for them. One catalog
-// serves the whole deployment, because an object calls it only at its first write and when it is deleted.
+// The Bookkeeper service that lists all objects with stored data, because Cloudflare offers a Worker no way to enumerate them. One catalog
+// is enough for the whole deployment, because an object calls it only on its first write and when it is deleted.
 
 import { and, gte, lt, sql } from 'drizzle-orm'
 import {
@@ -16,8 +16,8 @@ import { migrations } from './migrations/index.ts'
 import { hasData, OWN_PREFIX } from './reader.ts'
 import { objects } from './schema.ts'
 
-// `CatalogEntry` registers an object in the catalog on its first write, and marks it there when it is deleted. If the catalog is
-// unreachable, the object retries on its next write or restart.
+// `CatalogEntry` registers an object in the catalog on its first write, and marks the entry as deleted when the object's data is erased. If
+// the catalog is unreachable, the object retries on its next write or restart.
 
 const LISTED_KEY = `${OWN_PREFIX}listed`
 

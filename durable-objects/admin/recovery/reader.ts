@@ -56,7 +56,7 @@ interface Item {
   readonly values: readonly unknown[]
 }
 
-/** Reads in small batches, because SQLite cannot drop a table while a query is half read. */
+/** Reads in small batches, because SQLite cannot drop a table while a query still has unread rows. */
 function* itemsAfter(storage: DurableObjectStorage, after: Cursor | undefined): Generator<Item> {
   const tables = [...tablesOf(storage), ENTRIES]
   for (const table of tables.slice(after === undefined ? 0 : tables.indexOf(after[0]))) {

@@ -1,5 +1,5 @@
-// Puts the sockets of an application's `partyserver` classes under the edge's limits. It changes the classes in place, so that the
-// application exports them as before. The objects run the same script as the Worker, and so see the change.
+// Applies the edge's limits to the sockets of an application's `partyserver` classes. It patches the classes in place, so that the
+// application exports them as before. The objects run the same script as the Worker, so they use the patched classes too.
 
 import { socketCallerOf } from '../../../protocol/core/access/socket-caller.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
@@ -16,7 +16,7 @@ const PARTY_LIMITS: SocketLimits = {
   // A game may send a message for every rendered frame.
   frames: { perSecond: 200, burst: 2_000 },
   bytes: { perSecond: MIB, burst: 8 * MIB },
-  // The application must not lose a message without notice.
+  // Messages above the rate limit must not be dropped silently, because the application relies on receiving them all.
   dropsExcess: false,
   // partysocket sends no pings.
   silenceMs: Number.POSITIVE_INFINITY,
@@ -45,7 +45,7 @@ interface PartyClass {
   readonly socketLimits?: Partial<SocketLimits>
 }
 
-/** The methods besides `fetch` that can be the first to run after hibernation, or to reach a socket. */
+/** The methods other than `fetch` that can wake the object from hibernation or access a socket. */
 const ENTRY_POINTS = [
   'webSocketMessage',
   'webSocketClose',

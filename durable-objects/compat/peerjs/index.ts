@@ -1,7 +1,8 @@
 // One shard of the PeerJS server. It holds the sockets of its ids, and forwards signals to the shards of other ids.
 //
-// A signal for an absent peer waits in that peer's shard. Timers would let one socket keep all shards awake, and that time is billed.
-// So the sender's shard stops answering heartbeats automatically while one of its offers waits, and uses them as its clock.
+// A signal for an absent peer waits in that peer's shard. Timers would let one socket keep all shards awake, and that time is billed. So
+// the sender's shard stops answering heartbeats automatically while one of its offers is pending, and checks for expired offers on each
+// heartbeat.
 
 import {
   isRandomPeerjsId,
@@ -95,7 +96,7 @@ interface Bindings extends SocketSettings, BookkeeperEnv {
 interface Claim {
   readonly id: string
   readonly owner: string
-  /** A client whose budget is used up still connects, but its id is not reserved for it. */
+  /** False if the client's storage budget is used up. Such a client can still connect, but its id is not reserved. */
   readonly isPaid: boolean
 }
 
@@ -113,7 +114,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
   readonly #socketOf = new Map<string, WebSocket>()
   readonly #reservations = new Reservations(this.ctx.storage.kv, (id) => this.#socketOf.has(id))
   readonly #shards = new Shards<Shard>(this.ctx, this.env.PEERJS_SHARDS, this)
-  /** Signals for absent peers of this shard, oldest first, with the time until which each is kept. */
+  /** Queued signals for this shard's offline peers, oldest first, each with its expiry time. */
   readonly #waiting = new Map<PeerjsSignal, number>()
   #waitingLength = 0
   /** An EXPIRE reply for each offer from our clients that is still queued in some shard, oldest first, with the time at which it is due. */
@@ -163,7 +164,8 @@ export class PeerjsShard extends SocketObject<Bindings> {
   }
 
   /**
-   * Forgets the waiting signals from one peer to another. Returns false if there were none, because the peer has connected in the meantime.
+   * Removes the queued signals from one peer to another. Returns false if there were none, which happens if the recipient has connected in
+   * the meantime.
    */
   withdraw(src: string, dst: string): boolean {
     const isOfPair = (signal: PeerjsSignal) => signal.src === src && signal.dst === dst
@@ -224,7 +226,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     }
   }
 
-  /** The platform answers heartbeats without waking the object, unless an offer waits. The client ignores the answer. */
+  /** The platform answers heartbeats without waking the object, unless an offer is pending. The client ignores the answer. */
   #answerHeartbeats(): void {
     const pair = new WebSocketRequestResponsePair(PEERJS_HEARTBEAT, PEERJS_HEARTBEAT)
     this.ctx.setWebSocketAutoResponse(this.#expiries.size === 0 ? pair : undefined)

@@ -1,5 +1,5 @@
-// One object of a network's WebTorrent tracker. It holds some of the sockets, and the swarms of some info hashes.
-// It stores nothing: memberships are saved with their sockets, and after hibernation it collects its swarms from all objects.
+// One object of a network's WebTorrent tracker. It holds some of the sockets, and the swarms of some info hashes. It stores nothing:
+// memberships are saved with their sockets, and after hibernation it rebuilds its swarms by querying all objects.
 
 import { TRACKER_LIMITS, TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
 import {
@@ -14,7 +14,7 @@ import { CompatSockets } from '../../core/compat-sockets.ts'
 import { Shards } from '../../core/object-calls.ts'
 import { type Answer, type Newcomer, SocketObject, type SocketSettings } from '../../core/sockets.ts'
 
-/** An object that stays awake collects its swarms again after this time. That drops the members of silent sockets and crashed objects. */
+/** An object that stays awake rebuilds its swarms at this interval. That drops the members of silent sockets and crashed objects. */
 const TRACKER_REBUILD_MS = 60_000
 
 type Members = readonly (readonly [hash: string, socket: SocketId, membership: Membership])[]

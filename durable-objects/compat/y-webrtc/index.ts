@@ -53,7 +53,7 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
       !this.sockets.mayCopy(from, subscribers.size, topic.length + dataJson.length)
     )
       return
-    // The count must not include a client that has vanished.
+    // The subscriber count must not include clients that have silently disconnected.
     const nowMs = Date.now()
     for (const socket of subscribers) this.sockets.isAlive(socket, nowMs)
     const frame = publishFrame(topic, dataJson, subscribers.size)

@@ -21,7 +21,7 @@ import { type Answer, type Newcomer, SocketObject, type SocketSettings } from '.
 import { deleteEverything } from '../../core/storage-events.ts'
 import { StoredYDoc } from './stored-y-doc.ts'
 
-// Decides when a document of an open edge is deleted, so that the documents of strangers do not pile up.
+// Decides when a document of an open edge is deleted, so that documents created by anonymous users do not accumulate.
 
 interface ExpirySettings {
   readonly Y_WEBSOCKET_IDLE_DAYS?: string | number
@@ -39,7 +39,7 @@ class Expiry {
     this.#settings = settings
   }
 
-  /** Returns for how many days the storage budget should count data that is written now. */
+  /** Returns the number of days for which the storage budget should count data that is written now. */
   keptDays(expires: boolean): number {
     return (expires && this.#idleDays) || KEPT_DAYS_MAX
   }
@@ -76,18 +76,24 @@ class Expiry {
   }
 }
 
-/** A room writes at most once in this time for each socket. An update after a pause is written at once, and later ones wait. */
+/**
+ * Minimum interval between two writes for the same socket. The first update after a pause is written immediately, and later ones are
+ * buffered.
+ */
 const WRITE_INTERVAL_MS = 200
-/** Waiting updates are written early above this size, to bound their memory. */
+/** Buffered updates are written early once they exceed this size, to limit memory use. */
 const WAITING_BYTES_MAX = MIB
-/** The first write creates a table, an expiry with its alarm, and an entry in the list of backups. Expiry deletes them. */
+/**
+ * The first write creates a table, an expiry with its alarm, and an entry in the list of backups. All of these are deleted when the
+ * document expires.
+ */
 const NEW_DOCUMENT_COST = { rows: 14, bytes: 24 * KIB } as const
 
 /** y-websocket does not reconnect after a code from 4400 to 4499. */
 const CLOSE_DOCUMENT_FULL = 4413
 const CLOSE_QUOTA = 4429
 
-/** The updates of one socket that wait for the next write. They are stored even if the socket closes meanwhile. */
+/** One socket's buffered updates, which go into the next write. They are stored even if the socket closes first. */
 interface Waiting {
   readonly payer: Payer
   readonly expires: boolean
@@ -141,7 +147,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
   override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
     const bytes = typeof data === 'string' ? new Uint8Array() : new Uint8Array(data)
-    // A client would reconnect after the usual refusal, and send the same update again.
+    // After the usual refusal, the client would reconnect and send the same oversized update again.
     if (bytes.length > Y_WEBSOCKET_LIMITS.frameLengthMax)
       return this.sockets.closed(socket, CLOSE_DOCUMENT_FULL, 'too-large')
     if (!this.sockets.charge(socket, bytes.length)) return
@@ -205,7 +211,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     if (applied === 'too-large') return this.sockets.closed(socket, CLOSE_DOCUMENT_FULL, applied)
     if (applied.change !== undefined) {
       if (expires && opening !== NOTHING) this.#expiry.start()
-      // The sender gets the change too, because Yjs may have removed redundant formatting.
+      // The sender receives the change too, because Yjs may have removed redundant formatting.
       this.#broadcast(syncFrame('update', applied.change))
     }
     if (applied.hasGap && hasLiveUpdate) this.#requestDifference(socket)
@@ -215,10 +221,10 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     const isFirst = this.sockets.savedOf(socket) === undefined
     const changed = this.#awareness.receive(socket, entries, Date.now())
     if (isFirst || changed.length > 0) this.sockets.saveValue(socket, this.#awareness.clocksOf(socket))
-    // The sender gets its own entries too, because it reconnects after 30 s without a frame.
+    // The sender receives its own entries too, because a client reconnects after 30 s without any frame.
     if (changed.length > 0) this.#broadcast(awarenessFrame(changed))
-    // A client reconnects with its old clock, which the others ignore. It raises the clock when it
-    // receives its own removal.
+    // A reconnecting client reuses its old awareness clock, so the others ignore its updates. Sending it its own removal makes it increment
+    // the clock.
     if (isFirst && changed.length === 1)
       this.sockets.send(socket, awarenessFrame(changed.map((entry) => ({ ...entry, state: null }))))
   }
@@ -237,7 +243,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     this.#answer(socket, awarenessFrame(this.#awareness.current(Date.now())))
   }
 
-  /** Answers count against the socket's rate, because four bytes can request the whole document. */
+  /** Responses count against the socket's rate limit, because a four-byte frame can request the whole document. */
   #answer(socket: WebSocket, frame: Uint8Array): void {
     if (this.sockets.charge(socket, frame.length)) this.sockets.send(socket, frame)
   }

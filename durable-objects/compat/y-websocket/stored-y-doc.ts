@@ -1,5 +1,5 @@
-// A Yjs document that pays for and stores each change before it returns it. It loads at its first use, so awareness traffic wakes an
-// object without reading the database.
+// A Yjs document that charges each change to the storage budget and stores it before returning it. The document is loaded on first use, so
+// awareness traffic can wake an object without causing database reads.
 
 import { eq } from 'drizzle-orm'
 import { applyUpdate, Doc, encodeStateAsUpdate, encodeStateVector, mergeUpdates, transact } from 'yjs'
@@ -11,13 +11,18 @@ import { migrations } from './migrations/index.ts'
 import { updates } from './schema.ts'
 import { weightOf } from './weight.ts'
 
-/** An update is refused if the compacted document would weigh more than this. The gap to `DOCUMENT_WEIGHT_MAX` keeps compaction rare. */
+/**
+ * An update is refused if the compacted document's estimated memory would exceed this size. The margin below `DOCUMENT_WEIGHT_MAX` keeps
+ * compaction rare.
+ */
 const SNAPSHOT_WEIGHT_MAX = 20 * MIB
 /** The document is compacted once it has this many stored updates. */
 const UPDATES_MAX = 500
-/** A row of SQLite holds 2 MB on the platform. A longer update takes several rows. */
+/** Cloudflare limits a SQLite row to 2 MB, so longer updates are split across several rows. */
 const UPDATE_ROW_BYTES_MAX = MIB
-/** A change is merged into the last row while both fit this size. That costs one written row, and leaves none to delete. */
+/**
+ * A change is merged into the last row if the two together fit within this size. That costs one row write, and adds no row to delete later.
+ */
 const MERGED_ROW_BYTES_MAX = 4 * KIB
 
 // `UpdateLog` stores a document's updates in SQLite. A room stores nothing until its first update.
@@ -51,7 +56,7 @@ class UpdateLog {
     }
   }
 
-  /** Returns the rows that storing this update writes, including those that will delete it. */
+  /** Returns how many row writes this update costs, including those needed to delete it later. */
   rowsFor(update: Uint8Array, isSnapshot: boolean): number {
     return !isSnapshot && this.#rowWithRoomFor(update)
       ? 1
@@ -138,7 +143,7 @@ export class StoredYDoc {
     updates: readonly Uint8Array[],
     pay: (amount: Amount) => Promise<void>,
   ): Promise<Applied | 'malformed' | 'too-large'> {
-    // Finds most malformed and oversized updates without the cost of a reload.
+    // This check catches most malformed and oversized updates before they are applied, which avoids reloading the document.
     const incoming = updates.reduce((sum, update) => sum + (weightOf(update) ?? Number.NaN), 0)
     if (Number.isNaN(incoming)) return 'malformed'
     if (incoming > DOCUMENT_WEIGHT_MAX) return 'too-large'
@@ -193,7 +198,7 @@ function integrate(doc: Doc, updates: readonly Uint8Array[]): Applied {
   )
   doc.off('update', collect)
   const hasGap = doc.store.pendingStructs !== null || doc.store.pendingDs !== null
-  // Yjs would keep these parts without a limit, and a bad one would fail another client's update.
+  // Yjs would buffer these pending parts without limit, and an invalid one could later make another client's update fail.
   doc.store.pendingStructs = null
   doc.store.pendingDs = null
   return { change, hasGap }

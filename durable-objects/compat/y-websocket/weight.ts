@@ -1,6 +1,6 @@
-// Estimates how much memory a Yjs update takes once it is applied, without building it. Its length says little: ten bytes that create
-// an empty map become 600 bytes of objects. Objects share the 128 MB of their isolate, so one heavy document would reset its neighbours.
-// The weights below are upper bounds from measuring V8's heap (test/compat/y-websocket/memory.test.ts).
+// Estimates how much memory a Yjs update takes once it is applied, without building it. Its length says little: ten bytes that create an
+// empty map become 600 bytes of objects. Objects share the 128 MB of their isolate, so one heavy document would cause the other objects in
+// the isolate to be reset. The weights below are upper bounds from measuring V8's heap (test/compat/y-websocket/memory.test.ts).
 
 import { parseUpdateMetaV2, UpdateDecoderV1 } from 'yjs'
 
@@ -18,12 +18,12 @@ const WEIGHT = {
 
 /** The kinds of content, in the low five bits of a struct's first byte. */
 const CONTENT = { json: 2, binary: 3, type: 7, subdocument: 9 } as const
-/** The tags of lib0's encoding of values. The remaining tags have no parts. */
+/** The type tags in lib0's value encoding. Values with any other tag are scalars. */
 const TAG = { object: 118, array: 117, bytes: 116 } as const
 
 /**
- * Returns the estimate in bytes, or undefined if the update is malformed. `isSnapshot`: the update is a whole document, whose deleted
- * ranges cannot split any further structs.
+ * Returns the estimate in bytes, or undefined if the update is malformed. Set `isSnapshot` if the update is a whole document, because its
+ * deleted ranges cannot split any further structs.
  */
 export function weightOf(update: Uint8Array, isSnapshot = false): number | undefined {
   const made: Weigher[] = []
@@ -45,7 +45,7 @@ export function weightOf(update: Uint8Array, isSnapshot = false): number | undef
   }
 }
 
-/** A decoder that adds up what Yjs reads through it, and skips values instead of building them. */
+/** A decoder that sums the weight of everything that Yjs reads from it, and skips values instead of building them. */
 class Weigher extends UpdateDecoderV1 {
   weight = 0
   #content = 0
@@ -65,7 +65,7 @@ class Weigher extends UpdateDecoderV1 {
     return info
   }
 
-  /** True means that a name of a root type follows, which may create that type. */
+  /** A result of true means that the name of a root type follows. Applying the update may then create that type. */
   override readParentInfo(): boolean {
     const isRoot = super.readParentInfo()
     if (isRoot) this.weight += WEIGHT.type
@@ -92,7 +92,7 @@ class Weigher extends UpdateDecoderV1 {
     else {
       restDecoder.pos++
       for (let left = this.readLen(); left > 0; left--) {
-        // An unusual key gives its object a hidden class of its own.
+        // V8 creates a separate hidden class for an object with an unusual key.
         if (tag === TAG.object) this.weight += WEIGHT.scalar * 2 + this.readKey().length
         this.readAny()
       }

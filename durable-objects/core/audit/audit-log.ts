@@ -13,7 +13,10 @@ import { Tables } from '../tables.ts'
 import { migrations } from './migrations/index.ts'
 import { entries } from './schema.ts'
 
-/** A read is compared with this many of the newest entries. A backup adds thousands, and Cloudflare bills each row that is read. */
+/**
+ * Number of recent entries that are searched for a duplicate when a read is recorded. It is small because a backup adds thousands of
+ * entries, and Cloudflare bills each row read.
+ */
 const COMPARED_MAX = 20
 
 export class AuditLog implements AuditService {

@@ -17,7 +17,7 @@ const NOW = 1_000_000
 describe('a cached list', () => {
   const list = { version: 'a', peers: [{ id: peerIdText(mallory), untilMs: NOW + 60_000 }] }
 
-  it('fetches an unknown or old list, and backs off after a failure', () => {
+  it('fetches a missing or stale list, and backs off after a failure', () => {
     const copy = new BlacklistCache().of('n')
     expect(copy.needsFetch(COPY_FRESH_MS, NOW)).toBe(true)
     copy.pauseFetches(NOW - FETCH_PAUSE_MS)
@@ -29,7 +29,7 @@ describe('a cached list', () => {
     ])
   })
 
-  it('keeps the bans of an unchanged list, and ends a ban on time without a fetch', () => {
+  it('keeps the bans if the list is unchanged, and lets a ban expire on time without fetching', () => {
     const copy = new BlacklistCache().of('n')
     copy.update(list, NOW)
     copy.update(undefined, NOW + 1)
@@ -37,7 +37,7 @@ describe('a cached list', () => {
     expect([59_999, 60_000].map((ms) => copy.banOf(mallory, NOW + ms))).toEqual([list.peers[0], undefined])
   })
 
-  it('forgets its copies when it has too many', () => {
+  it('evicts cached lists when it holds too many', () => {
     const cache = new BlacklistCache()
     cache.of('first').update(list, NOW)
     for (let n = 1; n < COPIES_MAX; n++) cache.of(`${n}`)
@@ -55,7 +55,7 @@ describe('a cached list', () => {
 describe('rate limit buckets', () => {
   const rate = { perSecond: 10, burst: 20 }
 
-  it('allows a burst, then a steady rate, for each name', () => {
+  it('allows a burst and then a steady rate, separately for each name', () => {
     const buckets = new BucketTable(10)
     for (let n = 0; n < 20; n++) expect(buckets.take('a', rate, NOW).ok).toBe(true)
     expect(buckets.take('a', rate, NOW)).toEqual({ ok: false, retryAfterMs: 100 })
@@ -74,7 +74,7 @@ describe('rate limit buckets', () => {
     expect(critical).toBe(10)
   })
 
-  it('returns which part of the burst is spent', () => {
+  it('reports the fraction of the burst that has been used', () => {
     const buckets = new BucketTable(10)
     const used = (nowMs: number) => buckets.used('a', rate, nowMs)
     expect(used(NOW)).toBe(0)

@@ -1,4 +1,4 @@
-// A blacklisted client gets an error that says when it may come back.
+// Tests that a blacklisted client gets an error that says when its ban ends.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { connect, type WaypostError } from '../../../client/index.ts'

@@ -28,7 +28,7 @@ import { listingOf, lists, unlists } from './listings.edge.ts'
 const BLACKLISTED = { code: CLOSE_CODE_BASE + REFUSAL.blacklisted, reason: 'blacklisted' }
 const isListed = async (peer: Uint8Array, network: string) => (await listingOf(peer, network)) !== undefined
 
-describe('a peer that an administrator lists', () => {
+describe('a peer that an administrator has banned', () => {
   it('shows an entry with its reason and expiry time, and keeps the peer out of the network', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'by-hand']
@@ -90,7 +90,7 @@ describe('a peer that an administrator lists', () => {
       expect(await again.closing()).toMatchObject(BLACKLISTED)
     }))
 
-  it('a busy room removes a silent peer within half a minute, and the ban leaves other peers connected', async () => {
+  it('a busy room removes a banned peer within 30 s even if it sends nothing, and leaves other peers connected', async () => {
     const [network, peer] = ['busy', newPeer()]
     const owner = await newOwner(network)
     const mallory = await RoomSocket.join('hall', peer, { network })
@@ -155,7 +155,7 @@ describe('a peer that an administrator lists', () => {
 describe('a peer that commits offences', () => {
   const SLIPS = 10
 
-  it('lists a peer for a minute after fifty malformed frames, and the room disconnects it', () =>
+  it('bans a peer for one minute after fifty malformed frames, and disconnects it from the room', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'offenders']
       const mallory = await RoomSocket.join('slips', peer, { network })
@@ -173,7 +173,7 @@ describe('a peer that commits offences', () => {
       expect(untilMs - sinceMs).toBe(60_000)
     }))
 
-  it('lists a peer at once for flooding, and keeps it out of the flooded room', async () => {
+  it('bans a peer immediately for flooding, and keeps it out of the flooded room', async () => {
     await deployedWith({ ROOM_TOKENS_PER_SECOND: 1 }, async () => {
       const [peer, network] = [newPeer(), 'flooders']
       const mallory = await RoomSocket.join('flood', peer, { network })
@@ -183,7 +183,7 @@ describe('a peer that commits offences', () => {
       for (let n = 0; n < 1_010; n++) mallory.sendBytes(Uint8Array.of(0x20, 0, 0, 0, 0))
       expect((await mallory.closing()).reason).toBe('flooding')
       await expect.poll(() => isListed(peer, network)).toBe(true)
-      // No time passes. The empty list that the room read before would stay fresh for ten seconds.
+      // The clock does not advance, so the empty list that the room fetched earlier would stay fresh for another ten seconds.
       const enters = async () => {
         const again = await RoomSocket.join('flood', peer, { network })
         return (await again.closing()).reason
@@ -195,13 +195,13 @@ describe('a peer that commits offences', () => {
     })
   })
 
-  it('lists a peer that sends DHT records with a wrong key', async () => {
+  it('bans a peer that sends DHT records with a wrong key', async () => {
     const peer = await newIdentity()
     for (let n = 0; n < 6; n++) expect(await badlyPut(peer)).toBe('wrong-key')
     await expect.poll(() => isListed(peer.id, 'default')).toBe(true)
   })
 
-  it('does not list a peer for offences with a forged pass', async () => {
+  it('does not ban a peer for offences that were committed with a forged pass', async () => {
     const [peer, network] = [newPeer(), 'framed']
     const offered = await offerOf(joinOf(peer, { metadata: peer }), { network, secret: 'B'.repeat(44) })
     for (let n = 0; n < 12; n++) {
@@ -287,7 +287,7 @@ describe('admin routes', () => {
       expect(text.body.error.code).toBe('unsupported-media-type')
     }))
 
-  it('POST /network/blacklist answers random bodies with a known error', () =>
+  it('POST /network/blacklist responds to random bodies with a documented error', () =>
     administered(() =>
       fc.assert(
         fc.asyncProperty(fc.oneof(fc.json(), fc.string(), fc.base64String()), async (body) => {

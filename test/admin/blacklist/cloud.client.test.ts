@@ -52,7 +52,7 @@ it('a quiet room fetches the list once in five minutes', async () => {
   expect(await fetches(edge)).toBe(2)
 })
 
-it('a banned peer is removed without sending anything if it joins where the ban is not known yet', async () => {
+it('a banned peer that joins a room which does not know of the ban yet is removed even if it sends nothing', async () => {
   await using edge = await start()
   const mallory = await peerOf(edge)
   await ban(edge, mallory.id)
@@ -61,7 +61,7 @@ it('a banned peer is removed without sending anything if it joins where the ban 
   await expect(mallory.join('lobby')).rejects.toMatchObject({ code: 'not-allowed' })
 })
 
-it('a banned peer is removed from its room at once, although nobody sends anything', async () => {
+it('a banned peer is removed from its room immediately, even if nobody sends anything', async () => {
   await using edge = await start()
   const mallory = await peerOf(edge)
   const [ada, room] = [await (await peerOf(edge)).join('lobby'), await mallory.join('lobby')]

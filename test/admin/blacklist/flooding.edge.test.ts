@@ -1,4 +1,4 @@
-// A peer that ignores the rate limits of the Worker is put on the blacklist.
+// Tests that a peer is blacklisted if it ignores the Worker's rate limits.
 
 import { afterEach, expect, it, vi } from 'vitest'
 import { REQUEST_REFUSALS_BURST } from '../../../protocol/core/edge/rate-limit/limits.ts'
@@ -21,7 +21,7 @@ const limits = {
 
 afterEach(() => vi.restoreAllMocks())
 
-it('the blacklist lists a peer for flooding after hundreds of refusals', () => {
+it('the blacklist bans a peer for flooding after hundreds of refused requests', () => {
   return deployedWith(limits, async () => {
     vi.spyOn(Date, 'now').mockReturnValue(Date.now())
     const peer = newPeer()

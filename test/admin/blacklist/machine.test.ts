@@ -1,5 +1,4 @@
-// The blacklist machine: which offences lead to a ban, how long it lasts, when offences expire, and
-// how many peers it stores.
+// Tests the blacklist machine: which offences lead to a ban, how long it lasts, when offences expire, and how many peers it stores.
 
 import { describe, expect, it } from 'vitest'
 import { OFFENCE_LISTED_AT } from '../../../protocol/admin/blacklist/limits.ts'
@@ -35,8 +34,8 @@ const listed = (effects: readonly BlacklistEffect[]) =>
 const lists = (machine: BlacklistMachine, nowMs: number, untilMs: number | null = null, id = MALLORY) =>
   machine.receive({ kind: 'list', id, terms: { reason: 'admin', untilMs } }, nowMs)
 
-describe('listing a peer', () => {
-  it('lists a peer for one minute after one flood', () => {
+describe('banning a peer', () => {
+  it('bans a peer for one minute after a single flood', () => {
     const machine = new BlacklistMachine()
     const [listing] = listed(offends(machine, NOW, { flooding: 1 }))
     expect(listing).toEqual({
@@ -65,7 +64,7 @@ describe('listing a peer', () => {
     expect(listed(offends(behind, NOW - 10 * OFFENCE_HALF_LIFE_MS, { malformed: 1 }))).toEqual([])
   })
 
-  it('lists a peer for longer each time, up to a day', () => {
+  it('bans a repeat offender for longer each time, up to a day', () => {
     const machine = new BlacklistMachine()
     let nowMs = NOW
     for (const termMs of [...LISTING_TERMS_MS, LISTING_TERMS_MS.at(-1) as number]) {
@@ -74,12 +73,12 @@ describe('listing a peer', () => {
       nowMs += Math.min(termMs, DAY - 1)
       if (termMs === DAY) nowMs += 1
     }
-    // An administrator shortens the ban, so that the peer gets more bans than there are terms.
+    // An administrator shortens each ban, so that the number of bans can exceed the number of ban durations.
     lists(machine, nowMs - DAY, nowMs - DAY + 5)
     expect(listed(offends(machine, nowMs - DAY + 5, { flooding: 1 }))[0]?.untilMs).toBe(nowMs + 5)
   })
 
-  it('shortens the next ban by one term for each day without a ban', () => {
+  it('shortens the next ban by one step for each day without a ban', () => {
     const machine = new BlacklistMachine()
     for (let n = 0; n < 3; n++) offends(machine, NOW + n * 4_000_000, { flooding: 1 })
     const lastMs = NOW + 2 * 4_000_000
@@ -90,7 +89,7 @@ describe('listing a peer', () => {
     expect(listed(offends(machine, later, { flooding: 1 }))[0]?.untilMs).toBe(later + LISTING_TERMS_MS[0])
   })
 
-  it('does not extend a ban for offences during it', () => {
+  it('does not extend a ban for offences that are committed during the ban', () => {
     const machine = new BlacklistMachine()
     offends(machine, NOW, { flooding: 1 })
     expect(listed(offends(machine, NOW + 1, { flooding: 5 }))).toEqual([])
@@ -126,7 +125,7 @@ describe('listing a peer', () => {
 })
 
 describe('stored peers', () => {
-  it('restores listed peers from storage, and stores nothing for a small offence', () => {
+  it('restores banned peers from storage, and stores nothing for a minor offence', () => {
     const machine = new BlacklistMachine()
     expect(offends(machine, NOW, { malformed: 1 })).toEqual([])
     const kept = offends(machine, NOW, { flooding: 1 }).flatMap((effect) =>
@@ -139,7 +138,7 @@ describe('stored peers', () => {
     expect(listed(offends(again, NOW + 60_000, { flooding: 1 }))[0]?.untilMs).toBe(NOW + 60_000 + 600_000)
   })
 
-  it('forgets the oldest offences first when it is full, and listed peers last', () => {
+  it('evicts the oldest offences first when it is full, and banned peers last', () => {
     const machine = new BlacklistMachine([], 3)
     const [struck, one, other, third, fourth] = [1, 2, 3, 4, 5].map(idOf) as [PeerId, ...PeerId[]]
     const slips = (id?: PeerId) => listed(offends(machine, NOW, { malformed: 18 }, id)).length
@@ -163,7 +162,7 @@ describe('stored peers', () => {
     expect(machine.listings(NOW)).toHaveLength(2)
   })
 
-  it('forgets the smallest offenders when it is full, and never a ban by an administrator', () => {
+  it('evicts the least serious offenders when it is full, and never evicts a ban by an administrator', () => {
     const machine = new BlacklistMachine([], 3)
     lists(machine, NOW, null, idOf(10))
     offends(machine, NOW, { flooding: 1 }, idOf(11))
@@ -208,7 +207,7 @@ describe('offences', () => {
     expect((OFFENCE_LISTED_AT / OFFENCE_REPORTED_AT) % 1).toBe(0)
   })
 
-  it('the offence counter forgets the oldest peer when it has too many', () => {
+  it('the offence counter evicts the oldest peer when it tracks too many', () => {
     const offences = new OffenceCounter()
     for (let n = 0; n < 9; n++) offences.count(bytesOf(0), 'malformed')
     for (let n = 1; n <= OFFENDERS_COUNTED_MAX; n++) offences.count(bytesOf(n), 'malformed')

@@ -1,4 +1,4 @@
-// When the blacklist cannot be read, the edge stays open and enforces the bans that it knows (decision 17).
+// Tests that the edge stays available and enforces its cached bans while the blacklist cannot be read (decision 17).
 
 import { env, exports } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
@@ -18,7 +18,7 @@ import { lists } from './listings.edge.ts'
 const ORIGIN = 'https://edge.example'
 const { hash, signatures } = await platformSuite(crypto.subtle as unknown as Subtle)
 
-/** Runs a function while every call to a blacklist object fails, as when the platform cannot place the object. */
+/** Runs a function while every call to a blacklist object fails, as when the platform cannot start the object. */
 async function withoutBlacklists<T>(run: () => Promise<T>): Promise<T> {
   const bindings = env as unknown as Record<string, unknown>
   const { BOOKKEEPERS } = bindings
@@ -63,7 +63,7 @@ it('an existing pass is accepted while the blacklist cannot be read', () =>
     await (await RoomSocket.join('unjudged', newPeer(), { network: 'unjudged-rooms' })).welcomed()
   }))
 
-it('a listed peer stays out while the blacklist cannot be read', () =>
+it('a banned peer is still refused while the blacklist cannot be read', () =>
   administered(async () => {
     const peer = newPeer()
     await lists(peer, 'unjudged-listed')
@@ -73,7 +73,7 @@ it('a listed peer stays out while the blacklist cannot be read', () =>
     })
   }))
 
-it('a listed peer gets no pass, and the error says when the ban ends', () =>
+it('a banned peer is refused a pass, and the error says when the ban ends', () =>
   administered(
     async () => {
       const key = newKey()

@@ -1,4 +1,5 @@
-// `waypost drain` with real clients. It mostly waits for the notice. long-runs.ts adds a crowd, and `--undo`.
+// Tests `waypost drain` with real clients. Most of the time is spent waiting for the drain notice. long-runs.ts repeats this with many
+// clients, and also tests `--undo`.
 // @module-tag slow
 
 import { expect, it, onTestFinished, vi } from 'vitest'

@@ -1,4 +1,4 @@
-// The routes that drain an edge.
+// Tests the routes that drain an edge.
 
 import { expect, it } from 'vitest'
 import { DRAIN_NOTICE_MS } from '../../../protocol/admin/drain/limits.ts'

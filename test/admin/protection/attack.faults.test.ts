@@ -1,4 +1,4 @@
-// An attack on a real edge reaches a real webhook. `npm run test:long -- protection` measures a whole flood.
+// Tests that an attack on a real edge triggers an alert to a real webhook. `npm run test:long -- protection` measures a whole flood.
 
 import { expect, it } from 'vitest'
 import { LocalEdge } from '../../support/local-edge.ts'

@@ -14,7 +14,7 @@ const JOIN_EVERY_MS = 250
 
 export async function attack(terms: FloodTerms) {
   const webhook = await Webhook.start()
-  /** Joins of peers with a pass, by outcome. */
+  /** The number of joins by peers that have a pass, keyed by outcome. */
   const joins: Record<string, number> = {}
   let startMs = 0
   const meanwhile = async (edge: LocalEdge, signal: AbortSignal) => {

@@ -1,4 +1,4 @@
-// The long run of the protection: a flood that lasts until its patterns are blocked.
+// The long runs for attack protection. Each flood lasts until its patterns are blocked.
 
 import type { LongRun, LongRuns } from '../../support/long-run.ts'
 import { attack } from './attack.ts'
@@ -6,7 +6,7 @@ import { attack } from './attack.ts'
 const ALERT_MS_MAX = 60_000
 
 export const runs: LongRuns = {
-  /** Floods an edge with ten attackers for each of this many users. Some attackers have a pass, and send floods of frames and huge messages. */
+  /** Floods an edge with ten attackers per honest user. Some attackers have a pass, and send floods of frames and huge messages. */
   flood: flooding(true),
   /** Floods an edge with attackers that have no pass. These are the only attackers that the edge can block by pattern. */
   strangers: flooding(false),

@@ -14,7 +14,7 @@ const allows = (list: string, address: string | undefined) =>
   isAddressAllowed(parseAddressList(list) as AddressList, address)
 
 describe('address lists', () => {
-  it('agrees with Node on the ends of random ranges', () => {
+  it('agrees with Node about the boundaries of random address ranges', () => {
     const textOf = (address: bigint, bits: number) =>
       bits === 32
         ? [24n, 16n, 8n, 0n].map((shift) => (address >> shift) & 255n).join('.')
@@ -36,7 +36,7 @@ describe('address lists', () => {
     )
   })
 
-  it('reads all spellings of an address', () => {
+  it('parses every notation of an address', () => {
     expect(allows('!192.0.2.0/24', '::FFFF:192.0.2.7')).toBe(false)
     expect(allows('!192.0.2.0/24', '::ffff:c000:207')).toBe(false)
     expect(allows('2001:db8::1', '2001:DB8:0:0:0:0:0:0001')).toBe(true)
@@ -67,7 +67,7 @@ describe('address lists', () => {
 describe('attacks', () => {
   const PATTERN = { client: 'bot', route: '/v1/passes' }
 
-  /** Sends a request every 10 ms. Returns true if that was an attack. */
+  /** Sends a request every 10 ms. Returns true if the requests were detected as an attack. */
   function send(
     detector: AttackDetector,
     fromMs: number,
@@ -81,14 +81,14 @@ describe('attacks', () => {
     return isAttack
   }
 
-  it('detects an attack at 500 requests in a window if 90% of them are refused', () => {
+  it('detects an attack if a window has 500 requests and 90% of them are refused', () => {
     expect(send(new AttackDetector(), 0, 4_990)).toBe(false)
     expect(send(new AttackDetector(), 0, 5_000)).toBe(true)
     expect(send(new AttackDetector(), 0, 60_000, 8)).toBe(false)
     expect(send(new AttackDetector(), 0, 5_000, 10)).toBe(true)
   })
 
-  it('demands proof of work from an attack for 60 s, and then blocks it for ten minutes', () => {
+  it('requires proof of work from attackers for 60 s, and then blocks them for ten minutes', () => {
     const detector = new AttackDetector()
     send(detector, 0, 64_000)
     expect([detector.isAttacker('bot', 64_000), detector.isAttacker('user', 64_000)]).toEqual([true, false])

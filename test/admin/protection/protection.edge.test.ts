@@ -57,7 +57,7 @@ it('an invalid ADDRESSES setting is reported in every response', () =>
     expect((await ask('/v1/bootstrap', { from: '192.0.2.9' })).error.message).toMatch(/^ADDRESSES must be/)
   }))
 
-it('an attack gets the hardest proof of work and is then blocked, except for callers with a pass or the admin token', () =>
+it('attackers must do the hardest proof of work and are then blocked, unless they have a pass or the admin token', () =>
   administered(
     async () => {
       vi.useFakeTimers({ toFake: ['Date'] })
@@ -111,7 +111,7 @@ it('a flood raises an alert even if every request has a different pattern', () =
     { ATTACK_SENSITIVITY: 'high' },
   ))
 
-it('a full network gives no pass, admits peers with one, and opens again when they leave', () =>
+it('a full network issues no new passes, admits peers that have one, and accepts new peers again after others leave', () =>
   administered(
     async () => {
       vi.useFakeTimers({ toFake: ['Date'] })
@@ -147,7 +147,7 @@ it('a full network gives no pass, admits peers with one, and opens again when th
     { CONNECTIONS_MAX: 5 },
   ))
 
-it('CONNECTIONS_MAX gives no pass if the metrics service does not answer', async () => {
+it('with CONNECTIONS_MAX set, no pass is issued while the metrics service is unreachable', async () => {
   const broken = { getByName: () => ({ run: () => Promise.reject(new Error('gone')) }) }
   const answer = await askWith(
     { CONNECTIONS_MAX: 5, BOOKKEEPERS: broken },

@@ -1,4 +1,4 @@
-// The audit log, with the most dangerous uses of the admin token: reading and replacing storage.
+// Tests the audit log, especially for the most dangerous uses of the admin token: reading and replacing storage.
 
 import { env } from 'cloudflare:workers'
 import { expect, it, onTestFinished, vi } from 'vitest'
@@ -41,7 +41,7 @@ it('the audit log records every admin route', () =>
     expect((await entriesOf('192.0.2.1')).map(({ action }) => action).sort()).toEqual(actions.toSorted())
   }))
 
-it('the audit log has the parameters and outcome of a change, and neither the token nor stored data', () =>
+it('the audit log contains the parameters and outcome of a change, but neither the token nor any stored data', () =>
   administered(async () => {
     const [id, headers] = [peerIdText(newPeer()), from('192.0.2.2')]
     const content = { ...EMPTY, entries: [['key', 'private data']] }
@@ -73,7 +73,7 @@ it('the audit log cannot be read, replaced or rolled back through the backup rou
     expect(await entriesOf('192.0.2.3')).toHaveLength(4)
   }))
 
-it('an admin route does nothing if its entry cannot be stored', () =>
+it('an admin route does nothing if its audit entry cannot be stored', () =>
   administered(async () => {
     const bindings = env as unknown as { -readonly [Key in keyof BookkeeperEnv]: BookkeeperEnv[Key] }
     const { BOOKKEEPERS } = bindings
@@ -99,7 +99,7 @@ it('the audit log records each object that is read, so one read cannot hide anot
     ])
   }))
 
-it('the audit log records repeated reads once in ten minutes, and deletes entries after 90 days', () =>
+it('the audit log records a repeated read only once every ten minutes, and deletes entries after 90 days', () =>
   administered(async () => {
     const read = () => asAdmin('GET', STORAGE, undefined, from('192.0.2.4'))
     await Promise.all([read(), read(), read()])

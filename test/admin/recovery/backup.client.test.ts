@@ -1,4 +1,4 @@
-// `npx waypost backup` and `restore` on a real edge that loses its disk.
+// Tests `npx waypost backup` and `restore` with a real edge that loses its storage.
 
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -69,7 +69,7 @@ it('restore brings back mail, documents and the blacklist after the edge lost it
     'Skipped 1 object with data, in blacklist.',
   )
 
-  // The mailbox gets the message again, and the client drops it.
+  // The restore puts the message into the mailbox again, and the client drops it as a duplicate.
   expect((await runCli(['restore', edge.url, file, '--replace'])).output).not.toContain('Skipped')
   await (await person('ada')).mail.send('after the restore', { to: bob.id })
   await expect.poll(() => back.messages()).toEqual(['before the backup', 'after the restore'])

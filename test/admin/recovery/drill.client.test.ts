@@ -1,4 +1,4 @@
-// `npx waypost drill` against a real edge, at its full size.
+// Runs a full-size `npx waypost drill` against a real edge.
 
 import { expect, it } from 'vitest'
 import { ADMIN_TOKEN, runCli } from '../../support/cli.ts'

@@ -1,4 +1,4 @@
-// The long run of recovery: the drill, with its time.
+// The long run for recovery, which runs the restore drill and reports how long it took.
 
 import { ADMIN_TOKEN, runCli } from '../../support/cli.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
@@ -7,7 +7,7 @@ import type { LongRuns } from '../../support/long-run.ts'
 const GOAL_S = 60
 
 export const runs: LongRuns = {
-  /** Runs `npx waypost drill` with this many messages and records. */
+  /** Runs `npx waypost drill`. `size` is the number of messages and records. */
   drill: {
     size: 10_000,
     async run(count, { print }) {

@@ -82,7 +82,7 @@ it('a backup gets a new version after a write to a table or a key, but not after
     expect(versions.map((each) => versions.indexOf(each))).toEqual([0, 0, 2, 3])
   }))
 
-it('backup routes need the admin token, and refuse other bindings and the erasing of real networks', () =>
+it('the backup routes require the admin token, refuse other bindings, and refuse to erase real networks', () =>
   administered(async () => {
     for (const method of ['GET', 'PUT', 'POST', 'DELETE'])
       expect((await ask(path('n/source'), { method })).status).toBe(401)

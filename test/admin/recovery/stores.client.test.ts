@@ -1,5 +1,5 @@
 // An object enters the backup catalog only if its class reports its first write (durable-objects/core/storage-events.ts). This test uses
-// every store of BACKED_UP as an application would, so it fails if a class forgets that.
+// every store of BACKED_UP as an application would, so it fails if a class fails to do so.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

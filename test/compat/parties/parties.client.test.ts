@@ -1,4 +1,4 @@
-// An application's partyserver classes behind a real edge: routing, limits, tokens, the blacklist and metrics.
+// Tests an application's partyserver classes behind a real edge: routing, limits, tokens, the blacklist and metrics.
 
 import { PartySocket } from 'partysocket'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -28,7 +28,7 @@ async function closeReasonOf(opening: RawSocket | Promise<RawSocket>): Promise<s
 }
 
 describe('on an open edge', () => {
-  it('passes a request to its room, without the headers of the router', async () => {
+  it('forwards a request to its room, without the internal headers of the router', async () => {
     const room = { host: `127.0.0.1:${edge.port}`, party: 'chat', room: 'a%20b', path: 'more/path' }
     const init = { method: 'POST', body: 'hello', headers: { 'x-partykit-props': '{"admin":true}' } }
     const answer = await PartySocket.fetch(room, init)
@@ -40,12 +40,12 @@ describe('on an open edge', () => {
     })
   })
 
-  it("serves none of the edge's own objects", async () => {
+  it('does not expose any Durable Object of the edge itself', async () => {
     expect((await fetch(`${edge.url}/parties/rooms/lobby`)).status).toBe(404)
     expect(await closeReasonOf(open('main/lobby'))).toContain('set the option party to chat or game-room')
   })
 
-  it('a class that does not hibernate gets its own limits, and no forged user', async () => {
+  it('a class that does not hibernate gets its own limits, and never receives a forged user', async () => {
     const [alice] = [await open('game-room/1?waypostUser=forged'), await open('game-room/1')]
     expect(await closeReasonOf(open('game-room/1'))).toMatch(/^edge-busy/)
     alice.send('x'.repeat(100))
@@ -68,13 +68,13 @@ describe('on an open edge', () => {
     for (const reader of readers) reader.destroy()
   })
 
-  it('closes a socket that floods', async () => {
+  it('closes a socket that floods the room', async () => {
     const mallory = await open('chat/flood')
     for (let i = 0; i < 20; i++) mallory.send('x'.repeat(1_000_000))
     expect(await closeReasonOf(mallory)).toBe('rate-limited')
   })
 
-  it('answers a close without a code', async () => {
+  it('completes the close handshake if the client sends no close code', async () => {
     const socket = new WebSocket(`ws://127.0.0.1:${edge.port}/parties/chat/close`)
     socket.onopen = () => socket.close()
     expect(await new Promise((resolve) => socket.addEventListener('close', resolve))).toHaveProperty(
@@ -96,7 +96,7 @@ describe('on an open edge', () => {
 })
 
 describe('with other settings', () => {
-  it('ORIGINS, the rate of an address and FEATURES refuse clients', async () => {
+  it('clients are refused according to ORIGINS, FEATURES and the per-address rate limit', async () => {
     await restart({ ORIGINS: 'https://app.example', SOCKETS_PER_ADDRESS_MAX: 1 })
     const foreign = await fetch(`${edge.url}/parties/chat/a`, {
       headers: { Origin: 'https://other.example' },
@@ -108,7 +108,7 @@ describe('with other settings', () => {
     expect(await closeReasonOf(open('chat/a'))).toContain('parties is disabled')
   })
 
-  it('a closed edge needs a token for the room, names the user, and refuses a blacklisted user', async () => {
+  it('a closed edge requires a token for the room, passes the user to the application, and refuses a blacklisted user', async () => {
     await restart({ TOKEN_SECRET })
     const token = await createToken(TOKEN_SECRET, { userId: 'zoë', rooms: ['parties/game-room/1'] })
     expect((await fetch(`${edge.url}/parties/game-room/1`)).status).toBe(403)
@@ -121,7 +121,7 @@ describe('with other settings', () => {
     expect(await closeReasonOf(open(`game-room/1?token=${token}`))).toMatch(/^blacklisted/)
   })
 
-  it('a listener gets nothing after its token has expired, even after hibernation', {
+  it('a client that only listens receives nothing after its token has expired, even after hibernation', {
     tags: ['slow'],
   }, async () => {
     await restart({ TOKEN_SECRET })

@@ -5,7 +5,7 @@ import * as objectFeatures from '../../../durable-objects/features.ts'
 import * as features from '../../../workers/features.ts'
 import { edgeWith } from '../../../workers/mounted-edge.ts'
 
-/** Passes each message on to the others in its room, unless it asks for an echo. */
+/** Forwards each message to the other clients in the room, unless the message requests an echo. */
 export class Chat extends Server {
   static override options = { hibernate: true }
 
@@ -21,7 +21,7 @@ export class Chat extends Server {
   }
 }
 
-/** Does not hibernate, has its own limit, and defines a handler as a field. */
+/** This class does not hibernate, has its own limit, and defines a handler as a field. */
 export class GameRoom extends Server {
   static socketLimits = { frameLengthMax: 100, socketsMax: 2 }
 

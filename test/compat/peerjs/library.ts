@@ -1,4 +1,4 @@
-// PeerJS for the shared tests and the benchmark: its frames, its test application, and its own server.
+// Describes PeerJS for the shared tests and the benchmark: its frames, its test application, and its original server.
 
 import type { CompatApp } from '../../support/compat/pages.ts'
 import type { CompatWire } from '../../support/compat/wire.ts'

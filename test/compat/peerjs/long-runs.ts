@@ -1,4 +1,4 @@
-// The long runs of peerjs: eight pages, 20,000 hostile frames, and slow readers.
+// The long runs for PeerJS: a test with eight pages, 20,000 hostile frames, and slow readers.
 
 import { compatRuns } from '../../support/compat/long-runs.ts'
 import { app, wire } from './library.ts'

@@ -10,7 +10,7 @@ let said = ''
 
 export async function start(host: string): Promise<void> {
   const video = { width: 64, height: 48, frameRate: 2 }
-  // No microphone: processing the sound of eight pages takes most of a core.
+  // Do not request a microphone, because processing audio for eight pages takes most of a CPU core.
   camera = await navigator.mediaDevices.getUserMedia({ video })
   const { hostname, port } = new URL(`http://${host}`)
   peer = new Peer({ host: hostname, port: Number(port), path: '/compat/peerjs', config: { iceServers: [] } })

@@ -1,4 +1,4 @@
-// The PeerJS server with raw sockets: ids, waiting signals, hibernation, access and hostile frames.
+// Tests the PeerJS server with raw sockets: ids, queued signals, hibernation, access control and hostile frames.
 
 import { abortAllDurableObjects, evictDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -29,7 +29,7 @@ async function peer(id: string, token?: string) {
 const isTaken = async (id: string) =>
   ((await (await open(id, 'thief')).next()) as { type: string }).type === 'ID-TAKEN'
 
-it('only the same token replaces the socket of an id, even after hibernation', async () => {
+it('only a client with the same token can take over a connected id, even after hibernation', async () => {
   const first = await peer('owner')
   await evictDurableObject(shardOf('owner'))
   first.send({ type: 'HEARTBEAT' })
@@ -45,7 +45,7 @@ it('a silent peer loses its id', async () => {
   expect(await silent.closeReason).toBe('vanished')
 })
 
-it('an offer waits for a late peer, and expires for an absent peer', async () => {
+it('an offer is delivered to a peer that connects late, and expires if the peer never connects', async () => {
   const caller = await peer('caller')
   caller.send(offer('late'))
   await expect.poll(async () => (await shardOf('late').probe()).waiting).toBe(1)
@@ -104,7 +104,7 @@ it('a client that sends too many answers has them dropped, but keeps its socket'
   expect(victim.unread.filter((each) => (each as { type: string }).type === 'OFFER').length).toBeLessThan(60)
 })
 
-it('a socket whose token has expired loses its id when another user asks for it', () =>
+it('a socket whose token has expired loses its id when another user requests that id', () =>
   deployedWith({ TOKEN_SECRET }, async () => {
     const expiresAt = new Date(Date.now() + 10_000)
     const expired = await peer('lease', await createToken(TOKEN_SECRET, { userId: 'old', expiresAt }))
@@ -114,7 +114,7 @@ it('a socket whose token has expired loses its id when another user asks for it'
     await later(12_000 + PEERJS_RESERVED_MS, () => peer('lease', token))
   }))
 
-it('on a closed edge, a token allows only its ids, and its user keeps the id with a new token', () =>
+it('on a closed edge, a token allows only the ids that it lists, and a user keeps their id with a new token', () =>
   deployedWith({ TOKEN_SECRET }, async () => {
     const token = () => createToken(TOKEN_SECRET, { userId: 'ann', rooms: ['compat/peerjs/ann'] })
     const first = await peer('ann', await token())
@@ -126,28 +126,28 @@ it('on a closed edge, a token allows only its ids, and its user keeps the id wit
     })
   }))
 
-it('answers at its own path, as PeerServer does', async () => {
+it('responds at its base path, as PeerServer does', async () => {
   expect((await ask('/compat/peerjs')).status).toBe(200)
 })
 
-it('each key has its own ids', async () => {
+it('each PeerJS key has a separate namespace of ids', async () => {
   await peer('same')
   expect(await (await open('same', 'other', 'another-app')).next()).toEqual({ type: 'OPEN' })
 })
 
-it('a key is a network, which must be listed in NETWORKS', () =>
+it('a PeerJS key names a network, which must be listed in NETWORKS', () =>
   deployedWith({ NETWORKS: '' }, async () => {
     expect(await (await open('ada', 'token', 'invented')).closeReason).toContain('NETWORKS = "invented"')
   }))
 
-it('refuses an invalid id, and gives no id if it is disabled', async () => {
+it('refuses an invalid id, and issues no ids while the feature is disabled', async () => {
   expect(await (await open('from:x')).closeReason).toMatch(/^bad-request/)
   await deployedWith({ FEATURES: '' }, async () => {
     expect((await ask('/compat/peerjs/peerjs/id')).status).toBe(403)
   })
 })
 
-it('a random id is free after a close, and reserved for a minute after a crash', async () => {
+it('a random id is released after a clean close, and stays reserved for a minute after a crash', async () => {
   const [closed, returning, gone] = [crypto.randomUUID(), crypto.randomUUID(), crypto.randomUUID()]
   const [leaving] = await Promise.all([peer(closed), peer(returning), peer(gone), peer('chosen')])
   leaving.socket.close(1000)

@@ -1,4 +1,4 @@
-// The WebTorrent tracker for the shared tests and the benchmark: its frames, its test applications, and its own server.
+// Describes the WebTorrent tracker for the shared tests and the benchmark: its frames, its test applications, and its original server.
 
 import { execSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
@@ -43,13 +43,13 @@ export const wire: CompatWire = {
   ],
 }
 
-/** In a swarm of two, the offer of an announce reaches the other member. */
+/** In a swarm of two members, an offer that is attached to an announce always reaches the other member. */
 export const announcingWire: CompatWire = {
   ...wire,
   message: (from, _to, group, text) => JSON.stringify(announce(from, group, offers(text))),
 }
 
-/** With several objects, the pages of one swarm are spread over them. */
+/** Use several shards, so that the pages of one swarm connect to different objects. */
 const edge = { vars: { TRACKER_SHARDS: 4 } }
 
 export const trystero: CompatApp = { module: 'test/compat/tracker/trystero-app.ts', edge }

@@ -1,4 +1,4 @@
-// The long runs of the tracker: eight pages of Trystero and of WebTorrent, 20,000 hostile frames, and slow readers.
+// The long runs for the tracker: tests with eight Trystero pages and eight WebTorrent pages, 20,000 hostile frames, and slow readers.
 
 import { compatRuns } from '../../support/compat/long-runs.ts'
 import { pagesRun } from '../../support/compat/pages.ts'

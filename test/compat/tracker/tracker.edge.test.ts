@@ -1,4 +1,4 @@
-// The WebTorrent tracker with raw sockets: offers, counts, hibernation, limits and hostile frames.
+// Tests the WebTorrent tracker with raw sockets: offers, counts, hibernation, limits and hostile frames.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -31,7 +31,7 @@ async function member(network: string, name: string, more = {}) {
   return client
 }
 
-it('after hibernation, offers go to each member in rotation, and answers come back', async () => {
+it('after hibernation, offers are distributed to the members in rotation, and answers reach the sender of the offer', async () => {
   const [bob, carol] = [await member('relay', 'bob'), await member('relay', 'carol')]
   await evictDurableObject(TRACKERS.getByName('relay/0'))
   const alice = await member('relay', 'alice', { offers: [OFFER] })
@@ -42,7 +42,7 @@ it('after hibernation, offers go to each member in rotation, and answers come ba
   expect(await alice.next()).toEqual(announce('bob', ANSWER))
 })
 
-it('only a new member gets the short interval', async () => {
+it('only a new member is given the short announce interval', async () => {
   const client = await jsonClient('/compat/tracker?network=interval')
   for (let i = 1; i <= TRACKER_WARM_UP.announces; i++) {
     client.send(announce('new'))
@@ -91,7 +91,7 @@ it('a member still gets its answers after older sockets copy its peer id', async
   expect(await alice.next()).toEqual(announce('bob', ANSWER))
 })
 
-it('limits the swarms of a socket, even after hibernation', async () => {
+it('limits the number of swarms per socket, even after hibernation', async () => {
   const client = await member('many', 'many')
   const join = (i: number) => client.send(announce('€', { info_hash: id(`€${i}`) }))
   for (let i = 1; i < TRACKER_SWARMS_MAX; i++) join(i)
@@ -101,7 +101,7 @@ it('limits the swarms of a socket, even after hibernation', async () => {
   expect(await client.next()).toHaveProperty('failure reason')
 })
 
-it('limits the open sockets of an address, and does not count silent ones', async () => {
+it('limits the number of open sockets per address, and does not count silent sockets', async () => {
   async function statusFor(address: string) {
     const url = new URL('https://edge.example')
     setSocketCaller(url, { address })

@@ -1,4 +1,4 @@
-// An application of Trystero's torrent strategy, for test pages.
+// An application for test pages that uses Trystero's torrent strategy.
 
 import { joinRoom } from '@trystero-p2p/torrent'
 

@@ -1,4 +1,4 @@
-// y-webrtc signaling with raw sockets: subscriptions, hibernation, and hostile frames.
+// Tests y-webrtc signaling with raw sockets: subscriptions, hibernation, and hostile frames.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -66,7 +66,7 @@ it('a hostile frame closes only its socket', async () => {
   await expect.poll(alice.last).toEqual(published('honest', 1))
 })
 
-it('the subscribers of one address cannot multiply its frames without a limit', async () => {
+it('an address cannot amplify its frames without limit by opening many subscribers', async () => {
   const address = { 'CF-Connecting-IP': '203.0.113.9' }
   const clients = await Promise.all(
     Array.from({ length: 10 }, () => compatClient('y-webrtc?network=fan', address)),
@@ -88,7 +88,7 @@ it('the subscribers of one address cannot multiply its frames without a limit', 
   expect(copies).toBeLessThanOrEqual(COPIES_RATE.burst / 15)
 })
 
-it('the count leaves out a client that stopped sending pings', async () => {
+it('the subscriber count excludes a client that has stopped sending pings', async () => {
   const [alice, silent] = [await subscriber('quiet'), await subscriber('quiet')]
   await later(Y_WEBRTC_LIMITS.silenceMs + 1_000, async () => {
     alice.publish('quiet')

@@ -7,7 +7,7 @@ import { LocalEdge } from '../../support/local-edge.ts'
 import type { LongRun, LongRuns } from '../../support/long-run.ts'
 import { seeded } from '../../support/seeded-random.ts'
 
-/** Each round has new clients with empty documents, so only the edge can bring an edit back. */
+/** Each round has new clients with empty documents, so earlier edits can only come from the edge. */
 async function openClient(port: number) {
   const doc = new Doc()
   const provider = new WebsocketProvider(`ws://127.0.0.1:${port}/compat/y-websocket`, 'kills', doc, {

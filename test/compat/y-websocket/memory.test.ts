@@ -1,4 +1,4 @@
-// Measures the heap that the largest accepted y-websocket documents take, for the shapes that cost most memory per byte.
+// Measures the heap usage of the largest accepted y-websocket documents, for the document shapes that need the most memory per byte.
 
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
@@ -64,7 +64,7 @@ it.each(Object.keys(SHAPES))('the largest accepted document of %s takes less tha
   expect(doc.store.clients.size).toBe(1)
 })
 
-it('weighs the 300,000 empty maps that took 181 MB as too heavy, and a truncated update as malformed', () => {
+it('rejects an update with 300,000 empty maps (181 MB of heap) as too heavy, and a truncated update as malformed', () => {
   const update = updateOf('empty maps', 3_000)
   expect(100 * (weightOf(update) as number)).toBeGreaterThan(181_000_000)
   expect(weightOf(update.subarray(0, 100))).toBeUndefined()

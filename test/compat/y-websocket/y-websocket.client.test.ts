@@ -1,4 +1,4 @@
-// The unmodified y-websocket client with a real edge.
+// Tests the unmodified y-websocket client against a real edge.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { WebsocketProvider } from 'y-websocket'
@@ -58,7 +58,7 @@ it('killing the edge loses no edit that was forwarded, and offline edits merge a
   for (const { text } of [alice, bob]) await expect.poll(() => text.toString()).toBe(`a${before}b`)
 })
 
-it('a document of 4 MB survives a kill, and an update beyond the limit is refused', {
+it('a 4 MB document survives killing the edge, and an update that exceeds the limit is refused', {
   tags: ['slow'],
 }, async () => {
   const room = crypto.randomUUID()

@@ -1,4 +1,4 @@
-// A y-websocket room from inside the runtime: hibernation, rows, and limits.
+// Tests a y-websocket room from inside the runtime: hibernation, row writes and limits.
 
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -56,7 +56,7 @@ it('after hibernation a new client gets the awareness states, and a closed socke
   await expect.poll(carol.entries).toEqual([entry, { ...entry, state: null }])
 })
 
-it('a burst of updates takes a few writes, and small changes share a row', async () => {
+it('a burst of updates is stored with only a few writes, and small changes share a row', async () => {
   const alice = await open('rows')
   const copy = new Doc()
   for (const frame of keystrokes(510)) alice.socket.send(frame)
@@ -107,7 +107,7 @@ testCompatRules({
   malformed: 'text',
 })
 
-/** Stores an edit. Returns a function that lets days pass, and resolves to true if the edit is still stored. */
+/** Stores an edit. Returns a function that advances the clock by some days, and resolves to true if the edit is still stored. */
 async function storeEdit(room: string, staysConnected = false) {
   const alice = await open(room)
   for (const frame of keystrokes(1)) alice.socket.send(frame)

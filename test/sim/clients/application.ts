@@ -41,7 +41,7 @@ export interface MessagePlan {
 export interface Message extends MessagePlan {
   readonly number: number
   readonly from: Visit
-  /** The intended recipients, each represented by its latest visit to the room at the time of sending. */
+  /** The intended recipients. Each is represented by its latest room membership (`Visit`) at the time of sending. */
   readonly audience: readonly Visit[]
   /** True if the room was connected and had no other peers when the call began or resolved. */
   wasRoomEmpty: boolean
@@ -96,7 +96,7 @@ export class Client {
     this.page.stage.log?.(this.page.name, what)
   }
 
-  /** Records a call and its outcome. `then` gets the result if it succeeds. */
+  /** Records a call and its outcome. If the call succeeds, its result is passed to `then`. */
   call<Result>(
     what: string,
     timeoutMs: number,
@@ -163,7 +163,7 @@ export interface VisitPlan {
   readonly listensAfterMs: number
 }
 
-/** One stay of a client in a room, from `join` until it leaves. */
+/** One membership of a client in a room, from the call to `join` until the client leaves. */
 export class Visit {
   readonly client: Client
   readonly name: string
@@ -314,7 +314,7 @@ export class Visit {
         length += next.value.length
       }
     } catch (error) {
-      // If the sender was told that this stream had been delivered, the checker will report it as lost.
+      // If the sender's call for this stream succeeded, the checker will report it as lost.
       return this.client.log(`reading a stream fails: ${error}`)
     }
     const number = ((head[0] ?? 0) << 8) | (head[1] ?? 0)

@@ -2,8 +2,8 @@
 // Objects into one function, whose parameters replace the globals of the platform (platform.ts).
 //
 // All simulated pages share one copy of the code, because the JIT compiler makes one copy several times faster than many. In reality each
-// page has its own module-level variables. So the bundler adds to each module the code to reset, save and restore them, and realm.ts swaps
-// them when another page runs.
+// page has its own module-level variables. The bundler therefore adds code to each module that resets, saves and restores those variables,
+// and realm.ts swaps them whenever a different page runs.
 
 import { readFileSync } from 'node:fs'
 import { relative } from 'node:path'
@@ -16,7 +16,7 @@ import type { KeySizes } from '../cheap-suite.ts'
 const VARIABLE = /^let (\w+)(?::.*?)?(?: = (.*))?$/gm
 const COLLECTION =
   /^const (\w+(?::.*?)? = (?:\[\]|lazy\(.*\)|new (?!Text|Uint8|RegExp|Weak)\w+(?:<.*>)?\(\w*\)))$/gm
-/** How esbuild writes `import()` in a bundle without chunks. */
+/** Matches the code that esbuild emits for `import()` in a bundle without code splitting. */
 const LAZY_IMPORT = /Promise\.resolve\(\)\.then\(\(\) => (\(init_\w+\(\), )?(\w+_exports\d*)/g
 
 /** Modules that are replaced as a whole: the runtime of Workers, and real cryptography, which would take most of the time. */
@@ -80,7 +80,10 @@ const simulated: Plugin = {
   },
 }
 
-/** Runs a module with these globals, and returns its exports. `entry` is its text, with paths from the root of the repository. */
+/**
+ * Runs a module with these globals, and returns its exports. `entry` is the module's source code, with import paths relative to the
+ * repository root.
+ */
 export async function loadProduct(
   entry: string,
   globals: Readonly<Record<string, unknown>>,

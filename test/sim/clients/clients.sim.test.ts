@@ -14,19 +14,24 @@ async function violationsOf(seeds: readonly number[]): Promise<string[]> {
 
 const seedsFrom = (first: number, count: number) => Array.from({ length: count }, (_, at) => first + at)
 
-it('keeps the delivery guarantees in 30 random schedules of whole clients', async () => {
+it('upholds the delivery guarantees in 30 random schedules of complete clients', async () => {
   expect(await violationsOf(seedsFrom(1, 30))).toEqual([])
 })
 
-it('keeps the delivery guarantees in 200 more schedules', { tags: ['slow'], timeout: 180_000 }, async () => {
+it('upholds the delivery guarantees in 200 more schedules', {
+  tags: ['slow'],
+  timeout: 180_000,
+}, async () => {
   expect(await violationsOf(seedsFrom(31, 200))).toEqual([])
 })
 
-it('keeps the delivery guarantees in the schedules that once failed', { tags: ['slow'] }, async () => {
+it('upholds the delivery guarantees in the schedules that failed in the past', {
+  tags: ['slow'],
+}, async () => {
   expect(await violationsOf(failingSeeds())).toEqual([])
 })
 
-it('plays the same schedule for the same seed, whatever was played before', async () => {
+it('produces the same schedule for the same seed, regardless of earlier runs', async () => {
   const traceOf = async (seed: number) => {
     const lines: string[] = []
     const { counts } = await playClients(seed, (line) => lines.push(line))

@@ -1,6 +1,6 @@
 // Checks what the simulated applications saw against docs/guarantees.md.
 //
-// Some rules must hold at every moment, such as "no message arrives twice". They are checked as events happen. Others must hold in the end,
+// Some rules must hold at every moment, such as "no message arrives twice". They are checked as events happen. Others must hold eventually,
 // such as "presence converges". `unmet` lists those that do not hold yet, and the schedule fails if one remains long after the last fault.
 
 import type { Peer } from '../../../client/core/api.ts'
@@ -26,18 +26,21 @@ const SLACK_MS = 500
 /** On a healthy network, every member must see a leave within this time. */
 const PROMPTLY_MS = 4_000
 /**
- * A call may time out only if there was a network fault within this period before it. The period covers the longest retransmission delay.
+ * A call may time out only if there was a network fault within the preceding period of this length. The period covers the longest
+ * retransmission delay.
  */
 const PROGRESS_MS = 10_000
 /** A direct connection that has worked for this long counts as alive. */
 const STEADY_MS = 20_000
-/** Time to detect a page that died without closing its socket: it must miss its pings, and then a member must ask the room about it. */
+/**
+ * Time to detect a page that died without closing its socket: it must miss its pings, and then another member must query the room about it.
+ */
 const CRASH_NOTICED_MS = PRESENCE_TIMEOUT_MS + 2 * KEEP_ALIVE_MS
 const NOTICED_LATER_MS = PRESENCE_TIMEOUT_MS - KEEP_ALIVE_MS - PONG_TIMEOUT_MS
 
 export type Unmet = readonly [rule: string, what: string]
 
-/** What one visit has learned about one other client. */
+/** What a client has learned about one other client during one room membership. */
 interface Acquaintance {
   /** The peer as reported by the last event, or undefined after it has left. */
   peer: Peer<Presence> | undefined
@@ -61,7 +64,7 @@ export class Contract implements Observer {
   readonly #pending = new Set<Call>()
   readonly #views = new Map<Visit, Map<Client, Acquaintance>>()
   readonly #missedVisitorAtMs = new Map<Visit, number>()
-  /** Visits that had an event since their `room.peers` was last compared with the events. */
+  /** The room memberships that have received an event since their `room.peers` was last checked against the events. */
   readonly #changed = new Set<Visit>()
 
   constructor(stage: Stage, faults: Faults) {
@@ -131,8 +134,8 @@ export class Contract implements Observer {
       if (to !== undefined) {
         if (!this.#closedBeforeDelivery(visit, call)) return ['acknowledged but lost', what]
       } else if (visit.isOpen && visit.joinedAtMs <= call.startedAtMs) {
-        // A member knows that it may have missed messages if it got a `missed` event, saw the sender leave, or has not known the sender all
-        // along.
+        // A member knows that it may have missed messages if it got a `missed` event, saw the sender leave, or did not know the sender for
+        // the whole time.
         const { missedAtMs, joinedAtMs, peer } = this.#acquaintance(visit, from.client)
         const isToldOfVisitor = (this.#missedVisitorAtMs.get(visit) ?? 0) >= call.startedAtMs
         if (joinedAtMs === NEVER && !isToldOfVisitor) return ['visitor missed silently', what]
@@ -194,7 +197,7 @@ export class Contract implements Observer {
   #wasNeedlesslySlow({ call, from, to, audience: [receiver], workMs }: Message): boolean {
     if (to === undefined || receiver === undefined || receiver.endedAtMs <= call.settledAtMs) return false
     const pages = [from.client.page, receiver.client.page] as const
-    // After a reconnect, or a join that replaces the socket of the last one, the next message may wait seconds for new keys.
+    // After a reconnect, or a join that replaces the socket of the previous join, the next message may wait seconds for new keys.
     const hasRejoined = [...from.client.visits, ...receiver.client.visits].some(
       ({ endedAtMs }) => endedAtMs <= call.settledAtMs,
     )
@@ -207,12 +210,12 @@ export class Contract implements Observer {
     return call.settledAtMs - call.startedAtMs > PROMPTLY_MS + workMs + receiver.plan.listensAfterMs
   }
 
-  /** A message to everyone may fail only if no member at all could be expected to confirm it. */
+  /** A broadcast may fail only if no member at all could be expected to confirm it. */
   #mayFail(message: Message): boolean {
     const { from, audience, call } = message
     if (from.endedAtMs <= call.settledAtMs) return true
     if (audience.length > 0) return audience.every((visit) => this.#mayFailFor(visit, message))
-    // The client may have known of members that it had not announced yet.
+    // The client may have known of members for which it had not emitted a join event yet.
     const others = [...this.clients.values()].flatMap(({ visits }) => visits)
     return others.some((visit) => visit.name === from.name && this.#mayFailFor(visit, message))
   }
@@ -231,7 +234,8 @@ export class Contract implements Observer {
       (endedAtMs >= startedAtMs - PROMPTLY_MS || this.#faults.troubled(pages, endedAtMs, settledAtMs))
     if (receiver.endedAtMs <= settledAtMs || sawLeave(receiver, from) || sawLeave(from, receiver)) return true
     if (receiver.client.visits.some(isNews) || from.client.visits.some(isNews)) return true
-    // A receiver that stays cut off from this room cannot learn about a newcomer, and eventually reports that through another room.
+    // A receiver that stays cut off from this room cannot learn that the sender has joined it, and eventually reports the sender as unknown
+    // through another room.
     const isUnknownThere =
       (error?.cause === 'not-in-room' || error?.cause === 'not-a-member') &&
       settledAtMs - startedAtMs >= CUT_OFF_STRANGER_WAITS_MS
@@ -284,7 +288,7 @@ export class Contract implements Observer {
     this.#stage.log?.(nameOf(visit), `event missed() in ${visit.name}`)
     this.#stage.count('events: missed without a peer')
     this.#missedVisitorAtMs.set(visit, this.#nowMs)
-    // In a room with a password, the event also reports a member whose proof was delayed until it left.
+    // In a room with a password, the event also reports a member that left before its proof of the password arrived.
     const unproven = [...this.clients.values()].filter(({ visits }) =>
       visits.some(({ name, plan, isOpen }) => name === visit.name && plan.password !== undefined && !isOpen),
     )
@@ -307,7 +311,7 @@ export class Contract implements Observer {
     )
   }
 
-  /** A peer that did not leave by itself may be removed only after it was unreachable for the whole grace period. */
+  /** A peer that did not leave voluntarily may be removed only after it was unreachable for the whole grace period. */
   #checkLeave(
     visit: Visit,
     other: Client,
@@ -323,13 +327,14 @@ export class Contract implements Observer {
     if (departures.length > known.ownLeaves) return void known.ownLeaves++
     const theirs = other.lastVisit(visit.name)
     if (!theirs?.isOpen) return
-    // A peer that has removed us, or that joined while we were cut off, tells us so over the direct link, and we then remove it too.
+    // A peer that has removed us, or that joined while we were cut off, notifies us over the direct link, and we then remove it too.
     const isStrangerToIt = this.#acquaintance(theirs, visit.client).peer === undefined
     if (isStrangerToIt && this.#faults.troubled(pages, nowMs - PROMPTLY_MS)) return
     // The edge notices a silent peer later than the peer notices the silence, and that delay counts towards the grace period.
     const wasAnnouncedLate = known.reconnectingSinceMs === known.joinedAtMs
     const wasSilent = this.#faults.troubled([other.page], 0, known.reconnectingSinceMs - NOTICED_LATER_MS)
-    // A WebRTC connection is not a link until the handshake, which goes through the edge, has finished. Presence is its first message.
+    // A WebRTC connection is not a link until the handshake, which goes through the edge, has finished. Presence is the first message on a
+    // link.
     const hasKeys = known.peer?.presence.version !== undefined
     const graceBeganAtMs = nowMs - RECONNECT_GRACE_MS + SLACK_MS
     if (
@@ -350,7 +355,7 @@ export class Contract implements Observer {
       broken('leave despite a direct link', 'came while the direct connection worked')
   }
 
-  /** Everyone must see the leave: at once after a close, and after the grace period after a crash. */
+  /** Every member must see the leave: immediately if the client closed, or after the grace period if it crashed. */
   ended(visit: Visit): void {
     const { client, name, endedAtMs } = visit
     const withinMs = client.page.isDead ? CRASH_NOTICED_MS + RECONNECT_GRACE_MS : PROMPTLY_MS
@@ -379,7 +384,7 @@ export class Contract implements Observer {
     })
   }
 
-  /** Call this between events. It compares `room.peers` with what the events have said. */
+  /** Checks that `room.peers` is consistent with the events so far. Call this between simulator events. */
   checkViews(): void {
     if (this.#changed.size === 0) return
     for (const visit of this.#changed) this.#checkView(visit)

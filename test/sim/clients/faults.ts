@@ -11,7 +11,7 @@ import type { Edge } from './workerd.ts'
 
 /** Time needed to open a new socket and complete a few round trips on it. */
 const RECONNECT_MS = 2_000
-/** The longest time that a client needs to notice a connection or an attempt that died silently. */
+/** Maximum time that a client needs to detect that a connection or a connection attempt has died silently. */
 const NOTICE_MS = Math.max(KEEP_ALIVE_MS + PONG_TIMEOUT_MS, JOIN_TIMEOUT_MS)
 const CLOCK_JUMPS_MS = [3_000, 45_000, 600_000, 86_400_000]
 
@@ -36,7 +36,7 @@ export const FAULTS = [
 ] as const
 export type Fault = (typeof FAULTS)[number]
 
-/** A period in which a page may have been without the edge, including the time that it may need to recover. */
+/** A period during which a page may have been disconnected from the edge, including the time that it needs to recover. */
 interface Trouble {
   /** Undefined if the fault affected all pages. */
   readonly page: Page | undefined

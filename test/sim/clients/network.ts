@@ -44,13 +44,13 @@ export class Pipe {
   }
 }
 
-/** The realm of a client, and its access to the network. */
+/** A client's realm, together with the state of its network connection. */
 export class Page extends Realm {
   readonly edge: Edge
   readonly connections = new Set<Connection>()
   /** Until this time, new connections to the edge fail immediately. */
   refusedUntilMs = 0
-  /** Until these times, traffic to and from the edge, respectively, is stalled. */
+  /** The times until which upstream and downstream traffic between the page and the edge are stalled. */
   upStalledUntilMs = 0
   downStalledUntilMs = 0
   /** For each other page, the time until which the direct path to it is cut. */
@@ -89,7 +89,7 @@ export class Connection {
     const page = currentRealm() as Page
     const { world } = page.stage
     const edge = page.edge.realm
-    // On waking, either the timers or the sockets may be served first.
+    // When a page wakes up, either its timers or its socket events may run first.
     const wakeDelayMs = page.random.below(5)
     this.page = page
     this.#edge = edge
@@ -210,7 +210,7 @@ export class FakeWebSocket {
     this.readyState = CLOSING
     connection.page.connections.delete(connection)
     if (wasOpen) return connection.toEdge(() => this.#server?.closedByClient(code, reason))
-    // The upgrade may already be under way. Then the edge accepts it, and finds the connection reset.
+    // The upgrade request may already be in flight. In that case the edge accepts it, and then finds that the connection was reset.
     connection.toEdge(() => connection.break({ page: false, edge: true }))
     connection.page.after(0, () => this.#closed(ABNORMAL_CLOSE, ''))
   }

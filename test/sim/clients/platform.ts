@@ -40,7 +40,9 @@ function toyCrypto(): Suite {
   }
 }
 
-/** The algorithms that the product takes from WebCrypto directly: PBKDF2 and Ed25519. A key is its public bytes. */
+/**
+ * The algorithms that the product takes from WebCrypto directly: PBKDF2 and Ed25519. A key is represented by the bytes of its public key.
+ */
 const subtle = {
   importKey: async (format: string, bytes: Uint8Array) =>
     format === 'pkcs8' ? checksum([bytes]) : bytes.slice(),

@@ -1,8 +1,8 @@
 // A realm is one process in the simulation: a page with its client, or the edge. It has its own clocks, timers and module-level variables,
 // and it can sleep and die.
 //
-// Every event of the simulation runs in exactly one realm, and all promises that it settles run before the next event. So the globals of
-// platform.ts always know whom they serve: `currentRealm()`.
+// Every event of the simulation runs in exactly one realm, and all promises that it settles run before the next event. The globals in
+// platform.ts can therefore always find their caller's realm with `currentRealm()`.
 
 import type { Random } from '../random.ts'
 import type { Planned, World } from '../simulator.ts'
@@ -15,10 +15,10 @@ export interface ModuleState {
   restore(saved: object): void
 }
 
-/** What all parts of one schedule share. */
+/** The state that is shared by all parts of one schedule. */
 export interface Stage {
   readonly world: World
-  /** Adds a line to the trace. Undefined unless a trace is wanted, so that `log?.(…)` costs nothing. */
+  /** Adds a line to the trace. Undefined unless tracing is enabled, so that `log?.(…)` costs nothing. */
   readonly log: ((who: string, what: string) => void) | undefined
   /** Records that a guarantee is broken. */
   violation(rule: string, what: string): void
@@ -32,7 +32,7 @@ let current: Realm | undefined
 let loaded: Realm | undefined
 let clockReadings = 0
 
-/** An event that reads the clock this often is in an endless loop. */
+/** An event that reads the clock more often than this is assumed to be in an endless loop. */
 const CLOCK_READINGS_MAX = 1_000_000
 
 export function registerModuleState(state: ModuleState): void {
@@ -47,7 +47,7 @@ export function currentRealm(): Realm | undefined {
   return current
 }
 
-/** A timer as Node returns it. */
+/** Imitates the timer object that Node's `setTimeout` returns. */
 export class Timer {
   readonly realm: Realm
   readonly ring: () => void

@@ -1,7 +1,9 @@
-// One random schedule of whole clients. The seed decides everything: the size of the room, what the applications do, and the faults.
+// Runs one random schedule of the whole-client simulation. The seed decides everything: the size of the room, what the applications do, and
+// the faults.
 //
 // 1. The clients connect and join.
-// 2. They send, change their presence, leave, crash and arrive, while faults strike. Much of that happens during and just after a fault.
+// 2. They send, change their presence, leave, crash and join, while faults are injected. Much of that happens during and just after a
+//    fault.
 // 3. The faults end, and everything must converge.
 // 4. Every client sends once more, which must succeed.
 // 5. All clients close, and must leave no timer and no connection behind.
@@ -30,21 +32,24 @@ export interface Outcome {
   readonly counts: Readonly<Record<string, number>>
 }
 
-/** Seeds up to this number play full schedules. Beyond it, only every tenth seed does, to keep long runs affordable. */
+/** Seeds up to this number run full schedules. Above it, only every tenth seed does, so that long runs take less time. */
 const FULL_SEEDS = 5_000
 const FULL_EVERY = 10
-/** The time to converge after recovery: a crashed peer is noticed, its grace period ends, and calls to it time out. */
+/** Time allowed for convergence after recovery. It covers detecting a crashed peer, its grace period, and the timeouts of calls to it. */
 const CONVERGE_MS = 120_000
 /** A closed client may need this long to send its last messages. */
 const CLOSE_MS = 5_000
 /** More events than this at a single instant indicate an endless timer loop. */
 const EVENTS_AT_ONCE_MAX = 50_000
 
-/** Draws the parameters that apply to all clients of a schedule. Most rooms are small, because a large one takes twenty times as long. */
+/**
+ * Randomly chooses the parameters that apply to all clients of a schedule. Most rooms are small, because a large one takes twenty times as
+ * long to simulate.
+ */
 function drawSetting(random: Random) {
   const isLarge = random.chance(0.03)
   return {
-    // With joins and leaves, rooms of ten to twelve cross the limit for small rooms in both directions.
+    // As members join and leave, rooms of ten to twelve members cross the size limit for small rooms in both directions.
     size: isLarge ? SMALL_ROOM_PEERS_MAX + random.below(3) : random.pick([2, 2, 2, 2, 3, 3, 3, 4]),
     directShare: random.pick(isLarge ? [0, 0, 0.3] : [0, 0, 0.7, 1]),
     password: random.chance(0.15) ? 'open sesame' : undefined,
@@ -313,7 +318,7 @@ export class Schedule implements Stage {
 
   // ---- running ---------------------------------------------------------------------------------------------------------
 
-  /** Runs the world for this long, or until a guarantee is broken. */
+  /** Runs the simulation for this long, or until a guarantee is broken. */
   #run(ms: number): Promise<void> {
     const { world } = this
     const untilMs = world.nowMs + Math.max(0, ms)

@@ -1,5 +1,5 @@
-// Plays schedules of whole clients with consecutive seeds. The seeds that fail are written to failing-seeds.json, and `npm test` plays them
-// again. Commit that file together with the fix.
+// Runs whole-client schedules with consecutive seeds. The seeds that fail are written to failing-seeds.json, and `npm test` replays them.
+// Commit that file together with the fix.
 
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,7 +12,7 @@ import { type Outcome, type Product, Schedule } from './schedule.ts'
 
 const FAILING_SEEDS = new URL('failing-seeds.json', import.meta.url)
 const PROGRESS_MS = 10_000
-/** One bug may fail thousands of schedules. A long run prints and keeps only this many for each broken rule. */
+/** One bug can make thousands of schedules fail, so a long run prints and saves only this many seeds per violated rule. */
 const SEEDS_PER_RULE = 3
 
 const CORE_ENTRY = `
@@ -39,7 +39,7 @@ async function load(): Promise<readonly [Product, readonly SimulatedFeature[]]> 
 
 export const failingSeeds = (): number[] => JSON.parse(readFileSync(FAILING_SEEDS, 'utf8'))
 
-/** Plays one schedule. With `print`, it also prints a line for each event. Schedules must not run concurrently. */
+/** Runs one schedule. With `print`, it also prints a line for each event. Schedules must not run concurrently. */
 export async function playClients(seed: number, print?: (line: string) => void): Promise<Outcome> {
   loading ??= load()
   const schedule = new Schedule(seed, ...(await loading), print)

@@ -1,11 +1,11 @@
-// An imitation of RTCPeerConnection. Two of them connect when each has the other's description and the direct path between their pages
-// works. While that path is cut, ordered channels hold their data back and unordered ones lose it, and the connection reports
-// `disconnected` and later `failed`, as ICE does.
+// A fake RTCPeerConnection. Two instances connect when each has the other's description and the direct path between their pages works.
+// While that path is cut, ordered channels hold their data back and unordered ones lose it, and the connection reports `disconnected` and
+// later `failed`, as ICE does.
 
 import { type Page, Pipe } from './network.ts'
 import { currentRealm } from './realm.ts'
 
-/** How long after the peer's last response Chromium changes the connection state. */
+/** Time after the peer's last response at which Chromium changes the connection state. */
 const DISCONNECTED_AFTER_MS = 5_000
 const FAILED_AFTER_MS = 15_000
 
@@ -35,7 +35,7 @@ export function hasSteadyDirectPath(one: Page, other: Page, sinceMs: number): bo
   )
 }
 
-/** Makes the connections of a page notice that the peer no longer answers. */
+/** Makes a page's connections detect that the peer has stopped responding. */
 export function directPathDisturbed(page: Page): void {
   for (const connection of openPeerConnections(page)) {
     connection.watch()
@@ -134,7 +134,7 @@ export class FakePeerConnection {
     else peer.page.after(this.#latencyMs(), () => peer.#setChannels('closed'))
   }
 
-  /** A connection that the product closed in this very millisecond still counts. */
+  /** A connection that the client closed in the current millisecond still counts as open. */
   connects(other: Page, sinceMs: number): boolean {
     const { peer } = this
     return (

@@ -130,7 +130,7 @@ class DurableObjectHost {
     return this.#instance[method]?.(...values)
   }
 
-  /** A pending timer keeps an object awake. Here it keeps all of them awake, because they share one realm. */
+  /** A pending timer keeps an object awake. In the simulation it keeps all objects awake, because they share one realm. */
   hibernate(): void {
     if (this.#instance === undefined || this.#edge.realm.timers.size > 0) return
     this.#instance = undefined

@@ -19,7 +19,7 @@ export function startMaliciousEdge(): Promise<LocalEdge> {
   return LocalEdge.start({ entry: join(FOLDER, 'malicious-edge', 'worker.ts') })
 }
 
-/** Makes the edge follow this order in the given room from now on. */
+/** Makes the edge behave as `order` specifies in the given room, from now on. */
 export async function order(edge: LocalEdge, room: string, order: Order): Promise<void> {
   const query = new URLSearchParams({ room, order: JSON.stringify(order) })
   const { status } = await fetch(`${edge.url}${ORDERS_PATH}?${query}`, { method: 'POST' })

@@ -5,7 +5,7 @@ import type { SignalFrame } from '../../../protocol/core/wire/frames.ts'
 
 /** Path of the accomplice's WebSocket, which needs no pass because the accomplice is not a room member. */
 export const ACCOMPLICE_PATH = '/accomplice'
-/** Path for orders. Both paths take `?room=`, the name of a room in the default network. */
+/** Path to which the test sends its orders. Both paths take `?room=`, the name of a room in the default network. */
 export const ORDERS_PATH = '/orders'
 
 /** Members are identified by their PeerId strings. */

@@ -1,4 +1,4 @@
-// Attacks a route for another library's clients over real connections, while two honest clients talk.
+// Attacks a compatibility route over real connections, while two honest clients exchange messages.
 
 import { setTimeout } from 'node:timers/promises'
 import { residentKilobytes } from '../../../bench/process-cost.ts'

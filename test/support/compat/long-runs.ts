@@ -1,4 +1,4 @@
-// The long runs that all compatibility servers share.
+// The long-running tests that are shared by all compatibility servers.
 
 import { LocalEdge } from '../local-edge.ts'
 import type { LongRunResult, LongRuns } from '../long-run.ts'

@@ -1,4 +1,5 @@
-// Runs an unmodified client library in real Chromium pages. The pages exchange data. Then one page is killed, and then the edge.
+// Runs an unmodified client library in real Chromium pages. The pages exchange data, and must keep doing so after one page and then the
+// edge have been killed.
 
 import { setTimeout } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
@@ -10,7 +11,7 @@ import { pageScript } from '../page-script.ts'
 /** The exports of a library's test application. */
 interface PageApp {
   start(host: string): void | Promise<void>
-  /** Makes the text available to all present and later pages. May return an address, which the other pages get in `listen`. */
+  /** Makes the text available to all current and future pages. It may return an address, which is passed to `listen` in the other pages. */
   say(text: string): unknown
   listen?(addresses: readonly unknown[]): void
   readonly heard: ReadonlySet<string>

@@ -11,7 +11,7 @@ import { RawSocket } from '../raw-socket.ts'
 export interface CompatWire {
   readonly name: string
   readonly edge?: EdgeOptions
-  /** Clients of one group can reach each other. */
+  /** Returns the socket path for a client. Clients in the same group can reach each other. */
   path(client: string, group: string): string
   /** The frame that a client sends first. */
   greeting?(client: string, group: string): string

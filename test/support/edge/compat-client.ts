@@ -1,4 +1,4 @@
-// A raw socket to a route for another library's clients, which records its frames.
+// A raw socket to a compatibility route. It records the frames that it receives.
 
 import { exports } from 'cloudflare:workers'
 

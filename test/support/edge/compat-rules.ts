@@ -61,7 +61,7 @@ function testRefusals(route: CompatRoute): void {
       expect(await client.closed).toContain('ORIGINS')
     }))
 
-  it(`${name}: limits the new sockets of an address, and /metrics counts them`, () =>
+  it(`${name}: limits how fast an address opens sockets, and counts them in /metrics`, () =>
     deployedWith({ SOCKETS_PER_ADDRESS_MAX: 1 }, async () => {
       const labels = { route: route.pattern, outcome: 'accepted' }
       const accepted = async () => (await Metrics.read()).value('waypost_upgrades_total', labels)
@@ -95,7 +95,7 @@ function testTokens(route: CompatRoute): void {
   const { name, room, frame } = route
   const tokenOf = (access: object) => createToken(TOKEN_SECRET, { rooms: [room], ...access })
 
-  it(`${name}: a closed edge needs a token for the room, and closes the socket after the token expires`, () =>
+  it(`${name}: a closed edge requires a token for the room, and closes the socket when the token expires`, () =>
     deployedWith({ TOKEN_SECRET }, async () => {
       for (const token of [
         'forged',
@@ -110,7 +110,7 @@ function testTokens(route: CompatRoute): void {
       })
     }))
 
-  it(`${name}: closes the socket of a blacklisted user, and refuses the next one`, () =>
+  it(`${name}: closes a blacklisted user's socket, and refuses the user's next connection`, () =>
     administered(
       async () => {
         const token = await tokenOf({ userId: 'mallory' })

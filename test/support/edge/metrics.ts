@@ -1,4 +1,4 @@
-// Reads the metrics of the edge by name and labels, and the lines of its log.
+// Reads the edge's metrics by name and labels, and captures its log output.
 
 import { exports } from 'cloudflare:workers'
 import parsePrometheus from 'parse-prometheus-text-format'
@@ -46,7 +46,10 @@ export class Metrics {
     return this.samples(name, labels).reduce((sum, { value }) => sum + Number(value), 0)
   }
 
-  /** Returns the buckets of a histogram in order, and the number of observations. The parser loses buckets that have labels. */
+  /**
+   * Returns the buckets of a histogram in order, and the number of observations. We parse these ourselves, because the library drops
+   * buckets that have labels.
+   */
   histogram(name: string, label: string): { readonly buckets: readonly number[]; readonly count: number } {
     const valuesOf = (suffix: string) =>
       this.text

@@ -39,7 +39,7 @@ export interface JoinOptions {
 
 let made = 0
 
-/** Returns 32 bytes that no other peer of this run has. */
+/** Returns a 32-byte peer id that is unique within this test run. */
 export function newPeer(): Uint8Array {
   made++
   const peer = crypto.getRandomValues(new Uint8Array(32))
@@ -73,7 +73,7 @@ export class RoomSocket {
   readonly texts: string[] = []
   readonly view = new RosterView()
   closed: CloseSeen | undefined
-  /** Total length of the received frames, as the room counts unread bytes. */
+  /** Total length of the received frames, counted in the same way as the room counts unread bytes. */
   bytesRead = 0
   /** Set when the roster view rejects a frame. The next call that waits throws this error. */
   #wrong: unknown
@@ -95,7 +95,7 @@ export class RoomSocket {
       this.closed = { code, reason, wasClean }
       this.#changed()
     })
-    // By default, the standard API returns Blobs. The Workers types do not have this setting yet.
+    // By default, the standard API returns Blobs. The Workers types do not declare this property yet.
     Object.assign(socket, { binaryType: 'arraybuffer' })
     socket.accept()
   }
@@ -154,7 +154,7 @@ export class RoomSocket {
     return this.closed
   }
 
-  /** Waits for the welcome and the whole roster. */
+  /** Waits for the welcome frame and the complete roster. */
   async welcomed(): Promise<{ address: number; resumed: boolean; roster: RosterMember[] }> {
     const { address, resumed } = await this.next('welcome')
     const roster: RosterMember[] = []
@@ -165,7 +165,10 @@ export class RoomSocket {
     }
   }
 
-  /** Resolves when the room has handled all earlier frames of this member, and the member has received all earlier frames. */
+  /**
+   * Resolves when the room has handled all earlier frames of this member, and the member has received everything that the room sent before
+   * then.
+   */
   async settled(): Promise<void> {
     const address = this.view.address
     if (address === undefined) throw new Error('only a member can ask the room for an echo')

@@ -1,4 +1,5 @@
-// Entry point of the malicious test edge: the normal edge plus two routes, one for the accomplice and one for orders to lie.
+// Entry point of the malicious test edge: the normal edge plus two routes, one for the accomplice and one through which tests make the edge
+// misbehave.
 
 import { DEFAULT_NETWORK, roomObjectName } from '../../../protocol/core/base/names.ts'
 import type { Env } from '../../../workers/core/feature.ts'

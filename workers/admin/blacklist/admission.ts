@@ -13,7 +13,7 @@ import type { EdgeContext } from '../../core/feature.ts'
 import { logFailure } from '../../core/metrics/log.ts'
 import { type HttpRefusal, isUpgrade } from '../../core/refusal.ts'
 
-/** Stays well below the Free plan's 1,000 object calls for each request. */
+/** Stays well below the Free plan's limit of 1,000 Durable Object calls per request. */
 const ROOMS_NOTIFIED_MAX = 500
 
 /** Shared by all requests of this isolate. */
@@ -24,7 +24,7 @@ export const blacklistOf = (c: EdgeContext, network: string) => blacklistClient(
 export async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | undefined> {
   const network = c.get('network')
   const copy = copies.of(network)
-  // A peer that was banned always waits for a fresh list, because the ban may have been lifted.
+  // If the cached list bans the peer, always wait for a fresh list, because the ban may have been lifted.
   const mustWait =
     copy.banOf(peer, Date.now()) === undefined
       ? !isCheckedByObject(c) && copy.needsFetch(COPY_QUIET_MS, Date.now())
@@ -76,7 +76,10 @@ export async function refreshList(c: EdgeContext, network: string): Promise<void
   }
 }
 
-/** Makes the peer's rooms fetch the list now. A room that is unknown here, or does not answer, fetches it at a later message. */
+/**
+ * Makes the peer's rooms fetch the blacklist immediately. Rooms that we do not know about, or that do not respond, fetch it when they
+ * handle a later message.
+ */
 export async function notifyRooms(c: EdgeContext, network: string, peer: Uint8Array): Promise<void> {
   const known = await Promise.all(
     c

@@ -1,5 +1,5 @@
-// Draining lets an administrator ask all clients to move to the next edge on their list. A drained edge still refuses nobody, because some
-// clients know no other edge, and mailboxes stay open on every edge.
+// Draining lets an administrator ask all clients to move to the next edge on their list. A drained edge still accepts all clients, because
+// some clients know no other edge, and mailboxes stay open on every edge.
 
 import { DRAIN_CACHE_MS } from '../../../protocol/admin/drain/limits.ts'
 import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'

@@ -19,7 +19,7 @@ import { raiseAlert } from '../../monitoring/index.ts'
 import { wasOverCap } from './cap.ts'
 import { protectionSettings } from './settings.ts'
 
-/** How many requests a pattern needs within one window to count as an attack, for each sensitivity. */
+/** Number of requests with the same pattern within one window that counts as an attack, for each sensitivity. */
 const ATTACK_REQUESTS = { high: 100, medium: 500, low: 2_000, off: Number.POSITIVE_INFINITY } as const
 /** At this multiple of the threshold, refused requests raise an alert even if they have no common pattern. */
 const FLOOD_FACTOR = 4
@@ -28,13 +28,13 @@ const ATTACK_ALERT_EVERY_MS = 30_000
 const ATTACK_ALERT_MS = 120_000
 /** Honest users may share an attack's pattern, so during a block each address can still make enough requests for two page loads. */
 const BLOCKED_ADDRESS_RATE = { perSecond: 8_000 / ATTACK_BLOCK_MS, burst: 8 }
-/** The longest retry delay that a blocked caller is given. */
+/** Maximum retry delay that is sent to a blocked caller. */
 const BLOCKED_RETRY_MS = 30_000
 
 const USER_AGENT_LENGTH_MAX = 160
 /** Matches the fixed prefix of a path, without any names or ids. */
 const ROUTE = /^\w+:\/\/[^/]+(\/(?:v1|network|routing|compat)\/[a-z][a-z1-]{0,15}|\/parties)/
-/** Refusals of sockets that are the edge's own fault. */
+/** Socket refusal codes that indicate a fault of the edge rather than of the client. */
 const OWN_FAULTS = ['internal', 'misconfigured', 'edge-busy']
 
 const ALERT_RATE = { perSecond: 1_000 / ATTACK_ALERT_EVERY_MS, burst: 1 }
@@ -44,7 +44,7 @@ const FLOOD_TEXT =
 
 /** Shared by all requests of this isolate. */
 const detector = new AttackDetector()
-/** Counts all requests as one pattern. */
+/** A second detector that counts all requests together, regardless of their pattern. */
 const total = new AttackDetector()
 const allowances = new BucketTable(RATE_BUCKETS_MAX)
 const alerts = new BucketTable(PATTERNS_MAX)
@@ -57,7 +57,7 @@ export function countRequest(exchange: Exchange): void {
   if (requestsMin === Number.POSITIVE_INFINITY || response.status === 404) return
   const nowMs = Date.now()
   const isRefused = isCallersFault(response) && !wasOverCap(request)
-  // One customer may have a whole /48 of IPv6.
+  // A single customer may control a whole IPv6 /48.
   const source = (limitedAddress(request, env) ?? '').split(':', 3).join(':')
   const attack = detector.count(patternOf(request), isRefused, requestsMin, nowMs, source)
   const flood = total.count(ALL, isRefused, FLOOD_FACTOR * requestsMin, nowMs, source)

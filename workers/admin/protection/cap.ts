@@ -17,7 +17,7 @@ const CAP_ALERT_MS = 900_000
 /** While the metrics service is unreachable, an isolate relies on a cached count up to this age. After that it stops issuing new passes. */
 const SUM_MAX_AGE_MS = 60_000
 const SUM_TIMEOUT_MS = 2_000
-/** How many networks' connection counts an isolate caches. The oldest is evicted first. */
+/** Maximum number of networks whose connection counts an isolate caches. The oldest entry is evicted first. */
 const SUMS_MAX = 1_024
 
 interface Sum {

@@ -86,8 +86,8 @@ export const recovery: EdgeFeature = {
 }
 
 /**
- * Declares a route that acts on one object. Its calls bypass the circuit breakers, because a restore fails them on purpose by restarting
- * the object. Each call uses a new stub, because the restart breaks the old one.
+ * Declares a route that acts on one object. Its calls bypass the circuit breakers, because a restore deliberately restarts the object,
+ * which makes the call fail. Each call uses a new stub, because the restart breaks the old one.
  */
 function objectRoute(
   handle: (c: EdgeContext, send: Send) => Promise<Response>,
@@ -172,7 +172,10 @@ async function erase(c: EdgeContext, send: Send): Promise<Response> {
   return change(c, send, { kind: 'erase' }, (state) => state === 'empty')
 }
 
-/** Applies a change that restarts the object. The restart fails the call, so we ask the new instance whether the change was made. */
+/**
+ * Applies a change that restarts the object. The restart makes the call fail, so we query the new instance to find out whether the change
+ * was made.
+ */
 async function change(
   c: EdgeContext,
   send: Send,

@@ -34,7 +34,7 @@ function partyRoutes(bindings: readonly string[]): Routes {
     socketRefusal: 'close',
     handler: (c) => passToParty(c, bindingOf),
   }
-  // The wildcard also matches the room's own path.
+  // The wildcard also matches the room's path without any suffix.
   const methods = ['GET', 'POST', 'PUT', 'DELETE']
   return Object.fromEntries(methods.map((method) => [`${method} /parties/:server/:room/*`, route]))
 }

@@ -80,15 +80,15 @@ export async function allowedAccess(
 }
 
 /**
- * Rooms with reserved names are internal, so tokens need not list them. Group and member rooms need the right `join`, and the others need
- * `dht`.
+ * Rooms with reserved names are internal, so tokens need not list them. Group and member rooms need the right `join`, and other internal
+ * rooms need `dht`.
  */
 function needOf(network: string, right: Right, room?: string): AccessNeed {
   if (room?.startsWith(GROUP_PREFIX) || room?.startsWith(MEMBERS_PREFIX)) return { network, right: 'join' }
   return room !== undefined && isReservedName(room) ? { network, right: 'dht' } : { network, room, right }
 }
 
-/** Returns the route that renews the lease of a socket. Its path is the socket's, with `/lease` at the end. */
+/** Returns the route that renews the lease of a socket. Its path is the socket's path followed by `/lease`. */
 export function leaseRoute(
   socket: Required<Pick<Route, 'access' | 'path' | 'query'>>,
   objectOf: (c: EdgeContext) => LeaseStub | undefined | Promise<LeaseStub | undefined>,

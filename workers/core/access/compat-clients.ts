@@ -12,7 +12,7 @@ import { peerWaitMs } from '../middleware/rate-limit.ts'
 import type { HttpRefusal } from '../refusal.ts'
 import { accessMode, allowedAccess } from './authorization.ts'
 
-/** A revoked user keeps its socket for at most this time. */
+/** Maximum lifetime of a socket, and therefore the maximum time for which a revoked user stays connected. */
 const SOCKET_LIFETIME_MS = 3_600_000
 
 /** Returns the refusal, or sets `compat`. These clients have no read-only mode, so on a closed edge the user must be allowed to send in `room`. */

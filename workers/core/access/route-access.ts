@@ -1,9 +1,9 @@
 // Access control for all routes. Every route declares who may call it (`Route.access`), and `checkAccess` enforces that before the handler
 // runs, for HTTP requests and sockets alike.
 //
-// A peer is checked in three steps. Its pass proves who it is (admission.ts). On a closed edge, the application then says what it may do
-// (authorization.ts). Only after that do its rate limit and the blacklist apply, so that a caller whom the application refused cannot cause
-// any write. What an open socket may do travels to its object in the lease.
+// A peer is checked in three steps. Its pass proves who it is (admission.ts). On a closed edge, the application then decides what the peer
+// may do (authorization.ts). Only after that do its rate limit and the blacklist apply, so that a caller whom the application refused
+// cannot cause any write. For a socket, the lease carries the peer's rights to the Durable Object.
 
 import { isViewOpen, refuseUnlessAdmin } from '../admin-token.ts'
 import { authenticateRequest, authenticateSocket } from '../admission.ts'
@@ -14,7 +14,7 @@ import { type HttpRefusal, refuse } from '../refusal.ts'
 import { accessMode, leaseFor } from './authorization.ts'
 import { admitCompatClient } from './compat-clients.ts'
 
-/** Returns the refusal, or undefined after it has put the caller's `pass` and `lease`, or `compat`, into the context. */
+/** Returns a refusal if access is denied. Otherwise sets `pass` and `lease`, or `compat`, on the context and returns undefined. */
 export async function checkAccess(c: EdgeContext, route: Route): Promise<Response | undefined> {
   const { access } = route
   if (access === 'public' || (access === 'viewerIfClosed' && accessMode(c) === 'open')) return undefined

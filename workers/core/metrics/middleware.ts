@@ -15,7 +15,7 @@ const NO_ROUTE = 'none'
 const NO_TRACES: TraceSettings = { TRACE_SAMPLE: 0, TRACE_COLLECTOR: '', TRACE_HEADERS: {} }
 
 const failedRoutes = new WeakMap<Request, string>()
-/** Returns the method and pattern of the route if the edge failed to answer the request. */
+/** Returns the method and pattern of the route if the request failed because of a fault in the edge. */
 export const failedRouteOf = (request: Request) => failedRoutes.get(request)
 
 /** Runs and measures the rest of the request. `start` receives the request's meter before any handler runs. */

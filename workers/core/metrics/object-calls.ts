@@ -76,7 +76,7 @@ interface CallTarget {
   readonly meter: RequestMeter
 }
 
-/** When an object started and finished handling a call, by its own clock. */
+/** The times at which an object started and finished handling a call, according to its own clock. */
 interface ObjectTiming {
   readonly beganAtMs: number
   readonly endedAtMs: number

@@ -1,5 +1,5 @@
-// Determines the client address that rate limits apply to: an IPv4 address, or the IPv6 /64 prefix that one household gets. Durable Objects
-// receive only a keyed hash of it, so they can count sockets per address without learning the address.
+// Determines the client address that rate limits apply to: an IPv4 address, or an IPv6 /64 prefix, which is typically assigned to one
+// household. Durable Objects receive only a keyed hash of it, so they can count sockets per address without learning the address.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'

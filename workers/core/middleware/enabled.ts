@@ -6,7 +6,7 @@ import type { EdgeContext, EdgeFeature } from '../feature.ts'
 import { OPTIONAL_FEATURES } from '../optional-features.ts'
 import { refuse, setSocketRefusal } from '../refusal.ts'
 
-/** The features that an application's Worker has exported. Each `waypost/edge/NAME` adds its own when it is loaded. */
+/** The features that an application's Worker has exported. Each `waypost/edge/NAME` module adds its feature when it is loaded. */
 export const exportedFeatures: Record<string, EdgeFeature> = {}
 
 /** The line with which an application's own Worker enables a feature. */
@@ -20,7 +20,7 @@ export function refuseDisabled(c: EdgeContext): Response | undefined {
   const isListed = c.get('settings').FEATURES.includes(name)
   if (isListed && c.get('features').some((feature) => feature.name === name)) return undefined
   if (optional?.socketRefusal !== undefined) setSocketRefusal(c.req.raw, optional.socketRefusal)
-  // Every configuration that we generate sets FEATURES, so without it this must be an application's own Worker.
+  // Every configuration that we generate sets FEATURES, so if it is missing, we must be running in an application's own Worker.
   const isOwnWorker = isListed || c.env.FEATURES === undefined
   const advice = isOwnWorker
     ? `add this line to your Worker: ${exportLine(name)}`

@@ -1,5 +1,5 @@
 // Applies the load shedder (protocol/core/edge/rate-limit/load-shedder.ts) at two points. `shedEarly` runs before routing, where a refusal
-// is a third cheaper than anywhere later. `shedLoad` runs after the other checks, because it needs the route's priority.
+// is a third cheaper than at any later stage. `shedLoad` runs after the other checks, because it needs the route's priority.
 
 import type { Next } from 'hono'
 import { checkPass } from '../../../protocol/core/admission/pass.ts'
@@ -20,7 +20,7 @@ import { COMMON_HEADERS, PREFLIGHT_HEADERS } from './response-headers.ts'
 /** Shared by all requests of this isolate. */
 export const shedder = new LoadShedder()
 
-/** Limits each address while too many requests are arriving. In the normal case it returns undefined synchronously. */
+/** Rate limits each address while too many requests are arriving. In the normal case it returns undefined synchronously. */
 export function shedEarly(request: Request, env: Env): undefined | Promise<Response | undefined> {
   const nowMs = Date.now()
   if (!shedder.countArrival(arrivalsMax(env), nowMs)) return undefined
@@ -76,7 +76,7 @@ function headersFor(
   }
 }
 
-/** Returns true for a peer with a valid pass that is within its own small limit. */
+/** Returns true if the request has a valid pass, and the peer is within the small rate limit that applies to pass holders. */
 async function hasPass(request: Request, env: Env): Promise<boolean> {
   const peer = await passHolderOf(request, env)
   return peer !== undefined && shedder.peerWaitMs(peer, Date.now()) === 0

@@ -3,7 +3,7 @@
 
 const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\])$/
 
-/** Hosts that no server on the internet can have. */
+/** Hosts that cannot belong to a server on the public internet. */
 const PRIVATE_HOSTS = [
   // Names without a dot, and reserved names (RFC 6761, 6762, 8375).
   /^[\w-]+$/,
@@ -16,7 +16,7 @@ const PRIVATE_HOSTS = [
   /^(192\.0\.2|198\.51\.100|203\.0\.113)\.\d+$/,
 ]
 
-/** `listed` is EDGE_ORIGINS. Loopback always counts, so that the settings of a deployment also run locally. */
+/** `listed` is EDGE_ORIGINS. Loopback origins are always accepted, so that a deployment's settings also work locally. */
 export function isOwnOrigin(request: Request, listed: ReadonlySet<string>): boolean {
   const { origin, hostname, protocol } = new URL(request.url)
   if (LOOPBACK.test(hostname)) return true

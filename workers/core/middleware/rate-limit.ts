@@ -16,7 +16,7 @@ import { isUpgrade, refuse } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
 import { limitedAddress } from './client-address.ts'
 
-/** A burst is this many seconds' worth of the rate, because a page sends many requests when it loads and few afterwards. */
+/** The burst size, in seconds' worth of the rate limit. A page sends many requests when it loads, and few afterwards. */
 const RATE_BURST_SECONDS = 10
 /**
  * The fraction of a burst that each priority may use. A flood of reads therefore leaves half of an address's burst for peers at the same
@@ -67,7 +67,7 @@ export function connectionWaitMs(env: Env, address: string, nowMs: number): Wait
   return connections.takeOrWaitMs(address, rate, nowMs)
 }
 
-/** Uses up one of the passes that this address gets each hour without proof of work. Returns false if none is left. */
+/** Uses up one of the passes that this address may obtain each hour without proof of work. Returns false if none is left. */
 export function takeFreePass(env: Env, address: string | undefined, nowMs: number): boolean {
   const rate = freePassRate(env)
   return rate !== undefined && (address === undefined || freePasses.take(address, rate, nowMs).ok)

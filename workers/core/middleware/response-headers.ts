@@ -10,7 +10,7 @@ import type { EdgeContext } from '../feature.ts'
 import { isUpgrade } from '../refusal.ts'
 import { allowedOrigin } from './request-filter.ts'
 
-/** Strict-Transport-Security is left to the owner of the domain: it applies to the whole host, and ours would replace the site's own. */
+/** Strict-Transport-Security is left to the owner of the domain: it applies to the whole host, and our header would override the site's. */
 const SECURITY_HEADERS: Readonly<Record<string, string>> = {
   'Content-Security-Policy': "default-src 'none'; frame-ancestors 'none'",
   'Cross-Origin-Resource-Policy': 'cross-origin',

@@ -14,7 +14,7 @@ import { anyOf, count, described, json, ms, object, oneOf, only, optional, text 
 const PROBE_TIMEOUT_MS = 3_000
 /** How long a result is reused for anonymous callers, so that they cannot use up the plan's Durable Object requests. */
 const CHECK_CACHE_MS = 30_000
-/** The name of the object that is probed. No network has this name. */
+/** The name of the object that is probed. It cannot collide with a network's name. */
 const PROBED = '/health'
 
 const Probe = anyOf(

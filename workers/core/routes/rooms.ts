@@ -62,7 +62,7 @@ async function joinRoom(c: EdgeContext): Promise<Response> {
   return roomOf(c).fetch(await socketRequest(c, headers))
 }
 
-/** Cloudflare reads the hint only when it creates the object. Without one, the room is near its first member. */
+/** Cloudflare reads the location hint only when it creates the object. Without a hint, the room is created near its first member. */
 function roomOf(c: EdgeContext): RoomStub {
   const locationHint = c.get('settings').ROOM_REGION
   const name = roomObjectName(c.get('network'), c.req.param('room') ?? '')

@@ -85,6 +85,6 @@ export async function socketRequest(c: EdgeContext, own: Readonly<Record<string,
     Upgrade: 'websocket',
     'Sec-WebSocket-Protocol': SUBPROTOCOL,
   }
-  // A topic's relay answers with a redirect that the Worker follows itself.
+  // A topic's relay may respond with a redirect that the Worker follows itself.
   return new Request(url, { headers, redirect: 'manual' })
 }

@@ -1,4 +1,4 @@
-// Gives a peer the deployment's ICE servers, with short-lived credentials for any TURN servers among them.
+// The route that returns the deployment's ICE servers, with short-lived credentials for any TURN servers among them.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { IceServer, TurnCredentials } from '../../../protocol/core/edge/bootstrap.ts'
@@ -33,15 +33,15 @@ import {
 } from '../turn/provider.ts'
 import { IceServer as IceServerSchema } from './bootstrap.ts'
 
-/** How many peers' rate limits an isolate tracks. */
+/** Maximum number of peers whose rate limits an isolate tracks. */
 const TURN_BUCKETS_MAX = 10_000
-/** How many of a deployment's TURN servers a connection begins with: the nearest, and a spare. */
+/** Number of TURN servers that a connection starts with: the nearest one and a fallback. */
 const TURN_SERVERS_MAX = 2
 
 export const turnRoutes: Routes = {
   'GET /v1/turn': {
     summary: 'Get ICE servers, with credentials for TURN',
-    // A connection waits for the credentials, but the relay works without them.
+    // A direct connection has to wait for these credentials, but the edge can relay messages without them.
     priority: 'normal',
     // A peer that may join rooms may also connect to their members directly.
     access: { right: 'join' },
@@ -133,7 +133,7 @@ async function serversOf(
 
 const urlsOf = ({ urls }: IceServer): readonly string[] => (typeof urls === 'string' ? [urls] : urls)
 
-/** Merges two lists of ICE servers. Keeps a STUN server only once, because browsers ask every server in the list. */
+/** Merges two lists of ICE servers. Duplicate STUN servers are removed, because browsers query every server in the list. */
 function joined(named: readonly IceServer[], given: readonly IceServer[]): readonly IceServer[] {
   const known = new Set(named.flatMap(urlsOf))
   const more = given

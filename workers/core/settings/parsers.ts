@@ -30,7 +30,7 @@ function isReached(match: RegExpExecArray | null): boolean {
   return match !== null && (port === undefined || (Number(port) >= 1 && Number(port) <= 65_535))
 }
 
-/** Returns undefined unless the text is empty, or an HTTP address without credentials. Credentials belong in the headers. */
+/** Returns undefined unless the text is empty, or an HTTP URL without credentials. Credentials belong in the headers. */
 export function parseCollector(text: string): string | undefined {
   if (text === '') return text
   const { protocol = '', username, password } = URL.parse(text) ?? {}
@@ -63,7 +63,7 @@ export function parseHeaders(name: string, text: string): Readonly<Record<string
 
 export const TURN_API_BASE = 'https://rtc.live.cloudflare.com/v1'
 
-/** Returns the address without a slash at its end, or undefined if it is not an HTTP address. */
+/** Returns the URL without a trailing slash, or undefined if it is not an HTTP URL. */
 export function parseBase(text: string): string | undefined {
   const { protocol } = URL.parse(text) ?? {}
   return protocol === 'https:' || protocol === 'http:' ? text.replace(/\/+$/, '') : undefined

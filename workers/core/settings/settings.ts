@@ -55,7 +55,7 @@ import {
 const TURN_LIFETIME_MS = 3_600_000
 /** Credentials with a shorter lifetime could expire before a connection is established. */
 const TURN_LIFETIME_MIN_MS = 5_000
-/** The longest lifetime that Cloudflare allows. */
+/** The maximum credential lifetime that Cloudflare allows. */
 const TURN_LIFETIME_MAX_MS = 172_800_000
 
 const rate = (description: string, perSecond: number) =>
@@ -63,7 +63,7 @@ const rate = (description: string, perSecond: number) =>
 const allowed = (names: string) =>
   `must be ${names}, separated by commas, with ! before either all of them or none`
 
-/** Cloudflare's public server. */
+/** Cloudflare's public STUN server. */
 const STUN_URL = 'stun:stun.cloudflare.com:3478'
 
 const NETWORKS = text<readonly string[]>(
@@ -105,14 +105,14 @@ const CLIENTS = {
 
 const PROTECTION = {
   BUDGET_SCALE,
-  // Offices and mobile carriers share an address. A page makes four requests when it loads, and then one a minute.
+  // Many users in an office or on a mobile network can share one address. A page makes four requests when it loads, and then one a minute.
   RATE_ADDRESS_PER_SECOND: rate(
     'Rate limit per IP address and isolate, with a burst of ten seconds. 0 disables it',
     100,
   ),
   RATE_PEER_PER_SECOND: rate('Rate limit per authenticated peer and isolate. 0 disables it', 50),
   RATE_NETWORK_PER_SECOND: rate('Rate limit per network and isolate. 0 disables it', 2_000),
-  // At the default rate, requests take about a quarter of a core.
+  // At the default rate, handling the requests uses about a quarter of a CPU core.
   OVERLOAD_REQUESTS_PER_SECOND: rate(
     'Request rate above which an isolate limits each address to the requests that a page load needs. 0 disables this',
     500,

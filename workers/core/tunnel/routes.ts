@@ -13,7 +13,7 @@ import { readAtMost } from '../request-body.ts'
 import { bytes, described, json, list, networkName, object, type TypeOf, text } from '../schema.ts'
 import { Tunnel } from './tunnel.ts'
 
-/** Subprotocols are a header of the upgrade, and Cloudflare allows 128 KB of headers. */
+/** A real WebSocket sends its subprotocols in a header of the upgrade request, and Cloudflare allows 128 KB of headers. */
 const OPEN_BYTES_MAX = 128_000
 const EVENT_STREAM = 'text/event-stream'
 /** These headers ask proxies not to buffer the stream. */
@@ -99,7 +99,7 @@ async function postEvents(c: EdgeContext): Promise<Response> {
   return isOpen ? c.body(null, 204) : closed()
 }
 
-/** The key is signed, so that a request with an invented key creates no object. */
+/** The key is signed, so that a request with a forged key cannot create an object. */
 async function keyOf(c: EdgeContext, id: string): Promise<string> {
   const { hash } = await passCheck(c.env)
   const mac = await hash.hmac(utf8(c.get('settings').PASS_SECRET), utf8(`waypost/1 tunnel ${id}`))

@@ -18,7 +18,7 @@ const TUNNEL_HEARTBEAT_MS = 3_000
 const NORMAL = 1000
 /** A server-sent comment, which clients ignore. */
 const HEARTBEAT = ':\n\n'
-/** Clients reconnect after this code, as after a broken socket. */
+/** Clients reconnect after this close code, just as they do when a socket breaks. */
 const BROKEN = { code: 1006, reason: '' }
 
 /** How many characters each of this isolate's tunnels has buffered, ordered by when it started buffering. */
@@ -114,7 +114,7 @@ export class Tunnel {
     controller.enqueue(utf8(text))
   }
 
-  /** Unless the client has said that it is leaving, a room should wait for it to reconnect. */
+  /** Unless the client has announced that it is leaving, a room should wait for it to reconnect. */
   #close(event: { readonly code: number; readonly reason: string }, isLeaving = false): void {
     if (this.#state === 'open') this.#write(event)
     this.#state = 'closed'

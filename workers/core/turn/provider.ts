@@ -19,7 +19,7 @@ interface RankedServer {
   readonly urls: readonly string[]
 }
 
-/** Returns the servers by score, the best first. The peer's id orders servers with the same score, which spreads the load. */
+/** Returns the servers sorted by score, best first. Ties are broken by the peer's id, which spreads the load. */
 export function rankTurnServers(
   urls: readonly string[],
   regions: ReadonlyMap<string, Region>,
@@ -88,8 +88,8 @@ function withoutBlocked(server: IceServer): IceServer {
   return { ...server, urls: list.filter((url) => !/:53(\?|$)/.test(url)) }
 }
 
-// Makes credentials that a TURN server can check by itself ("TURN REST", draft-uberti-behave-turn-rest-00; coturn calls it
-// use-auth-secret). The user name has the expiry and a label, and the password is its HMAC-SHA1.
+// Creates credentials that a TURN server can verify without calling us ("TURN REST", draft-uberti-behave-turn-rest-00; coturn calls it
+// use-auth-secret). The user name consists of the expiry time and a label, and the password is the HMAC-SHA1 of the user name.
 
 const LABEL = 'waypost/1 turn label' // makes labels in the log of a TURN server useless elsewhere
 const LABEL_BYTES = 8
@@ -107,7 +107,7 @@ export async function coturnServer(
 }
 
 /**
- * Returns a label that is always the same for a peer, so that a server can limit the peer. Without the secret, the label does not identify
+ * Returns a stable label for a peer, so that the TURN server can apply per-user quotas. Without the secret, the label cannot be linked to
  * the peer.
  */
 async function labelOf(secret: string, subject: Uint8Array): Promise<string> {
@@ -159,7 +159,7 @@ export type TurnProvider =
       readonly lifetimeMs: number
     }
 
-/** Returns undefined if there is no TURN. `turnProblem` checks the settings. */
+/** Returns undefined if no TURN provider is configured. The settings are validated separately, by `turnProblem`. */
 export function turnProvider(settings: Settings): TurnProvider | undefined {
   const {
     TURN_KEY_ID: keyId,

@@ -87,8 +87,8 @@ function filtered(peer: PeerEntry, { addresses, protocols }: Filters): PeerEntry
 }
 
 /**
- * Tells whether an address passes the filter: it must have none of the protocols prefixed with `!`, and at least one of the
- * others if there are any.
+ * Returns true if an address passes the filter: it must have none of the protocols prefixed with `!`, and at least one of the others if
+ * there are any.
  */
 function isWanted(address: string, filters: readonly string[]): boolean {
   const parts = new Set(address.split('/'))
@@ -209,7 +209,7 @@ async function findProviders(c: EdgeContext): Promise<Response> {
 async function findPeer(c: EdgeContext): Promise<Response> {
   const text = c.req.param('peer') ?? ''
   const key = namedKey(text)?.key
-  // Most IPFS peer ids use a hash that this DHT cannot store. Such an id is valid, so answer "not found" rather than with an
+  // Most IPFS peer ids use a hash that this DHT cannot store. Such an id is valid, so we respond with "not found" rather than with an
   // error.
   if (key === undefined) return isPeerOfIpfs(text) ? answerPeers(c, 'Peers', []) : refuseBadKey(c)
   const [answer] = await askShards(c, [{ kind: 'get', key, of: 'signed' }])
@@ -225,7 +225,7 @@ function nameOf(text: string): Uint8Array | undefined {
   return cid?.code === LIBP2P_KEY ? cid.multihash.bytes : undefined
 }
 
-/** Tells whether the text is an IPFS peer id, either as the CID of a libp2p key or as a base58 multihash. */
+/** Returns true if the text is an IPFS peer id, either as the CID of a libp2p key or as a base58 multihash. */
 function isPeerOfIpfs(text: string): boolean {
   if (nameOf(text) !== undefined) return true
   try {

@@ -5,7 +5,7 @@ import { ipnsKey } from '../../../protocol/dht/crypto/record-signature.ts'
 import { encodeIpns } from '../../../protocol/dht/records/record.ts'
 import type { IpnsRecord, Verified } from '../../../protocol/dht/types.ts'
 
-/** Returns undefined if the record is malformed, expired, or not signed by the key of the name. */
+/** Returns undefined if the record is malformed, expired, or not signed with the name's key. */
 export async function verifyIpns(
   hash: Hash,
   name: Uint8Array,

@@ -1,4 +1,4 @@
-// WebTorrent's own tracker, for the benchmark. It ends with its parent process.
+// WebTorrent's own tracker, for the benchmark. It exits when its parent process does.
 
 import Server from 'bittorrent-tracker/server'
 
