@@ -11,7 +11,7 @@ import { readJson } from './repository-files.ts'
 
 /** For each optional feature, a string from its code that survives minification. */
 const TRACES = {
-  agreement: 'this room may have no agreement',
+  agreement: 'so that the room can found a new one',
   ipfs: 'application/vnd.ipfs.ipns-record',
   parties: 'x-partykit-props',
   peerjs: 'PeerJS server of Waypost',

@@ -82,7 +82,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
       /^dist\/cli\/[\w/-]+\.(?:js|d\.ts)$/,
       /^dist\/edge\/(?:[\w-]+\.(?:[cm]?js|d\.ts)|all-features\.json|wrangler\.json|LICENSES\.txt)$/,
       /^examples\/[\w./-]+$/,
-      /^client\/peer\/(?:Containerfile|waypost-peer\.service)$/,
+      /^client\/node\/peer\/(?:Containerfile|waypost-peer\.service)$/,
       /^(?:package\.json|README\.md|LICENSE|CHANGELOG\.md)$/,
     ]
     expect(files.filter((path) => !expected.some((pattern) => pattern.test(path)))).toEqual([])

@@ -10,7 +10,21 @@ import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link
 import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/messages.ts'
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { ByteStream, CallOptions, ChannelEvents, ChannelOptions, Contact, MailOptions, MailReceipt, Receipt, RoomChannel, Schema, SendOptions, To, Transfer } from '../api.ts'
+import type {
+  ByteStream,
+  CallOptions,
+  ChannelEvents,
+  ChannelOptions,
+  Contact,
+  MailOptions,
+  MailReceipt,
+  Receipt,
+  RoomChannel,
+  Schema,
+  SendOptions,
+  To,
+  Transfer,
+} from '../api.ts'
 import { nowMs, setAlarm } from '../base/clock.ts'
 import { FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
 import { checkChoice, checkDuration, checkOptions } from '../base/options.ts'
