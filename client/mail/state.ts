@@ -238,14 +238,15 @@ export class MailState {
    */
   makeRoom(changes: Changes): boolean {
     if (this.#peers.size < MAIL_PEERS_MAX) return true
-    for (const [id, { sentKey }] of this.#peers) {
-      if (sentKey !== undefined) continue
-      this.#peers.delete(id)
-      changes.set(PEER + id, undefined)
-      this.#setReceipts(splitAddress(id).peer, [], changes)
-      return true
-    }
-    return false
+    const unanswered = [...this.#peers].filter(([, { sentKey }]) => sentKey === undefined)
+    // An entry without a session holds only an access key from a link. Those cost a stranger nothing to create, so they go first.
+    const [id] =
+      unanswered.find(([, { sessionRecord }]) => sessionRecord.sessions.length === 0) ?? unanswered[0] ?? []
+    if (id === undefined) return false
+    this.#peers.delete(id)
+    changes.set(PEER + id, undefined)
+    this.#setReceipts(splitAddress(id).peer, [], changes)
+    return true
   }
 
   setPeer(id: DeviceAddress, peer: PeerState, changes: Changes): void {

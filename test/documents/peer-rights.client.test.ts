@@ -44,7 +44,7 @@ async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...
 function meeting(...peers: Waypost[]): Promise<void> {
   const joins = peers.map((peer) => vi.spyOn(hostOf(peer, 'documents').links, 'joinRoom'))
   const sees = (index: number, { id }: Waypost) =>
-    peers[index]?.id === id || joins[index]?.mock.results[0]?.value.tabOf(id) !== undefined
+    peers[index]?.id === id || joins[index]?.mock.results[0]?.value.endpointOf(id) !== undefined
   return vi
     .waitUntil(() => peers.every((_, index) => peers.every((other) => sees(index, other))), 20_000)
     .then()

@@ -52,7 +52,7 @@ it('refuses to send when there are too few users, instead of taking a less priva
   await expect(ada.tips.send('too early', { to, timeoutMs: 4_000 })).rejects.toMatchObject({
     code: 'too-few-peers',
     message: expect.stringMatching(
-      /^Private routes need 9 hops and 20 users, but the network has 9 and \d\. Set `hop: true` on computers that stay on\.$/,
+      /^Private routes need 9 hops and 20 users, but the network has 9 and \d\. Set `hop: true` on computers that stay online\.$/,
     ),
   })
   expect(bob.received).toEqual([])

@@ -118,7 +118,7 @@ it(
         await page.fill('[name=text]', 'hello')
         await page.click('[type=submit]')
       }
-      await eve.getByText('Not sent: send: this user may only listen').waitFor()
+      await eve.getByText('Not sent: send: this user has read-only access').waitFor()
       await eve.click('#clap')
       await ada.getByText('1 👏').waitFor()
     })

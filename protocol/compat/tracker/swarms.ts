@@ -119,7 +119,7 @@ class Swarm {
   }
 
   /**
-   * Returns the sockets that use a peer id, oldest first. There can be several, because a client may reconnect before its old socket
+   * Returns up to `TRACKER_RECEIVERS_MAX` sockets that use a peer id, oldest first. There can be several, because a client may reconnect before its old socket
    * closes.
    */
   withPeerId(peerId: string): readonly SocketId[] {

@@ -36,8 +36,8 @@ const KEEP_ALIVE_MAX_MS = 60_000
 /** Delay before a client retries a request for a new pass from the same room. */
 export const PASS_RENEWAL_RETRY_MS = 60_000
 /**
- * Maximum number of consecutive refused passes before the client gives up. A few refusals are normal while a new secret propagates through
- * the edge.
+ * Maximum number of consecutive refused passes before a client that has never been accepted gives up. A few refusals are normal while a
+ * new secret propagates through the edge.
  */
 export const PASS_REFUSALS_MAX = 2
 

@@ -97,7 +97,7 @@ export class Contract implements Observer {
     if (
       error?.code === 'timeout' &&
       !what.startsWith('stream') &&
-      !error.message.includes('its clock disagreed') && // Section 8 allows an error that names the clock.
+      !error.message.includes('its clock disagrees') && // docs/guarantees.md (8) allows an early timeout that blames the clock.
       this.#nowMs - call.startedAtMs < timeoutMs - 2
     )
       broken('early timeout', `timed out after ${waitedMs} ms instead of ${timeoutMs} ms`)
