@@ -76,7 +76,10 @@ it('peers ignore edits sent without the `send` right, and awareness sent without
   )
   const met = meeting(...peers)
   const open = (peer: Waypost) => openDocument(peer, name, { password })
-  const [teacher, pupil, author] = await Promise.all([open(peers[0]), open(peers[1]), open(peers[2])])
+  // The pupil may not create the document. If it reached the edge first, it would only try again after 30 seconds.
+  const teacher = await open(peers[0])
+  await synced(teacher)
+  const [pupil, author] = await Promise.all([open(peers[1]), open(peers[2])])
   await met
   body(pupil).insert(0, 'before ')
   author.awareness.setLocalStateField('user', 'author')

@@ -8,9 +8,9 @@ import { pageScript } from '../support/page-script.ts'
 
 /** A middle hop decrypts each cell on one link, opens its box, and encrypts it on the next link. */
 const HOP_WORK = `
-import { openSuite } from './client/core/crypto-suite.ts'
+import { openSuite } from './client/core/index.ts'
 import { pureAead, pureHash, pureKem } from './protocol/core/crypto/noble.ts'
-import { peerIdText } from './protocol/core/peer-id.ts'
+import { peerIdText } from './protocol/core/identity/peer-id.ts'
 import { openBox, sealBoxes } from './protocol/private/crypto/boxes.ts'
 
 export async function tickMs(cells, isNative) {

@@ -114,7 +114,7 @@ it.each(['websocket', 'http'])(
     onTestFinished(() => proxy.close())
     const source = `import { once } from 'node:events'
     import { openAgreement } from './client/agreement/index.ts'
-    import { hostOf } from './client/core/features/feature-registry.ts'
+    import { hostOf } from './client/core/index.ts'
     import { openDocument } from './client/documents/index.ts'
     import { openTopic } from './client/topics/index.ts'
     import { connect } from './test/support/relay-client.ts'

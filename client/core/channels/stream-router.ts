@@ -61,9 +61,10 @@ export class Streams {
     }
     const view = views.get(incoming.room)
     // A blocked peer gets the same refusal as a peer that shares no room with us.
-    if (links.blocked.has(from.id) || !from.isVisible) stream.refuse('not-a-member')
+    if (links.blocked.has(from.id)) stream.refuse('not-a-member')
+    // The room holds the stream until it knows the sender, whose link may so far have served only a feature.
     else if (view !== undefined) view.receiveStream(from, incoming)
-    else if (incoming.room !== '') stream.refuse('not-a-member')
+    else if (incoming.room !== '' || !from.isVisible) stream.refuse('not-a-member')
     else if (lacks(from, DENIED.mail)) stream.refuse('not-allowed')
     else channels.receiveStream(incoming, contactOf(from))
   }

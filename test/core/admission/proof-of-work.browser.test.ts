@@ -38,7 +38,7 @@ beforeAll(async () => {
   script = await pageScript(
     'proofs of work',
     `export { solveChallenge } from './client/core/edge/proof-of-work.ts'
-export { readChallenge } from './protocol/core/crypto/admission/challenge.ts'`,
+export { readChallenge } from './protocol/core/admission/challenge.ts'`,
   )
   browser = await TestBrowser.launch()
 })

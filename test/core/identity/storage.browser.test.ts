@@ -20,7 +20,7 @@ declare global {
 
 const SOURCE = `
 export { openPersistentIdentity, identitiesIn } from './client/core/identity/identity-manager.ts'
-export { bytesOf, KEPT_CHECKS, STORAGE_CHECKS } from './test/core/storage-suite.ts'`
+export { bytesOf, KEPT_CHECKS, STORAGE_CHECKS } from './test/core/identity/storage-suite.ts'`
 const DATABASE = 'waypost identity alice'
 
 let browser: TestBrowser

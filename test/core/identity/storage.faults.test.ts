@@ -11,7 +11,7 @@ const ROUNDS = Number(process.env.KILLS ?? 8)
 
 describe('a process that is killed while it commits', () => {
   const source = `const { openPersistentIdentity } = await import('./client/core/identity/identity-manager.ts')
-    const { bytesOf } = await import('./test/core/storage-suite.ts')
+    const { bytesOf } = await import('./test/core/identity/storage-suite.ts')
     const { storage } = await openPersistentIdentity({ name: 'alice', directory })
     const known = await storage.get('number')
     for (let number = known === undefined ? 1 : Number(new TextDecoder().decode(known)) + 1; ; number++) {
