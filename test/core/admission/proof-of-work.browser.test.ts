@@ -36,7 +36,7 @@ beforeAll(async () => {
   // The code is minified, as it is when published. The Worker's program is built from the source text of functions, which must survive
   // minification.
   script = await pageScript(
-    'proofs of work',
+    'proofs',
     `export { solveChallenge } from './client/core/edge/proof-of-work.ts'
 export { readChallenge } from './protocol/core/admission/challenge.ts'`,
   )
