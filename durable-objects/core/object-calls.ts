@@ -22,7 +22,7 @@ export class Shards<Shard> {
   }
 
   /**
-   * Calls one of the objects of this class and network, which are named `network/index`. A call to this shard itself runs synchronously.
+   * Calls a shard of the same network. Shards are named `network/index`. A call to this shard itself runs synchronously.
    */
   call<Result>(number: number, use: (shard: Shard) => Promise<Result> | Result): Promise<Result> | Result {
     if (number === this.index) return use(this.#self)

@@ -6,7 +6,7 @@ import { openClient } from '../support/clients.ts'
 import { startCloudEdge } from '../support/cloud-edge.ts'
 import { body, saved, shows } from './helpers.ts'
 
-it('opening a stored document waits for one object call, with a fresh isolate and an evicted object', async () => {
+it('opening a stored document takes only one object call, even if the isolate and the object are cold', async () => {
   await using edge = await startCloudEdge({
     vars: { FEATURES: '*' },
     cloud: { requestsPerIsolate: 1, latencyMs: 20 },

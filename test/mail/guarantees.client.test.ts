@@ -219,7 +219,7 @@ describe('status().unsent', () => {
 })
 
 describe('wrong clocks', () => {
-  it('a first message from a clock that is three days ahead is delivered', async () => {
+  it('delivers a first message from a device whose clock is three days ahead', async () => {
     const identity = anIdentity()
     const [alice, bob] = [await opens(), await openMailPeer(edge.url, identity)]
     await hasMailbox(bob)

@@ -14,7 +14,7 @@ import { CompatSockets } from '../../core/compat-sockets.ts'
 import { Shards } from '../../core/object-calls.ts'
 import { type Answer, type Newcomer, SocketObject, type SocketSettings } from '../../core/sockets.ts'
 
-/** An object that stays awake rebuilds its swarms at this interval. That drops the members of silent sockets and crashed objects. */
+/** An object that stays awake rebuilds its swarms at this interval. That drops the entries left by silent sockets and crashed objects. */
 const TRACKER_REBUILD_MS = 60_000
 
 type Members = readonly (readonly [hash: string, socket: SocketId, membership: Membership])[]

@@ -2,7 +2,7 @@
 
 import { milesBetween, type Region } from './regions.ts'
 
-/** An unknown value is left undefined, and earns half of its points. */
+/** The criteria by which a relay is scored. One that is unknown is left undefined, and gets half of its maximum score. */
 export interface RelayFacts {
   readonly region?: Region | undefined
   readonly latencyMs?: number | undefined

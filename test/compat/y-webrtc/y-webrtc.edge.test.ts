@@ -66,7 +66,7 @@ it('a hostile frame closes only its socket', async () => {
   await expect.poll(alice.last).toEqual(published('honest', 1))
 })
 
-it('an address cannot amplify its frames without limit by opening many subscribers', async () => {
+it('a client cannot amplify its frames without limit by subscribing on many sockets', async () => {
   const address = { 'CF-Connecting-IP': '203.0.113.9' }
   const clients = await Promise.all(
     Array.from({ length: 10 }, () => compatClient('y-webrtc?network=fan', address)),

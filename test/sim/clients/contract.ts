@@ -134,8 +134,8 @@ export class Contract implements Observer {
       if (to !== undefined) {
         if (!this.#closedBeforeDelivery(visit, call)) return ['acknowledged but lost', what]
       } else if (visit.isOpen && visit.joinedAtMs <= call.startedAtMs) {
-        // A member knows that it may have missed messages if it got a `missed` event, saw the sender leave, or did not know the sender for
-        // the whole time.
+        // A member knows that it may have missed messages if it got a `missed` event, saw the sender leave, or saw the sender join only
+        // after the message was sent.
         const { missedAtMs, joinedAtMs, peer } = this.#acquaintance(visit, from.client)
         const isToldOfVisitor = (this.#missedVisitorAtMs.get(visit) ?? 0) >= call.startedAtMs
         if (joinedAtMs === NEVER && !isToldOfVisitor) return ['visitor missed silently', what]

@@ -234,8 +234,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     // The socket may also have broken in the middle of a roster.
     this.roster.socketLost(nowMs)
     if (this.#hasJoined) this.#offlineUntilMs = Number.POSITIVE_INFINITY
-    // Other members may have seen us join on a socket whose welcome never arrived. No room's departure count is near 0, so setting 0 here
-    // causes a `missedVisitor` effect.
+    // Other members may have seen us join on a socket whose welcome never arrived. A room's departure count starts at the current time
+    // (departures.ts), so 0 will not match it, which causes a `missedVisitor` effect.
     else if (this.#hasConnected) this.#departures = 0
     this.outgoing.socketGone()
   }
