@@ -51,10 +51,15 @@ async function loadThroughCache(c: EdgeContext, key: string, maxAgeMs: number, l
   const cached = await caches.default
     .match(url)
     .then((hit) => hit?.json() as Promise<Loaded<unknown>> | undefined)
-    .catch(logFailure('reading the cache'))
+    .catch(cacheFailure('reading the cache'))
   if (cached !== undefined && Math.abs(Date.now() - cached.atMs) < maxAgeMs) return cached
   const answer = { atMs: Date.now(), value: await load() }
   const headers = { 'Cache-Control': `max-age=${Math.ceil(maxAgeMs / 1_000)}` }
-  await caches.default.put(url, Response.json(answer, { headers })).catch(logFailure('writing the cache'))
+  await caches.default.put(url, Response.json(answer, { headers })).catch(cacheFailure('writing the cache'))
   return answer
+}
+
+/** A local edge has no cache at all, which is not worth a line in its log. */
+function cacheFailure(what: string): (error: unknown) => undefined {
+  return (error) => (/No Cache was configured/.test(String(error)) ? undefined : logFailure(what)(error))
 }
