@@ -5,9 +5,10 @@
 // object that is only read must not create its tables. Drizzle's own migrator is not used, because it is asynchronous and other events must
 // not run between two statements.
 
+import { getTableColumns, type Placeholder, sql } from 'drizzle-orm'
 import { drizzle } from 'drizzle-orm/durable-sqlite'
-import { customType } from 'drizzle-orm/sqlite-core'
-import { markStored } from './storage-events.ts'
+import { customType, type SQLiteColumn, type SQLiteTable } from 'drizzle-orm/sqlite-core'
+import { deleteEverything, markStored } from './storage-events.ts'
 
 export type Database = ReturnType<typeof drizzle>
 
@@ -70,4 +71,68 @@ export class Tables {
     this.#database ??= drizzle(storage, { casing: 'snake_case' })
     return this.#database
   }
+}
+
+/**
+ * Tables whose frequent statements are prepared once per object, because preparing a statement takes four times as long as
+ * running it. Rare statements can run directly on `db`. Use the `transaction` and `deleteAll` of this class, so that it knows
+ * whether the tables exist.
+ */
+export class PreparedTables<Statements> {
+  readonly #storage: DurableObjectStorage
+  readonly #tables: Tables
+  readonly #prepare: (db: Database) => Statements
+  #statements: (Statements & { readonly db: Database }) | undefined
+
+  constructor(storage: DurableObjectStorage, migrations: Migrations, prepare: (db: Database) => Statements) {
+    this.#storage = storage
+    this.#tables = new Tables(storage, migrations)
+    this.#prepare = prepare
+    if (this.#tables.read() !== undefined) this.write()
+  }
+
+  /** Returns the statements, or undefined if nothing was ever written. It does not create the tables. */
+  read() {
+    return this.#statements
+  }
+
+  /** Returns the statements, after creating the tables if necessary. */
+  write() {
+    if (this.#statements === undefined) {
+      const db = this.#tables.write()
+      this.#statements = { ...this.#prepare(db), db }
+    }
+    return this.#statements
+  }
+
+  transaction<Result>(work: () => Result): Result {
+    const before = this.#statements
+    try {
+      return this.#storage.transactionSync(work)
+    } catch (error) {
+      // The rollback also drops any tables that the transaction created.
+      this.#statements = before
+      throw error
+    }
+  }
+
+  async deleteAll(): Promise<void> {
+    await deleteEverything(this.#storage)
+    this.#statements = undefined
+  }
+}
+
+/** Returns a placeholder for each of these columns, named after its column. */
+export function placeholders<Name extends string>(...names: readonly Name[]): Record<Name, Placeholder> {
+  return Object.fromEntries(names.map((name) => [name, sql.placeholder(name)])) as never
+}
+
+/** Prepares a statement that inserts a row, or overwrites all columns except the key if the row exists. */
+export function upsert(db: Database, table: SQLiteTable, ...key: SQLiteColumn[]) {
+  const columns = getTableColumns(table)
+  const snake = (name: string) => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
+  const updated = Object.entries(columns).filter(([, column]) => !key.includes(column))
+  const set = Object.fromEntries(updated.map(([name]) => [name, sql.raw(`excluded.${snake(name)}`)]))
+  const values = placeholders(...Object.keys(columns))
+  return db.insert(table).values(values).onConflictDoUpdate({ target: key, set }).prepare()
 }

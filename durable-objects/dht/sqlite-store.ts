@@ -1,5 +1,6 @@
 // The storage of a DHT shard in SQLite. The first write creates the tables.
 
+import { asc, sum } from 'drizzle-orm'
 import * as t from '../../protocol/core/base/codec.ts'
 import { NEVER, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { bigU64 } from '../../protocol/dht/records/layout.ts'
@@ -18,9 +19,10 @@ import type {
 } from '../../protocol/dht/shard/types.ts'
 import { SLOTS } from '../../protocol/dht/shard/types.ts'
 import type { Key } from '../../protocol/dht/types.ts'
-import { Tables } from '../core/tables.ts'
+import { PreparedTables } from '../core/tables.ts'
 import { migrations } from './migrations/index.ts'
-import { prepareStatements, type Statements } from './statements.ts'
+import { splits, usages } from './schema.ts'
+import { prepareStatements } from './statements.ts'
 
 const SINGLE_ROW_ID = 1
 const NO_STATE: ShardState = { records: 0, isParentDrained: false, isDrained: false }
@@ -30,17 +32,15 @@ const LAST_BYTES = new Uint8Array(64).fill(0xff)
 
 export class SqliteShardStore implements ShardStore {
   readonly #storage: DurableObjectStorage
-  readonly #tables: Tables
-  #statements: Statements | undefined
+  readonly #tables
 
   constructor(storage: DurableObjectStorage) {
     this.#storage = storage
-    this.#tables = new Tables(storage, migrations)
-    if (this.#tables.read() !== undefined) this.#make()
+    this.#tables = new PreparedTables(storage, migrations, prepareStatements)
   }
 
   get exists(): boolean {
-    return this.#statements !== undefined
+    return this.#tables.read() !== undefined
   }
 
   get bytes(): number {
@@ -48,100 +48,105 @@ export class SqliteShardStore implements ShardStore {
   }
 
   atomically<T>(work: () => T): T {
-    const before = this.#statements
-    try {
-      return this.#storage.transactionSync(work)
-    } catch (error) {
-      // The rollback also drops any tables that the transaction created.
-      this.#statements = before
-      throw error
-    }
+    return this.#tables.transaction(work)
   }
 
   record(slot: Slot, key: Key): RecordRow | undefined {
-    const row = this.#statements?.record.get({ slot: SLOTS.indexOf(slot), key })
+    const row = this.#tables.read()?.record.get({ slot: SLOTS.indexOf(slot), key })
     return row && { ...row, slot, sequence: t.decode(bigU64, row.sequence) }
   }
 
   live(key: Key, of: LookupKind, nowMs: number): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined {
-    return this.#statements?.looks[of].all({ key }).find(({ expiresAtMs }) => expiresAtMs > nowMs)
+    return this.#tables
+      .read()
+      ?.lookups[of].all({ key })
+      .find(({ expiresAtMs }) => expiresAtMs > nowMs)
   }
 
   putRecord(row: RecordRow): void {
     const { slot, sequence, ...rest } = row
-    this.#made.putRecord.run({ ...rest, slot: SLOTS.indexOf(slot), sequence: t.encode(bigU64, sequence, 8) })
+    this.#tables
+      .write()
+      .putRecord.run({ ...rest, slot: SLOTS.indexOf(slot), sequence: t.encode(bigU64, sequence, 8) })
   }
 
-  announced(from: Key, to: Key, way: 'up' | 'down', limit: number, nowMs: number): Key[] {
-    if (this.#statements === undefined) return []
-    const { announcedUp, announcedDown } = this.#statements
+  announced(from: Key, to: Key, direction: 'up' | 'down', limit: number, nowMs: number): Key[] {
+    const statements = this.#tables.read()
+    if (statements === undefined) return []
+    const { announcedUp, announcedDown } = statements
     const rows =
-      way === 'up'
+      direction === 'up'
         ? announcedUp.all({ low: from, high: to, limit, nowMs })
         : announcedDown.all({ low: to, high: from, limit, nowMs })
     return rows.map(({ key }) => key)
   }
 
   provider(key: Key, peer: Uint8Array): ProviderRow | undefined {
-    const row = this.#statements?.provider.get({ key, peer })
+    const row = this.#tables.read()?.provider.get({ key, peer })
     return row && providerOf(row)
   }
 
   providers(key: Key): ProviderRow[] {
-    return (this.#statements?.providers.all({ key }) ?? []).map(providerOf)
+    return (this.#tables.read()?.providers.all({ key }) ?? []).map(providerOf)
   }
 
   putProvider({ index, ...row }: ProviderRow): void {
-    this.#made.putProvider.run({ ...row, place: index })
+    this.#tables.write().putProvider.run({ ...row, place: index })
   }
 
   removeProvider(key: Key, peer: Uint8Array): void {
-    this.#statements?.removeProvider.run({ key, peer })
+    this.#tables.read()?.removeProvider.run({ key, peer })
   }
 
   head(id: Uint8Array): (HeadRow & { readonly uses: number }) | undefined {
-    return this.#statements?.head.get({ id })
+    return this.#tables.read()?.head.get({ id })
   }
 
   putHead(head: HeadRow, uses: number): void {
-    this.#made.putHead.run({ ...head, uses })
+    this.#tables.write().putHead.run({ ...head, uses })
   }
 
   setUses(id: Uint8Array, uses: number): void {
-    if (uses === 0) this.#statements?.removeHead.run({ id })
-    else this.#statements?.setUses.run({ id, uses })
+    if (uses === 0) this.#tables.read()?.removeHead.run({ id })
+    else this.#tables.read()?.setUses.run({ id, uses })
   }
 
   usage(owner: Uint8Array): ShardUsage {
-    return this.#statements?.usage.get({ owner }) ?? NO_USAGE
+    return this.#tables.read()?.usage.get({ owner }) ?? NO_USAGE
   }
 
   setUsage(owner: Uint8Array, usage: ShardUsage): void {
-    if (usage.records === 0 && usage.bytes === 0) this.#statements?.removeUsage.run({ owner })
-    else this.#made.setUsage.run({ owner, ...usage })
+    if (usage.records === 0 && usage.bytes === 0) this.#tables.read()?.removeUsage.run({ owner })
+    else this.#tables.write().setUsage.run({ owner, ...usage })
   }
 
   counted(): number {
-    return Number(this.#statements?.owned.get()?.records ?? 0)
+    const total = this.#tables
+      .read()
+      ?.db.select({ records: sum(usages.records) })
+      .from(usages)
+      .get()
+    return Number(total?.records ?? 0)
   }
 
   state(): ShardState {
-    const row = this.#statements?.state.get()
+    const row = this.#tables.read()?.state.get()
     if (row === undefined) return NO_STATE
     const { one: _, ...state } = row
     return state
   }
 
   setState(state: ShardState): void {
-    this.#made.setState.run({ one: SINGLE_ROW_ID, ...state })
+    this.#tables.write().setState.run({ one: SINGLE_ROW_ID, ...state })
   }
 
   splits(): Split[] {
-    return this.#statements?.splits.all() ?? []
+    return this.#tables.read()?.db.select().from(splits).orderBy(asc(splits.prefix)).all() ?? []
   }
 
   putSplit(split: Split): void {
-    this.#made.putSplit.run({ ...split })
+    const { db } = this.#tables.write()
+    db.insert(splits).values(split).onConflictDoUpdate({ target: splits.prefix, set: split }).run()
   }
 
   sweep({ table, after }: SweepCursor, rows: number, nowMs: number): Swept {
@@ -149,7 +154,7 @@ export class SqliteShardStore implements ShardStore {
     const nextTable: SweepCursor | undefined = isRecords
       ? { table: 'providers', after: undefined }
       : undefined
-    const statements = this.#statements?.sweep[table]
+    const statements = this.#tables.read()?.sweep[table]
     if (statements === undefined) return { gone: [], left: 0, earliestEndMs: NEVER, next: nextTable }
 
     // Both tables have a primary key of two columns: (slot, key) for records, and (key, peer) for providers.
@@ -182,15 +187,6 @@ export class SqliteShardStore implements ShardStore {
       earliestEndMs: left?.endMs ?? NEVER,
       next: last ? { table, after: cursor } : nextTable,
     }
-  }
-
-  get #made(): Statements {
-    return this.#statements ?? this.#make()
-  }
-
-  #make(): Statements {
-    this.#statements = prepareStatements(this.#tables.write())
-    return this.#statements
   }
 }
 

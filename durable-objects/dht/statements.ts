@@ -1,54 +1,26 @@
-// A shard's SQL statements. They are prepared once per object, because preparing a statement takes four times as long as
-// running it.
+// The prepared SQL statements of a shard.
 
-import {
-  and,
-  asc,
-  count,
-  desc,
-  eq,
-  getTableColumns,
-  gt,
-  gte,
-  lt,
-  lte,
-  min,
-  type Placeholder,
-  sql,
-  sum,
-} from 'drizzle-orm'
-import type { SQLiteColumn, SQLiteTable } from 'drizzle-orm/sqlite-core'
+import { and, asc, count, desc, eq, gt, gte, lt, lte, min, sql } from 'drizzle-orm'
+import type { SQLiteColumn } from 'drizzle-orm/sqlite-core'
 import { SHARD_ROW_BYTES } from '../../protocol/dht/shard/quota.ts'
 import { type LookupKind, SLOTS, SLOTS_OF } from '../../protocol/dht/shard/types.ts'
-import type { Database } from '../core/tables.ts'
-import { heads, providers, records, splits, states, usages } from './schema.ts'
+import { type Database, placeholders, upsert } from '../core/tables.ts'
+import { heads, providers, records, states, usages } from './schema.ts'
 
 const { placeholder } = sql
-
-/** Placeholders for all columns of a table, filled by name. */
-function values<Columns extends object>(columns: Columns): { [Name in keyof Columns]: Placeholder } {
-  const names = Object.keys(columns)
-  return Object.fromEntries(names.map((name) => [name, placeholder(name)])) as never
-}
-
-/** Inserts a row, or overwrites all columns except the key if the row exists. */
-function upsert(db: Database, table: SQLiteTable, ...key: SQLiteColumn[]) {
-  const columns = getTableColumns(table)
-  const snake = (name: string) => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
-  const updated = Object.entries(columns).filter(([, column]) => !key.includes(column))
-  const set = Object.fromEntries(updated.map(([name]) => [name, sql.raw(`excluded.${snake(name)}`)]))
-  return db.insert(table).values(values(columns)).onConflictDoUpdate({ target: key, set }).prepare()
-}
-
-export type Statements = ReturnType<typeof prepareStatements>
 
 const ANNOUNCEMENT = SLOTS.indexOf('announcement')
 
 export function prepareStatements(db: Database) {
+  const isOwner = eq(usages.owner, placeholder('owner'))
   return {
     ...recordStatements(db),
     ...providerStatements(db),
-    ...otherStatements(db),
+    usage: db.select({ records: usages.records, bytes: usages.bytes }).from(usages).where(isOwner).prepare(),
+    setUsage: upsert(db, usages, usages.owner),
+    removeUsage: db.delete(usages).where(isOwner).prepare(),
+    state: db.select().from(states).prepare(),
+    setState: upsert(db, states, states.one),
     sweep: {
       records: sweepStatements(db, records, [records.slot, records.key], {
         payload: records.bytes,
@@ -65,7 +37,7 @@ export function prepareStatements(db: Database) {
 
 function recordStatements(db: Database) {
   const { slot, key, expiresAtMs } = records
-  const announced = (way: 'up' | 'down') =>
+  const announced = (direction: 'up' | 'down') =>
     db
       .select({ key })
       .from(records)
@@ -73,21 +45,21 @@ function recordStatements(db: Database) {
         and(
           eq(slot, sql.raw(String(ANNOUNCEMENT))),
           gte(key, placeholder('low')),
-          way === 'up' ? lte(key, placeholder('high')) : lt(key, placeholder('high')),
+          direction === 'up' ? lte(key, placeholder('high')) : lt(key, placeholder('high')),
           gt(expiresAtMs, placeholder('nowMs')),
         ),
       )
-      .orderBy(way === 'up' ? asc(key) : desc(key))
+      .orderBy(direction === 'up' ? asc(key) : desc(key))
       .limit(placeholder('limit'))
       .prepare()
   // The slots are inlined as constants. The caller filters out expired rows, because SQLite would re-plan the statement for
   // every bound timestamp.
-  const look = (of: LookupKind) => {
-    const places = sql.raw(SLOTS_OF[of].map((each) => SLOTS.indexOf(each)).join(', '))
+  const lookup = (of: LookupKind) => {
+    const slots = sql.raw(SLOTS_OF[of].map((each) => SLOTS.indexOf(each)).join(', '))
     return db
       .select({ bytes: records.bytes, expiresAtMs })
       .from(records)
-      .where(and(sql`${slot} in (${places})`, eq(key, placeholder('key'))))
+      .where(and(sql`${slot} in (${slots})`, eq(key, placeholder('key'))))
       .orderBy(asc(slot))
       .prepare()
   }
@@ -97,7 +69,7 @@ function recordStatements(db: Database) {
       .from(records)
       .where(and(eq(slot, placeholder('slot')), eq(key, placeholder('key'))))
       .prepare(),
-    looks: { any: look('any'), signed: look('signed'), value: look('value') },
+    lookups: { any: lookup('any'), signed: lookup('signed'), value: lookup('value') },
     putRecord: upsert(db, records, slot, key),
     announcedUp: announced('up'),
     announcedDown: announced('down'),
@@ -120,7 +92,7 @@ function providerStatements(db: Database) {
     head: db.select().from(heads).where(isHead).prepare(),
     putHead: db
       .insert(heads)
-      .values(values(getTableColumns(heads)))
+      .values(placeholders('id', 'peer', 'uses', 'bytes'))
       .prepare(),
     setUses: db
       .update(heads)
@@ -128,23 +100,6 @@ function providerStatements(db: Database) {
       .where(isHead)
       .prepare(),
     removeHead: db.delete(heads).where(isHead).prepare(),
-  }
-}
-
-function otherStatements(db: Database) {
-  const isOwner = eq(usages.owner, placeholder('owner'))
-  return {
-    usage: db.select({ records: usages.records, bytes: usages.bytes }).from(usages).where(isOwner).prepare(),
-    setUsage: upsert(db, usages, usages.owner),
-    owned: db
-      .select({ records: sum(usages.records) })
-      .from(usages)
-      .prepare(),
-    removeUsage: db.delete(usages).where(isOwner).prepare(),
-    state: db.select().from(states).prepare(),
-    setState: upsert(db, states, states.one),
-    splits: db.select().from(splits).orderBy(asc(splits.prefix)).prepare(),
-    putSplit: upsert(db, splits, splits.prefix),
   }
 }
 
