@@ -1,9 +1,9 @@
 // The DHT of both servers behind one interface: values of 1 KiB, read and written over HTTP.
 
 import { createHash } from 'node:crypto'
+import { concat } from '../protocol/core/base/bytes.ts'
 import { platformSuite } from '../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../protocol/core/crypto/subtle-crypto.ts'
-import { concat } from '../protocol/core/crypto/suite.ts'
 import { type Identity, identityFromSeed } from '../protocol/core/identity/keys.ts'
 import { peerIdText } from '../protocol/core/identity/peer-id.ts'
 import { signProvided } from '../protocol/dht/crypto/provider-list.ts'

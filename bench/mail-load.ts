@@ -3,9 +3,8 @@
 // clients. The bare one gets the same envelopes, without a proof.
 
 import { createHash, createHmac } from 'node:crypto'
-import { Writer } from '../protocol/core/base/bytes.ts'
+import { concat, Writer } from '../protocol/core/base/bytes.ts'
 import { toBase64url } from '../protocol/core/base/encoding.ts'
-import { concat } from '../protocol/core/crypto/suite.ts'
 import { framesOf } from '../protocol/core/wire/batch.ts'
 import { WIRE_VERSION } from '../protocol/core/wire/frame-registry.ts'
 import { ACCESS } from '../protocol/mail/crypto/labels.ts'

@@ -3,7 +3,7 @@
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { sleep, withDeadline } from '../../protocol/core/base/promises.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -21,7 +21,6 @@ import {
   type Verified,
 } from '../../protocol/dht/types.ts'
 import type { EdgeClock } from '../core/index.ts'
-import { pause } from './abort-signals.ts'
 import type { Provider } from './api.ts'
 
 /** Maximum retry delay that the client accepts from the edge after a refusal, and maximum number of attempts. */
@@ -178,7 +177,7 @@ export class DhtQueries {
       const answer = await this.#edge.ask(query, signal)
       if (answer?.kind !== 'refused' || !isTemporary(answer.reason)) return answer
       if (attempt >= DHT_TRIES_MAX || answer.retryAfterMs > DHT_WAIT_MS_MAX) return answer
-      await pause(answer.retryAfterMs, signal)
+      await sleep(answer.retryAfterMs, signal)
     }
   }
 

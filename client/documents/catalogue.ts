@@ -3,11 +3,11 @@
 // The list (the catalogue) is itself a private document, so it syncs to the identity's other devices.
 
 import * as Y from 'yjs'
+import { concat } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DAY_MS, NO_BYTES } from '../../protocol/core/base/units.ts'
-import { concat } from '../../protocol/core/crypto/suite.ts'
 import { parseDocumentFrame, SYNC_ITEM_BYTES } from '../../protocol/documents/frames.ts'
 import { SYNC_DOCUMENTS_MAX } from '../../protocol/documents/limits.ts'
 import type { ListedDocument } from './api.ts'

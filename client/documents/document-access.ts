@@ -1,10 +1,10 @@
 // Derives a document's id and keys from its name, its password or its URL. A URL carries its secret in the
 // fragment, which browsers never send to a server.
 
-import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
-import { concat, SIZES } from '../../protocol/core/crypto/suite.ts'
+import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { deriveDocumentKey, memberKeys, passwordSeed } from '../../protocol/documents/crypto/keys.ts'
 import { documentId } from '../../protocol/documents/crypto/signatures.ts'
 import type { FeatureHost } from '../core/index.ts'

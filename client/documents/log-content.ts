@@ -1,9 +1,9 @@
 // Converts between the wire and the device's log: verifies and decrypts pages from the edge, and builds
 // signed entries and checkpoint votes.
 
-import { equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
+import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { concat, type Hash } from '../../protocol/core/crypto/suite.ts'
+import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import {
   type BlobName,
   blobBody,

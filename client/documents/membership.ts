@@ -5,10 +5,10 @@
 // give one of them to a peer, so an entry from a peer is provisional until the edge confirms it. A removal is
 // final immediately, because only an admin can sign one.
 
-import { equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
+import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { concat, SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
+import { SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
 import { EpochKeys, type MemberKeys, memberRecord, openEpochs } from '../../protocol/documents/crypto/keys.ts'
 import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import {

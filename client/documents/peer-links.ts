@@ -4,9 +4,8 @@
 // (member-room.ts). The room's name is derived from the document's key, so a peer in that room must know the
 // password, and a closed edge reports the peer's rights there.
 
-import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { concat, equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { concat } from '../../protocol/core/crypto/suite.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
 import { type Endpoint, type FeatureHost, hostOf, type Waypost } from '../core/index.ts'

@@ -2,11 +2,11 @@
 // acknowledged before the application receives it. It is deleted from storage once the application has
 // handled it, so a crash in between causes a redelivery rather than a loss.
 
+import { concat } from '../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { Queue } from '../../protocol/core/base/queue.ts'
-import { concat } from '../../protocol/core/crypto/suite.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { openEnvelope } from '../../protocol/mail/crypto/decryption.ts'
 import type { MailDrop } from '../../protocol/mail/crypto/drops.ts'

@@ -5,6 +5,7 @@ import { type Challenge, readChallenge } from '../../protocol/core/admission/cha
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { readStream } from '../../protocol/core/base/read-stream.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
@@ -158,7 +159,9 @@ export class MailboxApi {
     const query = isFirst ? '' : `${path.includes('?') ? '&' : '?'}device=${device}`
     try {
       const response = await this.#edge.fetch(`v1/mailboxes/${peer}/${path}${query}`, { ...init, signal })
-      const text = await readText(response)
+      const bytes = await readStream(response.body, MAIL_RESPONSE_BYTES_MAX)
+      if (bytes === undefined) return undefined
+      const text = new TextDecoder().decode(bytes)
       // This throws if a captive portal responds with HTML.
       const body = text === '' ? {} : ((JSON.parse(text) ?? {}) as Answer['body'])
       const answer = { status: response.status, body }
@@ -171,24 +174,6 @@ export class MailboxApi {
       return undefined // Callers retry, and `status().online` shows the outage.
     }
   }
-}
-
-/** Reads a response body. Throws a RangeError if it is larger than any valid response. */
-async function readText(response: Response): Promise<string> {
-  const reader = response.body?.getReader()
-  const decoder = new TextDecoder()
-  let text = ''
-  for (let bytes = 0; reader !== undefined; ) {
-    const { done, value } = await reader.read()
-    if (done) break
-    bytes += value.length
-    if (bytes > MAIL_RESPONSE_BYTES_MAX) {
-      await reader.cancel()
-      throw new RangeError(`the response is larger than ${MAIL_RESPONSE_BYTES_MAX} bytes`)
-    }
-    text += decoder.decode(value, { stream: true })
-  }
-  return text
 }
 
 function errorOf(answer: Answer | undefined): Answer['body'] {

@@ -2,9 +2,9 @@
 // received messages. Setters update memory and add the same change to a commit. Updates are serialized, so
 // that a session's state never forks.
 
-import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import { concat, equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { concat, type Suite } from '../../protocol/core/crypto/suite.ts'
+import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { PEER_ID_BYTES, type PeerId, parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { NO_PREKEYS, type Prekeys } from '../../protocol/mail/crypto/prekeys.ts'

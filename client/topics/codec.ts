@@ -5,8 +5,9 @@
 import { equalBytes, Reader, Writer } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { readStream } from '../../protocol/core/base/read-stream.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
-import { concat, SIZES } from '../../protocol/core/crypto/suite.ts'
+import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
 import { type SigningSession, TopicSignatures, userOf } from '../../protocol/topics/crypto/signatures.ts'
 import type { Verdict } from '../../protocol/topics/gossip/types.ts'
@@ -58,21 +59,12 @@ export async function decompress(body: Uint8Array): Promise<Uint8Array> {
  * Pipes the bytes through the stream. Gives up and resolves to undefined as soon as the output exceeds
  * `bytesMax`.
  */
-async function transform(
+function transform(
   bytes: Uint8Array,
   stream: CompressionStream | DecompressionStream,
   bytesMax: number,
 ): Promise<Uint8Array | undefined> {
-  const reader = new Blob([bytes as Uint8Array<ArrayBuffer>]).stream().pipeThrough(stream).getReader()
-  const chunks: Uint8Array[] = []
-  let length = 0
-  for (let next = await reader.read(); !next.done; next = await reader.read()) {
-    length += next.value.length
-    // Cancelling only frees the stream. If that fails, the result is the same.
-    if (length > bytesMax) return void reader.cancel().catch(() => {})
-    chunks.push(next.value)
-  }
-  return concat(chunks)
+  return readStream(new Blob([bytes as Uint8Array<ArrayBuffer>]).stream().pipeThrough(stream), bytesMax)
 }
 
 /** A publisher key is replaced this long before it expires. */

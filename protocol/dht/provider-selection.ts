@@ -2,6 +2,7 @@
 // time and lifetime, so neither may influence the choice.
 
 import { type Random, randomU32 } from '../core/base/machine-interface.ts'
+import { shuffled } from '../core/base/random.ts'
 import { rendezvousOrder } from '../core/base/rendezvous-hash.ts'
 
 export class ProviderSelection {
@@ -31,11 +32,4 @@ export class ProviderSelection {
     this.#salt ??= `${randomU32(this.#random)}`
     return rendezvousOrder([...byPeer.keys()], this.#salt)[0] ?? ''
   }
-}
-
-/** Returns the items in random order. */
-export function shuffled<Item>(items: Iterable<Item>, random: Random): Item[] {
-  return Array.from(items, (item) => ({ item, rank: random() }))
-    .sort((a, b) => a.rank - b.rank)
-    .map(({ item }) => item)
 }

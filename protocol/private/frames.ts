@@ -5,8 +5,9 @@
 //   status  3 ‖ users 2 ‖ digests 64 ‖ hop 32 …      entry hop to user, with the middle hops that it reaches
 //   end     4 ‖ tick 4                  entry hop to middle hop, after the cells of a tick
 
+import { concat } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
-import { concat, SIZES } from '../core/crypto/suite.ts'
+import { SIZES } from '../core/crypto/suite.ts'
 import { PEER_ID_BYTES, type PeerId, parsePeerId, peerIdCodec, peerIdText } from '../core/identity/peer-id.ts'
 import { isZero } from '../mail/crypto/layout.ts'
 import { LAYER_HOPS_MAX } from './limits.ts'

@@ -3,8 +3,8 @@
 
 import { expect, it } from 'vitest'
 import type { Replica } from '../../client/documents/replica.ts'
+import { concat } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
-import { concat } from '../../protocol/core/crypto/suite.ts'
 import { memberKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
 import { encodeLogEntry, encodeMemberRecord, type LogEntry } from '../../protocol/documents/entry.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'

@@ -1,8 +1,8 @@
 // A client in the simulation: the unchanged membership machine, and a link machine for each peer, wired together as in client/. Direct
 // connections are created by the scenario (direct-line.ts), because WebRTC negotiation is not simulated.
 
+import { concat } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { concat } from '../../protocol/core/crypto/suite.ts'
 import { DEPARTED_GRACE_MS, LINK_LINGER_MS } from '../../protocol/core/link/limits.ts'
 import {
   type RoomClientEffect,

@@ -1,7 +1,7 @@
 // A simulated client's link, without encryption. It has the link machine, a relay through the room, and a direct connection if the scenario
 // creates one. It replaces client/core/link/peer-link.ts, but omits WebRTC negotiation.
 
-import { concat } from '../../protocol/core/crypto/suite.ts'
+import { concat } from '../../protocol/core/base/bytes.ts'
 import { type LinkEffect, type LinkInput, LinkMachine } from '../../protocol/core/link/machine.ts'
 import { PathHealth } from '../../protocol/core/link/path-health.ts'
 import type { Lane } from '../../protocol/core/wire/frames.ts'

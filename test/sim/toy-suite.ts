@@ -3,10 +3,9 @@
 // are also reproducible, because the suite does all its work synchronously. Only simulations may import it.
 
 import { hash } from 'node:crypto'
-import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
+import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import {
   type AeadKey,
-  concat,
   type KemKeyPair,
   SIZES,
   type SigningKey,

@@ -1,8 +1,7 @@
 // Publisher keys and messages with the real layout but no cryptography. The last byte of a signature marks it
 // as forged.
 
-import { Writer } from '../../protocol/core/base/bytes.ts'
-import { concat } from '../../protocol/core/crypto/suite.ts'
+import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { PUBLISHER_KEY_LIFETIME_MS } from '../../protocol/topics/limits.ts'
 import {

@@ -1,5 +1,6 @@
 // Reads request bodies without ever buffering more than a maximum length.
 
+import { readStream } from '../../protocol/core/base/read-stream.ts'
 import { JSON_TYPE, OCTETS } from './schema.ts'
 
 /** Accepts binary bodies, and also bodies without a content type, which browsers can send cross-origin without a preflight. */
@@ -27,19 +28,5 @@ export async function readAtMost(
   bytesMax: number,
 ): Promise<Uint8Array | undefined> {
   if (Number(request.headers.get('Content-Length') ?? 0) > bytesMax) return undefined
-  if (request.body === null) return new Uint8Array()
-  const chunks: Uint8Array[] = []
-  let length = 0
-  for await (const chunk of request.body as ReadableStream<Uint8Array>) {
-    length += chunk.length
-    if (length > bytesMax) return undefined // Leaving the loop cancels the rest.
-    chunks.push(chunk)
-  }
-  const body = new Uint8Array(length)
-  let at = 0
-  for (const chunk of chunks) {
-    body.set(chunk, at)
-    at += chunk.length
-  }
-  return body
+  return readStream(request.body, bytesMax)
 }

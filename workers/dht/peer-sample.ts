@@ -3,9 +3,9 @@
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { shuffled } from '../../protocol/core/base/random.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { BOOTSTRAP_PEERS_AGE_MS, BOOTSTRAP_PEERS_MAX, DHT_CLOSEST_MAX } from '../../protocol/dht/limits.ts'
-import { shuffled } from '../../protocol/dht/provider-selection.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 import { readRecord } from '../../protocol/dht/records/record.ts'
 import type { ShardAnswer } from '../../protocol/dht/types.ts'

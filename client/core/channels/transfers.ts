@@ -5,9 +5,9 @@
 // header also describes the file. Its receiver answers that offer with one byte when the application accepts it, or with a reset when it
 // declines.
 
+import { concat } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { concat } from '../../../protocol/core/crypto/suite.ts'
 import type { ByteStream, CallOptions, FileFailure, IncomingFile, To, Transfer } from '../api.ts'
 import { checkOptions } from '../base/options.ts'
 import type { Endpoint } from '../base/types.ts'

@@ -1,6 +1,7 @@
 // A socket over HTTP, for networks that block WebSockets. Incoming events arrive in one long streaming response, and outgoing events are
 // sent as POST requests. Only one request is in flight at a time, which keeps them in order.
 
+import { sleep } from '../../../protocol/core/base/promises.ts'
 import {
   decodeEvent,
   encodeEvent,
@@ -19,8 +20,6 @@ const EVENT_PREFIX = 'data: '
 const FLUSH_TIMEOUT_MS = 2_000
 /** Delay after a rate-limited request, unless the edge asks for a shorter one. */
 const RETRY_MS = 1_000
-
-const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 
 /** Implements the subset of the WebSocket interface that the client uses. */
 export class TunnelSocket {

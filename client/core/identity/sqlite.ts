@@ -3,10 +3,9 @@
 //
 // Node's modules are taken from `process`, so that bundlers for web pages have nothing to resolve.
 
-import { Reader, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { concat, Reader, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { concat } from '../../../protocol/core/crypto/suite.ts'
 import { PEER_ID_BYTES } from '../../../protocol/core/identity/peer-id.ts'
 import type { Database, Device, Fence, Row, StoredIdentity } from './encrypted-storage.ts'
 

@@ -1,9 +1,9 @@
 // Presence in large rooms. The edge stores it in the roster, encrypted with a key that the members pass to each other. A joining peer
 // therefore needs a link to only one member to see everyone's presence. Loaded when a room becomes large.
 
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import { type AeadKey, concat, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
+import { type AeadKey, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
 import { PASSWORD_MARK } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact } from '../api.ts'
 import type { Endpoint } from '../base/types.ts'

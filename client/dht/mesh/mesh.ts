@@ -4,7 +4,7 @@
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
-import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { type PeerId, parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { verifyProvided, verifyProvidedKey } from '../../../protocol/dht/crypto/provider-list.ts'
@@ -36,7 +36,6 @@ import {
 } from '../../../protocol/dht/types.ts'
 import { type Holder, type HolderListener, openHolder } from '../../connections/index.ts'
 import { type FeatureHost, hostOf, MachineRunner, perPeer, type Waypost } from '../../core/index.ts'
-import { orAborted } from '../abort-signals.ts'
 import type { DhtSource } from '../queries.ts'
 import { HELLO, type LocalNode, localNode } from './node-id.ts'
 import { PeerDiscovery } from './peer-discovery.ts'

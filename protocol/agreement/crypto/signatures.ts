@@ -1,9 +1,9 @@
 // Signs and verifies vertices, votes and proofs with ML-DSA. The machines receive only messages that have
 // passed these checks.
 
-import { Reader, utf8, WireError, Writer } from '../../core/base/bytes.ts'
+import { concat, Reader, utf8, WireError, Writer } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
-import { concat, type Hash, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
+import { type Hash, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { Epoch, type Ledger } from '../ledger.ts'
 import { SIGNERS_MAX } from '../limits.ts'
 import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'

@@ -1,9 +1,9 @@
 // Decides at the edge whether to issue a pass in response to a client's request (pass-request.ts).
 
-import { Reader } from '../base/bytes.ts'
+import { concat, Reader } from '../base/bytes.ts'
 import { toBase64url } from '../base/encoding.ts'
 import { CONTEXTS } from '../crypto/contexts.ts'
-import { concat, type Hash, SIZES, type Signatures } from '../crypto/suite.ts'
+import { type Hash, SIZES, type Signatures } from '../crypto/suite.ts'
 import { peerIdOf } from '../identity/keys.ts'
 import {
   type AdmissionRefusal,

@@ -9,9 +9,9 @@
 // The audience is signed so that a malicious edge cannot forward another edge's challenge to its visitors and use their
 // signatures there.
 
-import { utf8, Writer } from '../base/bytes.ts'
+import { concat, utf8, Writer } from '../base/bytes.ts'
 import { CONTEXTS } from '../crypto/contexts.ts'
-import { concat, type SigningKey } from '../crypto/suite.ts'
+import type { SigningKey } from '../crypto/suite.ts'
 import { CHALLENGE_BYTES, type Challenge, SCOPE } from './challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from './limits.ts'
 

@@ -1,5 +1,5 @@
 // Promise helpers for the hosts: the client, the Worker and the Durable Objects. They live here because protocol/ is the only layer
-// that all three may import. This is the one file in protocol/ that may use a timer, and machines never import it.
+// that all three may import. Unlike the rest of protocol/, this file may use timers, so machines never import it.
 
 declare function setTimeout(callback: () => void, ms: number): unknown
 declare function clearTimeout(timer: unknown): void
@@ -21,6 +21,30 @@ export function withDeadline<Value, Fallback = never>(
   const expiry = Promise.withResolvers<void>()
   const timer = setTimeout(() => expiry.resolve(), ms)
   return Promise.race([promise, expiry.promise.then(onTimeout)]).finally(() => clearTimeout(timer))
+}
+
+/** The part of `AbortSignal` that these helpers use. protocol/ is compiled without the DOM's types. */
+interface Signal {
+  readonly aborted: boolean
+  readonly reason: unknown
+  addEventListener(type: 'abort', listener: () => void): void
+  removeEventListener(type: 'abort', listener: () => void): void
+}
+
+/** Waits for the promise, but rejects with the signal's reason if the signal is aborted first. The work itself is not cancelled. */
+export function orAborted<Value>(promise: PromiseLike<Value>, signal: Signal): Promise<Value> {
+  const aborted = Promise.withResolvers<never>()
+  const abort = () => aborted.reject(signal.reason)
+  if (signal.aborted) abort()
+  signal.addEventListener('abort', abort)
+  return Promise.race([aborted.promise, promise]).finally(() => signal.removeEventListener('abort', abort))
+}
+
+/** Resolves after a delay. If a signal is given and is aborted first, rejects with its reason. */
+export function sleep(ms: number, signal?: Signal): Promise<void> {
+  const { promise, resolve } = Promise.withResolvers<void>()
+  const timer = setTimeout(resolve, ms)
+  return signal === undefined ? promise : orAborted(promise, signal).finally(() => clearTimeout(timer))
 }
 
 /**

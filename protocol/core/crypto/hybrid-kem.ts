@@ -1,10 +1,11 @@
 // Builds X-Wing from its parts on platforms that lack it. X25519 comes from WebCrypto, which is twenty times faster than JavaScript. ML-KEM
 // comes from WebCrypto or noble.
 
+import { concat } from '../base/bytes.ts'
 import { fromBase64url } from '../base/encoding.ts'
 import { combineKem, expandKemSeed, lattice } from './noble.ts'
 import type { Subtle } from './subtle-crypto.ts'
-import { CryptoError, concat, type Kem, SIZES } from './suite.ts'
+import { CryptoError, type Kem, SIZES } from './suite.ts'
 import { rawPublicKey } from './webcrypto.ts'
 
 export { pureKem } from './noble.ts'

@@ -9,11 +9,11 @@ import { sha3_256, shake256 } from '@noble/hashes/sha3.js'
 import { ml_kem768_x25519 } from '@noble/post-quantum/hybrid.js'
 import { ml_dsa65 } from '@noble/post-quantum/ml-dsa.js'
 import { ml_kem768 } from '@noble/post-quantum/ml-kem.js'
+import { concat } from '../base/bytes.ts'
 import {
   type Aead,
   CryptoError,
   checkSize,
-  concat,
   type Encapsulated,
   type Hash,
   type Kem,

@@ -5,6 +5,12 @@ import type { Subtle } from './subtle-crypto.ts'
 import { SIZES } from './suite.ts'
 
 /**
+ * The number of PBKDF2 rounds that OWASP recommends. Changing it changes every key that is derived from a password, so clients with
+ * different values could not share a room, topic or document.
+ */
+export const PASSPHRASE_ROUNDS = 600_000
+
+/**
  * Derives a key with PBKDF2. A memory-hard function would resist guessing better, but WebCrypto has none, and a
  * JavaScript one would slow down the owner more than an attacker.
  */
@@ -12,7 +18,7 @@ export async function passphraseKey(
   subtle: Subtle,
   passphrase: string,
   salt: Uint8Array,
-  rounds: number,
+  rounds = PASSPHRASE_ROUNDS,
 ): Promise<Uint8Array> {
   // Keyboards encode characters such as é in different ways, and changing keyboards must not lock the owner out.
   const secret = utf8(passphrase.normalize('NFKC'))

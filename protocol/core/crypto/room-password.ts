@@ -1,18 +1,15 @@
 // Lets a client prove that it knows a room's password. An eavesdropper can test guesses against a proof, so the key is
 // deliberately slow to derive.
 
-import { utf8 } from '../base/bytes.ts'
+import { concat, utf8 } from '../base/bytes.ts'
 import { ROOM_PASSWORD_LABEL } from './contexts.ts'
 import { passphraseKey } from './passphrase-key.ts'
 import type { Subtle } from './subtle-crypto.ts'
-import { concat, type Hash } from './suite.ts'
+import type { Hash } from './suite.ts'
 
 /** The type bytes of the two signals. A challenge carries a nonce. A proof carries an HMAC and the nonce that it answers. */
 export const PASSWORD_SIGNAL = { challenge: 0x44, proof: 0x45 } as const
 export const PASSWORD_NONCE_BYTES = 16
-
-/** The number of PBKDF2 rounds that OWASP recommends. Clients that use different numbers reject each other's proofs. */
-const ROUNDS = 600_000
 
 interface ProvingEndpoint {
   readonly id: string
@@ -26,7 +23,7 @@ export function roomPasswordKey(
   room: string,
 ): Promise<Uint8Array> {
   const salt = concat([ROOM_PASSWORD_LABEL, utf8(JSON.stringify([network, room]))])
-  return passphraseKey(subtle, password, salt, ROUNDS)
+  return passphraseKey(subtle, password, salt)
 }
 
 /** The proof covers both endpoints and the receiver's nonce, so it cannot be copied, reflected or replayed. */

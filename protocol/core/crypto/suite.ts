@@ -103,13 +103,3 @@ export class CryptoError extends Error {
 export function checkSize(bytes: Uint8Array, size: number): void {
   if (bytes.length !== size) throw new CryptoError(`expected ${size} bytes, but got ${bytes.length}`)
 }
-
-export function concat(parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
-  const whole = new Uint8Array(parts.reduce((sum, part) => sum + part.length, 0))
-  let at = 0
-  for (const part of parts) {
-    whole.set(part, at)
-    at += part.length
-  }
-  return whole
-}

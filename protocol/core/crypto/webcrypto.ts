@@ -2,18 +2,10 @@
 // falls back to JavaScript.
 
 import { BoundedMap } from '../base/bounded-map.ts'
+import { concat } from '../base/bytes.ts'
 import { fromBase64url } from '../base/encoding.ts'
 import type { Subtle, SubtleKey } from './subtle-crypto.ts'
-import {
-  type Aead,
-  checkSize,
-  concat,
-  type Hash,
-  type Kem,
-  SIZES,
-  type Signatures,
-  type Suite,
-} from './suite.ts'
+import { type Aead, checkSize, type Hash, type Kem, SIZES, type Signatures, type Suite } from './suite.ts'
 
 /**
  * Builds a suite entirely from WebCrypto. Rejects if the platform lacks an algorithm, in which case the client loads

@@ -1,8 +1,8 @@
 // The formats and effects of encrypted broadcasts. Sealed frames travel through the room, and service messages, which
 // carry keys, travel over the pairwise links. Both are padded to a few fixed sizes.
 
-import { utf8 } from '../base/bytes.ts'
-import { concat, type Hash, SIZES } from '../crypto/suite.ts'
+import { concat, utf8 } from '../base/bytes.ts'
+import { type Hash, SIZES } from '../crypto/suite.ts'
 import { BROADCAST_BYTES_MAX, LENGTH_BYTES, PADDED_BYTES_MAX, SEALED_HEADER_BYTES } from './limits.ts'
 
 const BROADCAST_DROPS = [

@@ -3,8 +3,8 @@
 // On a lane that needs verdicts, an acknowledgement means more than "it arrived". It does not advance past a message until the host has
 // decided whether the application will get that message, and it lists the messages that were rejected.
 
+import { concat } from '../base/bytes.ts'
 import type { DropReason } from '../base/drops.ts'
-import { concat } from '../crypto/suite.ts'
 import type { Rejection } from '../wire/frame-registry.ts'
 import type { LinkDataFrame, RejectedMessage } from '../wire/frames.ts'
 import {

@@ -1,8 +1,7 @@
 // A message from a feature to the same feature on another peer. It carries the feature's name, so the core needs no
 // registry of features.
 
-import { utf8 } from '../base/bytes.ts'
-import { concat } from '../crypto/suite.ts'
+import { concat, utf8 } from '../base/bytes.ts'
 import { SERVICE_FEATURE } from './frame-registry.ts'
 
 const NAME_AT = 2

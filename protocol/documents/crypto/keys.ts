@@ -1,19 +1,14 @@
 // The keys of a member and of an epoch, and the encryption of edits, checkpoints and live frames.
 
-import { utf8 } from '../../core/base/bytes.ts'
+import { concat, utf8 } from '../../core/base/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import { passphraseKey } from '../../core/crypto/passphrase-key.ts'
 import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
-import { type AeadKey, concat, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
+import { type AeadKey, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { identityFromSeed } from '../../core/identity/keys.ts'
 import type { MemberRecord } from '../entry.ts'
 import { type DocumentRoster, KEY_ENVELOPE_BYTES, type RosterSlot } from '../roster.ts'
 
-/**
- * PBKDF2 iterations, as recommended by OWASP. Changing this changes the id of every password-protected
- * document.
- */
-const ROUNDS = 600_000
 const KEY_BYTES = SIZES.aeadKey
 const ZERO_NONCE = new Uint8Array(SIZES.nonce)
 
@@ -26,7 +21,7 @@ export function deriveDocumentKey({ hash }: Suite, secret: Uint8Array, label: st
 
 export function passwordSeed(subtle: Subtle, network: string, name: string, password: string) {
   const salt = utf8(`waypost/1 document password${JSON.stringify([network, name])}`)
-  return passphraseKey(subtle, password, salt, ROUNDS)
+  return passphraseKey(subtle, password, salt)
 }
 
 /** The secret keys of a member, of an invitation, or of everyone who knows a password. */

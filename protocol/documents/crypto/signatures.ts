@@ -1,10 +1,10 @@
 // Hashes, signs and verifies the entries of one document.
 
-import { equalBytes, utf8 } from '../../core/base/bytes.ts'
+import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import type { PlatformSuite } from '../../core/crypto/platform-suite.ts'
-import { concat, type Hash, type SigningKey } from '../../core/crypto/suite.ts'
+import type { Hash, SigningKey } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
 import {
   type EntryFields,

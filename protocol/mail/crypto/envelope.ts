@@ -1,8 +1,9 @@
 // The format of envelopes. They come in four sizes and look like random bytes. Where a first message has a
 // KEM ciphertext, a later message of the same size has a decoy, so an observer cannot tell them apart.
 
+import { concat } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
-import { type AeadKey, concat, type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
+import { type AeadKey, type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { MAIL_ENVELOPE_CLASSES } from '../limits.ts'
 import { CREATED_AT_BYTES, expand, ID_BYTES, isZero, MAILBOX_BYTES, SESSION_ID_BYTES, u32 } from './layout.ts'
 

@@ -2,10 +2,10 @@
 // prekeys. Its signature covers the recipient and those prekeys, so it cannot be forwarded to anyone else.
 // The signature does not cover the message content.
 
-import { equalBytes } from '../../core/base/bytes.ts'
+import { concat, equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
-import { type AeadKey, concat, SIZES, type Suite } from '../../core/crypto/suite.ts'
+import { type AeadKey, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { type Identity, peerIdOf } from '../../core/identity/keys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_LATE_MS, MAIL_REPEAT_MS } from '../limits.ts'
 import type { MailDrop } from './drops.ts'

@@ -1,9 +1,9 @@
 // Field sizes and helpers shared by the binary formats of mail encryption.
 
-import type { Reader } from '../../core/base/bytes.ts'
+import { concat, type Reader } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
-import { concat, type Hash } from '../../core/crypto/suite.ts'
+import type { Hash } from '../../core/crypto/suite.ts'
 
 export const ID_BYTES = 8
 export const SESSION_ID_BYTES = 16

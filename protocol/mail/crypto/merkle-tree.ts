@@ -2,8 +2,8 @@
 // same length. Leaves and inner nodes are hashed with different prefixes, so that a node cannot be passed off
 // as a leaf. Unused leaves are all zeros, which has no known preimage.
 
-import { equalBytes } from '../../core/base/bytes.ts'
-import { concat, type Hash, SIZES } from '../../core/crypto/suite.ts'
+import { concat, equalBytes } from '../../core/base/bytes.ts'
+import { type Hash, SIZES } from '../../core/crypto/suite.ts'
 import { MAIL_ONE_TIME_MAX } from '../limits.ts'
 
 const TREE_DEPTH = Math.log2(MAIL_ONE_TIME_MAX)

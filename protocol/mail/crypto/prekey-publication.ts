@@ -4,10 +4,10 @@
 // splits it, and gives each new sender a bundle of the head and one of those prekeys. The sender verifies the
 // bundle again before using any key in it.
 
-import { equalBytes, utf8 } from '../../core/base/bytes.ts'
+import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
-import { concat, type Hash, SIZES, type Signatures, type Suite } from '../../core/crypto/suite.ts'
+import { type Hash, SIZES, type Signatures, type Suite } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_ONE_TIME_MAX, MAIL_PREKEY_MS } from '../limits.ts'
 import { type Dropped, dropped, type PrekeyDrop } from './drops.ts'

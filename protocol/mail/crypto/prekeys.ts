@@ -2,9 +2,9 @@
 // it can arrive any more. Sessions that began without a one-time prekey are remembered, so that their first
 // message cannot be replayed.
 
-import { equalBytes } from '../../core/base/bytes.ts'
+import { concat, equalBytes } from '../../core/base/bytes.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
-import { concat, type KemKeyPair, SIZES, type Suite } from '../../core/crypto/suite.ts'
+import { type KemKeyPair, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import type { Identity } from '../../core/identity/keys.ts'
 import {
   MAIL_LATE_MS,

@@ -1,10 +1,10 @@
 // The session record of one peer, and the encryption of messages to that peer. Commit the updated record
 // before sending an envelope.
 
-import { equalBytes } from '../../core/base/bytes.ts'
+import { concat, equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
-import { concat, type Suite } from '../../core/crypto/suite.ts'
+import type { Suite } from '../../core/crypto/suite.ts'
 import { PEER_ID_BYTES } from '../../core/identity/peer-id.ts'
 import { MAIL_CHAINS_MAX, MAIL_SESSIONS_MAX, MAIL_SKIPPED_MAX } from '../limits.ts'
 import {

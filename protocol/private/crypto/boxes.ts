@@ -4,8 +4,8 @@
 //   delivery box   17,579   kind 1 ‖ mailbox 32 ‖ put header 26 ‖ envelope 16,384
 //   info                    "waypost/1 private" ‖ layer 1 ‖ tick 4
 
-import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
-import { concat, type KemKeyPair, type Suite } from '../../core/crypto/suite.ts'
+import { concat, Reader, utf8, Writer } from '../../core/base/bytes.ts'
+import type { KemKeyPair, Suite } from '../../core/crypto/suite.ts'
 import { type PeerId, parsePeerId, peerIdCodec } from '../../core/identity/peer-id.ts'
 import { open, seal } from '../../mail/crypto/hpke.ts'
 import { LAYERS, type Layer } from '../directory.ts'

@@ -5,8 +5,8 @@
 //   body     kind 1 ‖ id 16 ‖ time 8 ‖ sender's address 1348 ‖ length 2 ‖ data
 //   signed   recipient 32 ‖ body
 
-import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
-import { concat, type KemKeyPair, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
+import { concat, Reader, utf8, Writer } from '../../core/base/bytes.ts'
+import { type KemKeyPair, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
 import { type PeerId, parsePeerId } from '../../core/identity/peer-id.ts'
 import { open, seal } from '../../mail/crypto/hpke.ts'

@@ -2,8 +2,8 @@
 //
 //   X-Wing key 1216 ‖ period 4 ‖ identity key 1952 ‖ signature 3309 of key and period
 
-import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
-import { concat, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
+import { concat, Reader, utf8, Writer } from '../../core/base/bytes.ts'
+import { SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
 import { type PeerId, parsePeerId } from '../../core/identity/peer-id.ts'
 

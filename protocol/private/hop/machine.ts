@@ -4,6 +4,7 @@
 import type { DropReason } from '../../core/base/drops.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
+import { shuffled } from '../../core/base/random.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { BoxContent } from '../crypto/boxes.ts'
 import { LAYERS, type Layer } from '../directory.ts'
@@ -17,7 +18,6 @@ import {
   USER_IDLE_TICKS,
   USER_QUEUE_MAX,
 } from '../limits.ts'
-import { shuffled } from '../random.ts'
 
 export interface HopPorts {
   readonly layer: Layer

@@ -2,6 +2,7 @@
 // change is another chance of picking a hostile hop.
 
 import type { Random } from '../../core/base/machine-interface.ts'
+import { shuffled } from '../../core/base/random.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { type Hop, hopsIn } from '../directory.ts'
 import {
@@ -12,7 +13,6 @@ import {
   LOOPS_LOST_MAX,
   USER_QUEUE_MAX,
 } from '../limits.ts'
-import { shuffled } from '../random.ts'
 
 interface Loop {
   readonly middle: PeerId

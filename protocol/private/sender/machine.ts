@@ -4,6 +4,7 @@
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
+import { pickOne } from '../../core/base/random.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { censusOf, type Hop, hopsIn } from '../directory.ts'
 import type { EntryStatus } from '../frames.ts'
@@ -17,7 +18,6 @@ import {
   TICK_ENTRIES_MIN,
   TICK_USERS_MIN,
 } from '../limits.ts'
-import { pickOne } from '../random.ts'
 import { type ChoicePorts, type End, HopChoice, Loops } from './hop-choice.ts'
 import { DeliverySchedule, type Outgoing, PrivateOutbox } from './outbox.ts'
 

@@ -1,9 +1,9 @@
 // Decides what each cell carries and which delivery hop it goes to.
 
 import type { Random } from '../../core/base/machine-interface.ts'
+import { shuffled } from '../../core/base/random.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { LAYER_HOPS_MAX, RETRY_TICKS, SLOTS_PER_HOP } from '../limits.ts'
-import { shuffled } from '../random.ts'
 
 /**
  * Schedules which delivery hop each cell goes to. Each cycle has the same number of slots for every hop, in

@@ -8,11 +8,6 @@ import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
 import { SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { ID_BYTES } from '../message.ts'
 
-/**
- * The number of PBKDF2 rounds that OWASP recommends. Changing it changes every password-protected topic's
- * tag.
- */
-const ROUNDS = 600_000
 const TAG_BYTES = 16
 
 /**
@@ -35,7 +30,7 @@ export async function topicCipher(
   { network, name, password }: Readonly<Record<'network' | 'name' | 'password', string>>,
 ): Promise<TopicCipher> {
   const salt = utf8(`waypost/1 topic password${JSON.stringify([network, name])}`)
-  const root = await passphraseKey(subtle, password, salt, ROUNDS)
+  const root = await passphraseKey(subtle, password, salt)
   const key = await aead.key(await hash.expand(root, utf8('waypost/1 topic bodies'), SIZES.aeadKey))
   return {
     tag: toBase64url(await hash.expand(root, utf8('waypost/1 topic tag'), TAG_BYTES)),

@@ -1,9 +1,9 @@
 // Signs and verifies the publisher keys and messages of one topic. Decision 26 says why messages use Ed25519.
 
-import { equalBytes, Reader, utf8, Writer } from '../../core/base/bytes.ts'
+import { concat, equalBytes, Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import { fromBase64url, fromHex, toHex } from '../../core/base/encoding.ts'
 import type { Subtle, SubtleKey } from '../../core/crypto/subtle-crypto.ts'
-import { concat, type Hash, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
+import { type Hash, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
 import type { TopicAddress } from '../address.ts'
 import { GROUP_BYTES } from '../frames.ts'

@@ -1,9 +1,9 @@
 // Simulates two links whose paths can lose, duplicate and reorder frames, and can close and reopen. Every effect is
 // checked. Virtual time jumps from one event to the next.
 
+import { concat } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
-import { concat } from '../../../protocol/core/crypto/suite.ts'
 import { LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 import { type LinkEffect, type LinkInput, LinkMachine } from '../../../protocol/core/link/machine.ts'
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'

@@ -1,7 +1,7 @@
 // A link acknowledges an application's message only after the receiving host has decided whether to deliver it.
 
 import { describe, expect, it } from 'vitest'
-import { concat } from '../../../protocol/core/crypto/suite.ts'
+import { concat } from '../../../protocol/core/base/bytes.ts'
 import { type LinkInput, LinkMachine, type Ticket } from '../../../protocol/core/link/machine.ts'
 
 class Pair {

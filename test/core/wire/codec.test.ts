@@ -3,8 +3,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { WireError } from '../../../protocol/core/base/bytes.ts'
-import { concat } from '../../../protocol/core/crypto/suite.ts'
+import { concat, WireError } from '../../../protocol/core/base/bytes.ts'
 import { FRAME, type FrameKind, PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
 import {
   decode,

@@ -1,9 +1,9 @@
 // The route that opens a room's WebSocket. For group rooms it also adds the member's coarse location and network to the join frame (see
 // protocol/core/room/origin.ts).
 
+import { concat } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
-import { concat } from '../../../protocol/core/crypto/suite.ts'
 import { encodeOrigin, GROUP_PREFIX, placeOf } from '../../../protocol/core/room/origin.ts'
 import {
   GRANT_HEADER,

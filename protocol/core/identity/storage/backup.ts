@@ -5,10 +5,10 @@
 // The check is a hash of the preceding bytes. It distinguishes a damaged backup from a wrong passphrase without helping
 // an attacker to guess.
 
-import { equalBytes } from '../../base/bytes.ts'
+import { concat, equalBytes } from '../../base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'
 import { IDENTITY_BACKUP_LABEL } from '../../crypto/contexts.ts'
-import { checkSize, concat, type Hash } from '../../crypto/suite.ts'
+import { checkSize, type Hash } from '../../crypto/suite.ts'
 import { ROOT_SEED_BYTES } from '../keys.ts'
 import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'
 

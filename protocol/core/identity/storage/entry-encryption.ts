@@ -9,11 +9,11 @@
 // An old entry that is restored to its original place does decrypt, because nothing on the device can detect a rollback. IVs are random, so
 // one key may encrypt 2^32 entries, or ten per second for thirteen years.
 
-import { utf8 } from '../../base/bytes.ts'
+import { concat, utf8 } from '../../base/bytes.ts'
 import * as t from '../../base/codec.ts'
 import { toBase64url } from '../../base/encoding.ts'
 import { STORED_PLACES_LABEL, STORED_VALUES_LABEL } from '../../crypto/contexts.ts'
-import { concat, SIZES } from '../../crypto/suite.ts'
+import { SIZES } from '../../crypto/suite.ts'
 import type { StorageCrypto } from './passphrase-encryption.ts'
 
 export interface EntryEncryption {

@@ -9,10 +9,10 @@
 // part of any backup, so once an identity is forgotten, its stored entries are unreadable even to someone who has a
 // backup.
 
-import { utf8 } from '../../base/bytes.ts'
+import { concat, utf8 } from '../../base/bytes.ts'
 import { PERSISTENT_IDENTITY_LABEL } from '../../crypto/contexts.ts'
 import type { SubtleKey } from '../../crypto/subtle-crypto.ts'
-import { concat, SIZES } from '../../crypto/suite.ts'
+import { SIZES } from '../../crypto/suite.ts'
 import { ROOT_SEED_BYTES } from '../keys.ts'
 import { LOCKED_OVERHEAD_BYTES, lockBox, type StorageCrypto, unlockBox } from './passphrase-encryption.ts'
 

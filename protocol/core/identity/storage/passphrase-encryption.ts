@@ -4,15 +4,10 @@
 // the secret, so the default can be raised later. Tampering with that number just yields the wrong key.
 
 import { Reader, Writer } from '../../base/bytes.ts'
-import { passphraseKey } from '../../crypto/passphrase-key.ts'
+import { PASSPHRASE_ROUNDS, passphraseKey } from '../../crypto/passphrase-key.ts'
 import type { Subtle } from '../../crypto/subtle-crypto.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
 
-/**
- * The rounds of PBKDF2-HMAC-SHA-256 that OWASP recommends (2023 to 2026). They take 0.2 s on a desktop and 1 s on a
- * slow phone. Short passphrases can still be guessed.
- */
-export const PASSPHRASE_ROUNDS = 600_000
 /**
  * Maximum number of rounds that a backup may specify, which takes a few seconds. The limit keeps a forged backup from blocking the page.
  */

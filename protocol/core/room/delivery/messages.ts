@@ -3,9 +3,9 @@
 // Each message is a sequence of CBOR values. A position is an array in front of the application's message. Requests and statuses travel on
 // the link's service lane, so that they cannot be stuck behind the messages that are waiting for them.
 
+import { concat } from '../../base/bytes.ts'
 import { encodeCbor } from '../../base/cbor.ts'
 import { PRIORITIES } from '../../base/priority-queue.ts'
-import { concat } from '../../crypto/suite.ts'
 import { SERVICE_ROOM } from '../../wire/frame-registry.ts'
 
 /** Maximum encoded size of a position without aliases, and of each alias in it. */

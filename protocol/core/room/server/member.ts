@@ -1,9 +1,8 @@
 // A member of a room, and the binary record that its socket attachment holds while the Durable Object hibernates.
 
 import { GRANT_BYTES } from '../../admission/pass.ts'
-import { equalBytes } from '../../base/bytes.ts'
+import { concat, equalBytes } from '../../base/bytes.ts'
 import { FULL } from '../../base/token-bucket.ts'
-import { concat } from '../../crypto/suite.ts'
 import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
 import { SESSION_BYTES } from '../../wire/frame-registry.ts'
 import type { RosterMember } from '../../wire/frames.ts'

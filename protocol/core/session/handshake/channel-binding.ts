@@ -1,8 +1,8 @@
 // Channel bindings tie a handshake to the channel that it runs on. Both peers hash their view of the channel into the
 // transcript. A man in the middle has to open two channels, so the peers' views differ and they derive different keys.
 
-import { utf8, Writer } from '../../base/bytes.ts'
-import { concat, type Hash } from '../../crypto/suite.ts'
+import { concat, utf8, Writer } from '../../base/bytes.ts'
+import type { Hash } from '../../crypto/suite.ts'
 import { SESSION_BYTES } from '../../wire/frame-registry.ts'
 
 /** A member's address in a room, and the session with which it joined. */

@@ -2,8 +2,8 @@
 // The cheapest checks run first. The initiator reveals its identity only after it has confirmed that the responder is
 // the intended peer.
 
-import { equalBytes } from '../../base/bytes.ts'
-import { concat, SIZES, type Suite } from '../../crypto/suite.ts'
+import { concat, equalBytes } from '../../base/bytes.ts'
+import { SIZES, type Suite } from '../../crypto/suite.ts'
 import { type Identity, isKeyOf } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
 import {

@@ -4,9 +4,9 @@
 // Throughout this folder, independent operations are started in parallel. WebCrypto runs them on other threads, and on
 // a page that has just loaded, the hop between threads takes longer than the operation.
 
-import { utf8 } from '../../base/bytes.ts'
+import { concat, utf8 } from '../../base/bytes.ts'
 import { CONTEXTS } from '../../crypto/contexts.ts'
-import { concat, type Hash, type KemKeyPair, SIZES, type Suite } from '../../crypto/suite.ts'
+import { type Hash, type KemKeyPair, SIZES, type Suite } from '../../crypto/suite.ts'
 import { LINK_ID_BYTES } from './layout.ts'
 
 // Labels for domain separation. Each has a single use and is followed by fixed-length data, so no two uses can collide.

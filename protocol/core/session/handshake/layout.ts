@@ -1,8 +1,8 @@
 // The layouts of the handshake messages. Each message has a fixed length and a single valid encoding. Anything else is
 // rejected before any cryptography runs.
 
-import { equalBytes, utf8 } from '../../base/bytes.ts'
-import { concat, SIZES } from '../../crypto/suite.ts'
+import { concat, equalBytes, utf8 } from '../../base/bytes.ts'
+import { SIZES } from '../../crypto/suite.ts'
 
 const MAGIC = utf8('WPH1')
 const NO_FLAGS = 0

@@ -2,8 +2,8 @@
 // link's path secret. The initiator assigns even path numbers and the responder odd ones. No number is used twice, so
 // records on different paths never share a key.
 
-import { equalBytes, Reader } from '../../base/bytes.ts'
-import { concat, equalMacs, type Suite } from '../../crypto/suite.ts'
+import { concat, equalBytes, Reader } from '../../base/bytes.ts'
+import { equalMacs, type Suite } from '../../crypto/suite.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
 import { expand, PATH_ACCEPT, PATH_JOIN, takeSecret, wipe } from './key-schedule.ts'
 import { COVERED, HEAD, head, isMessage, LINK_ID_BYTES, RANDOM_BYTES } from './layout.ts'

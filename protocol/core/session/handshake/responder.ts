@@ -1,8 +1,8 @@
 // The responder's side of the three-message handshake. It answers M1 with M2, and learns who the initiator is from M3. Until then the
 // initiator is unauthenticated, so the host's `admits` callback limits how many M1 messages are answered.
 
-import { equalBytes } from '../../base/bytes.ts'
-import { concat, type Suite } from '../../crypto/suite.ts'
+import { concat, equalBytes } from '../../base/bytes.ts'
+import type { Suite } from '../../crypto/suite.ts'
 import { type Identity, peerIdOf } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
 import { type BoxKeys, boxKeys, NAME, NONCE_0, SIGN_INITIATOR, SIGN_RESPONDER, wipe } from './key-schedule.ts'

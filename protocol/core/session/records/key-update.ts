@@ -5,8 +5,8 @@
 // used them. The initiator switches both directions when it gets the answer. This order ensures that a record never
 // arrives before its keys. Both sides then send `rekeyDone` with the new keys, in case they have nothing else to send.
 
-import { equalBytes } from '../../base/bytes.ts'
-import { concat, SIZES, type Suite } from '../../crypto/suite.ts'
+import { concat, equalBytes } from '../../base/bytes.ts'
+import { SIZES, type Suite } from '../../crypto/suite.ts'
 import {
   expand,
   REKEY,

@@ -4,7 +4,7 @@
 import { createDecipheriv, createHash, pbkdf2Sync } from 'node:crypto'
 import { describe, expect, it, vi } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
-import { passphraseKey } from '../../../../protocol/core/crypto/passphrase-key.ts'
+import { PASSPHRASE_ROUNDS, passphraseKey } from '../../../../protocol/core/crypto/passphrase-key.ts'
 import type { Subtle } from '../../../../protocol/core/crypto/subtle-crypto.ts'
 import { makeBackup, openBackup } from '../../../../protocol/core/identity/storage/backup.ts'
 import {
@@ -16,7 +16,6 @@ import {
 } from '../../../../protocol/core/identity/storage/identity-record.ts'
 import {
   lockBox,
-  PASSPHRASE_ROUNDS,
   PASSPHRASE_ROUNDS_MAX,
   type StorageCrypto,
   unlockBox,

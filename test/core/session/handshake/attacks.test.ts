@@ -2,7 +2,8 @@
 // test is about.
 
 import { beforeAll, describe, expect, it } from 'vitest'
-import { concat, type Suite } from '../../../../protocol/core/crypto/suite.ts'
+import { concat } from '../../../../protocol/core/base/bytes.ts'
+import type { Suite } from '../../../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../../../protocol/core/identity/keys.ts'
 import type { Binding, MemberAddress } from '../../../../protocol/core/session/handshake/channel-binding.ts'
 import { SIGN_INITIATOR, SIGN_RESPONDER } from '../../../../protocol/core/session/handshake/key-schedule.ts'

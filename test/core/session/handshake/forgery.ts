@@ -2,7 +2,8 @@
 // between two peers. The messages are valid in every respect that the attacker controls, so each test reaches the one
 // check that it targets.
 
-import { concat, type KemKeyPair, type Suite } from '../../../../protocol/core/crypto/suite.ts'
+import { concat } from '../../../../protocol/core/base/bytes.ts'
+import type { KemKeyPair, Suite } from '../../../../protocol/core/crypto/suite.ts'
 import { type Binding, encodeBinding } from '../../../../protocol/core/session/handshake/channel-binding.ts'
 import { boxKeys, NAME, NONCE_0 } from '../../../../protocol/core/session/handshake/key-schedule.ts'
 import {

@@ -2,7 +2,8 @@
 // the link's two peers.
 
 import { beforeAll, describe, expect, it } from 'vitest'
-import { concat, type Suite } from '../../../../protocol/core/crypto/suite.ts'
+import { concat } from '../../../../protocol/core/base/bytes.ts'
+import type { Suite } from '../../../../protocol/core/crypto/suite.ts'
 import { type Binding, encodeBinding } from '../../../../protocol/core/session/handshake/channel-binding.ts'
 import { expand, PATH_JOIN } from '../../../../protocol/core/session/handshake/key-schedule.ts'
 import {

@@ -1,6 +1,6 @@
-// Random choices for hops and senders. The `Random` source must be unpredictable, because it hides the routes.
+// Random choices. They are only as unpredictable as the `Random` source, so private routes must pass a cryptographic one.
 
-import type { Random } from '../core/base/machine-interface.ts'
+import type { Random } from './machine-interface.ts'
 
 export function shuffled<Item>(items: Iterable<Item>, random: Random): Item[] {
   const result = [...items]
