@@ -325,6 +325,14 @@ export class Contract implements Observer {
       ({ name, endedAtMs }) => name === visit.name && endedAtMs !== NEVER,
     )
     if (departures.length > known.ownLeaves) return void known.ownLeaves++
+    // docs/guarantees.md (5): a leave that we saw over a direct link can be repeated once, by the edge's delayed reports.
+    const lastLeftAtMs = departures.at(-1)?.endedAtMs ?? NEVER
+    const isRepeated =
+      known.leftAtMs.filter((atMs) => atMs >= lastLeftAtMs).length === 2 &&
+      known.joinedAtMs >= nowMs - SLACK_MS &&
+      this.#faults.troubled([visit.client.page], lastLeftAtMs, lastLeftAtMs + SLACK_MS) &&
+      this.#faults.troubled([visit.client.page], nowMs - SLACK_MS)
+    if (isRepeated) return
     const theirs = other.lastVisit(visit.name)
     if (!theirs?.isOpen) return
     // A peer that has removed us, or that joined while we were cut off, notifies us over the direct link, and we then remove it too.

@@ -14,7 +14,7 @@ export const ALIAS_BYTES_MAX = 9
 
 /** A message's position in its sender's order. `stream` is the index of the message's priority. */
 export type Position =
-  /** A message to one member. It is delivered after the room-wide message numbered `after`, or immediately if `after` is 0. */
+  /** A message to one member. It is delivered after the room-wide message numbered `after`, which is 0 if there has been none. */
   | readonly [stream: number, after: number]
   /** A message to everyone. The members with these aliases wait for a copy over their link instead. */
   | readonly [stream: number, number: number, byLink: readonly number[]]

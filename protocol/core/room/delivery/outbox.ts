@@ -274,11 +274,17 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   // ---- sending -------------------------------------------------------------------------------------------------------
 
   #sendTo(member: Member, send: Send): void {
-    const stream = streamOf(member, send.stream)
-    const count = this.#countOf(send.stream)
-    const bytes = withPosition([send.stream, count < stream.first ? 0 : count], send.data)
-    this.#sendByLink(member, send, { isRoomWide: false, after: count }, bytes)
-    stream.blockedBy = this.#serial
+    const after = this.#countOf(send.stream)
+    // The message follows all earlier room-wide messages, even those that were not meant for this member, because they can still reach it.
+    // The status tells the member which of them it does not have to wait for.
+    if (after > 0 && !member.isIntroduced) this.#sendStatus(member)
+    this.#sendByLink(
+      member,
+      send,
+      { isRoomWide: false, after },
+      withPosition([send.stream, after], send.data),
+    )
+    streamOf(member, send.stream).blockedBy = this.#serial
   }
 
   #sendAll(send: Send, nowMs: number): void {

@@ -126,6 +126,13 @@ describe('message ordering in a large room', () => {
     expect(room.send('next').link).toEqual([])
   })
 
+  it('never delivers a frame that was sent before a member joined after a newer message to that member', () => {
+    const room = new Room(0)
+    for (let index = 0; index < 12; index++) room.ada({ kind: 'added', member: `m${index}` })
+    room.send('old').ada({ kind: 'added', member: 'bob' }).send('new', 'bob').passFrames().passLink()
+    expect(room.after(2_000).received).toEqual(['new'])
+  })
+
   it('does not make one priority wait for another', () => {
     expect(new Room(12).send('low', undefined, 3).send('high', 'bob', 1).passLink().received).toEqual([
       'high',
