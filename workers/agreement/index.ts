@@ -15,7 +15,7 @@ import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core
 import { addressOf, keyedHash } from '../core/middleware/client-address.ts'
 import { refuseUpgrade } from '../core/refusal.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
-import { described, networkName, roomName, text } from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 
 interface LogStub extends RoomStub {
   erase(): Promise<void>
@@ -26,11 +26,14 @@ interface Bindings extends Env, RoomLists {
 }
 
 const path = {
-  room: described('The room that the agreement belongs to', roomName),
+  room: s.described('The room that the agreement belongs to', s.roomName),
 }
 const query = {
-  network: networkName,
-  tag: described('Derived from the password, if the room has one', text({ pattern: '^[A-Za-z0-9_-]{22}$' })),
+  network: s.networkName,
+  tag: s.described(
+    'Derived from the password, if the room has one',
+    s.text({ pattern: '^[A-Za-z0-9_-]{22}$' }),
+  ),
 }
 const NOT_LISTED =
   'agreements are not enabled for this room; add it to the setting AGREEMENT_ROOMS of the edge'

@@ -19,7 +19,7 @@ import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import type { EdgeContext, Route } from './feature.ts'
 import { logFailure } from './metrics/log.ts'
 import { addressOf } from './middleware/client-address.ts'
-import { count, described, json, list, ms, nullable, object, text } from './schema.ts'
+import * as s from './schema.ts'
 
 /** The audit entries of write requests that are still being handled. */
 const changes = new WeakMap<EdgeContext, { readonly atMs: number; details: AuditDetails }>()
@@ -80,23 +80,23 @@ function detailsOf(c: EdgeContext, values: object): AuditDetails {
   return Object.fromEntries(Object.entries(values).map(([name, value]) => [name, cleaned(value)]))
 }
 
-const AuditEntry = object({
-  atMs: ms,
-  action: described('The method and route', text()),
-  details: { type: 'object', additionalProperties: text() },
-  address: nullable(text()),
-  status: nullable(described('The HTTP status of a write request, or null for a read', count)),
+const AuditEntry = s.object({
+  atMs: s.ms,
+  action: s.described('The method and route', s.text()),
+  details: { type: 'object', additionalProperties: s.text() },
+  address: s.nullable(s.text()),
+  status: s.nullable(s.described('The HTTP status of a write request, or null for a read', s.count)),
 })
 
 export const auditRoute: Route = {
   summary: 'List the uses of the admin token',
   access: 'admin',
   priority: 'critical',
-  query: { before: described('`atMs` of the last entry of the previous page', count) },
+  query: { before: s.described('`atMs` of the last entry of the previous page', s.count) },
   answers: {
-    200: json(
+    200: s.json(
       `Up to ${AUDIT_PAGE_MAX} entries, newest first`,
-      object({ entries: list(AuditEntry) }, 'Audit'),
+      s.object({ entries: s.list(AuditEntry) }, 'Audit'),
     ),
   },
   async handler(c) {

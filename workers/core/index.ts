@@ -10,7 +10,7 @@ import { metricsRoutes } from './routes/metrics.ts'
 import { passRoutes } from './routes/passes.ts'
 import { roomRoutes } from './routes/rooms.ts'
 import { turnRoutes } from './routes/turn.ts'
-import { json } from './schema.ts'
+import * as s from './schema.ts'
 import { SETTINGS } from './settings/settings.ts'
 import { tunnelRoutes } from './tunnel/routes.ts'
 
@@ -33,7 +33,7 @@ export function withCore(features: Readonly<Record<string, EdgeFeature>>): reado
       'GET /openapi.json': {
         summary: 'Get this OpenAPI document',
         access: 'public',
-        answers: { 200: json('OpenAPI 3.1', { type: 'object', required: ['openapi', 'paths'] }) },
+        answers: { 200: s.json('OpenAPI 3.1', { type: 'object', required: ['openapi', 'paths'] }) },
         handler: (c) => {
           text ??= JSON.stringify(openApiDocument([core, ...others]))
           return c.body(text, 200, OPENAPI_HEADERS)

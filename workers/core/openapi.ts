@@ -2,17 +2,7 @@
 
 import { VERSION } from '../../protocol/core/base/version.ts'
 import type { EdgeFeature, Route } from './feature.ts'
-import {
-  type Body,
-  count,
-  described,
-  JSON_TYPE,
-  json,
-  object,
-  optional,
-  type Schema,
-  text,
-} from './schema.ts'
+import * as s from './schema.ts'
 
 type Json = Readonly<Record<string, unknown>>
 type Codes = Readonly<Record<number, readonly string[]>>
@@ -61,12 +51,12 @@ const SECURITY = {
   },
 }
 
-const ErrorBody = object(
+const ErrorBody = s.object(
   {
-    error: object({
-      code: text(),
-      message: described('An explanation for developers', text()),
-      retryAfterMs: optional(described('The same request may succeed after this time', count)),
+    error: s.object({
+      code: s.text(),
+      message: s.described('An explanation for developers', s.text()),
+      retryAfterMs: s.optional(s.described('The same request may succeed after this time', s.count)),
     }),
   },
   'Error',
@@ -164,11 +154,11 @@ function operationId(at: string): string {
   return method.toLowerCase() + words.map((word) => `${word[0]?.toUpperCase()}${word.slice(1)}`).join('')
 }
 
-function parameterOf(name: string, { description, ...schema }: Schema, where: string): Json {
+function parameterOf(name: string, { description, ...schema }: s.Schema, where: string): Json {
   return { name, in: where, ...(description !== undefined && { description }), schema }
 }
 
-function contentOf({ content = {} }: Body): Json {
+function contentOf({ content = {} }: s.Body): Json {
   return Object.fromEntries(
     Object.entries(content).map(([type, schema]) => [type, schema === undefined ? {} : { schema }]),
   )
@@ -187,11 +177,11 @@ function responsesOf(answers: Route['answers'], errors: readonly Codes[]): Json 
       type: 'object',
       properties: { error: { type: 'object', properties: { code: { enum: codes } } } },
     }
-    const schema: Schema = { allOf: [ErrorBody, these] }
-    const answer = answers[Number(status)]?.content?.[JSON_TYPE]
+    const schema: s.Schema = { allOf: [ErrorBody, these] }
+    const answer = answers[Number(status)]?.content?.[s.JSON_TYPE]
     const description = codes.map((code) => `\`${code}\``).join(', ')
     responses[status] = responseOf(
-      json(
+      s.json(
         answer === undefined ? description : `${answers[Number(status)]?.description}. Or ${description}`,
         answer === undefined ? schema : { anyOf: [answer, schema] },
       ),
@@ -200,7 +190,7 @@ function responsesOf(answers: Route['answers'], errors: readonly Codes[]): Json 
   return responses
 }
 
-function responseOf(answer: Body): Json {
+function responseOf(answer: s.Body): Json {
   const headers = Object.entries(answer.headers ?? {}).map(([name, description]) => [
     name,
     { description, schema: { type: 'string' } },

@@ -11,24 +11,14 @@ import { readRecord } from '../../protocol/dht/records/record.ts'
 import type { ShardAnswer } from '../../protocol/dht/types.ts'
 import { accessMode } from '../core/access/authorization.ts'
 import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
-import {
-  base64url,
-  described,
-  list,
-  object,
-  only,
-  optional,
-  peerId,
-  type TypeOf,
-  text,
-} from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 import { askShards } from './shard-client.ts'
 
 /** Maximum number of networks whose samples are cached. Each sample takes about ten kilobytes. */
 const BOOTSTRAP_PEERS_NETWORKS = 256
 
-const Peer = object({ id: peerId, region: text(), record: base64url })
-type SampledPeer = TypeOf<typeof Peer>
+const Peer = s.object({ id: s.peerId, region: s.text(), record: s.base64url })
+type SampledPeer = s.TypeOf<typeof Peer>
 
 interface Known {
   readonly atMs: number
@@ -39,10 +29,10 @@ interface Known {
 const known = new BoundedMap<string, Known>(BOOTSTRAP_PEERS_NETWORKS)
 
 export const peerSample: NonNullable<EdgeFeature['bootstrap']> = {
-  query: { peers: described('Set to 1 to include a sample of announced peers', only('1')) },
+  query: { peers: s.described('Set to 1 to include a sample of announced peers', s.only('1')) },
   fields: {
-    peers: optional(
-      described('A sample of announced peers. Present only with `peers=1` on an open edge', list(Peer)),
+    peers: s.optional(
+      s.described('A sample of announced peers. Present only with `peers=1` on an open edge', s.list(Peer)),
     ),
   },
   answer: async (c) =>

@@ -20,57 +20,46 @@ import { type EdgeContext, type Route, type Routes, reportOffence } from '../cor
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import { regionOf } from '../core/region.ts'
 import { readAtMost } from '../core/request-body.ts'
-import {
-  base64url,
-  bytes,
-  count,
-  described,
-  flag,
-  integer,
-  json,
-  list,
-  ms,
-  networkName,
-  OCTETS,
-  object,
-  oneOf,
-  peerId,
-  type TypeOf,
-  text,
-} from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 import { type NamedKey, namedKey } from './record-keys.ts'
 import { ask } from './verified-requests.ts'
 
 /** The media type of signed records (names and announcements). Plain values are sent as octet streams. */
 const RECORD_TYPE = 'application/vnd.waypost.record'
 
-const Stored = object({ expiresAt: ms, isNew: flag }, 'Stored')
-const ClosestPeers = object({ peers: list(object({ id: peerId, record: base64url })) }, 'ClosestPeers')
-const Providers = object(
+const Stored = s.object({ expiresAt: s.ms, isNew: s.flag }, 'Stored')
+const ClosestPeers = s.object(
+  { peers: s.list(s.object({ id: s.peerId, record: s.base64url })) },
+  'ClosestPeers',
+)
+const Providers = s.object(
   {
-    heads: described('The signed heads of the provider lists', list(base64url)),
-    providers: list(
-      object({
-        peer: peerId,
-        head: described('Index into `heads`', count),
-        index: count,
-        path: described('Merkle path that proves that the list contains the key', base64url),
-        expiresAt: ms,
+    heads: s.described('The signed heads of the provider lists', s.list(s.base64url)),
+    providers: s.list(
+      s.object({
+        peer: s.peerId,
+        head: s.described('Index into `heads`', s.count),
+        index: s.count,
+        path: s.described('Merkle path that proves that the list contains the key', s.base64url),
+        expiresAt: s.ms,
       }),
     ),
   },
   'Providers',
 )
 
-const network = networkName
-const key = described('A CID, a PeerId, or the multihash of any key', text())
+const network = s.networkName
+const key = s.described('A CID, a PeerId, or the multihash of any key', s.text())
 const limit = (max: number) =>
-  described('Maximum number of results', integer({ minimum: 1, maximum: max, default: max }))
+  s.described('Maximum number of results', s.integer({ minimum: 1, maximum: max, default: max }))
 
 const READ_ERRORS = { 400: ['bad-name'], 503: ['busy'] }
 const WRITE: Pick<Route, 'access' | 'answers' | 'errors'> = {
   access: { right: 'dht' },
-  answers: { 200: json('The record was already stored', Stored), 201: json('The record was stored', Stored) },
+  answers: {
+    200: s.json('The record was already stored', Stored),
+    201: s.json('The record was stored', Stored),
+  },
   errors: {
     400: ['bad-name', 'malformed'],
     403: ['wrong-key', 'wrong-signature'],
@@ -89,23 +78,30 @@ export const dhtRoutes: Routes = {
     path: { key },
     query: {
       network,
-      ttl: described(
+      ttl: s.described(
         'How long to store a value, in seconds',
-        integer({ minimum: 1, maximum: DHT_TTL_SECONDS_MAX.value, default: DHT_TTL_SECONDS_MAX.value }),
+        s.integer({ minimum: 1, maximum: DHT_TTL_SECONDS_MAX.value, default: DHT_TTL_SECONDS_MAX.value }),
       ),
     },
-    body: bytes('A value whose digest is the key, or a record that its owner signed', OCTETS, RECORD_TYPE),
+    body: s.bytes(
+      'A value whose digest is the key, or a record that its owner signed',
+      s.OCTETS,
+      RECORD_TYPE,
+    ),
     handler: putRecord,
   },
   'GET /v1/dht/records/:key': {
     summary: 'Get the value or signed record under a key',
     access: { right: 'dht', anonymous: true },
     path: { key },
-    query: { network, of: described('Which kind to return if the key has both', oneOf(['signed', 'value'])) },
-    headers: { 'If-None-Match': described('The ETag of the cached copy', text()) },
+    query: {
+      network,
+      of: s.described('Which kind to return if the key has both', s.oneOf(['signed', 'value'])),
+    },
+    headers: { 'If-None-Match': s.described('The ETag of the cached copy', s.text()) },
     answers: {
       200: {
-        ...bytes('A value or a signed record', OCTETS, RECORD_TYPE),
+        ...s.bytes('A value or a signed record', s.OCTETS, RECORD_TYPE),
         headers: {
           ETag: 'Identifies this version of the record',
           'X-Expires-At': 'When the record expires, in milliseconds since 1970',
@@ -122,7 +118,7 @@ export const dhtRoutes: Routes = {
     access: { right: 'dht', anonymous: true },
     path: { target: key },
     query: { network, limit: limit(DHT_CLOSEST_MAX) },
-    answers: { 200: json('Peers, closest first', ClosestPeers) },
+    answers: { 200: s.json('Peers, closest first', ClosestPeers) },
     errors: READ_ERRORS,
     handler: closestPeers,
   },
@@ -130,7 +126,7 @@ export const dhtRoutes: Routes = {
     ...WRITE,
     summary: 'List the peer as a provider of up to 1,024 keys',
     query: { network },
-    body: bytes('A signed provider list'),
+    body: s.bytes('A signed provider list'),
     handler: (c) => provide(c as EdgeContext, undefined),
   },
   'POST /v1/dht/providers/:key': {
@@ -138,7 +134,7 @@ export const dhtRoutes: Routes = {
     summary: 'List the peer as a provider of this key and optionally others',
     path: { key },
     query: { network },
-    body: bytes('A signed provider list that includes this key'),
+    body: s.bytes('A signed provider list that includes this key'),
     handler: provideKey,
   },
   'GET /v1/dht/providers/:key': {
@@ -148,9 +144,9 @@ export const dhtRoutes: Routes = {
     query: {
       network,
       limit: limit(DHT_PROVIDERS_ANSWERED_MAX),
-      near: described('Region to prefer for up to half of the results', oneOf(REGIONS)),
+      near: s.described('Region to prefer for up to half of the results', s.oneOf(REGIONS)),
     },
-    answers: { 200: json('Providers with their Merkle proofs', Providers) },
+    answers: { 200: s.json('Providers with their Merkle proofs', Providers) },
     errors: READ_ERRORS,
     handler: findProviders,
   },
@@ -187,13 +183,13 @@ async function putRecord(c: EdgeContext): Promise<Response> {
   if (named === undefined) return refuseBadKey(c)
   const body = await readAtMost(c.req.raw, RECORD_BYTES_MAX)
   if (body === undefined) return refuse(c, 413, 'too-large', ERRORS['too-large'][1])
-  const type = c.req.header('Content-Type')?.split(';')[0]?.trim().toLowerCase() ?? OCTETS
-  if (type !== OCTETS && type !== RECORD_TYPE)
+  const type = c.req.header('Content-Type')?.split(';')[0]?.trim().toLowerCase() ?? s.OCTETS
+  if (type !== s.OCTETS && type !== RECORD_TYPE)
     return refuse(
       c,
       415,
       'unsupported-media-type',
-      `the Content-Type must be ${OCTETS} for a value, or ${RECORD_TYPE}`,
+      `the Content-Type must be ${s.OCTETS} for a value, or ${RECORD_TYPE}`,
     )
   const record = type === RECORD_TYPE ? body : valueRecord(c, named, body)
   return record === undefined
@@ -222,7 +218,7 @@ async function getRecord(c: EdgeContext): Promise<Response> {
     ETag: await tagOf(key, value === undefined ? answer.bytes : undefined),
   }
   if (isOneOf(headers.ETag, c.req.header('If-None-Match'))) return c.body(null, 304, headers)
-  const type = value === undefined ? RECORD_TYPE : OCTETS
+  const type = value === undefined ? RECORD_TYPE : s.OCTETS
   return c.body(ownBytes(value ?? answer.bytes), 200, { ...headers, 'Content-Type': type })
 }
 
@@ -260,7 +256,7 @@ async function closestPeers(c: EdgeContext): Promise<Response> {
   })
   if (answer.kind !== 'closest') return refuseAnswer(c, answer)
   const peers = answer.records.map(({ key, bytes }) => ({ id: peerIdText(key), record: toBase64url(bytes) }))
-  return c.json({ peers } satisfies TypeOf<typeof ClosestPeers>, 200, NO_STORE)
+  return c.json({ peers } satisfies s.TypeOf<typeof ClosestPeers>, 200, NO_STORE)
 }
 
 function provideKey(c: EdgeContext): Response | Promise<Response> {
@@ -285,7 +281,7 @@ async function findProviders(c: EdgeContext): Promise<Response> {
   const near = (c.req.query('near') as Region | undefined) ?? regionOf(c.req.raw)
   const answer = await ask(c, { kind: 'providers', key, limit, near })
   if (answer.kind !== 'providers') return refuseAnswer(c, answer)
-  const body: TypeOf<typeof Providers> = {
+  const body: s.TypeOf<typeof Providers> = {
     heads: answer.heads.map(toBase64url),
     providers: answer.providers.map(({ peer, head, index, path, expiresAtMs }) => ({
       peer: peerIdText(peer),
@@ -307,7 +303,7 @@ async function store(c: EdgeContext, query: DhtRequest): Promise<Response> {
   if (answer.kind !== 'stored') return refuseAnswer(c, answer)
   const { expiresAtMs, isNew } = answer
   return c.json(
-    { expiresAt: expiresAtMs, isNew } satisfies TypeOf<typeof Stored>,
+    { expiresAt: expiresAtMs, isNew } satisfies s.TypeOf<typeof Stored>,
     isNew ? 201 : 200,
     NO_STORE,
   )

@@ -23,7 +23,7 @@ import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core
 import { refuse, refuseUpgrade } from '../core/refusal.ts'
 import { readAtMost } from '../core/request-body.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
-import { base64urlOf, bytes, described, flag, json, list, networkName } from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 
 interface LogStub extends RoomStub {
   hasChanges(read: Uint8Array, isOpenEdge: boolean, payer: Payer): Promise<boolean>
@@ -34,9 +34,9 @@ interface Bindings extends Env {
 }
 
 const path = {
-  id: described("The document's id", base64urlOf(SIZES.hash)),
+  id: s.described("The document's id", s.base64urlOf(SIZES.hash)),
 }
-const query = { network: networkName }
+const query = { network: s.networkName }
 const syncBuckets = new BucketTable(PAYERS)
 
 export const documents: EdgeFeature = {
@@ -58,8 +58,10 @@ export const documents: EdgeFeature = {
       priority: 'low',
       access: { right: 'join' },
       query,
-      body: bytes(`For up to ${SYNC_DOCUMENTS_MAX} documents: the id, and the payload of a \`read\` frame`),
-      answers: { 200: json('For each document: true if the caller should open its socket', list(flag)) },
+      body: s.bytes(`For up to ${SYNC_DOCUMENTS_MAX} documents: the id, and the payload of a \`read\` frame`),
+      answers: {
+        200: s.json('For each document: true if the caller should open its socket', s.list(s.flag)),
+      },
       handler: findChanged,
     },
   },

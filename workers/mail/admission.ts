@@ -17,7 +17,7 @@ import { passCheck } from '../core/admission-context.ts'
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, Env, LeaseStub, Namespace, PeerAccess } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { described, networkName, peerId } from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 
 /** The methods of the mailbox object that the Worker calls. */
 export interface MailboxStub extends LeaseStub {
@@ -46,8 +46,8 @@ export interface MailboxStub extends LeaseStub {
 }
 
 export const mailboxQuery = {
-  network: networkName,
-  device: described("One of the owner's devices. Default: the first", peerId),
+  network: s.networkName,
+  device: s.described("One of the owner's devices. Default: the first", s.peerId),
 }
 
 export const NO_STORE = { 'Cache-Control': 'no-store' }

@@ -13,22 +13,7 @@ import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressTag } from '../core/middleware/client-address.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import { isOctets, readAtMost } from '../core/request-body.ts'
-import {
-  base64url,
-  bytes,
-  count,
-  described,
-  flag,
-  integer,
-  json,
-  list,
-  ms,
-  object,
-  peerId,
-  priority,
-  type TypeOf,
-  text,
-} from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 import {
   deviceMailbox,
   mailboxQuery,
@@ -39,27 +24,31 @@ import {
   SENDER,
 } from './admission.ts'
 
-const StoredEnvelope = object(
-  { id: base64url, known: described('Whether the mailbox already had this envelope', flag), expiresAt: ms },
+const StoredEnvelope = s.object(
+  {
+    id: s.base64url,
+    known: s.described('Whether the mailbox already had this envelope', s.flag),
+    expiresAt: s.ms,
+  },
   'StoredEnvelope',
 )
-const EnvelopePage = object(
+const EnvelopePage = s.object(
   {
-    messages: list(
-      object({
-        id: base64url,
-        priority,
-        hour: described('When it was stored, in hours since 1970', count),
-        envelope: base64url,
+    messages: s.list(
+      s.object({
+        id: s.base64url,
+        priority: s.priority,
+        hour: s.described('When it was stored, in hours since 1970', s.count),
+        envelope: s.base64url,
       }),
     ),
-    cursor: described('Where the next page begins', base64url),
-    more: flag,
+    cursor: s.described('Where the next page begins', s.base64url),
+    more: s.flag,
   },
   'EnvelopePage',
 )
 
-const path = { id: peerId }
+const path = { id: s.peerId }
 
 export const envelopeRoutes: Routes = {
   'POST /v1/mailboxes/:id/messages': {
@@ -67,10 +56,10 @@ export const envelopeRoutes: Routes = {
     access: SENDER,
     path,
     query: mailboxQuery,
-    body: bytes('Priority, time to live, proof and envelope (protocol/mail/mailbox/README.md)'),
+    body: s.bytes('Priority, time to live, proof and envelope (protocol/mail/mailbox/README.md)'),
     answers: {
-      200: json('The envelope was already stored', StoredEnvelope),
-      201: json('The envelope has been stored', StoredEnvelope),
+      200: s.json('The envelope was already stored', StoredEnvelope),
+      201: s.json('The envelope has been stored', StoredEnvelope),
     },
     errors: {
       400: ['malformed'],
@@ -88,13 +77,13 @@ export const envelopeRoutes: Routes = {
     path,
     query: {
       ...mailboxQuery,
-      cursor: described('The cursor returned with the previous page', base64url),
-      limit: described(
+      cursor: s.described('The cursor returned with the previous page', s.base64url),
+      limit: s.described(
         'Maximum number of envelopes per page',
-        integer({ minimum: 1, default: MAILBOX_PAGE_ENVELOPES_MAX }),
+        s.integer({ minimum: 1, default: MAILBOX_PAGE_ENVELOPES_MAX }),
       ),
     },
-    answers: { 200: json('A page', EnvelopePage) },
+    answers: { 200: s.json('A page', EnvelopePage) },
     errors: { 404: ['no-such-mailbox'] },
     handler: readEnvelopes,
   },
@@ -105,16 +94,18 @@ export const envelopeRoutes: Routes = {
     access: OWNER,
     path: {
       ...path,
-      ids: described(
+      ids: s.described(
         'Ids of envelopes, separated by commas',
-        text({
+        s.text({
           pattern: '^[\\w-]{21}[AQgw](,[\\w-]{21}[AQgw])*$',
           $comment: 'ids of 16 bytes in base64url, separated by commas',
         }),
       ),
     },
     query: mailboxQuery,
-    answers: { 200: json('The number of envelopes deleted', object({ deleted: count }, 'DeletedEnvelopes')) },
+    answers: {
+      200: s.json('The number of envelopes deleted', s.object({ deleted: s.count }, 'DeletedEnvelopes')),
+    },
     errors: { 404: ['no-such-mailbox'] },
     handler: deleteEnvelopes,
   },
@@ -163,7 +154,7 @@ async function putEnvelope(c: EdgeContext): Promise<Response> {
     return refuse(c, PUT_ERRORS[reason][0], reason, PUT_ERRORS[reason][1], { retryAfterMs })
   }
   const { known, expiresAtMs } = outcome
-  const stored: TypeOf<typeof StoredEnvelope> = {
+  const stored: s.TypeOf<typeof StoredEnvelope> = {
     id: toBase64url(id ?? new Uint8Array()),
     known,
     expiresAt: expiresAtMs,
@@ -191,7 +182,7 @@ async function readEnvelopes(c: EdgeContext): Promise<Response> {
     hour,
     envelope: toBase64url(envelope),
   }))
-  const body: TypeOf<typeof EnvelopePage> = { messages, cursor: toBase64url(page.cursor), more: page.more }
+  const body: s.TypeOf<typeof EnvelopePage> = { messages, cursor: toBase64url(page.cursor), more: page.more }
   return c.json(body, 200, NO_STORE)
 }
 

@@ -32,23 +32,7 @@ import { extraBits } from '../core/middleware/rate-limit.ts'
 import { type HttpRefusal, refuse, refuseUpgrade } from '../core/refusal.ts'
 import { isOctets, readAtMost } from '../core/request-body.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
-import {
-  base64url,
-  base64urlOf,
-  bytes,
-  count,
-  described,
-  flag,
-  json,
-  list,
-  networkName,
-  nullable,
-  object,
-  only,
-  peerId,
-  type TypeOf,
-  text,
-} from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 import {
   deviceMailbox,
   mailboxOf,
@@ -77,37 +61,37 @@ async function prekeyDrawOf(c: EdgeContext, keys: ProofContext): Promise<PrekeyD
   return { source, challenge: typeof proven === 'string' ? undefined : toBase64url(challenge) }
 }
 
-const DrawnPrekeys = object(
+const DrawnPrekeys = s.object(
   {
-    bundle: nullable(base64url),
-    challenge: base64url,
-    difficulty: count,
-    proofOfWorkNeeded: described(
+    bundle: s.nullable(s.base64url),
+    challenge: s.base64url,
+    difficulty: s.count,
+    proofOfWorkNeeded: s.described(
       'Whether repeating the request with a proof of work may yield a one-time prekey',
-      flag,
+      s.flag,
     ),
   },
   'DrawnPrekeys',
 )
-const DeviceList = object(
+const DeviceList = s.object(
   {
-    devices: described('The active devices. Send one envelope to each', list(peerId)),
-    first: described('The device that is used when a request does not name one', nullable(peerId)),
+    devices: s.described('The active devices. Send one envelope to each', s.list(s.peerId)),
+    first: s.described('The device that is used when a request does not name one', s.nullable(s.peerId)),
   },
   'DeviceList',
 )
-const AccessRulesBody = object(
+const AccessRulesBody = s.object(
   {
-    keys: described(
+    keys: s.described(
       'Access keys. A sender with one of these needs no proof of work',
-      list(base64urlOf(ACCESS_KEY_BYTES), { maxItems: MAILBOX_ACCESS_KEYS_MAX }),
+      s.list(s.base64urlOf(ACCESS_KEY_BYTES), { maxItems: MAILBOX_ACCESS_KEYS_MAX }),
     ),
-    strangers: described('Whether other senders may write with a proof of work', flag),
+    strangers: s.described('Whether other senders may write with a proof of work', s.flag),
   },
   'AccessRules',
 )
 
-const path = { id: peerId }
+const path = { id: s.peerId }
 const query = mailboxQuery
 
 export const mailboxRoutes: Routes = {
@@ -124,8 +108,10 @@ export const mailboxRoutes: Routes = {
     access: SENDER,
     priority: 'normal',
     path,
-    query: { network: networkName },
-    answers: { 200: json('The devices. The list is empty if the owner has not registered any', DeviceList) },
+    query: { network: s.networkName },
+    answers: {
+      200: s.json('The devices. The list is empty if the owner has not registered any', DeviceList),
+    },
     handler: listDevices,
   },
   'PUT /v1/mailboxes/:id/prekeys': {
@@ -133,11 +119,14 @@ export const mailboxRoutes: Routes = {
     access: OWNER,
     path,
     query,
-    body: bytes('A publication (protocol/mail/crypto/README.md)'),
+    body: s.bytes('A publication (protocol/mail/crypto/README.md)'),
     answers: {
-      200: json(
+      200: s.json(
         'The prekeys have been published',
-        object({ oneTime: described('Total number of one-time prekeys left', count) }, 'PublishedPrekeys'),
+        s.object(
+          { oneTime: s.described('Total number of one-time prekeys left', s.count) },
+          'PublishedPrekeys',
+        ),
       ),
     },
     errors: {
@@ -157,14 +146,17 @@ export const mailboxRoutes: Routes = {
     path,
     query: {
       ...query,
-      challenge: described('Return only a new challenge, without using up a prekey', only('only')),
-      proofOfWork: described(
+      challenge: s.described('Return only a new challenge, without using up a prekey', s.only('only')),
+      proofOfWork: s.described(
         '`<challenge>.<proofOfWork>` in base64url, for an empty envelope',
-        text({ pattern: '^[A-Za-z0-9_-]{43}[.][A-Za-z0-9_-]{86}$' }),
+        s.text({ pattern: '^[A-Za-z0-9_-]{43}[.][A-Za-z0-9_-]{86}$' }),
       ),
     },
     answers: {
-      200: json('A prekey bundle and a challenge. Each one-time prekey is returned only once', DrawnPrekeys),
+      200: s.json(
+        'A prekey bundle and a challenge. Each one-time prekey is returned only once',
+        DrawnPrekeys,
+      ),
     },
     errors: { 404: ['no-such-mailbox'] },
     handler: drawPrekeys,
@@ -174,7 +166,7 @@ export const mailboxRoutes: Routes = {
     access: OWNER,
     path,
     query,
-    body: json('The complete access rules, which replace the previous ones', AccessRulesBody),
+    body: s.json('The complete access rules, which replace the previous ones', AccessRulesBody),
     // Enough for four keys of 43 characters, and the JSON around them.
     bytesMax: KIB,
     answers: { 204: { description: 'The rules have been applied' } },
@@ -198,7 +190,7 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
 
 async function listDevices(c: EdgeContext): Promise<Response> {
   const all = await mailboxOf(c).stub.devices()
-  const body: TypeOf<typeof DeviceList> = { devices: activeDevices(all), first: all[0]?.id ?? null }
+  const body: s.TypeOf<typeof DeviceList> = { devices: activeDevices(all), first: all[0]?.id ?? null }
   return c.json(body, 200, NO_STORE)
 }
 
@@ -246,7 +238,7 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
   const terms = { scope: SCOPE.mail, resource }
   const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)
   const bundle = head === undefined ? null : toBase64url(joinBundle(head, oneTime))
-  const body: TypeOf<typeof DrawnPrekeys> = {
+  const body: s.TypeOf<typeof DrawnPrekeys> = {
     bundle,
     challenge: toBase64url(challenge),
     difficulty,
@@ -256,7 +248,7 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
 }
 
 async function setAccess(c: EdgeContext): Promise<Response> {
-  const { keys, strangers } = c.get('body') as TypeOf<typeof AccessRulesBody>
+  const { keys, strangers } = c.get('body') as s.TypeOf<typeof AccessRulesBody>
   const stub = await registerDevice(c)
   if (stub === undefined) return refuseUnknownDevice(c)
   await stub.setAccess({ keys: keys.flatMap((key) => fromBase64url(key) ?? []), strangers }, await payerOf(c))

@@ -7,27 +7,27 @@ import { isPushService, PUSH_SETTINGS, type Subscription } from '../../protocol/
 import { pay } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { base64url, json, object, peerId, text } from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 import { deviceMailbox, mailboxQuery, NO_STORE, OWNER, refuseUnknownDevice } from './admission.ts'
 
 const ENDPOINT_LENGTH_MAX = 2_048
 
-const ofOwner = { access: OWNER, path: { id: peerId }, query: mailboxQuery } as const
+const ofOwner = { access: OWNER, path: { id: s.peerId }, query: mailboxQuery } as const
 
 export const pushRoutes: Routes = {
   'GET /v1/push': {
     summary: 'Get the public key with which this edge signs pushes',
     access: 'public',
-    answers: { 200: json("A browser's `applicationServerKey`", object({ key: base64url })) },
+    answers: { 200: s.json("A browser's `applicationServerKey`", s.object({ key: s.base64url })) },
     errors: { 501: ['push-off'] },
     handler: publicKey,
   },
   'PUT /v1/mailboxes/:id/push': {
     ...ofOwner,
     summary: 'Subscribe to an empty push when mail arrives while the owner is offline',
-    body: json(
+    body: s.json(
       "The `endpoint` of the browser's `PushSubscription`",
-      object({ endpoint: text({ maxLength: ENDPOINT_LENGTH_MAX }) }),
+      s.object({ endpoint: s.text({ maxLength: ENDPOINT_LENGTH_MAX }) }),
     ),
     bytesMax: 2 * ENDPOINT_LENGTH_MAX,
     answers: { 204: { description: 'The subscription has replaced any earlier one for this device' } },

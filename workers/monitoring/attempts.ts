@@ -16,18 +16,7 @@ import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressOf, keyedHash } from '../core/middleware/client-address.ts'
 import { refuse } from '../core/refusal.ts'
-import {
-  described,
-  flag,
-  json,
-  list,
-  networkName,
-  object,
-  oneOf,
-  optional,
-  type TypeOf,
-  text,
-} from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 import { directAttempts, reportPeriodMs } from './isolate-report.ts'
 
 /** Maximum number of attempts that an isolate buffers until its next report. Further attempts are dropped. */
@@ -71,16 +60,16 @@ async function readTicket(c: EdgeContext, ticket: string, tab: string): Promise<
   return equalMacs(utf8(await makeTicket(c, origin, tab, Number(hour))), utf8(ticket)) ? origin : undefined
 }
 
-const nat = oneOf(NAT_TYPES)
-const Report = object({ nat, peer: object({ tab: text(), nat, ticket: text() }), opened: flag })
+const nat = s.oneOf(NAT_TYPES)
+const Report = s.object({ nat, peer: s.object({ tab: s.text(), nat, ticket: s.text() }), opened: s.flag })
 
 export const attemptRoutes: Routes = {
   'POST /v1/attempts': {
     summary: 'Report the outcome of a direct connection attempt',
     priority: 'low',
     access: { right: 'join' },
-    query: { network: networkName },
-    body: json("The caller's NAT, the peer, and whether the connection opened", Report),
+    query: { network: s.networkName },
+    body: s.json("The caller's NAT, the peer, and whether the connection opened", Report),
     bytesMax: ATTEMPT_REPORT_BYTES_MAX,
     answers: {
       204: { description: 'The report was received. It may be ignored if the caller has sent too many' },
@@ -90,17 +79,17 @@ export const attemptRoutes: Routes = {
   },
 }
 
-export const attemptsField = optional(
-  described(
+export const attemptsField = s.optional(
+  s.described(
     "Present if the request has `tab` and the edge knows the caller's provider",
-    object({
-      ticket: described(
+    s.object({
+      ticket: s.described(
         "A signed statement of the caller's provider, which peers include in their reports",
-        text(),
+        s.text(),
       ),
-      hopeless: described(
+      hopeless: s.described(
         "Kinds of attempts to skip: the caller's NAT, and the peer's provider and NAT",
-        list(text()),
+        s.list(s.text()),
       ),
     }),
   ),
@@ -115,7 +104,7 @@ export async function attemptInfo(c: EdgeContext): Promise<{ readonly attempts?:
 }
 
 async function report(c: EdgeContext): Promise<Response> {
-  const { nat, opened, peer: other } = c.get('body') as TypeOf<typeof Report>
+  const { nat, opened, peer: other } = c.get('body') as s.TypeOf<typeof Report>
   const peer = await readTicket(c, other.ticket, other.tab)
   if (!peer)
     return refuse(c, 400, 'malformed', 'the ticket is invalid, has expired, or belongs to another peer')

@@ -9,7 +9,7 @@ import type { EdgeContext, Routes } from '../core/feature.ts'
 import { limitedAddress } from '../core/middleware/client-address.ts'
 import { connectionWaitMs } from '../core/middleware/rate-limit.ts'
 import { refuse } from '../core/refusal.ts'
-import { networkName, text } from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 import { ADMIN_ERRORS, maySeePeers, SHARED_FOR_MS, sharedForMs, statusOf, WHO_SEES } from './shared-reads.ts'
 import { sharedTopology } from './topology.ts'
 
@@ -73,8 +73,8 @@ export const eventRoutes: Routes = {
     summary: 'Follow the changes of a network as server-sent events',
     access: 'viewerIfClosed',
     description: EVENTS,
-    query: { network: networkName },
-    answers: { 200: { description: 'The stream', content: { 'text/event-stream': text() } } },
+    query: { network: s.networkName },
+    answers: { 200: { description: 'The stream', content: { 'text/event-stream': s.text() } } },
     errors: ADMIN_ERRORS,
     handler: networkEvents,
   },

@@ -4,95 +4,79 @@ import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/frames.ts'
 import { STATUSES } from '../../protocol/monitoring/health.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
-import {
-  count,
-  described,
-  flag,
-  json,
-  list,
-  ms,
-  networkName,
-  nullable,
-  object,
-  oneOf,
-  perPriority,
-  record,
-  type Schema,
-  type TypeOf,
-  text,
-} from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 import { sharedForMs, statusOf } from './shared-reads.ts'
 
-export const region = oneOf([...REGIONS, 'unknown'])
-export const rttMs = nullable(described('Round-trip time, or null if no peer has reported it', count))
-const refusals = described('Counts of the most frequent refusal codes', record(count))
+export const region = s.oneOf([...REGIONS, 'unknown'])
+export const rttMs = s.nullable(s.described('Round-trip time, or null if no peer has reported it', s.count))
+const refusals = s.described('Counts of the most frequent refusal codes', s.record(s.count))
 
-const Health = object(
+const Health = s.object(
   {
-    network: networkName,
-    atMs: ms,
-    refreshMs: described('How long the edge caches this response', ms),
-    partial: described(
+    network: s.networkName,
+    atMs: s.ms,
+    refreshMs: s.described('How long the edge caches this response', s.ms),
+    partial: s.described(
       'Some rooms are too large to list all their members, so `peers` may count a peer twice',
-      flag,
+      s.flag,
     ),
-    status: oneOf(STATUSES),
-    reasons: described('Human-readable reasons for the status', list(text())),
-    peers: described('Distinct peers in all rooms', count),
-    rooms: count,
-    links: object({
-      direct: count,
-      relay: count,
-      oneSided: described(
+    status: s.oneOf(STATUSES),
+    reasons: s.described('Human-readable reasons for the status', s.list(s.text())),
+    peers: s.described('Distinct peers in all rooms', s.count),
+    rooms: s.count,
+    links: s.object({
+      direct: s.count,
+      relay: s.count,
+      oneSided: s.described(
         'Links that only one end has reported. They count as neither direct nor relayed',
-        count,
+        s.count,
       ),
       medianRttMs: rttMs,
       p95RttMs: rttMs,
     }),
-    traffic: object({
-      windowMs: described('Length of the measurement window', ms),
-      messages: count,
-      bytes: count,
-      refused: count,
-      dropped: count,
-      successRate: nullable(
-        described('Null if too few messages were sent', {
+    traffic: s.object({
+      windowMs: s.described('Length of the measurement window', s.ms),
+      messages: s.count,
+      bytes: s.count,
+      refused: s.count,
+      dropped: s.count,
+      successRate: s.nullable(
+        s.described('Null if too few messages were sent', {
           type: 'number',
           minimum: 0,
           maximum: 1,
-        } as Schema<number>),
+        } as s.Schema<number>),
       ),
     }),
-    regions: described('Number of peers in each region', record(count)),
+    regions: s.described('Number of peers in each region', s.record(s.count)),
     refusals,
-    dht: object({
-      shards: described('Shards that have stored records', count),
-      splits: described('Shards that have split. New records go to the shards below them', count),
-      records: described('Records in the first region. Every region eventually has all records', count),
-      bytes: described('Storage in bytes, over all regions', count),
-      gets: described('Reads during `traffic.windowMs`', count),
-      found: described('Reads that found a record', count),
-      puts: described('Writes during `traffic.windowMs`', count),
+    dht: s.object({
+      shards: s.described('Shards that have stored records', s.count),
+      splits: s.described('Shards that have split. New records go to the shards below them', s.count),
+      records: s.described('Records in the first region. Every region eventually has all records', s.count),
+      bytes: s.described('Storage in bytes, over all regions', s.count),
+      gets: s.described('Reads during `traffic.windowMs`', s.count),
+      found: s.described('Reads that found a record', s.count),
+      puts: s.described('Writes during `traffic.windowMs`', s.count),
       refusals,
     }),
-    mail: object({
-      mailboxes: count,
-      messages: count,
-      bytes: count,
+    mail: s.object({
+      mailboxes: s.count,
+      messages: s.count,
+      bytes: s.count,
     }),
-    history: described(
+    history: s.described(
       'One point for each minute of the last hour, the oldest first',
-      list(
-        object({
-          atMs: ms,
-          peers: count,
-          rooms: count,
-          messages: count,
-          bytes: count,
-          refused: count,
-          direct: count,
-          relay: count,
+      s.list(
+        s.object({
+          atMs: s.ms,
+          peers: s.count,
+          rooms: s.count,
+          messages: s.count,
+          bytes: s.count,
+          refused: s.count,
+          direct: s.count,
+          relay: s.count,
           medianRttMs: rttMs,
         }),
       ),
@@ -101,17 +85,32 @@ const Health = object(
   'NetworkHealth',
 )
 
-const flow = { depth: count, accepted: count, delivered: count, acknowledged: count, expired: count }
-const QueueStats = object(
+const flow = {
+  depth: s.count,
+  accepted: s.count,
+  delivered: s.count,
+  acknowledged: s.count,
+  expired: s.count,
+}
+const QueueStats = s.object(
   {
-    network: networkName,
-    mailboxes: count,
-    total: object({ ...flow, bytes: count, oldestAgeMs: nullable(ms), known: count, refused: count }),
-    priorities: perPriority(object(flow)),
-    refused: object(
-      Object.fromEntries(MAIL_REFUSALS.map((reason) => [reason, count])) as Record<MailRefusal, typeof count>,
+    network: s.networkName,
+    mailboxes: s.count,
+    total: s.object({
+      ...flow,
+      bytes: s.count,
+      oldestAgeMs: s.nullable(s.ms),
+      known: s.count,
+      refused: s.count,
+    }),
+    priorities: s.perPriority(s.object(flow)),
+    refused: s.object(
+      Object.fromEntries(MAIL_REFUSALS.map((reason) => [reason, s.count])) as Record<
+        MailRefusal,
+        typeof s.count
+      >,
     ),
-    staleMsMax: described('Maximum age of these totals, which grows with the number of mailboxes', ms),
+    staleMsMax: s.described('Maximum age of these totals, which grows with the number of mailboxes', s.ms),
   },
   'QueueStats',
 )
@@ -120,15 +119,15 @@ export const healthRoutes: Routes = {
   'GET /network/health': {
     summary: 'The health of a network, now and during the last hour',
     access: 'viewerIfClosed',
-    query: { network: networkName },
-    answers: { 200: json('Totals from the latest reports', Health) },
+    query: { network: s.networkName },
+    answers: { 200: s.json('Totals from the latest reports', Health) },
     handler: networkHealth,
   },
   'GET /network/queue/stats': {
     summary: 'Queue depths and delivery counts for the mailboxes of a network',
     access: 'viewerIfClosed',
-    query: { network: networkName },
-    answers: { 200: json('Totals over all mailboxes', QueueStats) },
+    query: { network: s.networkName },
+    answers: { 200: s.json('Totals over all mailboxes', QueueStats) },
     handler: queueStats,
   },
 }
@@ -138,14 +137,14 @@ const NO_STORE = { 'Cache-Control': 'no-store' }
 async function networkHealth(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
   const { health } = await statusOf(c, network)
-  const body: TypeOf<typeof Health> = { network, refreshMs: sharedForMs(c), ...health }
+  const body: s.TypeOf<typeof Health> = { network, refreshMs: sharedForMs(c), ...health }
   return c.json(body, 200, NO_STORE)
 }
 
 async function queueStats(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
   const { queues } = await statusOf(c, network)
-  const body: TypeOf<typeof QueueStats> = {
+  const body: s.TypeOf<typeof QueueStats> = {
     network,
     ...queues,
     staleMsMax: queues.staleMsMax + sharedForMs(c),

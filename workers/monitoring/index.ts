@@ -4,7 +4,7 @@ import { REPORT_SETTING } from '../../protocol/core/edge/report-period.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
 import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
-import { described, ms, text } from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 import { attemptInfo, attemptRoutes, attemptsField } from './attempts.ts'
 import { eventRoutes } from './event-stream.ts'
 import { healthRoutes } from './health.ts'
@@ -26,9 +26,12 @@ export const monitoring: EdgeFeature = {
   },
   metrics: (c, page, networks) => writeNetworks(c as EdgeContext, page, networks),
   bootstrap: {
-    query: { tab: described('The connection id of the caller', text()) },
+    query: { tab: s.described('The connection id of the caller', s.text()) },
     fields: {
-      reportEveryMs: described('How often clients should report their links, or 0 to disable reports', ms),
+      reportEveryMs: s.described(
+        'How often clients should report their links, or 0 to disable reports',
+        s.ms,
+      ),
       attempts: attemptsField,
     },
     answer: async (c) => ({ reportEveryMs: reportPeriodMs(c.env), ...(await attemptInfo(c)) }),

@@ -5,20 +5,7 @@ import { GOAL_STATES } from '../../protocol/monitoring/goals.ts'
 import { RANGES, type RangeName } from '../../protocol/monitoring/limits.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
-import {
-  count,
-  decimal,
-  described,
-  flag,
-  json,
-  list,
-  ms,
-  nullable,
-  object,
-  oneOf,
-  type TypeOf,
-  text,
-} from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 import { flushMetrics } from './isolate-report.ts'
 
 const TEST_ALERT = { name: 'test', text: 'An administrator is testing the webhook.', forMs: 10_000 }
@@ -34,63 +21,71 @@ export const ALERT_URL = secret(
   },
 )
 
-const rate = nullable(decimal)
+const rate = s.nullable(s.decimal)
 const rates = {
-  requests: count,
-  errors: described('The fraction of requests that failed', rate),
-  edgeRttMs: described('p95 of the round trip between clients and Cloudflare', rate),
-  availability: described("The fraction of the clients' time during which an edge was reachable", rate),
-  loss: described('The fraction of messages between peers that were not delivered', rate),
+  requests: s.count,
+  errors: s.described('The fraction of requests that failed', rate),
+  edgeRttMs: s.described('p95 of the round trip between clients and Cloudflare', rate),
+  availability: s.described("The fraction of the clients' time during which an edge was reachable", rate),
+  loss: s.described('The fraction of messages between peers that were not delivered', rate),
 }
-const causes = list(object({ name: text(), count }))
+const causes = s.list(s.object({ name: s.text(), count: s.count }))
 
-const DeploymentMetrics = object(
+const DeploymentMetrics = s.object(
   {
-    stepMs: ms,
-    points: list(
-      object({
-        atMs: ms,
+    stepMs: s.ms,
+    points: s.list(
+      s.object({
+        atMs: s.ms,
         ...rates,
-        refused: count,
-        clients: described('Average number of clients in rooms', decimal),
-        joins: described('New sockets', count),
-        linkRttMs: described('p95 round-trip time of links', rate),
-        direct: described('The fraction of links that are direct', rate),
+        refused: s.count,
+        clients: s.described('Average number of clients in rooms', s.decimal),
+        joins: s.described('New sockets', s.count),
+        linkRttMs: s.described('p95 round-trip time of links', rate),
+        direct: s.described('The fraction of links that are direct', rate),
       }),
     ),
-    goals: list(
-      object({
-        name: text(),
-        goal: text(),
-        value: text(),
-        state: oneOf(GOAL_STATES),
-        advice: text(),
-        isAlarming: flag,
+    goals: s.list(
+      s.object({
+        name: s.text(),
+        goal: s.text(),
+        value: s.text(),
+        state: s.oneOf(GOAL_STATES),
+        advice: s.text(),
+        isAlarming: s.flag,
       }),
     ),
-    regions: list(object({ region: text(), ...rates })),
-    pairs: list(
-      object({
-        regions: list(text()),
-        rttMs: described('p95 round-trip time of links', rate),
-        samples: count,
+    regions: s.list(s.object({ region: s.text(), ...rates })),
+    pairs: s.list(
+      s.object({
+        regions: s.list(s.text()),
+        rttMs: s.described('p95 round-trip time of links', rate),
+        samples: s.count,
       }),
     ),
-    paths: list(
-      object({
-        path: text(),
+    paths: s.list(
+      s.object({
+        path: s.text(),
         share: rate,
-        meanSeconds: described('Mean time that a link stays on this path', rate),
+        meanSeconds: s.described('Mean time that a link stays on this path', rate),
       }),
     ),
     failedRoutes: causes,
     failedClasses: causes,
     refusals: causes,
     clientErrors: causes,
-    hasWebhook: flag,
-    alerts: described(
+    hasWebhook: s.flag,
+    alerts: s.described(
       'All recent alerts regardless of the range, newest first',
-      list(object({ name: text(), text: text(), sinceMs: ms, endedAtMs: nullable(ms), isSent: flag })),
+      s.list(
+        s.object({
+          name: s.text(),
+          text: s.text(),
+          sinceMs: s.ms,
+          endedAtMs: s.nullable(s.ms),
+          isSent: s.flag,
+        }),
+      ),
     ),
   },
   'DeploymentMetrics',
@@ -102,10 +97,10 @@ export const operationRoutes: Routes = {
     access: 'viewer',
     priority: 'critical',
     query: {
-      range: described('Default: hour', oneOf(Object.keys(RANGES))),
-      until: described('The end of the range, in ms since 1970. Default: now', count),
+      range: s.described('Default: hour', s.oneOf(Object.keys(RANGES))),
+      until: s.described('The end of the range, in ms since 1970. Default: now', s.count),
     },
-    answers: { 200: json('A metric is null if it has no samples', DeploymentMetrics) },
+    answers: { 200: s.json('A metric is null if it has no samples', DeploymentMetrics) },
     handler: deploymentMetrics,
   },
   'POST /network/alerts/test': {
@@ -122,7 +117,7 @@ export const operationRoutes: Routes = {
 async function deploymentMetrics(c: EdgeContext): Promise<Response> {
   const { range = 'hour', until } = c.req.query()
   await flushMetrics(c.env)
-  const view: TypeOf<typeof DeploymentMetrics> = await metricsService(c.env).deployment(
+  const view: s.TypeOf<typeof DeploymentMetrics> = await metricsService(c.env).deployment(
     range as RangeName,
     until ? Number(until) : undefined,
   )

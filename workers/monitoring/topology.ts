@@ -5,24 +5,7 @@ import { metricsService } from '../../protocol/monitoring/service.ts'
 import { blacklistOf, Listing } from '../admin/blacklist/index.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import {
-  count,
-  described,
-  flag,
-  integer,
-  json,
-  list,
-  ms,
-  networkName,
-  nullable,
-  object,
-  oneOf,
-  only,
-  optional,
-  peerId,
-  type TypeOf,
-  text,
-} from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 import { region, rttMs } from './health.ts'
 import { ADMIN_ERRORS, maySeePeers, shared, WHO_SEES } from './shared-reads.ts'
 
@@ -32,57 +15,59 @@ import { ADMIN_ERRORS, maySeePeers, shared, WHO_SEES } from './shared-reads.ts'
 const TOPOLOGY_PEERS_MAX = 2_000
 const TOPOLOGY_PEERS = 500
 
-const linkPath = oneOf(['direct', 'relay'])
+const linkPath = s.oneOf(['direct', 'relay'])
 const native = "True if all of the peer's cryptography uses native implementations"
 
-const Topology = object(
+const Topology = s.object(
   {
-    network: networkName,
-    atMs: ms,
-    truncated: described('True if some peers or links were omitted', flag),
-    restricted: optional(
-      described('Set if the lists are empty because they require the ADMIN_TOKEN', only(true)),
+    network: s.networkName,
+    atMs: s.ms,
+    truncated: s.described('True if some peers or links were omitted', s.flag),
+    restricted: s.optional(
+      s.described('Set if the lists are empty because they require the ADMIN_TOKEN', s.only(true)),
     ),
-    peers: list(
-      object({
-        id: peerId,
+    peers: s.list(
+      s.object({
+        id: s.peerId,
         region,
-        rooms: described('The ids of the rooms that the peer is in', list(count)),
-        sinceMs: ms,
-        native: optional(described(native, flag)),
+        rooms: s.described('The ids of the rooms that the peer is in', s.list(s.count)),
+        sinceMs: s.ms,
+        native: s.optional(s.described(native, s.flag)),
       }),
     ),
-    rooms: list(
-      object({
-        id: described('The index of the room in this list', count),
-        name: text(),
-        members: described('Number of members, including those that are not listed', count),
-        region: described('The most common region among the members', region),
+    rooms: s.list(
+      s.object({
+        id: s.described('The index of the room in this list', s.count),
+        name: s.text(),
+        members: s.described('Number of members, including those that are not listed', s.count),
+        region: s.described('The most common region among the members', region),
       }),
     ),
-    links: list(
-      object({
-        a: described('The index of one end in `peers`', count),
-        b: described('The index of the other end in `peers`', count),
+    links: s.list(
+      s.object({
+        a: s.described('The index of one end in `peers`', s.count),
+        b: s.described('The index of the other end in `peers`', s.count),
         path: linkPath,
         rttMs,
-        oneSided: optional(described('Only one end reported the link', only(true))),
+        oneSided: s.optional(s.described('Only one end reported the link', s.only(true))),
       }),
     ),
   },
   'NetworkTopology',
 )
 
-const Peer = object(
+const Peer = s.object(
   {
-    network: networkName,
-    id: peerId,
-    seenAtMs: nullable(described('When a room last reported the peer, or null if none has recently', ms)),
+    network: s.networkName,
+    id: s.peerId,
+    seenAtMs: s.nullable(
+      s.described('When a room last reported the peer, or null if none has recently', s.ms),
+    ),
     region,
-    native: nullable(described(native, flag)),
-    rooms: list(object({ name: text(), sinceMs: ms })),
-    links: list(object({ peer: peerId, path: linkPath, rttMs, oneSided: flag })),
-    blacklisted: nullable(Listing),
+    native: s.nullable(s.described(native, s.flag)),
+    rooms: s.list(s.object({ name: s.text(), sinceMs: s.ms })),
+    links: s.list(s.object({ peer: s.peerId, path: linkPath, rttMs, oneSided: s.flag })),
+    blacklisted: s.nullable(Listing),
   },
   'NetworkPeer',
 )
@@ -93,22 +78,22 @@ export const topologyRoutes: Routes = {
     access: 'viewerIfClosed',
     description: WHO_SEES,
     query: {
-      network: networkName,
-      limit: described(
+      network: s.networkName,
+      limit: s.described(
         'Maximum number of peers. A larger network is sampled',
-        integer({ minimum: 1, maximum: TOPOLOGY_PEERS_MAX, default: TOPOLOGY_PEERS }),
+        s.integer({ minimum: 1, maximum: TOPOLOGY_PEERS_MAX, default: TOPOLOGY_PEERS }),
       ),
     },
-    answers: { 200: json('The topology according to the latest reports', Topology) },
+    answers: { 200: s.json('The topology according to the latest reports', Topology) },
     errors: ADMIN_ERRORS,
     handler: networkTopology,
   },
   'GET /network/peer/:id': {
     summary: 'The rooms and links of one peer',
     access: 'viewer',
-    path: { id: peerId },
-    query: { network: networkName },
-    answers: { 200: json('The peer according to the latest reports, and its blacklist entry', Peer) },
+    path: { id: s.peerId },
+    query: { network: s.networkName },
+    answers: { 200: s.json('The peer according to the latest reports, and its blacklist entry', Peer) },
     errors: { 404: ['no-such-peer'] },
     handler: networkPeer,
   },
@@ -129,7 +114,7 @@ async function networkTopology(c: EdgeContext): Promise<Response> {
   if (maySee instanceof Response) return maySee
   const limit = Number(c.req.query('limit') ?? TOPOLOGY_PEERS)
   const topology = maySee ? await sharedTopology(c, limit) : RESTRICTED
-  const body: TypeOf<typeof Topology> = { network, atMs, ...topology }
+  const body: s.TypeOf<typeof Topology> = { network, atMs, ...topology }
   return c.json(body, 200, NO_STORE)
 }
 
@@ -148,6 +133,6 @@ async function networkPeer(c: EdgeContext): Promise<Response> {
   ])
   if (found.seenAtMs === null && blacklisted === null)
     return refuse(c, 404, 'no-such-peer', 'no room has reported this peer recently')
-  const body: TypeOf<typeof Peer> = { network, id, ...found, blacklisted }
+  const body: s.TypeOf<typeof Peer> = { network, id, ...found, blacklisted }
   return c.json(body, 200, NO_STORE)
 }

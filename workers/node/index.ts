@@ -1,10 +1,14 @@
 // Returns a Node peer's public IP address, which the peer needs for TCP hole punching. A Worker cannot see the client's port.
 
 import type { EdgeFeature } from '../core/feature.ts'
-import { described, json, object, optional, text } from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 
-const ADDRESS = object(
-  { address: optional(described('An IPv4 or IPv6 address. Absent if the edge does not know it', text())) },
+const ADDRESS = s.object(
+  {
+    address: s.optional(
+      s.described('An IPv4 or IPv6 address. Absent if the edge does not know it', s.text()),
+    ),
+  },
   'Address',
 )
 
@@ -14,7 +18,7 @@ export const node: EdgeFeature = {
     'GET /v1/address': {
       summary: 'Get the public IP address of the caller',
       access: 'public',
-      answers: { 200: json("The caller's public address", ADDRESS) },
+      answers: { 200: s.json("The caller's public address", ADDRESS) },
       handler: (c) =>
         c.json({ address: c.req.header('CF-Connecting-IP') }, 200, { 'Cache-Control': 'no-store' }),
     },

@@ -32,25 +32,7 @@ import type { EdgeContext, EdgeFeature, Env, Namespace, Routes } from '../core/f
 import { addressOf } from '../core/middleware/client-address.ts'
 import { refuse } from '../core/refusal.ts'
 import { readExactly } from '../core/request-body.ts'
-import {
-  base64url,
-  base64urlOf,
-  bytes,
-  count,
-  described,
-  flag,
-  integer,
-  json,
-  list,
-  ms,
-  networkName,
-  object,
-  oneOf,
-  optional,
-  peerId,
-  type TypeOf,
-  text,
-} from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 import type { MailboxStub } from '../mail/index.ts'
 
 /** A hop has one key for the current period, and possibly another for the next. */
@@ -60,16 +42,24 @@ const APPLICATION_BYTES_MAX = 20_000
 const HOP_ENTRY_COST = { rows: 1, bytes: 0, keptDays: 1 }
 const NOT_CACHED = { 'Cache-Control': 'no-store' }
 
-const layer = oneOf(LAYERS)
-const signedKey = described(
+const layer = s.oneOf(LAYERS)
+const signedKey = s.described(
   'A signed key (protocol/private/crypto/hop-record.ts)',
-  base64urlOf(HOP_RECORD_BYTES),
+  s.base64urlOf(HOP_RECORD_BYTES),
 )
-const ListedHop = object(
-  { id: peerId, layer, asn: count, country: text(), users: count, recordsAtMs: ms, records: list(signedKey) },
+const ListedHop = s.object(
+  {
+    id: s.peerId,
+    layer,
+    asn: s.count,
+    country: s.text(),
+    users: s.count,
+    recordsAtMs: s.ms,
+    records: s.list(signedKey),
+  },
   'ListedHop',
 )
-const stored = described('Ids of envelopes that hops have put into mailboxes', list(base64url))
+const stored = s.described('Ids of envelopes that hops have put into mailboxes', s.list(s.base64url))
 
 function directoryOf(c: EdgeContext) {
   return bookkeeper<HopDirectoryService>(c.env, 'hops', `${c.get('network')}/`)
@@ -81,13 +71,23 @@ const directoryRoutes: Routes = {
     access: { right: 'mail', anonymous: true },
     priority: 'normal',
     query: {
-      network: networkName,
-      since: described('The `frozenAtMs` of the previous response. Older records and ids are omitted', count),
+      network: s.networkName,
+      since: s.described(
+        'The `frozenAtMs` of the previous response. Older records and ids are omitted',
+        s.count,
+      ),
     },
     answers: {
-      200: json(
+      200: s.json(
         'The hops of the network',
-        object({ atMs: ms, frozenAtMs: ms, tickMs: count, keyTicks: count, hops: list(ListedHop), stored }),
+        s.object({
+          atMs: s.ms,
+          frozenAtMs: s.ms,
+          tickMs: s.count,
+          keyTicks: s.count,
+          hops: s.list(ListedHop),
+          stored,
+        }),
       ),
     },
     handler: async (c) =>
@@ -96,20 +96,20 @@ const directoryRoutes: Routes = {
   'POST /v1/private/hops': {
     summary: 'Register the caller as a hop, or renew its entry',
     access: { right: 'mail' },
-    query: { network: networkName },
-    body: json(
+    query: { network: s.networkName },
+    body: s.json(
       'The hop to register. If `layer` is omitted, the edge chooses one',
-      object({
-        layer: optional(layer),
-        users: integer({ minimum: 0, maximum: HOP_USERS_MAX.server }),
-        records: list(signedKey, { minItems: 1, maxItems: RECORDS_MAX }),
+      s.object({
+        layer: s.optional(layer),
+        users: s.integer({ minimum: 0, maximum: HOP_USERS_MAX.server }),
+        records: s.list(signedKey, { minItems: 1, maxItems: RECORDS_MAX }),
       }),
     ),
     bytesMax: APPLICATION_BYTES_MAX,
     answers: {
-      200: json(
+      200: s.json(
         'The assigned `layer`, which is absent if the directory has no free slot',
-        object({ layer: optional(layer) }),
+        s.object({ layer: s.optional(layer) }),
       ),
     },
     errors: { 400: ['malformed'] },
@@ -118,8 +118,8 @@ const directoryRoutes: Routes = {
   'GET /network/private': {
     summary: 'How many hops and users the private routes of a network have',
     access: 'viewer',
-    query: { network: networkName },
-    answers: { 200: json('The number of hops and users', object({ hops: count, users: count })) },
+    query: { network: s.networkName },
+    answers: { 200: s.json('The number of hops and users', s.object({ hops: s.count, users: s.count })) },
     async handler(c) {
       const { hops } = await directoryOf(c).list(Number.MAX_SAFE_INTEGER)
       return c.json({ hops: hops.length, users: censusOf(hops).users }, 200, NOT_CACHED)
@@ -152,43 +152,49 @@ interface Bindings extends Env {
 
 const VISIT_BYTES_MAX = 4_096
 const PUT_BYTES = PUT_HEADER_BYTES + PRIVATE_ENVELOPE_BYTES
-const Visit = object({
-  salt: described(
+const Visit = s.object({
+  salt: s.described(
     'Identifies the mailbox, together with the id of the caller',
-    base64urlOf(MAILBOX_SALT_BYTES),
+    s.base64urlOf(MAILBOX_SALT_BYTES),
   ),
-  accessKey: optional(
-    described('Opens the mailbox to senders that have this key, and to nobody else', base64urlOf(SIZES.hash)),
+  accessKey: s.optional(
+    s.described(
+      'Opens the mailbox to senders that have this key, and to nobody else',
+      s.base64urlOf(SIZES.hash),
+    ),
   ),
-  cursor: optional(base64url),
-  handled: described(
+  cursor: s.optional(s.base64url),
+  handled: s.described(
     'Ids of envelopes to delete',
-    list(base64urlOf(ENVELOPE_ID_BYTES), { maxItems: MAILBOX_DELETES_MAX }),
+    s.list(s.base64urlOf(ENVELOPE_ID_BYTES), { maxItems: MAILBOX_DELETES_MAX }),
   ),
 })
-const Page = object({ envelopes: list(object({ id: base64url, envelope: base64url })), cursor: base64url })
+const Page = s.object({
+  envelopes: s.list(s.object({ id: s.base64url, envelope: s.base64url })),
+  cursor: s.base64url,
+})
 
 const privateMailRoutes: Routes = {
   'POST /v1/private/mailbox': {
     summary: "Open and read the caller's mailbox for private messages",
     access: { right: 'mail' },
-    query: { network: networkName },
-    body: json('Changes to the mailbox, and where to continue reading', Visit),
+    query: { network: s.networkName },
+    body: s.json('Changes to the mailbox, and where to continue reading', Visit),
     bytesMax: VISIT_BYTES_MAX,
-    answers: { 200: json('The envelopes after the cursor', Page) },
+    answers: { 200: s.json('The envelopes after the cursor', Page) },
     errors: { 400: ['malformed'] },
     handler: syncMailbox,
   },
   'POST /v1/private/mailboxes/:id': {
     summary: 'Put an envelope into a mailbox as a delivery hop, and list its id in the directory',
     access: { right: 'mail' },
-    path: { id: peerId },
-    query: { network: networkName },
-    body: bytes('Priority, time to live, access proof and an envelope of 16 KiB'),
+    path: { id: s.peerId },
+    query: { network: s.networkName },
+    body: s.bytes('Priority, time to live, access proof and an envelope of 16 KiB'),
     answers: {
-      200: json(
+      200: s.json(
         'Whether the envelope was stored. A refusal is not an error, because the hop only forwards the body',
-        object({ isStored: flag }),
+        s.object({ isStored: s.flag }),
       ),
     },
     errors: { 400: ['malformed'] },
@@ -222,7 +228,7 @@ async function putForUser(c: EdgeContext): Promise<Response> {
 }
 
 async function syncMailbox(c: EdgeContext): Promise<Response> {
-  const visit = c.get('body') as TypeOf<typeof Visit>
+  const visit = c.get('body') as s.TypeOf<typeof Visit>
   const decoded = (text = '') => fromBase64url(text) ?? new Uint8Array()
   const [salt, accessKey] = [decoded(visit.salt), decoded(visit.accessKey)]
   const handled = visit.handled.map(decoded)

@@ -21,28 +21,20 @@ import { TOPICS_LISTED_MAX } from '../../protocol/topics/summary.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub, Route } from '../core/feature.ts'
 import { regionOf } from '../core/region.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
-import {
-  count,
-  described,
-  flag,
-  json,
-  list,
-  ms,
-  networkName,
-  object,
-  roomName,
-  text,
-} from '../core/schema.ts'
+import * as s from '../core/schema.ts'
 
-const Topic = object(
+const Topic = s.object(
   {
-    name: text(),
-    hasPassword: flag,
-    size: described('Subscribers', count),
-    messagesPerSecond: described('Average rate between the last two reports', { type: 'number', minimum: 0 }),
-    objects: described('Relay objects', count),
-    regions: described('Regions that have their own relay object, not counting the root', list(text())),
-    reportedAtMs: described('Time of the last report. Idle topics do not report', ms),
+    name: s.text(),
+    hasPassword: s.flag,
+    size: s.described('Subscribers', s.count),
+    messagesPerSecond: s.described('Average rate between the last two reports', {
+      type: 'number',
+      minimum: 0,
+    }),
+    objects: s.described('Relay objects', s.count),
+    regions: s.described('Regions that have their own relay object, not counting the root', s.list(s.text())),
+    reportedAtMs: s.described('Time of the last report. Idle topics do not report', s.ms),
   },
   'Topic',
 )
@@ -50,9 +42,12 @@ const Topic = object(
 const topicListRoute: Route = {
   summary: "List a network's topics with their size, message rate and topology",
   access: 'viewer',
-  query: { network: networkName },
+  query: { network: s.networkName },
   answers: {
-    200: json(`The ${TOPICS_LISTED_MAX} largest`, object({ atMs: ms, total: count, topics: list(Topic) })),
+    200: s.json(
+      `The ${TOPICS_LISTED_MAX} largest`,
+      s.object({ atMs: s.ms, total: s.count, topics: s.list(Topic) }),
+    ),
   },
   async handler(c) {
     const service = bookkeeper<SourceService>(c.env, METRICS_SERVICE)
@@ -67,15 +62,15 @@ interface Bindings extends Env {
 
 /** The parameter is called `room`, because a token's `rooms` list covers topics too. */
 const path = {
-  room: described('The name of the topic: any text on one line', {
-    ...roomName,
-    pattern: `^(?!waypost/)${roomName.pattern}`,
+  room: s.described('The name of the topic: any text on one line', {
+    ...s.roomName,
+    pattern: `^(?!waypost/)${s.roomName.pattern}`,
     $comment: 'a name on one line that does not begin with waypost/',
   }),
 }
 const query = {
-  network: networkName,
-  tag: described('Derived from the password, if the topic has one', text({ pattern: TAG_PATTERN })),
+  network: s.networkName,
+  tag: s.described('Derived from the password, if the topic has one', s.text({ pattern: TAG_PATTERN })),
 }
 
 export const topics: EdgeFeature = {

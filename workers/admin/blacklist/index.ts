@@ -9,22 +9,7 @@ import { compatUserPeer } from '../../core/access/compat-clients.ts'
 import { addAuditDetails } from '../../core/audit.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
-import {
-  count,
-  described,
-  integer,
-  json,
-  list,
-  ms,
-  networkName,
-  nullable,
-  object,
-  oneOf,
-  optional,
-  peerId,
-  type TypeOf,
-  text,
-} from '../../core/schema.ts'
+import * as s from '../../core/schema.ts'
 import { admit, blacklistOf, notifyRooms, offended, refreshList } from './admission.ts'
 
 /** The maximum length of an administrator's note on a ban. */
@@ -33,39 +18,41 @@ const LISTING_NOTE_LENGTH_MAX = 500
 const LISTING_BODY_BYTES_MAX = 4 * KIB
 
 const REASONS = ['admin', ...OFFENCES] as const
-const reason = oneOf(REASONS)
-const note = text({ maxLength: LISTING_NOTE_LENGTH_MAX })
-const untilMs = nullable(
-  described(
+const reason = s.oneOf(REASONS)
+const note = s.text({ maxLength: LISTING_NOTE_LENGTH_MAX })
+const untilMs = s.nullable(
+  s.described(
     'When the ban ends, or null if it lasts until an administrator removes it',
-    integer({ minimum: 0, maximum: LISTING_UNTIL_MS_MAX }),
+    s.integer({ minimum: 0, maximum: LISTING_UNTIL_MS_MAX }),
   ),
 )
 
-export const Listing = object(
+export const Listing = s.object(
   {
-    id: peerId,
+    id: s.peerId,
     reason,
-    source: oneOf(['automatic', 'admin']),
-    sinceMs: ms,
+    source: s.oneOf(['automatic', 'admin']),
+    sinceMs: s.ms,
     untilMs,
-    offences: object(Object.fromEntries(OFFENCES.map((offence) => [offence, optional(count)]))),
-    note: optional(note),
+    offences: s.object(Object.fromEntries(OFFENCES.map((offence) => [offence, s.optional(s.count)]))),
+    note: s.optional(note),
   },
   'Listing',
 )
 
-const NewListing = object({
-  network: optional(networkName),
-  id: optional(peerId),
-  compatUser: optional(described('The `userId` of a third-party client, as an alternative to `id`', text())),
+const NewListing = s.object({
+  network: s.optional(s.networkName),
+  id: s.optional(s.peerId),
+  compatUser: s.optional(
+    s.described('The `userId` of a third-party client, as an alternative to `id`', s.text()),
+  ),
   reason,
-  untilMs: optional(untilMs),
-  note: optional(note),
+  untilMs: s.optional(untilMs),
+  note: s.optional(note),
 })
 
 const admin = { priority: 'critical', access: 'admin' } as const
-const query = { network: networkName }
+const query = { network: s.networkName }
 
 export const blacklist: EdgeFeature = {
   name: 'blacklist',
@@ -77,9 +64,9 @@ export const blacklist: EdgeFeature = {
       summary: 'Show the blacklist of a network',
       query,
       answers: {
-        200: json(
+        200: s.json(
           'The current bans, newest first',
-          object({ network: networkName, entries: list(Listing) }, 'Blacklist'),
+          s.object({ network: s.networkName, entries: s.list(Listing) }, 'Blacklist'),
         ),
       },
       handler: showBlacklist,
@@ -87,16 +74,16 @@ export const blacklist: EdgeFeature = {
     'POST /network/blacklist': {
       ...admin,
       summary: 'Blacklist a peer',
-      body: json('The peer to ban, the reason, and when the ban ends', NewListing),
+      body: s.json('The peer to ban, the reason, and when the ban ends', NewListing),
       bytesMax: LISTING_BODY_BYTES_MAX,
-      answers: { 201: json('The peer is banned', Listing) },
+      answers: { 201: s.json('The peer is banned', Listing) },
       errors: { 415: ['unsupported-media-type'], 507: ['over-quota'] },
       handler: listPeer,
     },
     'DELETE /network/blacklist/:id': {
       ...admin,
       summary: 'Remove a peer from the blacklist',
-      path: { id: peerId },
+      path: { id: s.peerId },
       query,
       answers: { 204: { description: 'The ban was lifted' } },
       errors: { 404: ['no-such-listing'] },
@@ -115,7 +102,7 @@ async function showBlacklist(c: EdgeContext): Promise<Response> {
 }
 
 async function listPeer(c: EdgeContext): Promise<Response> {
-  const { network = DEFAULT_NETWORK, id, compatUser, ...given } = c.get('body') as TypeOf<typeof NewListing>
+  const { network = DEFAULT_NETWORK, id, compatUser, ...given } = c.get('body') as s.TypeOf<typeof NewListing>
   const terms = { untilMs: null, ...given }
   if ((id === undefined) === (compatUser === undefined))
     return refuse(c, 400, 'malformed', 'the body must have either `id` or `compatUser`')

@@ -4,19 +4,19 @@
 import { DRAIN_CACHE_MS } from '../../../protocol/admin/drain/limits.ts'
 import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
-import { described, flag, json, ms, object, optional } from '../../core/schema.ts'
+import * as s from '../../core/schema.ts'
 
 type Call = 'leaveInMs' | 'drain' | 'undo'
 
 type DrainSwitch = Record<Call, () => number | undefined>
 
 const answers = {
-  200: json(
+  200: s.json(
     'Whether the edge is drained',
-    object(
+    s.object(
       {
-        drained: flag,
-        leaveInMs: optional(described('Time until clients leave, or 0 if they should leave now', ms)),
+        drained: s.flag,
+        leaveInMs: s.optional(s.described('Time until clients leave, or 0 if they should leave now', s.ms)),
       },
       'Drain',
     ),

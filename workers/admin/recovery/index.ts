@@ -17,27 +17,18 @@ import type { BudgetService } from '../../../protocol/core/edge/budget/budget.ts
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import { readAtMost } from '../../core/request-body.ts'
-import {
-  bytes,
-  count,
-  described,
-  JSON_TYPE,
-  json,
-  list,
-  networkName,
-  object,
-  oneOf,
-  only,
-  text,
-} from '../../core/schema.ts'
+import * as s from '../../core/schema.ts'
 
 type Send = (query: RecoveryRequest) => Promise<string | undefined>
 type Objects = Namespace<{ requestFeature(feature: 'recovery', query: RecoveryRequest): ReturnType<Send> }>
 
 const NO_STORE = { 'Cache-Control': 'no-store' }
-const ofObject = { binding: described('The binding of the class in wrangler.toml', text()), name: text() }
+const ofObject = {
+  binding: s.described('The binding of the class in wrangler.toml', s.text()),
+  name: s.text(),
+}
 const admin = { access: 'admin', priority: 'critical' } as const
-const done = { 200: json('What happened to the object', object({ outcome: oneOf(OUTCOMES) })) }
+const done = { 200: s.json('What happened to the object', s.object({ outcome: s.oneOf(OUTCOMES) })) }
 
 export const recovery: EdgeFeature = {
   name: 'recovery',
@@ -48,33 +39,33 @@ export const recovery: EdgeFeature = {
       description:
         'To get the next page, pass the binding and name of the last object. An empty page marks the end. Without `network`, all networks are listed.',
       query: {
-        network: networkName,
+        network: s.networkName,
         ...ofObject,
       },
-      answers: { 200: json('The next objects', object({ objects: list(object(ofObject)) })) },
+      answers: { 200: s.json('The next objects', s.object({ objects: s.list(s.object(ofObject)) })) },
       handler: listObjects,
     },
     'GET /v1/backup/storage': objectRoute(readPage, {
       summary: 'Read a page of the storage of an object',
-      query: { cursor: described('`next` of the previous page', text()) },
-      answers: { 200: json('A page (protocol/admin/recovery/pages.ts)', { type: 'object' }) },
+      query: { cursor: s.described('`next` of the previous page', s.text()) },
+      answers: { 200: s.json('A page (protocol/admin/recovery/pages.ts)', { type: 'object' }) },
     }),
     'PUT /v1/backup/storage': objectRoute(writePage, {
       summary:
         'Upload a page to an object. The last page applies all of them at once and restarts the object',
       query: {
-        restore: described('A new id for each restore', text()),
-        page: count,
-        last: only('true'),
-        replace: described('Overwrite an object that already has data', only('true')),
+        restore: s.described('A new id for each restore', s.text()),
+        page: s.count,
+        last: s.only('true'),
+        replace: s.described('Overwrite an object that already has data', s.only('true')),
       },
-      body: bytes('The `content` of a page. The object checks it', JSON_TYPE),
+      body: s.bytes('The `content` of a page. The object checks it', s.JSON_TYPE),
       bytesMax: PAGE_BYTES_MAX,
       answers: done,
     }),
     'POST /v1/backup/storage': objectRoute(rewind, {
       summary: "Roll an object back with Cloudflare's point-in-time recovery",
-      query: { at: described('The point in time, as a Unix timestamp in milliseconds', count) },
+      query: { at: s.described('The point in time, as a Unix timestamp in milliseconds', s.count) },
       answers: done,
       errors: { 501: ['unsupported'] },
     }),

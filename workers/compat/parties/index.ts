@@ -8,7 +8,7 @@ import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import type { AdmittedClient, EdgeContext, EdgeFeature, Route, Routes } from '../../core/feature.ts'
 import { isUpgrade, Misconfigured, refuse } from '../../core/refusal.ts'
 import { type CompatObjects, refuseIfFull, SOCKET } from '../../core/routes/socket.ts'
-import { described, roomName, text } from '../../core/schema.ts'
+import * as s from '../../core/schema.ts'
 
 /** The application reads `{ userId, claims }` from this query parameter. */
 const USER_PARAMETER = 'waypostUser'
@@ -27,8 +27,8 @@ function partyRoutes(bindings: readonly string[]): Routes {
     access: { compatRoom: (c) => `parties/${c.req.param('server')}/${objectNameOf(c)}` },
     network: () => DEFAULT_NETWORK,
     priority: 'normal',
-    path: { server: described('The binding of the class, in kebab case', text()), room: roomName },
-    query: { token: described('The access token, which a closed edge requires', text()) },
+    path: { server: s.described('The binding of the class, in kebab case', s.text()), room: s.roomName },
+    query: { token: s.described('The access token, which a closed edge requires', s.text()) },
     answers: { 101: SOCKET, 200: { description: "The application's answer" } },
     errors: { 400: ['bad-name'], 403: ['not-allowed', 'blacklisted'], 404: ['not-found'] },
     socketRefusal: 'close',

@@ -15,7 +15,7 @@ import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import { type CompatObjects, passSocket, SOCKET } from '../../core/routes/socket.ts'
-import { described, json, networkName, object, text } from '../../core/schema.ts'
+import * as s from '../../core/schema.ts'
 
 interface Bindings extends Env {
   readonly PEERJS_SHARDS: CompatObjects
@@ -28,15 +28,15 @@ export const peerjs: EdgeFeature = {
     'GET /compat/peerjs': {
       summary: 'Check that this edge is a PeerServer',
       access: 'public',
-      answers: { 200: json('The name of the server', object({ name: text() })) },
+      answers: { 200: s.json('The name of the server', s.object({ name: s.text() })) },
       handler: (c) => c.json({ name: 'PeerJS server of Waypost' }),
     },
     'GET /compat/peerjs/:key/id': {
       summary: 'Get a random id for a PeerJS client',
       access: 'public',
       priority: 'high',
-      path: { key: described('Ignored', text()) },
-      answers: { 200: { description: 'The id', content: { 'text/plain': text() } } },
+      path: { key: s.described('Ignored', s.text()) },
+      answers: { 200: { description: 'The id', content: { 'text/plain': s.text() } } },
       handler: (c) => c.text(crypto.randomUUID(), 200, { 'Cache-Control': 'no-store' }),
     },
     'GET /compat/peerjs/peerjs': {
@@ -45,11 +45,11 @@ export const peerjs: EdgeFeature = {
       network: networkOf,
       priority: 'high',
       query: {
-        key: described('The network. `peerjs` means `default`', networkName),
-        id: text(),
-        token: described(
+        key: s.described('The network. `peerjs` means `default`', s.networkName),
+        id: s.text(),
+        token: s.described(
           'Proves ownership of the id. The access token, which a closed edge requires',
-          text(),
+          s.text(),
         ),
       },
       answers: { 101: SOCKET },

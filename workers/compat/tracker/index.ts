@@ -4,7 +4,7 @@ import { TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
 import { shardOf } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
 import { type CompatObjects, passSocket, SOCKET } from '../../core/routes/socket.ts'
-import { described, networkName, text } from '../../core/schema.ts'
+import * as s from '../../core/schema.ts'
 
 interface Bindings extends Env {
   readonly TRACKERS: CompatObjects
@@ -23,8 +23,8 @@ export const tracker: EdgeFeature = {
       access: { compatRoom: () => 'compat/tracker' },
       priority: 'high',
       query: {
-        network: networkName,
-        token: described('The access token, which a closed edge requires', text()),
+        network: s.networkName,
+        token: s.described('The access token, which a closed edge requires', s.text()),
       },
       answers: { 101: SOCKET },
       errors: { 426: ['upgrade-required'] },

@@ -2,7 +2,7 @@
 
 import type { EdgeFeature, Env } from '../../core/feature.ts'
 import { type CompatObjects, passSocket } from '../../core/routes/socket.ts'
-import { networkName, text } from '../../core/schema.ts'
+import * as s from '../../core/schema.ts'
 
 interface Bindings extends Env {
   readonly Y_WEBRTC_HUBS: CompatObjects
@@ -16,7 +16,7 @@ export const yWebrtc: EdgeFeature = {
       summary: 'Open the signaling socket of a y-webrtc client',
       access: { compatRoom: () => 'compat/y-webrtc' },
       priority: 'high',
-      query: { network: networkName, token: text() },
+      query: { network: s.networkName, token: s.text() },
       answers: { 101: { description: 'The socket' } },
       errors: { 426: ['upgrade-required'] },
       // We refuse with an HTTP status, because the client reconnects without any backoff if its socket was open even briefly.

@@ -3,7 +3,7 @@
 import { IDLE_DAYS } from '../../../protocol/compat/y-websocket/limits.ts'
 import type { EdgeFeature, Env } from '../../core/feature.ts'
 import { type CompatObjects, passSocket, SOCKET } from '../../core/routes/socket.ts'
-import { networkName, roomName, text } from '../../core/schema.ts'
+import * as s from '../../core/schema.ts'
 
 interface Bindings extends Env {
   readonly Y_WEBSOCKET_ROOMS: CompatObjects
@@ -20,8 +20,8 @@ export const yWebsocket: EdgeFeature = {
       summary: 'Sync a Yjs document with a y-websocket client',
       access: { compatRoom: (c) => c.req.param('room') ?? '' },
       priority: 'high',
-      path: { room: roomName },
-      query: { network: networkName, token: text() },
+      path: { room: s.roomName },
+      query: { network: s.networkName, token: s.text() },
       answers: { 101: SOCKET },
       errors: { 400: ['bad-name'], 426: ['upgrade-required'] },
       socketRefusal: 'close',

@@ -14,7 +14,7 @@ import { isReservedName, MEMBERS_PREFIX } from '../../../protocol/core/base/name
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import type { EdgeContext, LeaseStub, Route } from '../feature.ts'
-import { described, text } from '../schema.ts'
+import * as s from '../schema.ts'
 import { verifyToken } from './token.ts'
 
 export const ACCESS_MODES = ['open', 'token', 'hook'] as const
@@ -97,7 +97,10 @@ export function leaseRoute(
     ...socket,
     summary: 'Renew the lease of a socket on a closed edge',
     priority: 'high',
-    query: { ...socket.query, lease: described("The lease id from the socket's `renew` message", text()) },
+    query: {
+      ...socket.query,
+      lease: s.described("The lease id from the socket's `renew` message", s.text()),
+    },
     answers: {
       204: {
         description: 'The caller still has access, and the lease was renewed if it belongs to the caller',

@@ -17,72 +17,58 @@ import { passChallenge } from '../admission.ts'
 import type { EdgeContext, EdgeFeature, Route } from '../feature.ts'
 import { addressOf, hashAddress } from '../middleware/client-address.ts'
 import { regionOf } from '../region.ts'
-import {
-  anyOf,
-  base64url,
-  count,
-  decimal,
-  described,
-  json,
-  list,
-  networkName,
-  object,
-  oneOf,
-  only,
-  optional,
-  text,
-} from '../schema.ts'
+import * as s from '../schema.ts'
 import { hasTurn, stunOnly } from '../turn/provider.ts'
 
-const region = oneOf(REGIONS)
+const region = s.oneOf(REGIONS)
 /**
  * The site id lets peers notice that they share an address. It is too short to reveal the address, and a collision only wastes one
  * connection attempt.
  */
 const SITE_BYTES = 2
 
-export const IceServer = object(
+export const IceServer = s.object(
   {
-    urls: anyOf(text(), list(text())),
-    username: optional(text()),
-    credential: optional(text()),
+    urls: s.anyOf(s.text(), s.list(s.text())),
+    username: s.optional(s.text()),
+    credential: s.optional(s.text()),
   },
   'IceServer',
 )
 
 const FIELDS = {
-  version: object({ software: text(), wire: count }),
-  network: networkName,
-  access: described(
+  version: s.object({ software: s.text(), wire: s.count }),
+  network: s.networkName,
+  access: s.described(
     'Who may connect: everyone, users with a token, or users that the `authorize` hook allows',
-    oneOf(ACCESS_MODES),
+    s.oneOf(ACCESS_MODES),
   ),
-  region: optional(described('The region of the caller, if it is known', region)),
-  iceServers: described(
+  region: s.optional(s.described('The region of the caller, if it is known', region)),
+  iceServers: s.described(
     'The STUN servers. TURN servers are available from GET /v1/turn, which needs a pass',
-    list(IceServer),
+    s.list(IceServer),
   ),
-  turn: optional(described('Present if GET /v1/turn returns additional ICE servers', only(true))),
-  paths: object({
-    centsMax: described('The highest cost of a path that links will choose, in cents per GB', decimal),
-    turnCents: described('The cost of TURN traffic, in cents per GB', decimal),
-    site: optional(described('An id that is equal for callers at the same IP address', base64url)),
+  turn: s.optional(s.described('Present if GET /v1/turn returns additional ICE servers', s.only(true))),
+  paths: s.object({
+    centsMax: s.described('The highest cost of a path that links will choose, in cents per GB', s.decimal),
+    turnCents: s.described('The cost of TURN traffic, in cents per GB', s.decimal),
+    site: s.optional(s.described('An id that is equal for callers at the same IP address', s.base64url)),
   }),
-  relays: described(
+  relays: s.described(
     'The edges that the caller may use, including this one, best first',
-    list(object({ url: text(), region: optional(region) })),
+    s.list(s.object({ url: s.text(), region: s.optional(region) })),
   ),
-  challenge: described('The challenge to sign when requesting a pass', base64url),
-  difficulty: described('The required proof of work, as the number of zero bits per puzzle', count),
-  limits: object({
-    messageBytesMax: count,
-    metadataBytesMax: count,
-    roomPeersMax: count,
-    presenceTimeoutMs: count,
-    tokensPerSecond: count,
-    tokensBurst: count,
-    bytesPerSecond: count,
-    bytesBurst: count,
+  challenge: s.described('The challenge to sign when requesting a pass', s.base64url),
+  difficulty: s.described('The required proof of work, as the number of zero bits per puzzle', s.count),
+  limits: s.object({
+    messageBytesMax: s.count,
+    metadataBytesMax: s.count,
+    roomPeersMax: s.count,
+    presenceTimeoutMs: s.count,
+    tokensPerSecond: s.count,
+    tokensBurst: s.count,
+    bytesPerSecond: s.count,
+    bytesBurst: s.count,
   }),
 }
 
@@ -92,9 +78,9 @@ export function bootstrapRoute(features: readonly EdgeFeature[]): Route {
   return {
     summary: 'Get the information that a client needs to connect',
     access: 'public',
-    query: Object.assign({ network: networkName }, ...parts.map((part) => part.query)),
+    query: Object.assign({ network: s.networkName }, ...parts.map((part) => part.query)),
     answers: {
-      200: json('Versions, limits, ICE servers, and a challenge for a pass', object(fields, 'Bootstrap')),
+      200: s.json('Versions, limits, ICE servers, and a challenge for a pass', s.object(fields, 'Bootstrap')),
     },
     handler: bootstrap,
   }

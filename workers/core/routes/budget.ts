@@ -3,20 +3,21 @@
 import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
 import type { BudgetService } from '../../../protocol/core/edge/budget/budget.ts'
 import type { Route } from '../feature.ts'
-import { count, json, object, type TypeOf } from '../schema.ts'
+import * as s from '../schema.ts'
 
-const Stored = object({ storedBytes: count })
+const Stored = s.object({ storedBytes: s.count })
 
 export const budgetRoute: Route = {
   summary: 'Lower the total of stored bytes that the budgets count',
   access: 'admin',
   priority: 'critical',
-  body: json('What is really stored. A number above the present total changes nothing', Stored),
+  body: s.json('What is really stored. A number above the present total changes nothing', Stored),
   bytesMax: 256,
-  answers: { 200: json('The new total', Stored) },
+  answers: { 200: s.json('The new total', Stored) },
   async handler(c) {
     const budget = bookkeeper<BudgetService>(c.env, 'budget')
-    const excess = (await budget.status()).storedBytes - (c.get('body') as TypeOf<typeof Stored>).storedBytes
+    const excess =
+      (await budget.status()).storedBytes - (c.get('body') as s.TypeOf<typeof Stored>).storedBytes
     if (excess > 0) await budget.release(excess)
     return c.json({ storedBytes: (await budget.status()).storedBytes })
   },

@@ -8,7 +8,7 @@ import type { BudgetService, BudgetStatus } from '../../../protocol/core/edge/bu
 import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 import { refuseUnlessAdmin } from '../admin-token.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../feature.ts'
-import { anyOf, count, described, json, ms, object, oneOf, only, optional, text } from '../schema.ts'
+import * as s from '../schema.ts'
 
 /** A healthy object responds in milliseconds, and uptime monitors give up after a few seconds. */
 const PROBE_TIMEOUT_MS = 3_000
@@ -17,9 +17,9 @@ const CHECK_CACHE_MS = 30_000
 /** The name of the object that is probed. It cannot collide with a network's name. */
 const PROBED = '/health'
 
-const Probe = anyOf(
-  object({ ok: only(true), latencyMs: ms }),
-  object({ ok: only(false), latencyMs: ms, reason: text() }),
+const Probe = s.anyOf(
+  s.object({ ok: s.only(true), latencyMs: s.ms }),
+  s.object({ ok: s.only(false), latencyMs: s.ms, reason: s.text() }),
 )
 
 type Classes = Readonly<Record<string, string>>
@@ -28,17 +28,17 @@ type Probed = Namespace<{ probe(): Promise<unknown> }>
 export function healthRoute(features: readonly EdgeFeature[]): Route {
   const objects: Classes = Object.assign({}, ...features.map((feature) => feature.objects))
   const probes = Object.fromEntries(Object.values(objects).map((name) => [name, Probe]))
-  const body = object(
+  const body = s.object(
     {
-      status: oneOf(['ok', 'quota', 'unavailable']),
-      reason: optional(described('The cause, if the status is not `ok`', text())),
-      version: text(),
-      uptimeMs: described('The uptime of this isolate', ms),
-      objects: optional(described('Included only for requests with the admin token', object(probes))),
-      budget: optional(
-        described(
+      status: s.oneOf(['ok', 'quota', 'unavailable']),
+      reason: s.optional(s.described('The cause, if the status is not `ok`', s.text())),
+      version: s.text(),
+      uptimeMs: s.described('The uptime of this isolate', s.ms),
+      objects: s.optional(s.described('Included only for requests with the admin token', s.object(probes))),
+      budget: s.optional(
+        s.described(
           'Included only for requests with the admin token',
-          object({ rowsToday: count, bytesToday: count, storedBytes: count }),
+          s.object({ rowsToday: s.count, bytesToday: s.count, storedBytes: s.count }),
         ),
       ),
     },
@@ -50,8 +50,8 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
     access: 'public',
     priority: 'critical',
     answers: {
-      200: json('The edge is healthy', body),
-      503: json('A quota is used up, or an object did not answer', body),
+      200: s.json('The edge is healthy', body),
+      503: s.json('A quota is used up, or an object did not answer', body),
     },
     errors: { 401: ['admin-missing'], 403: ['admin-wrong'], 501: ['admin-off'] },
     handler: (c) => health(c, objects),

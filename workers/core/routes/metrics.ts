@@ -10,7 +10,7 @@ import type { EdgeContext, Routes } from '../feature.ts'
 import { breakersOf, counters, isolate, objectClasses } from '../metrics/counters.ts'
 import { type Labels, labels, MetricsPage } from '../metrics/prometheus.ts'
 import { shedder } from '../middleware/load-shedding.ts'
-import { described, list, networkName, text } from '../schema.ts'
+import * as s from '../schema.ts'
 
 const TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
@@ -21,13 +21,13 @@ export const metricsRoutes: Routes = {
     priority: 'critical',
     access: 'viewer',
     query: {
-      network: described(
+      network: s.described(
         `Adds metrics of this network. Up to ${METRICS_NETWORKS_MAX} may be named`,
-        list(networkName, { maxItems: METRICS_NETWORKS_MAX }),
+        s.list(s.networkName, { maxItems: METRICS_NETWORKS_MAX }),
       ),
     },
     answers: {
-      200: { description: 'Prometheus text format, version 0.0.4', content: { 'text/plain': text() } },
+      200: { description: 'Prometheus text format, version 0.0.4', content: { 'text/plain': s.text() } },
     },
     errors: { 400: ['bad-name'] },
     handler: metrics,

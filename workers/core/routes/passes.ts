@@ -8,9 +8,9 @@ import { admitNewcomer, admitPeer, type EdgeContext, type Routes } from '../feat
 import { counters } from '../metrics/counters.ts'
 import { type ErrorStatus, refuse } from '../refusal.ts'
 import { isOctets, readExactly } from '../request-body.ts'
-import { base64url, bytes, described, json, ms, networkName, object, type TypeOf } from '../schema.ts'
+import * as s from '../schema.ts'
 
-const Pass = object({ pass: base64url, expiresAt: described('Milliseconds since 1970', ms) }, 'Pass')
+const Pass = s.object({ pass: s.base64url, expiresAt: s.described('Milliseconds since 1970', s.ms) }, 'Pass')
 
 const ERRORS: Readonly<Record<AdmissionRefusal, readonly [ErrorStatus, string]>> = {
   malformed: [
@@ -37,11 +37,11 @@ export const passRoutes: Routes = {
     summary: 'Get a pass by proving ownership of a key',
     access: 'public',
     priority: 'high',
-    query: { network: networkName },
-    body: bytes(
+    query: { network: s.networkName },
+    body: s.bytes(
       'Challenge, proof of work, public key and signature, in the layout that protocol/core/admission/README.md specifies',
     ),
-    answers: { 200: json('A pass that is valid for an hour', Pass) },
+    answers: { 200: s.json('A pass that is valid for an hour', Pass) },
     errors: {
       400: ['malformed'],
       403: ['foreign', 'forged', 'wrong-proof-of-work', 'wrong-key', 'wrong-signature', 'blacklisted'],
@@ -64,6 +64,6 @@ async function givePass(c: EdgeContext): Promise<Response> {
   const refusal = (await admitNewcomer(c)) ?? (await admitPeer(c, given.subject))
   if (refusal !== undefined) return refuse(c, ...refusal)
   counters.passes.add('')
-  const answer: TypeOf<typeof Pass> = { pass: given.pass, expiresAt: given.expiresAtMs }
+  const answer: s.TypeOf<typeof Pass> = { pass: given.pass, expiresAt: given.expiresAtMs }
   return c.json(answer, 200, { 'Cache-Control': 'no-store' })
 }

@@ -15,7 +15,7 @@ import { encode, type JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import type { EdgeContext, RoomStub, Routes } from '../feature.ts'
 import { keyedHash } from '../middleware/client-address.ts'
 import { regionOf } from '../region.ts'
-import { described, networkName, roomName } from '../schema.ts'
+import * as s from '../schema.ts'
 import { socketRequest, socketRoute } from './socket.ts'
 
 /** The location that Cloudflare attaches to a request. It may be absent on a local edge. */
@@ -35,8 +35,8 @@ async function withOrigin(c: EdgeContext, join: JoinFrame): Promise<JoinFrame> {
   return { ...join, metadata: concat([origin, join.metadata]) }
 }
 
-const path = { room: described('The name of the room, which can be any single line of text', roomName) }
-const query = { network: networkName }
+const path = { room: s.described('The name of the room, which can be any single line of text', s.roomName) }
+const query = { network: s.networkName }
 
 export const roomRoutes: Routes = socketRoute('/v1/rooms/:room', {
   summary: 'Join a room over a WebSocket',

@@ -11,18 +11,7 @@ import {
 import type { EdgeContext, Routes } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 import { regionOf } from '../region.ts'
-import {
-  decimal,
-  described,
-  json,
-  list,
-  ms,
-  networkName,
-  nullable,
-  object,
-  optional,
-  text,
-} from '../schema.ts'
+import * as s from '../schema.ts'
 import {
   cloudflareServers,
   coturnServer,
@@ -45,23 +34,26 @@ export const turnRoutes: Routes = {
     priority: 'normal',
     // A peer that may join rooms may also connect to their members directly.
     access: { right: 'join' },
-    query: { network: networkName },
+    query: { network: s.networkName },
     answers: {
-      200: json(
+      200: s.json(
         'All ICE servers, including those from the bootstrap response',
-        object(
+        s.object(
           {
-            iceServers: list(IceServerSchema),
-            turnServers: optional(
-              described(
+            iceServers: s.list(IceServerSchema),
+            turnServers: s.optional(
+              s.described(
                 'The servers in TURN_URLS, nearest first. Present only if there are several',
-                list(object({ host: text(), score: decimal, server: IceServerSchema })),
+                s.list(s.object({ host: s.text(), score: s.decimal, server: IceServerSchema })),
               ),
             ),
-            expiresAtMs: nullable(
-              described('When the credentials expire by the clock of the edge, or null if they do not', ms),
+            expiresAtMs: s.nullable(
+              s.described(
+                'When the credentials expire by the clock of the edge, or null if they do not',
+                s.ms,
+              ),
             ),
-            lifetimeMs: nullable(described('How long the credentials remain valid', ms)),
+            lifetimeMs: s.nullable(s.described('How long the credentials remain valid', s.ms)),
           },
           'TurnCredentials',
         ),

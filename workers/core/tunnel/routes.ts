@@ -10,7 +10,7 @@ import { passCheck } from '../admission-context.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
 import { refuse, wasRefused } from '../refusal.ts'
 import { readAtMost } from '../request-body.ts'
-import { bytes, described, json, list, networkName, object, type TypeOf, text } from '../schema.ts'
+import * as s from '../schema.ts'
 import { Tunnel } from './tunnel.ts'
 
 /** A real WebSocket sends its subprotocols in a header of the upgrade request, and Cloudflare allows 128 KB of headers. */
@@ -23,11 +23,11 @@ const STREAM_HEADERS = {
   'X-Accel-Buffering': 'no',
 }
 
-const TunnelledSocket = object({
-  path: described('The path and query of the socket, such as `v1/rooms/lobby?network=default`', text()),
-  subprotocols: list(text({ pattern: '^[!-~]+$' })),
+const TunnelledSocket = s.object({
+  path: s.described('The path and query of the socket, such as `v1/rooms/lobby?network=default`', s.text()),
+  subprotocols: s.list(s.text({ pattern: '^[!-~]+$' })),
 })
-const query = { network: networkName }
+const query = { network: s.networkName }
 
 export const tunnelRoutes: Routes = {
   'POST /v1/tunnels': {
@@ -36,10 +36,13 @@ export const tunnelRoutes: Routes = {
     description: 'See protocol/core/edge/tunnel/events.ts for the events.',
     priority: 'high',
     query,
-    body: json('The socket to open', TunnelledSocket),
+    body: s.json('The socket to open', TunnelledSocket),
     bytesMax: OPEN_BYTES_MAX,
     answers: {
-      200: bytes('A stream of the events of the socket, including the reason if it is refused', EVENT_STREAM),
+      200: s.bytes(
+        'A stream of the events of the socket, including the reason if it is refused',
+        EVENT_STREAM,
+      ),
     },
     errors: { 400: ['malformed'] },
     handler: openTunnel,
@@ -48,8 +51,8 @@ export const tunnelRoutes: Routes = {
     summary: 'Send events into a tunnel',
     access: 'public',
     query,
-    headers: { Authorization: described('`Bearer`, followed by the key from the first event', text()) },
-    body: bytes('One event per line. A line may continue in the next request', 'text/plain'),
+    headers: { Authorization: s.described('`Bearer`, followed by the key from the first event', s.text()) },
+    body: s.bytes('One event per line. A line may continue in the next request', 'text/plain'),
     answers: { 204: { description: 'The events were passed to the tunnel' } },
     errors: { 410: ['tunnel-closed'], 413: ['too-large'] },
     handler: postEvents,
@@ -70,7 +73,7 @@ async function openTunnel(c: EdgeContext): Promise<Response> {
 /** Returns the request that the client's WebSocket would have made, or undefined if the path is not below /v1/. */
 function upgradeOf(c: EdgeContext): Request | undefined {
   const { raw } = c.req
-  const { path, subprotocols } = c.get('body') as TypeOf<typeof TunnelledSocket>
+  const { path, subprotocols } = c.get('body') as s.TypeOf<typeof TunnelledSocket>
   const url = new URL(`${new URL(raw.url).origin}/${path}`)
   if (!url.pathname.startsWith('/v1/')) return undefined
   const headers = new Headers(raw.headers)

@@ -18,18 +18,7 @@ import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import { regionOf } from '../../core/region.ts'
 import { readAtMost } from '../../core/request-body.ts'
-import {
-  type Body,
-  bytes,
-  described,
-  JSON_TYPE,
-  list,
-  networkName,
-  object,
-  only,
-  type TypeOf,
-  text,
-} from '../../core/schema.ts'
+import * as s from '../../core/schema.ts'
 import { cidOf, namedKey } from '../record-keys.ts'
 import { askShards } from '../shard-client.ts'
 import { withSource } from '../verified-requests.ts'
@@ -38,11 +27,11 @@ import { verifyIpns } from './ipns.ts'
 // ---- peer lists, which are returned either as one JSON object or as newline-delimited JSON
 
 /** The schema `peer` of the Delegated Routing V1 HTTP API. */
-const RoutedPeer = object(
-  { Schema: only('peer'), ID: text(), Addrs: list(text()), Protocols: list(text()) },
+const RoutedPeer = s.object(
+  { Schema: s.only('peer'), ID: s.text(), Addrs: s.list(s.text()), Protocols: s.list(s.text()) },
   'RoutedPeer',
 )
-type PeerEntry = TypeOf<typeof RoutedPeer>
+type PeerEntry = s.TypeOf<typeof RoutedPeer>
 
 const MULTIHASH_SHA256 = [0x12, 0x20] as const
 /** Cache lifetimes of non-empty and empty responses. */
@@ -113,24 +102,24 @@ function answerPeers(c: EdgeContext, list: 'Providers' | 'Peers', peers: readonl
 const LIBP2P_KEY = 0x72
 const IPNS_TYPE = 'application/vnd.ipfs.ipns-record'
 
-const query = { network: networkName }
+const query = { network: s.networkName }
 const filters = {
   ...query,
-  'filter-addrs': described(
+  'filter-addrs': s.described(
     'Comma-separated protocols to filter addresses by. Prefix a protocol with `!` to exclude it',
-    text(),
+    s.text(),
   ),
-  'filter-protocols': described(
+  'filter-protocols': s.described(
     'Comma-separated protocols, of which a peer must support at least one',
-    text(),
+    s.text(),
   ),
 }
-const peers = (field: string): Body => ({
+const peers = (field: string): s.Body => ({
   description: 'Peers with their addresses',
-  content: { [JSON_TYPE]: object({ [field]: list(RoutedPeer) }), [NDJSON]: RoutedPeer },
+  content: { [s.JSON_TYPE]: s.object({ [field]: s.list(RoutedPeer) }), [NDJSON]: RoutedPeer },
 })
-const key = described('A CID or a PeerId', text())
-const name = described('The name of an IPNS record: the CID of a libp2p key', text())
+const key = s.described('A CID or a PeerId', s.text())
+const name = s.described('The name of an IPNS record: the CID of a libp2p key', s.text())
 
 export const ipfs: EdgeFeature = {
   name: 'ipfs',
@@ -138,7 +127,7 @@ export const ipfs: EdgeFeature = {
     'GET /routing/v1/providers/:cid': {
       summary: 'Find the providers of a CID',
       access: { right: 'dht', anonymous: true },
-      path: { cid: described('A CID', text()) },
+      path: { cid: s.described('A CID', s.text()) },
       query: filters,
       answers: { 200: peers('Providers') },
       errors: { 422: ['unprocessable'] },
@@ -147,7 +136,7 @@ export const ipfs: EdgeFeature = {
     'GET /routing/v1/peers/:peer': {
       summary: 'Find the addresses of a peer',
       access: { right: 'dht', anonymous: true },
-      path: { peer: described('A PeerId, as a CID or in base58', text()) },
+      path: { peer: s.described('A PeerId, as a CID or in base58', s.text()) },
       query: filters,
       answers: { 200: peers('Peers') },
       errors: { 422: ['unprocessable'] },
@@ -167,7 +156,7 @@ export const ipfs: EdgeFeature = {
       access: { right: 'dht', anonymous: true },
       path: { name },
       query,
-      answers: { 200: bytes('The record', IPNS_TYPE) },
+      answers: { 200: s.bytes('The record', IPNS_TYPE) },
       errors: { 404: ['no-such-record'], 422: ['unprocessable'] },
       handler: getIpns,
     },
@@ -176,7 +165,7 @@ export const ipfs: EdgeFeature = {
       access: { right: 'dht', anonymous: true },
       path: { name },
       query,
-      body: bytes('The record', IPNS_TYPE),
+      body: s.bytes('The record', IPNS_TYPE),
       answers: { 200: { description: 'The record was stored' } },
       errors: {
         409: ['stale'],
