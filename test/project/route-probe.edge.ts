@@ -14,7 +14,7 @@ const all = withCore({ ...features, parties: features.parties.configure?.({ Chat
 /** Keyed by method and path. */
 export const ROUTES: Readonly<Record<string, Route>> = Object.assign({}, ...all.map(({ routes }) => routes))
 
-export const isSocket = (route: Route) => 101 in route.answers && !(200 in route.answers)
+export const isSocket = (route: Route) => 101 in route.responses && !(200 in route.responses)
 
 export interface Outcome {
   /** `reached`, or the code of the refusal. */

@@ -60,7 +60,7 @@ export const agreement: EdgeFeature = {
       access: 'admin',
       path,
       query,
-      answers: { 204: { description: 'The room has no agreement' } },
+      responses: { 204: { description: 'The room has no agreement' } },
       async handler(c) {
         await logOf(c)?.erase()
         return c.body(null, 204)

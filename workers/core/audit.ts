@@ -93,7 +93,7 @@ export const auditRoute: Route = {
   access: 'admin',
   priority: 'critical',
   query: { before: s.described('`atMs` of the last entry of the previous page', s.count) },
-  answers: {
+  responses: {
     200: s.json(
       `Up to ${AUDIT_PAGE_MAX} entries, newest first`,
       s.object({ entries: s.list(AuditEntry) }, 'Audit'),
@@ -101,6 +101,6 @@ export const auditRoute: Route = {
   },
   async handler(c) {
     const entries = await auditLog(c).entries(Number(c.req.query('before') ?? Number.MAX_SAFE_INTEGER))
-    return c.json({ entries }, 200, { 'Cache-Control': 'no-store' })
+    return c.json({ entries })
   },
 }

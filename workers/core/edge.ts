@@ -22,14 +22,13 @@ import { meterObjects } from './metrics/object-calls.ts'
 import { missingBinding, refuseDisabled, refuseUnlistedNetwork } from './middleware/enabled.ts'
 import { shedEarly, shedLoad } from './middleware/load-shedding.ts'
 import { checkRates } from './middleware/rate-limit.ts'
-import { checkRequest } from './middleware/request-filter.ts'
+import { checkRequest, METHODS } from './middleware/request-filter.ts'
 import { responseHeaders } from './middleware/response-headers.ts'
 import { isUpgrade, Misconfigured, refuse, setSocketRefusal, Unavailable } from './refusal.ts'
 import { networkName } from './schema.ts'
 import { settings, turnProblem } from './settings/settings.ts'
 import { checkBody, checkParameters } from './validation.ts'
 
-const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE']
 /**
  * The checks that every request must pass, cheapest first. The first refusal ends the request. Load shedding runs before and after this
  * list (`shedEarly` and `shedLoad`), and the route's own checks come last (`checkRoute`).
@@ -179,7 +178,7 @@ function methodsByPath(routes: object): Iterable<[path: string, methods: string]
 export async function checkRoute(c: EdgeContext, route: Route): Promise<Response | undefined> {
   const invalid = checkParameters(c, route)
   if (invalid !== undefined) return invalid
-  if (101 in route.answers && !(200 in route.answers) && !isUpgrade(c.req.raw))
+  if (101 in route.responses && !(200 in route.responses) && !isUpgrade(c.req.raw))
     return refuse(c, 426, 'upgrade-required', 'this route is a WebSocket', {
       headers: { Upgrade: 'websocket' },
     })

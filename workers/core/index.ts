@@ -33,7 +33,7 @@ export function withCore(features: Readonly<Record<string, EdgeFeature>>): reado
       'GET /openapi.json': {
         summary: 'Get this OpenAPI document',
         access: 'public',
-        answers: { 200: s.json('OpenAPI 3.1', { type: 'object', required: ['openapi', 'paths'] }) },
+        responses: { 200: s.json('OpenAPI 3.1', { type: 'object', required: ['openapi', 'paths'] }) },
         handler: (c) => {
           text ??= JSON.stringify(openApiDocument([core, ...others]))
           return c.body(text, 200, OPENAPI_HEADERS)

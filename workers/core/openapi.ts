@@ -108,7 +108,7 @@ function operationOf(at: string, tag: string, route: Route): Json {
     query = {},
     headers = {},
     body,
-    answers,
+    responses,
     errors = {},
   } = route
   const { security, errors: accessErrors } = describeAccess(access)
@@ -136,7 +136,7 @@ function operationOf(at: string, tag: string, route: Route): Json {
     ...(body !== undefined && {
       requestBody: { description: body.description, required: true, content: contentOf(body) },
     }),
-    responses: responsesOf(answers, codes),
+    responses: responsesOf(responses, codes),
   }
 }
 
@@ -164,9 +164,9 @@ function contentOf({ content = {} }: s.Body): Json {
   )
 }
 
-function responsesOf(answers: Route['answers'], errors: readonly Codes[]): Json {
+function responsesOf(successes: Route['responses'], errors: readonly Codes[]): Json {
   const responses: Record<string, Json> = {}
-  for (const [status, answer] of Object.entries(answers)) responses[status] = responseOf(answer)
+  for (const [status, success] of Object.entries(successes)) responses[status] = responseOf(success)
   const byStatus = Map.groupBy(
     errors.flatMap((codes) => Object.entries(codes)),
     ([status]) => status,
@@ -178,26 +178,26 @@ function responsesOf(answers: Route['answers'], errors: readonly Codes[]): Json 
       properties: { error: { type: 'object', properties: { code: { enum: codes } } } },
     }
     const schema: s.Schema = { allOf: [ErrorBody, these] }
-    const answer = answers[Number(status)]?.content?.[s.JSON_TYPE]
+    const success = successes[Number(status)]?.content?.[s.JSON_TYPE]
     const description = codes.map((code) => `\`${code}\``).join(', ')
     responses[status] = responseOf(
       s.json(
-        answer === undefined ? description : `${answers[Number(status)]?.description}. Or ${description}`,
-        answer === undefined ? schema : { anyOf: [answer, schema] },
+        success === undefined ? description : `${successes[Number(status)]?.description}. Or ${description}`,
+        success === undefined ? schema : { anyOf: [success, schema] },
       ),
     )
   }
   return responses
 }
 
-function responseOf(answer: s.Body): Json {
-  const headers = Object.entries(answer.headers ?? {}).map(([name, description]) => [
+function responseOf(success: s.Body): Json {
+  const headers = Object.entries(success.headers ?? {}).map(([name, description]) => [
     name,
     { description, schema: { type: 'string' } },
   ])
   return {
-    description: answer.description,
+    description: success.description,
     ...(headers.length > 0 && { headers: Object.fromEntries(headers) }),
-    ...(answer.content !== undefined && { content: contentOf(answer) }),
+    ...(success.content !== undefined && { content: contentOf(success) }),
   }
 }

@@ -3,11 +3,11 @@
 // Handlers build the names of Durable Objects from parameters. An unvalidated parameter could address a different object from the one that
 // the caller's token was checked for, so these checks are part of access control.
 
+import { readStream } from '../../protocol/core/base/read-stream.ts'
 import { REQUEST_BYTES_MAX } from '../../protocol/core/edge/rate-limit/limits.ts'
 import type { EdgeContext, Route } from './feature.ts'
 import { refuse } from './refusal.ts'
-import { isJson, readAtMost } from './request-body.ts'
-import { JSON_TYPE, type Schema } from './schema.ts'
+import { JSON_TYPE, OCTETS, type Schema } from './schema.ts'
 
 /** The JSON Schema keywords that request schemas may use. A test fails if a route uses any other keyword. */
 interface Keywords {
@@ -48,16 +48,26 @@ export function checkParameters(c: EdgeContext, route: Route): Response | undefi
   return undefined
 }
 
-/** Refuses a request whose JSON body does not match the route's schema, or sets `body`. Handlers read all other bodies themselves. */
+/** A request without a Content-Type counts as binary, because browsers can send that cross-origin without a preflight. */
+export const mediaTypeOf = (c: EdgeContext) =>
+  c.req.header('Content-Type')?.split(';')[0]?.trim().toLowerCase() ?? OCTETS
+
+/**
+ * Reads the body of a route that declares one, and refuses it if its type, size or JSON schema does not match. Otherwise this sets `bytes`,
+ * and `body` too if there is a schema.
+ */
 export async function checkBody(c: EdgeContext, route: Route): Promise<Response | undefined> {
   const { body, errors = {}, bytesMax = REQUEST_BYTES_MAX } = route
-  const schema = body?.content?.[JSON_TYPE]
-  if (schema === undefined) return undefined
+  if (body?.content === undefined) return undefined
+  const types = Object.keys(body.content)
   // Routes that do not declare status 415 accept any content type, so that browsers can call them without a preflight request.
-  if (415 in errors && !isJson(c.req.raw))
-    return refuse(c, 415, 'unsupported-media-type', `the Content-Type must be ${JSON_TYPE}`)
-  const bytes = await readAtMost(c.req.raw, bytesMax)
+  if (415 in errors && !types.includes(mediaTypeOf(c)))
+    return refuse(c, 415, 'unsupported-media-type', `the Content-Type must be ${types.join(' or ')}`)
+  const bytes = await readStream(c.req.raw.body, bytesMax)
   if (bytes === undefined) return refuse(c, 413, 'too-large', `the body must have at most ${bytesMax} bytes`)
+  c.set('bytes', bytes)
+  const schema = body.content[JSON_TYPE]
+  if (schema === undefined) return undefined
   try {
     c.set('body', JSON.parse(new TextDecoder().decode(bytes)))
   } catch {

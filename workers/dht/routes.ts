@@ -19,8 +19,8 @@ import type { DhtAnswer, DhtRefusal, DhtRequest } from '../../protocol/dht/types
 import { type EdgeContext, type Route, type Routes, reportOffence } from '../core/feature.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import { regionOf } from '../core/region.ts'
-import { readAtMost } from '../core/request-body.ts'
 import * as s from '../core/schema.ts'
+import { mediaTypeOf } from '../core/validation.ts'
 import { type NamedKey, namedKey } from './record-keys.ts'
 import { ask } from './verified-requests.ts'
 
@@ -54,9 +54,9 @@ const limit = (max: number) =>
   s.described('Maximum number of results', s.integer({ minimum: 1, maximum: max, default: max }))
 
 const READ_ERRORS = { 400: ['bad-name'], 503: ['busy'] }
-const WRITE: Pick<Route, 'access' | 'answers' | 'errors'> = {
+const WRITE: Pick<Route, 'access' | 'responses' | 'errors'> = {
   access: { right: 'dht' },
-  answers: {
+  responses: {
     200: s.json('The record was already stored', Stored),
     201: s.json('The record was stored', Stored),
   },
@@ -88,6 +88,7 @@ export const dhtRoutes: Routes = {
       s.OCTETS,
       RECORD_TYPE,
     ),
+    bytesMax: RECORD_BYTES_MAX,
     handler: putRecord,
   },
   'GET /v1/dht/records/:key': {
@@ -99,7 +100,7 @@ export const dhtRoutes: Routes = {
       of: s.described('Which kind to return if the key has both', s.oneOf(['signed', 'value'])),
     },
     headers: { 'If-None-Match': s.described('The ETag of the cached copy', s.text()) },
-    answers: {
+    responses: {
       200: {
         ...s.bytes('A value or a signed record', s.OCTETS, RECORD_TYPE),
         headers: {
@@ -118,7 +119,7 @@ export const dhtRoutes: Routes = {
     access: { right: 'dht', anonymous: true },
     path: { target: key },
     query: { network, limit: limit(DHT_CLOSEST_MAX) },
-    answers: { 200: s.json('Peers, closest first', ClosestPeers) },
+    responses: { 200: s.json('Peers, closest first', ClosestPeers) },
     errors: READ_ERRORS,
     handler: closestPeers,
   },
@@ -127,6 +128,7 @@ export const dhtRoutes: Routes = {
     summary: 'List the peer as a provider of up to 1,024 keys',
     query: { network },
     body: s.bytes('A signed provider list'),
+    bytesMax: PROVIDED_LIST_BYTES_MAX,
     handler: (c) => provide(c as EdgeContext, undefined),
   },
   'POST /v1/dht/providers/:key': {
@@ -135,6 +137,7 @@ export const dhtRoutes: Routes = {
     path: { key },
     query: { network },
     body: s.bytes('A signed provider list that includes this key'),
+    bytesMax: PROVIDED_LIST_BYTES_MAX,
     handler: provideKey,
   },
   'GET /v1/dht/providers/:key': {
@@ -146,13 +149,11 @@ export const dhtRoutes: Routes = {
       limit: limit(DHT_PROVIDERS_ANSWERED_MAX),
       near: s.described('Region to prefer for up to half of the results', s.oneOf(REGIONS)),
     },
-    answers: { 200: s.json('Providers with their Merkle proofs', Providers) },
+    responses: { 200: s.json('Providers with their Merkle proofs', Providers) },
     errors: READ_ERRORS,
     handler: findProviders,
   },
 }
-
-const NO_STORE = { 'Cache-Control': 'no-store' }
 
 const ERRORS: Readonly<Record<DhtRefusal, readonly [ErrorStatus, string]>> = {
   malformed: [400, 'the body is not a well-formed record'],
@@ -181,17 +182,8 @@ const refuseBadKey = (c: EdgeContext) =>
 async function putRecord(c: EdgeContext): Promise<Response> {
   const named = namedKey(c.req.param('key') ?? '')
   if (named === undefined) return refuseBadKey(c)
-  const body = await readAtMost(c.req.raw, RECORD_BYTES_MAX)
-  if (body === undefined) return refuse(c, 413, 'too-large', ERRORS['too-large'][1])
-  const type = c.req.header('Content-Type')?.split(';')[0]?.trim().toLowerCase() ?? s.OCTETS
-  if (type !== s.OCTETS && type !== RECORD_TYPE)
-    return refuse(
-      c,
-      415,
-      'unsupported-media-type',
-      `the Content-Type must be ${s.OCTETS} for a value, or ${RECORD_TYPE}`,
-    )
-  const record = type === RECORD_TYPE ? body : valueRecord(c, named, body)
+  const body = c.get('bytes')
+  const record = mediaTypeOf(c) === RECORD_TYPE ? body : valueRecord(c, named, body)
   return record === undefined
     ? refuse(c, 413, 'too-large', ERRORS['too-large'][1])
     : store(c, { kind: 'put', key: named.key, record })
@@ -208,8 +200,7 @@ async function getRecord(c: EdgeContext): Promise<Response> {
   if (key === undefined) return refuseBadKey(c)
   const of = c.req.query('of') as 'signed' | 'value' | undefined
   const answer = await ask(c, { kind: 'get', key, ...(of && { of }) })
-  if (answer.kind === 'nothing')
-    return refuse(c, 404, 'no-such-record', 'nothing is stored under this key', { headers: NO_STORE })
+  if (answer.kind === 'nothing') return refuse(c, 404, 'no-such-record', 'nothing is stored under this key')
   if (answer.kind !== 'record') return refuseAnswer(c, answer)
   const value = readValue(answer.bytes)?.value
   const headers = {
@@ -256,7 +247,7 @@ async function closestPeers(c: EdgeContext): Promise<Response> {
   })
   if (answer.kind !== 'closest') return refuseAnswer(c, answer)
   const peers = answer.records.map(({ key, bytes }) => ({ id: peerIdText(key), record: toBase64url(bytes) }))
-  return c.json({ peers } satisfies s.TypeOf<typeof ClosestPeers>, 200, NO_STORE)
+  return c.json({ peers } satisfies s.TypeOf<typeof ClosestPeers>)
 }
 
 function provideKey(c: EdgeContext): Response | Promise<Response> {
@@ -266,8 +257,7 @@ function provideKey(c: EdgeContext): Response | Promise<Response> {
 
 /** Stores a provider list. If `key` is given, the list must contain it. */
 async function provide(c: EdgeContext, key: Uint8Array | undefined): Promise<Response> {
-  const announcement = await readAtMost(c.req.raw, PROVIDED_LIST_BYTES_MAX)
-  if (announcement === undefined) return refuse(c, 413, 'too-large', ERRORS['too-large'][1])
+  const announcement = c.get('bytes')
   const keys = readProvidedList(announcement)?.keys
   if (key !== undefined && keys?.some((one) => equalBytes(one, key)) === false)
     return refuse(c, 403, 'wrong-key', 'the provider list does not contain the key in the path')
@@ -291,7 +281,7 @@ async function findProviders(c: EdgeContext): Promise<Response> {
       expiresAt: expiresAtMs,
     })),
   }
-  return c.json(body, 200, NO_STORE)
+  return c.json(body)
 }
 
 async function store(c: EdgeContext, query: DhtRequest): Promise<Response> {
@@ -302,9 +292,5 @@ async function store(c: EdgeContext, query: DhtRequest): Promise<Response> {
     reportOffence(c, subject, answer.reason)
   if (answer.kind !== 'stored') return refuseAnswer(c, answer)
   const { expiresAtMs, isNew } = answer
-  return c.json(
-    { expiresAt: expiresAtMs, isNew } satisfies s.TypeOf<typeof Stored>,
-    isNew ? 201 : 200,
-    NO_STORE,
-  )
+  return c.json({ expiresAt: expiresAtMs, isNew } satisfies s.TypeOf<typeof Stored>, isNew ? 201 : 200)
 }

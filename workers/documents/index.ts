@@ -21,7 +21,6 @@ import {
 import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub } from '../core/feature.ts'
 import { refuse, refuseUpgrade } from '../core/refusal.ts'
-import { readAtMost } from '../core/request-body.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
 
@@ -59,7 +58,8 @@ export const documents: EdgeFeature = {
       access: { right: 'join' },
       query,
       body: s.bytes(`For up to ${SYNC_DOCUMENTS_MAX} documents: the id, and the payload of a \`read\` frame`),
-      answers: {
+      bytesMax: SYNC_DOCUMENTS_MAX * SYNC_ITEM_BYTES,
+      responses: {
         200: s.json('For each document: true if the caller should open its socket', s.list(s.flag)),
       },
       handler: findChanged,
@@ -72,9 +72,7 @@ function logOf(c: EdgeContext, id = c.req.param('id')): LogStub {
 }
 
 async function findChanged(c: EdgeContext): Promise<Response> {
-  const body = await readAtMost(c.req.raw, SYNC_DOCUMENTS_MAX * SYNC_ITEM_BYTES)
-  if (body === undefined)
-    return refuse(c, 413, 'too-large', `a request can check at most ${SYNC_DOCUMENTS_MAX} documents`)
+  const body = c.get('bytes')
   if (body.length % SYNC_ITEM_BYTES !== 0)
     return refuse(c, 400, 'malformed', `the body must have ${SYNC_ITEM_BYTES} bytes for each document`)
   const payer = await payerOf(c)

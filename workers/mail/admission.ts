@@ -50,8 +50,6 @@ export const mailboxQuery = {
   device: s.described("One of the owner's devices. Default: the first", s.peerId),
 }
 
-export const NO_STORE = { 'Cache-Control': 'no-store' }
-
 export const OWNER: PeerAccess = { right: 'mail', owner: (c) => parsePeerId(c.req.param('id') ?? '') }
 export const SENDER: PeerAccess = { right: 'mail', anonymous: true }
 

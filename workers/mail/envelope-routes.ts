@@ -12,12 +12,10 @@ import { payerOf } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressTag } from '../core/middleware/client-address.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
-import { isOctets, readAtMost } from '../core/request-body.ts'
 import * as s from '../core/schema.ts'
 import {
   deviceMailbox,
   mailboxQuery,
-  NO_STORE,
   OWNER,
   proofOfWorkAudience,
   refuseUnknownDevice,
@@ -57,7 +55,8 @@ export const envelopeRoutes: Routes = {
     path,
     query: mailboxQuery,
     body: s.bytes('Priority, time to live, proof and envelope (protocol/mail/mailbox/README.md)'),
-    answers: {
+    bytesMax: MAILBOX_FRAME_BYTES_MAX,
+    responses: {
       200: s.json('The envelope was already stored', StoredEnvelope),
       201: s.json('The envelope has been stored', StoredEnvelope),
     },
@@ -83,7 +82,7 @@ export const envelopeRoutes: Routes = {
         s.integer({ minimum: 1, default: MAILBOX_PAGE_ENVELOPES_MAX }),
       ),
     },
-    answers: { 200: s.json('A page', EnvelopePage) },
+    responses: { 200: s.json('A page', EnvelopePage) },
     errors: { 404: ['no-such-mailbox'] },
     handler: readEnvelopes,
   },
@@ -103,7 +102,7 @@ export const envelopeRoutes: Routes = {
       ),
     },
     query: mailboxQuery,
-    answers: {
+    responses: {
       200: s.json('The number of envelopes deleted', s.object({ deleted: s.count }, 'DeletedEnvelopes')),
     },
     errors: { 404: ['no-such-mailbox'] },
@@ -136,10 +135,7 @@ const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> 
 
 /** This request is idempotent: an envelope is only stored once. */
 async function putEnvelope(c: EdgeContext): Promise<Response> {
-  if (!isOctets(c.req.raw))
-    return refuse(c, 415, 'unsupported-media-type', 'the Content-Type must be application/octet-stream')
-  const body = await readAtMost(c.req.raw, MAILBOX_FRAME_BYTES_MAX)
-  if (body === undefined) return refuse(c, 413, 'too-large', PUT_ERRORS['too-large'][1])
+  const body = c.get('bytes')
 
   const stub = await deviceMailbox(c)
   if (stub === undefined) return refuseUnknownDevice(c)
@@ -159,7 +155,7 @@ async function putEnvelope(c: EdgeContext): Promise<Response> {
     known,
     expiresAt: expiresAtMs,
   }
-  return c.json(stored, known ? 200 : 201, NO_STORE)
+  return c.json(stored, known ? 200 : 201)
 }
 
 async function readEnvelopes(c: EdgeContext): Promise<Response> {
@@ -183,7 +179,7 @@ async function readEnvelopes(c: EdgeContext): Promise<Response> {
     envelope: toBase64url(envelope),
   }))
   const body: s.TypeOf<typeof EnvelopePage> = { messages, cursor: toBase64url(page.cursor), more: page.more }
-  return c.json(body, 200, NO_STORE)
+  return c.json(body)
 }
 
 async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
@@ -201,7 +197,7 @@ async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
   const deleted = await stub.deleteEnvelopes(ids)
   if (deleted === undefined)
     return refuse(c, 500, 'internal', 'the mailbox could not delete the envelopes; try again')
-  return c.json({ deleted }, 200, NO_STORE)
+  return c.json({ deleted })
 }
 
 /** Decodes a cursor or an id. Invalid base64url yields an empty array, which matches neither. */

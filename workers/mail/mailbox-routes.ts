@@ -30,14 +30,12 @@ import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressTag, limitedAddress } from '../core/middleware/client-address.ts'
 import { extraBits } from '../core/middleware/rate-limit.ts'
 import { type HttpRefusal, refuse, refuseUpgrade } from '../core/refusal.ts'
-import { isOctets, readAtMost } from '../core/request-body.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
 import {
   deviceMailbox,
   mailboxOf,
   mailboxQuery,
-  NO_STORE,
   OWNER,
   proofOfWorkAudience,
   refuseUnknownDevice,
@@ -109,7 +107,7 @@ export const mailboxRoutes: Routes = {
     priority: 'normal',
     path,
     query: { network: s.networkName },
-    answers: {
+    responses: {
       200: s.json('The devices. The list is empty if the owner has not registered any', DeviceList),
     },
     handler: listDevices,
@@ -120,7 +118,8 @@ export const mailboxRoutes: Routes = {
     path,
     query,
     body: s.bytes('A publication (protocol/mail/crypto/README.md)'),
-    answers: {
+    bytesMax: PUBLICATION_BYTES_MAX,
+    responses: {
       200: s.json(
         'The prekeys have been published',
         s.object(
@@ -152,7 +151,7 @@ export const mailboxRoutes: Routes = {
         s.text({ pattern: '^[A-Za-z0-9_-]{43}[.][A-Za-z0-9_-]{86}$' }),
       ),
     },
-    answers: {
+    responses: {
       200: s.json(
         'A prekey bundle and a challenge. Each one-time prekey is returned only once',
         DrawnPrekeys,
@@ -169,7 +168,7 @@ export const mailboxRoutes: Routes = {
     body: s.json('The complete access rules, which replace the previous ones', AccessRulesBody),
     // Enough for four keys of 43 characters, and the JSON around them.
     bytesMax: KIB,
-    answers: { 204: { description: 'The rules have been applied' } },
+    responses: { 204: { description: 'The rules have been applied' } },
     errors: { 404: ['no-such-mailbox'], 415: ['unsupported-media-type'] },
     handler: setAccess,
   },
@@ -191,7 +190,7 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
 async function listDevices(c: EdgeContext): Promise<Response> {
   const all = await mailboxOf(c).stub.devices()
   const body: s.TypeOf<typeof DeviceList> = { devices: activeDevices(all), first: all[0]?.id ?? null }
-  return c.json(body, 200, NO_STORE)
+  return c.json(body)
 }
 
 const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, HttpRefusal>> = {
@@ -206,16 +205,12 @@ const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, HttpRefusal>> = {
 }
 
 async function publishPrekeys(c: EdgeContext): Promise<Response> {
-  if (!isOctets(c.req.raw))
-    return refuse(c, 415, 'unsupported-media-type', 'the Content-Type must be application/octet-stream')
-  const body = await readAtMost(c.req.raw, PUBLICATION_BYTES_MAX)
-  if (body === undefined)
-    return refuse(c, 413, 'too-large', `the body must have at most ${PUBLICATION_BYTES_MAX} bytes`)
+  const body = c.get('bytes')
   const wrong = await verifyPublication(await admissionContext(c.env), body, mailboxOf(c).id, Date.now())
   if (wrong !== undefined) return refuse(c, ...PUBLICATION_ERRORS[wrong])
   const stub = await deviceMailbox(c)
   if (stub === undefined) return refuseUnknownDevice(c)
-  return c.json({ oneTime: await stub.publish(body, await payerOf(c)) }, 200, NO_STORE)
+  return c.json({ oneTime: await stub.publish(body, await payerOf(c)) })
 }
 
 async function drawPrekeys(c: EdgeContext): Promise<Response> {
@@ -244,7 +239,7 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
     difficulty,
     proofOfWorkNeeded,
   }
-  return c.json(body, 200, NO_STORE)
+  return c.json(body)
 }
 
 async function setAccess(c: EdgeContext): Promise<Response> {
@@ -252,5 +247,5 @@ async function setAccess(c: EdgeContext): Promise<Response> {
   const stub = await registerDevice(c)
   if (stub === undefined) return refuseUnknownDevice(c)
   await stub.setAccess({ keys: keys.flatMap((key) => fromBase64url(key) ?? []), strangers }, await payerOf(c))
-  return c.body(null, 204, NO_STORE)
+  return c.body(null, 204)
 }

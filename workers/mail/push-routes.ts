@@ -8,7 +8,7 @@ import { pay } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { deviceMailbox, mailboxQuery, NO_STORE, OWNER, refuseUnknownDevice } from './admission.ts'
+import { deviceMailbox, mailboxQuery, OWNER, refuseUnknownDevice } from './admission.ts'
 
 const ENDPOINT_LENGTH_MAX = 2_048
 
@@ -18,7 +18,7 @@ export const pushRoutes: Routes = {
   'GET /v1/push': {
     summary: 'Get the public key with which this edge signs pushes',
     access: 'public',
-    answers: { 200: s.json("A browser's `applicationServerKey`", s.object({ key: s.base64url })) },
+    responses: { 200: s.json("A browser's `applicationServerKey`", s.object({ key: s.base64url })) },
     errors: { 501: ['push-off'] },
     handler: publicKey,
   },
@@ -30,14 +30,14 @@ export const pushRoutes: Routes = {
       s.object({ endpoint: s.text({ maxLength: ENDPOINT_LENGTH_MAX }) }),
     ),
     bytesMax: 2 * ENDPOINT_LENGTH_MAX,
-    answers: { 204: { description: 'The subscription has replaced any earlier one for this device' } },
+    responses: { 204: { description: 'The subscription has replaced any earlier one for this device' } },
     errors: { 404: ['no-such-mailbox'], 501: ['push-off'] },
     handler: subscribe,
   },
   'DELETE /v1/mailboxes/:id/push': {
     ...ofOwner,
     summary: 'Unsubscribe from pushes',
-    answers: { 204: { description: 'The device has no subscription' } },
+    responses: { 204: { description: 'The device has no subscription' } },
     errors: { 404: ['no-such-mailbox'] },
     handler: (c) => store(c, null),
   },
@@ -51,7 +51,7 @@ async function publicKey(c: EdgeContext): Promise<Response> {
   const { PUSH_SECRET: secret } = settingsOf(c)
   if (secret === undefined) return refuseOff(c)
   const { publicKey: key } = await vapidKey(crypto.subtle as unknown as VapidSubtle, secret)
-  return c.json({ key }, 200, NO_STORE)
+  return c.json({ key })
 }
 
 async function subscribe(c: EdgeContext): Promise<Response> {

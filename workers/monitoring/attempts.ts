@@ -71,7 +71,7 @@ export const attemptRoutes: Routes = {
     query: { network: s.networkName },
     body: s.json("The caller's NAT, the peer, and whether the connection opened", Report),
     bytesMax: ATTEMPT_REPORT_BYTES_MAX,
-    answers: {
+    responses: {
       204: { description: 'The report was received. It may be ignored if the caller has sent too many' },
     },
     errors: { 400: ['malformed'] },

@@ -74,7 +74,7 @@ export const eventRoutes: Routes = {
     access: 'viewerIfClosed',
     description: EVENTS,
     query: { network: s.networkName },
-    answers: { 200: { description: 'The stream', content: { 'text/event-stream': s.text() } } },
+    responses: { 200: { description: 'The stream', content: { 'text/event-stream': s.text() } } },
     errors: ADMIN_ERRORS,
     handler: networkEvents,
   },
@@ -94,7 +94,6 @@ async function networkEvents(c: EdgeContext): Promise<Response> {
     )
   return c.body(watch({ c, maySee }, counted.release), 200, {
     'Content-Type': 'text/event-stream; charset=utf-8',
-    'Cache-Control': 'no-store',
     'X-Accel-Buffering': 'no', // A proxy that buffers the stream delays the events.
   })
 }

@@ -120,25 +120,23 @@ export const healthRoutes: Routes = {
     summary: 'The health of a network, now and during the last hour',
     access: 'viewerIfClosed',
     query: { network: s.networkName },
-    answers: { 200: s.json('Totals from the latest reports', Health) },
+    responses: { 200: s.json('Totals from the latest reports', Health) },
     handler: networkHealth,
   },
   'GET /network/queue/stats': {
     summary: 'Queue depths and delivery counts for the mailboxes of a network',
     access: 'viewerIfClosed',
     query: { network: s.networkName },
-    answers: { 200: s.json('Totals over all mailboxes', QueueStats) },
+    responses: { 200: s.json('Totals over all mailboxes', QueueStats) },
     handler: queueStats,
   },
 }
-
-const NO_STORE = { 'Cache-Control': 'no-store' }
 
 async function networkHealth(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
   const { health } = await statusOf(c, network)
   const body: s.TypeOf<typeof Health> = { network, refreshMs: sharedForMs(c), ...health }
-  return c.json(body, 200, NO_STORE)
+  return c.json(body)
 }
 
 async function queueStats(c: EdgeContext): Promise<Response> {
@@ -149,5 +147,5 @@ async function queueStats(c: EdgeContext): Promise<Response> {
     ...queues,
     staleMsMax: queues.staleMsMax + sharedForMs(c),
   }
-  return c.json(body, 200, NO_STORE)
+  return c.json(body)
 }

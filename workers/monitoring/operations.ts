@@ -100,13 +100,13 @@ export const operationRoutes: Routes = {
       range: s.described('Default: hour', s.oneOf(Object.keys(RANGES))),
       until: s.described('The end of the range, in ms since 1970. Default: now', s.count),
     },
-    answers: { 200: s.json('A metric is null if it has no samples', DeploymentMetrics) },
+    responses: { 200: s.json('A metric is null if it has no samples', DeploymentMetrics) },
     handler: deploymentMetrics,
   },
   'POST /network/alerts/test': {
     summary: 'Raise an alert that ends after ten seconds',
     access: 'admin',
-    answers: { 204: { description: 'The alert was raised' } },
+    responses: { 204: { description: 'The alert was raised' } },
     async handler(c) {
       await metricsService(c.env).raiseAlert(TEST_ALERT)
       return c.body(null, 204)
@@ -121,5 +121,5 @@ async function deploymentMetrics(c: EdgeContext): Promise<Response> {
     range as RangeName,
     until ? Number(until) : undefined,
   )
-  return c.json(view, 200, { 'Cache-Control': 'no-store' })
+  return c.json(view)
 }

@@ -84,7 +84,7 @@ export const topologyRoutes: Routes = {
         s.integer({ minimum: 1, maximum: TOPOLOGY_PEERS_MAX, default: TOPOLOGY_PEERS }),
       ),
     },
-    answers: { 200: s.json('The topology according to the latest reports', Topology) },
+    responses: { 200: s.json('The topology according to the latest reports', Topology) },
     errors: ADMIN_ERRORS,
     handler: networkTopology,
   },
@@ -93,13 +93,12 @@ export const topologyRoutes: Routes = {
     access: 'viewer',
     path: { id: s.peerId },
     query: { network: s.networkName },
-    answers: { 200: s.json('The peer according to the latest reports, and its blacklist entry', Peer) },
+    responses: { 200: s.json('The peer according to the latest reports, and its blacklist entry', Peer) },
     errors: { 404: ['no-such-peer'] },
     handler: networkPeer,
   },
 }
 
-const NO_STORE = { 'Cache-Control': 'no-store' }
 const RESTRICTED = {
   restricted: true,
   truncated: false,
@@ -115,7 +114,7 @@ async function networkTopology(c: EdgeContext): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? TOPOLOGY_PEERS)
   const topology = maySee ? await sharedTopology(c, limit) : RESTRICTED
   const body: s.TypeOf<typeof Topology> = { network, atMs, ...topology }
-  return c.json(body, 200, NO_STORE)
+  return c.json(body)
 }
 
 export function sharedTopology(c: EdgeContext, limit: number) {
@@ -134,5 +133,5 @@ async function networkPeer(c: EdgeContext): Promise<Response> {
   if (found.seenAtMs === null && blacklisted === null)
     return refuse(c, 404, 'no-such-peer', 'no room has reported this peer recently')
   const body: s.TypeOf<typeof Peer> = { network, id, ...found, blacklisted }
-  return c.json(body, 200, NO_STORE)
+  return c.json(body)
 }

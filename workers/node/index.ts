@@ -18,9 +18,8 @@ export const node: EdgeFeature = {
     'GET /v1/address': {
       summary: 'Get the public IP address of the caller',
       access: 'public',
-      answers: { 200: s.json("The caller's public address", ADDRESS) },
-      handler: (c) =>
-        c.json({ address: c.req.header('CF-Connecting-IP') }, 200, { 'Cache-Control': 'no-store' }),
+      responses: { 200: s.json("The caller's public address", ADDRESS) },
+      handler: (c) => c.json({ address: c.req.header('CF-Connecting-IP') }),
     },
   },
 }

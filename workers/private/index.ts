@@ -31,7 +31,6 @@ import { paidWrite, pay, payerOf } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, Routes } from '../core/feature.ts'
 import { addressOf } from '../core/middleware/client-address.ts'
 import { refuse } from '../core/refusal.ts'
-import { readExactly } from '../core/request-body.ts'
 import * as s from '../core/schema.ts'
 import type { MailboxStub } from '../mail/index.ts'
 
@@ -40,7 +39,6 @@ const RECORDS_MAX = 2
 const APPLICATION_BYTES_MAX = 20_000
 /** The cost of rewriting a hop's row. The number of hops is bounded, so their bytes are not charged. */
 const HOP_ENTRY_COST = { rows: 1, bytes: 0, keptDays: 1 }
-const NOT_CACHED = { 'Cache-Control': 'no-store' }
 
 const layer = s.oneOf(LAYERS)
 const signedKey = s.described(
@@ -77,7 +75,7 @@ const directoryRoutes: Routes = {
         s.count,
       ),
     },
-    answers: {
+    responses: {
       200: s.json(
         'The hops of the network',
         s.object({
@@ -90,8 +88,7 @@ const directoryRoutes: Routes = {
         }),
       ),
     },
-    handler: async (c) =>
-      c.json(await directoryOf(c).list(Number(c.req.query('since') ?? 0)), 200, NOT_CACHED),
+    handler: async (c) => c.json(await directoryOf(c).list(Number(c.req.query('since') ?? 0))),
   },
   'POST /v1/private/hops': {
     summary: 'Register the caller as a hop, or renew its entry',
@@ -106,7 +103,7 @@ const directoryRoutes: Routes = {
       }),
     ),
     bytesMax: APPLICATION_BYTES_MAX,
-    answers: {
+    responses: {
       200: s.json(
         'The assigned `layer`, which is absent if the directory has no free slot',
         s.object({ layer: s.optional(layer) }),
@@ -119,10 +116,10 @@ const directoryRoutes: Routes = {
     summary: 'How many hops and users the private routes of a network have',
     access: 'viewer',
     query: { network: s.networkName },
-    answers: { 200: s.json('The number of hops and users', s.object({ hops: s.count, users: s.count })) },
+    responses: { 200: s.json('The number of hops and users', s.object({ hops: s.count, users: s.count })) },
     async handler(c) {
       const { hops } = await directoryOf(c).list(Number.MAX_SAFE_INTEGER)
-      return c.json({ hops: hops.length, users: censusOf(hops).users }, 200, NOT_CACHED)
+      return c.json({ hops: hops.length, users: censusOf(hops).users })
     },
   },
 }
@@ -139,11 +136,7 @@ async function renewHop(c: EdgeContext): Promise<Response> {
     country: typeof country === 'string' ? country : '',
   }
   const renew = () => directoryOf(c).renew(peer, application)
-  return c.json(
-    { layer: await paidWrite(c, HOP_ENTRY_COST, renew, (layer) => layer !== undefined) },
-    200,
-    NOT_CACHED,
-  )
+  return c.json({ layer: await paidWrite(c, HOP_ENTRY_COST, renew, (layer) => layer !== undefined) })
 }
 
 interface Bindings extends Env {
@@ -181,7 +174,7 @@ const privateMailRoutes: Routes = {
     query: { network: s.networkName },
     body: s.json('Changes to the mailbox, and where to continue reading', Visit),
     bytesMax: VISIT_BYTES_MAX,
-    answers: { 200: s.json('The envelopes after the cursor', Page) },
+    responses: { 200: s.json('The envelopes after the cursor', Page) },
     errors: { 400: ['malformed'] },
     handler: syncMailbox,
   },
@@ -191,7 +184,8 @@ const privateMailRoutes: Routes = {
     path: { id: s.peerId },
     query: { network: s.networkName },
     body: s.bytes('Priority, time to live, access proof and an envelope of 16 KiB'),
-    answers: {
+    bytesMax: PUT_BYTES,
+    responses: {
       200: s.json(
         'Whether the envelope was stored. A refusal is not an error, because the hop only forwards the body',
         s.object({ isStored: s.flag }),
@@ -207,8 +201,8 @@ function mailboxAt(c: EdgeContext, id: string): MailboxStub {
 }
 
 async function putForUser(c: EdgeContext): Promise<Response> {
-  const put = await readExactly(c.req.raw, PUT_BYTES)
-  if (put === undefined) return refuse(c, 400, 'malformed', `the body must have ${PUT_BYTES} bytes`)
+  const put = c.get('bytes')
+  if (put.length !== PUT_BYTES) return refuse(c, 400, 'malformed', `the body must have ${PUT_BYTES} bytes`)
   const mailbox = c.req.param('id') ?? ''
   // The audience matters only for proofs of work, and a body of this size cannot contain one.
   const { outcome, id } = await mailboxAt(c, mailbox).put(
@@ -224,7 +218,7 @@ async function putForUser(c: EdgeContext): Promise<Response> {
     await pay(c, HOP_ENTRY_COST)
     await directoryOf(c).stored(peerIdText(c.get('pass').subject), await storedId(hash, mailbox, id))
   }
-  return c.json({ isStored }, 200, NOT_CACHED)
+  return c.json({ isStored })
 }
 
 async function syncMailbox(c: EdgeContext): Promise<Response> {
@@ -248,7 +242,7 @@ async function syncMailbox(c: EdgeContext): Promise<Response> {
     id: toBase64url(id),
     envelope: toBase64url(envelope),
   }))
-  return c.json({ envelopes, cursor: toBase64url(page.cursor) }, 200, NOT_CACHED)
+  return c.json({ envelopes, cursor: toBase64url(page.cursor) })
 }
 
 export const privateRoutes: EdgeFeature = {

@@ -43,7 +43,7 @@ const topicListRoute: Route = {
   summary: "List a network's topics with their size, message rate and topology",
   access: 'viewer',
   query: { network: s.networkName },
-  answers: {
+  responses: {
     200: s.json(
       `The ${TOPICS_LISTED_MAX} largest`,
       s.object({ atMs: s.ms, total: s.count, topics: s.list(Topic) }),
@@ -52,7 +52,7 @@ const topicListRoute: Route = {
   async handler(c) {
     const service = bookkeeper<SourceService>(c.env, METRICS_SERVICE)
     const { details: topics, total } = await service.largest('topic', c.get('network'), TOPICS_LISTED_MAX)
-    return c.json({ atMs: Date.now(), total, topics }, 200, { 'Cache-Control': 'no-store' })
+    return c.json({ atMs: Date.now(), total, topics })
   },
 }
 

@@ -50,7 +50,7 @@ export async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefus
 function isCheckedByObject(c: EdgeContext): boolean {
   const path = routePath(c, -1)
   return isUpgrade(c.req.raw)
-    ? path.startsWith('/v1/') && 101 in (c.get('route')?.answers ?? {})
+    ? path.startsWith('/v1/') && 101 in (c.get('route')?.responses ?? {})
     : path.endsWith('/lease') || path === '/v1/passes'
 }
 

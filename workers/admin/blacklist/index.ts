@@ -63,7 +63,7 @@ export const blacklist: EdgeFeature = {
       ...admin,
       summary: 'Show the blacklist of a network',
       query,
-      answers: {
+      responses: {
         200: s.json(
           'The current bans, newest first',
           s.object({ network: s.networkName, entries: s.list(Listing) }, 'Blacklist'),
@@ -76,7 +76,7 @@ export const blacklist: EdgeFeature = {
       summary: 'Blacklist a peer',
       body: s.json('The peer to ban, the reason, and when the ban ends', NewListing),
       bytesMax: LISTING_BODY_BYTES_MAX,
-      answers: { 201: s.json('The peer is banned', Listing) },
+      responses: { 201: s.json('The peer is banned', Listing) },
       errors: { 415: ['unsupported-media-type'], 507: ['over-quota'] },
       handler: listPeer,
     },
@@ -85,20 +85,18 @@ export const blacklist: EdgeFeature = {
       summary: 'Remove a peer from the blacklist',
       path: { id: s.peerId },
       query,
-      answers: { 204: { description: 'The ban was lifted' } },
+      responses: { 204: { description: 'The ban was lifted' } },
       errors: { 404: ['no-such-listing'] },
       handler: unlistPeer,
     },
   },
 }
 
-const NO_STORE = { 'Cache-Control': 'no-store' }
-
 async function showBlacklist(c: EdgeContext): Promise<Response> {
   const entries = (await blacklistOf(c, c.get('network')).listings()).toSorted(
     (a, b) => b.sinceMs - a.sinceMs,
   )
-  return c.json({ network: c.get('network'), entries }, 200, NO_STORE)
+  return c.json({ network: c.get('network'), entries })
 }
 
 async function listPeer(c: EdgeContext): Promise<Response> {
@@ -114,7 +112,7 @@ async function listPeer(c: EdgeContext): Promise<Response> {
   if (listing === undefined)
     return refuse(c, 507, 'over-quota', 'the blacklist is full; remove one of the manual bans')
   await Promise.all([refreshList(c, network), notifyRooms(c, network, peer)])
-  return c.json(listing, 201, NO_STORE)
+  return c.json(listing, 201)
 }
 
 async function unlistPeer(c: EdgeContext): Promise<Response> {
@@ -122,9 +120,7 @@ async function unlistPeer(c: EdgeContext): Promise<Response> {
   const peer = parsePeerId(c.req.param('id') ?? '')
   const wasListed = await blacklistOf(c, network).unlist(peer)
   await refreshList(c, network)
-  return wasListed
-    ? c.body(null, 204, NO_STORE)
-    : refuse(c, 404, 'no-such-listing', 'this peer is not listed')
+  return wasListed ? c.body(null, 204) : refuse(c, 404, 'no-such-listing', 'this peer is not listed')
 }
 
 // Exported for features that display the blacklist.

@@ -10,7 +10,7 @@ type Call = 'leaveInMs' | 'drain' | 'undo'
 
 type DrainSwitch = Record<Call, () => number | undefined>
 
-const answers = {
+const responses = {
   200: s.json(
     'Whether the edge is drained',
     s.object(
@@ -30,21 +30,21 @@ export const drain: EdgeFeature = {
       summary: 'Check whether clients should move to another edge',
       access: 'public',
       priority: 'high',
-      answers,
+      responses,
       handler: (c) => (isCached() ? answer(c) : callSwitch(c, 'leaveInMs')),
     },
     'PUT /v1/drain': {
       summary: 'Send all clients to their next edge',
       access: 'admin',
       priority: 'critical',
-      answers,
+      responses,
       handler: (c) => callSwitch(c, 'drain'),
     },
     'DELETE /v1/drain': {
       summary: 'Stop draining, and let clients return',
       access: 'admin',
       priority: 'critical',
-      answers,
+      responses,
       handler: (c) => callSwitch(c, 'undo'),
     },
   },
@@ -66,5 +66,5 @@ function answer(c: EdgeContext): Response {
     known?.leaveInMs === undefined
       ? { drained: false }
       : { drained: true, leaveInMs: Math.max(0, known.atMs + known.leaveInMs - Date.now()) }
-  return c.json(body, 200, { 'Cache-Control': 'no-store' })
+  return c.json(body)
 }

@@ -16,13 +16,11 @@ import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
 import type { BudgetService } from '../../../protocol/core/edge/budget/budget.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
-import { readAtMost } from '../../core/request-body.ts'
 import * as s from '../../core/schema.ts'
 
 type Send = (query: RecoveryRequest) => Promise<string | undefined>
 type Objects = Namespace<{ requestFeature(feature: 'recovery', query: RecoveryRequest): ReturnType<Send> }>
 
-const NO_STORE = { 'Cache-Control': 'no-store' }
 const ofObject = {
   binding: s.described('The binding of the class in wrangler.toml', s.text()),
   name: s.text(),
@@ -42,13 +40,13 @@ export const recovery: EdgeFeature = {
         network: s.networkName,
         ...ofObject,
       },
-      answers: { 200: s.json('The next objects', s.object({ objects: s.list(s.object(ofObject)) })) },
+      responses: { 200: s.json('The next objects', s.object({ objects: s.list(s.object(ofObject)) })) },
       handler: listObjects,
     },
     'GET /v1/backup/storage': objectRoute(readPage, {
       summary: 'Read a page of the storage of an object',
       query: { cursor: s.described('`next` of the previous page', s.text()) },
-      answers: { 200: s.json('A page (protocol/admin/recovery/pages.ts)', { type: 'object' }) },
+      responses: { 200: s.json('A page (protocol/admin/recovery/pages.ts)', { type: 'object' }) },
     }),
     'PUT /v1/backup/storage': objectRoute(writePage, {
       summary:
@@ -61,17 +59,17 @@ export const recovery: EdgeFeature = {
       },
       body: s.bytes('The `content` of a page. The object checks it', s.JSON_TYPE),
       bytesMax: PAGE_BYTES_MAX,
-      answers: done,
+      responses: done,
     }),
     'POST /v1/backup/storage': objectRoute(rewind, {
       summary: "Roll an object back with Cloudflare's point-in-time recovery",
       query: { at: s.described('The point in time, as a Unix timestamp in milliseconds', s.count) },
-      answers: done,
+      responses: done,
       errors: { 501: ['unsupported'] },
     }),
     'DELETE /v1/backup/storage': objectRoute(erase, {
       summary: 'Erase an object that a drill created',
-      answers: done,
+      responses: done,
     }),
   },
 }
@@ -119,20 +117,18 @@ async function listObjects(c: EdgeContext): Promise<Response> {
     const listed = await catalog.list(network, after)
     const objects = listed.filter((each) => isBackedUp(c, each))
     after = listed.at(-1)
-    if (objects.length > 0 || after === undefined) return c.json({ objects }, 200, NO_STORE)
+    if (objects.length > 0 || after === undefined) return c.json({ objects })
   }
 }
 
 async function readPage(c: EdgeContext, send: Send): Promise<Response> {
   const page = await send({ kind: 'read', cursor: c.req.query('cursor') })
-  return c.body(page ?? '', 200, { ...NO_STORE, 'Content-Type': 'application/json' })
+  return c.body(page ?? '', 200, { 'Content-Type': 'application/json' })
 }
 
 async function writePage(c: EdgeContext, send: Send): Promise<Response> {
   const { restore = crypto.randomUUID(), page = '0', last, replace } = c.req.query()
-  const content = await readAtMost(c.req.raw, PAGE_BYTES_MAX)
-  if (content === undefined)
-    return refuse(c, 413, 'too-large', `the body must have at most ${PAGE_BYTES_MAX} bytes`)
+  const content = c.get('bytes')
   const write = { restore, number: Number(page), isLast: !!last, mayReplace: !!replace, bytes: content }
   const response = await change(c, send, { kind: 'write', ...write }, (state) => state === restore)
   const { outcome } = (await response.clone().json()) as { outcome: string }
@@ -177,5 +173,5 @@ async function change(
     if (isInvalid(error) || !isMade(await send({ kind: 'confirm' }))) throw error
     return 'restored'
   })
-  return c.json({ outcome }, 200, NO_STORE)
+  return c.json({ outcome })
 }

@@ -29,7 +29,7 @@ function partyRoutes(bindings: readonly string[]): Routes {
     priority: 'normal',
     path: { server: s.described('The binding of the class, in kebab case', s.text()), room: s.roomName },
     query: { token: s.described('The access token, which a closed edge requires', s.text()) },
-    answers: { 101: SOCKET, 200: { description: "The application's answer" } },
+    responses: { 101: SOCKET, 200: { description: "The application's answer" } },
     errors: { 400: ['bad-name'], 403: ['not-allowed', 'blacklisted'], 404: ['not-found'] },
     socketRefusal: 'close',
     handler: (c) => passToParty(c, bindingOf),

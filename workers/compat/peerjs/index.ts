@@ -28,7 +28,7 @@ export const peerjs: EdgeFeature = {
     'GET /compat/peerjs': {
       summary: 'Check that this edge is a PeerServer',
       access: 'public',
-      answers: { 200: s.json('The name of the server', s.object({ name: s.text() })) },
+      responses: { 200: s.json('The name of the server', s.object({ name: s.text() })) },
       handler: (c) => c.json({ name: 'PeerJS server of Waypost' }),
     },
     'GET /compat/peerjs/:key/id': {
@@ -36,8 +36,8 @@ export const peerjs: EdgeFeature = {
       access: 'public',
       priority: 'high',
       path: { key: s.described('Ignored', s.text()) },
-      answers: { 200: { description: 'The id', content: { 'text/plain': s.text() } } },
-      handler: (c) => c.text(crypto.randomUUID(), 200, { 'Cache-Control': 'no-store' }),
+      responses: { 200: { description: 'The id', content: { 'text/plain': s.text() } } },
+      handler: (c) => c.text(crypto.randomUUID()),
     },
     'GET /compat/peerjs/peerjs': {
       summary: 'Open the WebSocket of a PeerJS client',
@@ -52,7 +52,7 @@ export const peerjs: EdgeFeature = {
           s.text(),
         ),
       },
-      answers: { 101: SOCKET },
+      responses: { 101: SOCKET },
       errors: { 426: ['upgrade-required'] },
       socketRefusal: peerjsError,
       handler: openSocket,

@@ -26,7 +26,7 @@ export const tracker: EdgeFeature = {
         network: s.networkName,
         token: s.described('The access token, which a closed edge requires', s.text()),
       },
-      answers: { 101: SOCKET },
+      responses: { 101: SOCKET },
       errors: { 426: ['upgrade-required'] },
       socketRefusal: 'close',
       handler: openSocket,

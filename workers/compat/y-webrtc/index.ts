@@ -17,7 +17,7 @@ export const yWebrtc: EdgeFeature = {
       access: { compatRoom: () => 'compat/y-webrtc' },
       priority: 'high',
       query: { network: s.networkName, token: s.text() },
-      answers: { 101: { description: 'The socket' } },
+      responses: { 101: { description: 'The socket' } },
       errors: { 426: ['upgrade-required'] },
       // We refuse with an HTTP status, because the client reconnects without any backoff if its socket was open even briefly.
       socketRefusal: 'status',

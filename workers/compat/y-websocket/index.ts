@@ -22,7 +22,7 @@ export const yWebsocket: EdgeFeature = {
       priority: 'high',
       path: { room: s.roomName },
       query: { network: s.networkName, token: s.text() },
-      answers: { 101: SOCKET },
+      responses: { 101: SOCKET },
       errors: { 400: ['bad-name'], 426: ['upgrade-required'] },
       socketRefusal: 'close',
       handler: (c) => passSocket(c, (c.env as Bindings).Y_WEBSOCKET_ROOMS, c.req.param('room') ?? ''),

@@ -101,7 +101,7 @@ export function leaseRoute(
       ...socket.query,
       lease: s.described("The lease id from the socket's `renew` message", s.text()),
     },
-    answers: {
+    responses: {
       204: {
         description: 'The caller still has access, and the lease was renewed if it belongs to the caller',
       },

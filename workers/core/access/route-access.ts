@@ -23,7 +23,7 @@ export async function checkAccess(c: EdgeContext, route: Route): Promise<Respons
   const refusal =
     'compatRoom' in access
       ? await admitCompatClient(c, access.compatRoom(c))
-      : await admitCaller(c, access, 101 in route.answers)
+      : await admitCaller(c, access, 101 in route.responses)
   return refusal && refuse(c, ...refusal)
 }
 

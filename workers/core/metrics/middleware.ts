@@ -2,13 +2,13 @@
 
 import type { Next } from 'hono'
 import type { EdgeContext } from '../feature.ts'
+import { METHODS } from '../middleware/request-filter.ts'
 import { isUpgrade, wasRefused } from '../refusal.ts'
 import type { Settings } from '../settings/settings.ts'
 import { counters } from './counters.ts'
 import { log } from './log.ts'
 import { exportSpans, meterFor, type RequestMeter, type TraceSettings } from './request-meter.ts'
 
-const METHODS: readonly string[] = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE', 'OPTIONS']
 /** The route label for requests that match no route. */
 const NO_ROUTE = 'none'
 /** While the settings are invalid, nothing is traced. */

@@ -14,8 +14,7 @@ import { counters, isSlow } from '../metrics/counters.ts'
 import { refuse } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
 import { limitedAddress } from './client-address.ts'
-import { allowedOrigin } from './request-filter.ts'
-import { COMMON_HEADERS, PREFLIGHT_HEADERS } from './response-headers.ts'
+import { headersFor } from './response-headers.ts'
 
 /** Shared by all requests of this isolate. */
 export const shedder = new LoadShedder()
@@ -41,39 +40,17 @@ function arrivalsMax(env: Env): number {
 }
 
 async function refuseEarly(request: Request, env: Env, waitMs: number): Promise<Response | undefined> {
-  if (isPreflight(request))
-    return new Response(null, { status: 204, headers: headersFor(request, env, PREFLIGHT_HEADERS) })
+  const headers = { ...headersFor(request, env), 'X-Request-Id': crypto.randomUUID() }
+  // Preflights have no pass, and answering one costs no more than refusing it.
+  if (request.method === 'OPTIONS') return new Response(null, { status: 204, headers })
   if (await hasPass(request, env)) return undefined
   counters.refusals.add('code="rate-limited",over="early"')
   const message = `too many requests from this address while the edge is overloaded; try again in ${waitMs} ms`
   // WebSocket upgrades get this HTTP response too, because opening a socket just to send the reason would cost too much.
-  return new Response(JSON.stringify({ error: { code: 'rate-limited', message, retryAfterMs: waitMs } }), {
-    status: 429,
-    headers: headersFor(request, env, {
-      'Content-Type': 'application/json',
-      'Retry-After': `${Math.ceil(waitMs / 1_000)}`,
-    }),
-  })
-}
-
-/** Preflights have no pass, and answering one costs no more than refusing it. */
-function isPreflight(request: Request): boolean {
-  return request.method === 'OPTIONS' && request.headers.has('Access-Control-Request-Method')
-}
-
-function headersFor(
-  request: Request,
-  env: Env,
-  more: Readonly<Record<string, string>>,
-): Record<string, string> {
-  const readable = allowedOrigin(request.headers.get('Origin') ?? '', env)
-  return {
-    ...COMMON_HEADERS,
-    ...more,
-    'X-Request-Id': crypto.randomUUID(),
-    ...(readable !== null && { 'Access-Control-Allow-Origin': readable }),
-    ...(readable !== '*' && { Vary: 'Origin' }),
-  }
+  return Response.json(
+    { error: { code: 'rate-limited', message, retryAfterMs: waitMs } },
+    { status: 429, headers: { ...headers, 'Retry-After': `${Math.ceil(waitMs / 1_000)}` } },
+  )
 }
 
 /** Returns true if the request has a valid pass, and the peer is within the small rate limit that applies to pass holders. */

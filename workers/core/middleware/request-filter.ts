@@ -13,7 +13,7 @@ interface Located {
   readonly cf?: { readonly country?: unknown; readonly asn?: unknown }
 }
 
-const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE', 'OPTIONS']
+export const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE', 'OPTIONS']
 
 export function checkRequest(c: EdgeContext): Response | undefined {
   const { method, headers } = c.req.raw

@@ -79,7 +79,7 @@ export function bootstrapRoute(features: readonly EdgeFeature[]): Route {
     summary: 'Get the information that a client needs to connect',
     access: 'public',
     query: Object.assign({ network: s.networkName }, ...parts.map((part) => part.query)),
-    answers: {
+    responses: {
       200: s.json('Versions, limits, ICE servers, and a challenge for a pass', s.object(fields, 'Bootstrap')),
     },
     handler: bootstrap,
@@ -103,7 +103,7 @@ async function bootstrap(c: EdgeContext): Promise<Response> {
     ...(await passChallenge(c)),
     limits: bootstrapLimits(roomConfig(c.env), wire),
   }
-  return c.json(Object.assign(body, ...(await Promise.all(parts))), 200, { 'Cache-Control': 'no-store' })
+  return c.json(Object.assign(body, ...(await Promise.all(parts))))
 }
 
 async function pathInfo(c: EdgeContext): Promise<PathInfo> {

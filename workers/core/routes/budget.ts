@@ -13,7 +13,7 @@ export const budgetRoute: Route = {
   priority: 'critical',
   body: s.json('What is really stored. A number above the present total changes nothing', Stored),
   bytesMax: 256,
-  answers: { 200: s.json('The new total', Stored) },
+  responses: { 200: s.json('The new total', Stored) },
   async handler(c) {
     const budget = bookkeeper<BudgetService>(c.env, 'budget')
     const excess =

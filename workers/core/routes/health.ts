@@ -49,7 +49,7 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
     description: 'With the admin token, the check is not cached and reaches an object of each class.',
     access: 'public',
     priority: 'critical',
-    answers: {
+    responses: {
       200: s.json('The edge is healthy', body),
       503: s.json('A quota is used up, or an object did not answer', body),
     },
@@ -74,9 +74,7 @@ async function health(c: EdgeContext, classes: Classes): Promise<Response> {
   startedAtMs ??= Date.now()
   const uptimeMs = Date.now() - startedAtMs
   const answer = ({ status, reason }: Check<unknown>, details = {}) =>
-    c.json({ status, reason, version: VERSION, uptimeMs, ...details }, status === 'ok' ? 200 : 503, {
-      'Cache-Control': 'no-store',
-    })
+    c.json({ status, reason, version: VERSION, uptimeMs, ...details }, status === 'ok' ? 200 : 503)
   if (c.req.header('Authorization') === undefined) {
     // Requests can share this promise, because `measure` keeps the request that made it alive until it settles.
     if (cached === undefined || Date.now() - cached.atMs >= CHECK_CACHE_MS)

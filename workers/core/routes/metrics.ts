@@ -26,7 +26,7 @@ export const metricsRoutes: Routes = {
         s.list(s.networkName, { maxItems: METRICS_NETWORKS_MAX }),
       ),
     },
-    answers: {
+    responses: {
       200: { description: 'Prometheus text format, version 0.0.4', content: { 'text/plain': s.text() } },
     },
     errors: { 400: ['bad-name'] },
@@ -52,7 +52,7 @@ async function metrics(c: EdgeContext): Promise<Response> {
   writeRequests(page)
   writeObjects(page, nowMs)
   if (networks.length > 0) for (const feature of c.get('features')) await feature.metrics?.(c, page, networks)
-  return c.body(page.text, 200, { 'Content-Type': TYPE, 'Cache-Control': 'no-store' })
+  return c.body(page.text, 200, { 'Content-Type': TYPE })
 }
 
 function writeRequests(page: MetricsPage): void {

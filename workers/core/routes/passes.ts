@@ -7,7 +7,6 @@ import { issuePass } from '../admission.ts'
 import { admitNewcomer, admitPeer, type EdgeContext, type Routes } from '../feature.ts'
 import { counters } from '../metrics/counters.ts'
 import { type ErrorStatus, refuse } from '../refusal.ts'
-import { isOctets, readExactly } from '../request-body.ts'
 import * as s from '../schema.ts'
 
 const Pass = s.object({ pass: s.base64url, expiresAt: s.described('Milliseconds since 1970', s.ms) }, 'Pass')
@@ -41,7 +40,8 @@ export const passRoutes: Routes = {
     body: s.bytes(
       'Challenge, proof of work, public key and signature, in the layout that protocol/core/admission/README.md specifies',
     ),
-    answers: { 200: s.json('A pass that is valid for an hour', Pass) },
+    bytesMax: PASS_REQUEST_BYTES,
+    responses: { 200: s.json('A pass that is valid for an hour', Pass) },
     errors: {
       400: ['malformed'],
       403: ['foreign', 'forged', 'wrong-proof-of-work', 'wrong-key', 'wrong-signature', 'blacklisted'],
@@ -55,15 +55,11 @@ export const passRoutes: Routes = {
 }
 
 async function givePass(c: EdgeContext): Promise<Response> {
-  if (!isOctets(c.req.raw))
-    return refuse(c, 415, 'unsupported-media-type', 'the Content-Type must be application/octet-stream')
-  const body = await readExactly(c.req.raw, PASS_REQUEST_BYTES)
-  if (body === undefined) return refuse(c, 400, 'malformed', ERRORS.malformed[1])
-  const given = await issuePass(c, body)
+  const given = await issuePass(c, c.get('bytes'))
   if (typeof given === 'string') return refuse(c, ERRORS[given][0], given, ERRORS[given][1])
   const refusal = (await admitNewcomer(c)) ?? (await admitPeer(c, given.subject))
   if (refusal !== undefined) return refuse(c, ...refusal)
   counters.passes.add('')
   const answer: s.TypeOf<typeof Pass> = { pass: given.pass, expiresAt: given.expiresAtMs }
-  return c.json(answer, 200, { 'Cache-Control': 'no-store' })
+  return c.json(answer)
 }

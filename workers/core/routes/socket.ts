@@ -61,7 +61,7 @@ export function socketRoute(pattern: `/${string}`, { objectOf, errors, ...route 
   const open: Route = {
     ...route,
     priority: 'high',
-    answers: { 101: SOCKET },
+    responses: { 101: SOCKET },
     errors: { ...errors, 426: ['upgrade-required'] },
   }
   return {

@@ -35,7 +35,7 @@ export const turnRoutes: Routes = {
     // A peer that may join rooms may also connect to their members directly.
     access: { right: 'join' },
     query: { network: s.networkName },
-    answers: {
+    responses: {
       200: s.json(
         'All ICE servers, including those from the bootstrap response',
         s.object(
@@ -67,7 +67,6 @@ export const turnRoutes: Routes = {
 /** Shared by all requests of this isolate. */
 const buckets = new BucketTable(TURN_BUCKETS_MAX)
 const RATE = { perSecond: TURN_REQUESTS_PER_SECOND, burst: TURN_REQUESTS_BURST }
-const NO_STORE = { 'Cache-Control': 'no-store' }
 
 async function turn(c: EdgeContext): Promise<Response> {
   const settings = c.get('settings')
@@ -76,7 +75,7 @@ async function turn(c: EdgeContext): Promise<Response> {
   const named = settings.ICE_SERVERS
   if (provider === undefined) {
     const body: TurnCredentials = { iceServers: named, expiresAtMs: null, lifetimeMs: null }
-    return c.json(body, 200, NO_STORE)
+    return c.json(body)
   }
   const nowMs = Date.now()
   const retryAfterMs = buckets.takeOrWaitMs(toBase64url(subject), RATE, nowMs)
@@ -101,7 +100,7 @@ async function turn(c: EdgeContext): Promise<Response> {
     expiresAtMs: nowMs + lifetimeMs,
     lifetimeMs,
   }
-  return c.json(body, 200, NO_STORE)
+  return c.json(body)
 }
 
 async function serversOf(

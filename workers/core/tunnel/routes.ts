@@ -9,7 +9,6 @@ import { TUNNEL_POST_LENGTH_MAX } from '../../../protocol/core/edge/tunnel/event
 import { passCheck } from '../admission-context.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
 import { refuse, wasRefused } from '../refusal.ts'
-import { readAtMost } from '../request-body.ts'
 import * as s from '../schema.ts'
 import { Tunnel } from './tunnel.ts'
 
@@ -38,7 +37,7 @@ export const tunnelRoutes: Routes = {
     query,
     body: s.json('The socket to open', TunnelledSocket),
     bytesMax: OPEN_BYTES_MAX,
-    answers: {
+    responses: {
       200: s.bytes(
         'A stream of the events of the socket, including the reason if it is refused',
         EVENT_STREAM,
@@ -53,7 +52,8 @@ export const tunnelRoutes: Routes = {
     query,
     headers: { Authorization: s.described('`Bearer`, followed by the key from the first event', s.text()) },
     body: s.bytes('One event per line. A line may continue in the next request', 'text/plain'),
-    answers: { 204: { description: 'The events were passed to the tunnel' } },
+    bytesMax: TUNNEL_POST_LENGTH_MAX,
+    responses: { 204: { description: 'The events were passed to the tunnel' } },
     errors: { 410: ['tunnel-closed'], 413: ['too-large'] },
     handler: postEvents,
   },
@@ -95,9 +95,7 @@ async function postEvents(c: EdgeContext): Promise<Response> {
     /^Bearer (([\w-]{36})\.[\w-]+)$/.exec(c.req.header('Authorization') ?? '') ?? []
   const closed = () => refuse(c, 410, 'tunnel-closed', 'no open tunnel has this key; open a new one')
   if (!equalMacs(utf8(key), utf8(await keyOf(c, id)))) return closed()
-  const body = await readAtMost(c.req.raw, TUNNEL_POST_LENGTH_MAX)
-  if (body === undefined)
-    return refuse(c, 413, 'too-large', `the body must have at most ${TUNNEL_POST_LENGTH_MAX} bytes`)
+  const body = c.get('bytes')
   const isOpen = await c.env.TUNNEL_INBOXES.getByName(id).forward(new TextDecoder().decode(body))
   return isOpen ? c.body(null, 204) : closed()
 }

@@ -1,12 +1,12 @@
 // Creates TURN credentials from whichever provider the settings select: Cloudflare's TURN service or the operator's own coturn servers.
 
+import { readStream } from '../../../protocol/core/base/read-stream.ts'
 import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
 import { type IceServer, parseIceServers } from '../../../protocol/core/edge/bootstrap.ts'
 import type { Region } from '../../../protocol/core/edge/regions.ts'
 import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
 import { TURN_UPSTREAM_BYTES_MAX, TURN_UPSTREAM_MS } from '../../../protocol/core/edge/turn/limits.ts'
 import { TURN_SERVERS_NAMED } from '../../../protocol/core/webrtc/paths/limits.ts'
-import { readAtMost } from '../request-body.ts'
 import { isStunUrl, isTurnUrl } from '../settings/parsers.ts'
 import type { Settings } from '../settings/settings.ts'
 
@@ -62,7 +62,7 @@ export async function cloudflareServers(
       redirect: 'manual',
       signal: AbortSignal.timeout(TURN_UPSTREAM_MS),
     })
-    body = await readAtMost(response, TURN_UPSTREAM_BYTES_MAX)
+    body = await readStream(response.body, TURN_UPSTREAM_BYTES_MAX)
   } catch {
     return 'turn-unavailable'
   }

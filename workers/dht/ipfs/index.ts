@@ -17,7 +17,6 @@ import { admissionContext, passCheck } from '../../core/admission-context.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import { regionOf } from '../../core/region.ts'
-import { readAtMost } from '../../core/request-body.ts'
 import * as s from '../../core/schema.ts'
 import { cidOf, namedKey } from '../record-keys.ts'
 import { askShards } from '../shard-client.ts'
@@ -129,7 +128,7 @@ export const ipfs: EdgeFeature = {
       access: { right: 'dht', anonymous: true },
       path: { cid: s.described('A CID', s.text()) },
       query: filters,
-      answers: { 200: peers('Providers') },
+      responses: { 200: peers('Providers') },
       errors: { 422: ['unprocessable'] },
       handler: findProviders,
     },
@@ -138,7 +137,7 @@ export const ipfs: EdgeFeature = {
       access: { right: 'dht', anonymous: true },
       path: { peer: s.described('A PeerId, as a CID or in base58', s.text()) },
       query: filters,
-      answers: { 200: peers('Peers') },
+      responses: { 200: peers('Peers') },
       errors: { 422: ['unprocessable'] },
       handler: findPeer,
     },
@@ -147,7 +146,7 @@ export const ipfs: EdgeFeature = {
       access: { right: 'dht', anonymous: true },
       path: { key },
       query: filters,
-      answers: { 200: peers('Peers') },
+      responses: { 200: peers('Peers') },
       errors: { 422: ['unprocessable'] },
       handler: findClosestPeers,
     },
@@ -156,7 +155,7 @@ export const ipfs: EdgeFeature = {
       access: { right: 'dht', anonymous: true },
       path: { name },
       query,
-      answers: { 200: s.bytes('The record', IPNS_TYPE) },
+      responses: { 200: s.bytes('The record', IPNS_TYPE) },
       errors: { 404: ['no-such-record'], 422: ['unprocessable'] },
       handler: getIpns,
     },
@@ -166,7 +165,8 @@ export const ipfs: EdgeFeature = {
       path: { name },
       query,
       body: s.bytes('The record', IPNS_TYPE),
-      answers: { 200: { description: 'The record was stored' } },
+      bytesMax: DHT_IPNS_BYTES_MAX,
+      responses: { 200: { description: 'The record was stored' } },
       errors: {
         409: ['stale'],
         415: ['unsupported-media-type'],
@@ -252,11 +252,7 @@ async function getIpns(c: EdgeContext): Promise<Response> {
 async function putIpns(c: EdgeContext): Promise<Response> {
   const name = nameOf(c.req.param('name') ?? '')
   if (name === undefined) return refuseBadKey(c)
-  if (c.req.header('Content-Type')?.split(';')[0]?.trim().toLowerCase() !== IPNS_TYPE)
-    return refuse(c, 415, 'unsupported-media-type', `the Content-Type must be ${IPNS_TYPE}`)
-  const body = await readAtMost(c.req.raw, DHT_IPNS_BYTES_MAX)
-  if (body === undefined)
-    return refuse(c, 413, 'too-large', `the record must not exceed ${DHT_IPNS_BYTES_MAX} bytes`)
+  const body = c.get('bytes')
   const { hash } = await admissionContext(c.env)
   const record = await verifyIpns(hash, name, body)
   if (record === undefined)
