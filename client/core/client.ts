@@ -175,7 +175,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   }
 
   makeRoom(name: string, timeoutMs = JOIN_WITHIN_MS, password?: string): ActiveRoom {
-    for (const earlier of this.#leaving.keys()) if (earlier.name === name) earlier.giveWay()
+    for (const earlier of this.#leaving.keys()) if (earlier.name === name) earlier.markReplaced()
     const room = new ActiveRoom(name, timeoutMs, this, password)
     this.rooms.set(name, room)
     this.connections.add(room.connection)

@@ -92,7 +92,7 @@ class TopicWorkload implements FeatureWorkload {
       if (
         error !== undefined &&
         this.#isSubscribed(from) &&
-        !this.#faults.troubled([page], settledAtMs - PROGRESS_MS, settledAtMs)
+        !this.#faults.affected([page], settledAtMs - PROGRESS_MS, settledAtMs)
       )
         return ['needless failure in a topic', `${call.what} of ${page.name} rejected with ${error.message}`]
       if (error !== undefined || settledAtMs === NEVER) continue
@@ -130,7 +130,7 @@ class TopicWorkload implements FeatureWorkload {
       this.#stage.count('events: missed in a topic')
       subscriber.missedAtMs = client.nowMs
       const pages = [...client.observer.clients.values()].map(({ page }) => page)
-      if (!this.#faults.troubled(pages, 0))
+      if (!this.#faults.affected(pages, 0))
         this.#stage.violation('needless missed in a topic', `at ${name}, without any fault`)
     })
     topic.on('state', (state, error) => client.log(`the topic is ${state} ${error?.message ?? ''}`))

@@ -25,7 +25,7 @@ export interface RoomOwner extends BroadcastOwner {
   roomEnded(room: ActiveRoom): void
 }
 
-/** The application's side of a room. */
+/** Receives the events of a room on behalf of the application. */
 export interface RoomObserver {
   arrived(member: KnownMember): void
   departed(member: KnownMember, departure: Departure): void
@@ -168,7 +168,7 @@ export class ActiveRoom {
    * Called when the client joins the same room again. This instance stops reconnecting to deliver its last messages, because the edge would
    * replace the new socket with the old instance's.
    */
-  giveWay(): void {
+  markReplaced(): void {
     this.#isReplaced = true
     if (this.connection.machine.state !== 'joined') this.connection.dispatch({ kind: 'leave' })
   }
@@ -199,7 +199,7 @@ export class ActiveRoom {
         this.#entering.resolve()
       },
       interrupted: () => {
-        if (this.#isReplaced) this.giveWay()
+        if (this.#isReplaced) this.markReplaced()
         links.roomChanged()
         if (this.state === 'joined') this.#become('reconnecting')
         else for (const member of this.members) this.#view?.reachChanged(member) // The socket broke in the middle of a roster.

@@ -1,4 +1,4 @@
-// Peers that the application has blocked. A persistent identity remembers them.
+// Manages the peers that the application has blocked. With a persistent identity, the list is stored and survives a reload.
 
 import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { Fields } from '../api.ts'

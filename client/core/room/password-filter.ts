@@ -47,7 +47,7 @@ interface PasswordCheck {
   /** True if we lost our socket during the check, so the member may have sent messages that never reached us. */
   wasInterrupted?: boolean
   readonly nonce: Uint8Array
-  state: 'asked' | 'verifying' | 'same' | 'different'
+  state: 'challenged' | 'verifying' | 'same' | 'different'
   theirNonce?: Uint8Array
   nextAnswerAtMs: number
   retry?: Timer
@@ -59,7 +59,7 @@ interface PasswordCheck {
 export async function joinWithPassword(room: ProtectedRoom, owner: BroadcastOwner): Promise<void> {
   const { password, connection } = room
   if (typeof password !== 'string' || password === '')
-    throw new TypeError('join: password must be a string that is not empty')
+    throw new TypeError('join: password must be a non-empty string')
   const subtle = crypto.subtle as unknown as Subtle | undefined
   if (subtle === undefined)
     throw new WaypostError('unsupported', 'room passwords need WebCrypto', {
@@ -74,7 +74,7 @@ export async function joinWithPassword(room: ProtectedRoom, owner: BroadcastOwne
 
 /** A member sends its proof before any message. So if no proof has arrived, the member has sent nothing, unless we were disconnected. */
 function mayHaveSent({ state, wasInterrupted, member }: PasswordCheck): boolean {
-  return state === 'asked' ? Boolean(wasInterrupted || member.joinedWhileOffline) : state !== 'different'
+  return state === 'challenged' ? Boolean(wasInterrupted || member.joinedWhileOffline) : state !== 'different'
 }
 
 class PasswordFilter implements RoomListener {
@@ -85,7 +85,7 @@ class PasswordFilter implements RoomListener {
   readonly #listener: RoomListener
   readonly #checks = new Map<KnownMember, PasswordCheck>()
   /** `accepted` means that our password is right, but proofs from more members are still expected. */
-  #state: 'connecting' | 'asking' | 'accepted' | 'inside' = 'connecting'
+  #state: 'connecting' | 'challenging' | 'accepted' | 'inside' = 'connecting'
   #proofTimer: Timer | undefined
   #hasEntered = false
 
@@ -101,7 +101,7 @@ class PasswordFilter implements RoomListener {
     // If all members timed out while we were offline, the room would look empty until they have proved the password again.
     if (this.#state === 'inside' && this.proven.size > 0) return this.#listener.entered(true)
     if (this.#state === 'inside') this.#state = 'accepted'
-    if (this.#state === 'connecting') this.#state = 'asking'
+    if (this.#state === 'connecting') this.#state = 'challenging'
     for (const check of this.#checks.values()) check.isEarlier ||= this.#hasEntered
     this.#waitForProofs(PROOF_WAIT_MS)
     this.#decide()
@@ -117,7 +117,7 @@ class PasswordFilter implements RoomListener {
       member,
       isEarlier: this.#state === 'connecting',
       nonce: this.#owner.parts.suite.random(PASSWORD_NONCE_BYTES),
-      state: member.metadata[0] === PASSWORD_MARK ? 'asked' : 'different',
+      state: member.metadata[0] === PASSWORD_MARK ? 'challenged' : 'different',
       nextAnswerAtMs: 0,
       held: [],
       heldBytes: 0,
@@ -133,7 +133,7 @@ class PasswordFilter implements RoomListener {
     if (this.proven.delete(member)) this.#listener.departed(member, departure)
     // The application never saw this member, although it may have known the password and sent messages.
     else if (this.#hasEntered && check !== undefined && mayHaveSent(check))
-      this.broadcastReported({ kind: 'missedVisitor' })
+      this.broadcastReported({ kind: 'missedUnknownSender' })
     this.#decide()
   }
 
@@ -178,7 +178,7 @@ class PasswordFilter implements RoomListener {
 
   /** Repeats the challenge until a proof arrives, because a room may lose signals. */
   #challenge(check: PasswordCheck | undefined, retryMs = CHALLENGE_RETRY_MS): void {
-    if (check?.state !== 'asked') return
+    if (check?.state !== 'challenged') return
     clearTimeout(check.retry)
     check.retry = setTimeout(
       () => this.#challenge(check, Math.min(2 * retryMs, CHALLENGE_RETRY_MAX_MS)),
@@ -197,7 +197,7 @@ class PasswordFilter implements RoomListener {
     void this.#answer(check)
     if (!isNew || check.state !== 'different') return
     // The endpoint may have joined again with another password, before the edge saw it leave.
-    check.state = 'asked'
+    check.state = 'challenged'
     this.#challenge(check)
   }
 
@@ -209,7 +209,7 @@ class PasswordFilter implements RoomListener {
   }
 
   async #verify(check: PasswordCheck, answer: Uint8Array): Promise<void> {
-    if (check.state !== 'asked') return
+    if (check.state !== 'challenged') return
     // If we have left and joined again, this may answer a challenge from our earlier join, which says nothing about the member's password.
     if (!equalBytes(answer.subarray(-PASSWORD_NONCE_BYTES), check.nonce)) return this.dropped('stale')
     const proof = answer.subarray(0, -PASSWORD_NONCE_BYTES)
@@ -234,7 +234,7 @@ class PasswordFilter implements RoomListener {
   }
 
   #accept(): void {
-    if (this.#state !== 'asking') return
+    if (this.#state !== 'challenging') return
     this.#state = 'accepted'
     this.#waitForProofs(OTHER_PROOFS_WAIT_MS)
     for (const check of this.#checks.values()) void this.#answer(check)
@@ -255,8 +255,9 @@ class PasswordFilter implements RoomListener {
         .filter(({ isEarlier, member }) => isEarlier && member.attendance === 'present')
         .map(({ state }) => state),
     )
-    if (!isOverdue && (earlier.has('asked') || earlier.has('verifying'))) return
-    if (this.#state === 'asking' && earlier.has('different')) return this.#room.fail(wrongPasswordError(name))
+    if (!isOverdue && (earlier.has('challenged') || earlier.has('verifying'))) return
+    if (this.#state === 'challenging' && earlier.has('different'))
+      return this.#room.fail(wrongPasswordError(name))
     this.#accept()
     this.#state = 'inside'
     clearTimeout(this.#proofTimer)

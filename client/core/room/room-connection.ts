@@ -109,7 +109,7 @@ export class RoomConnection implements Relay {
     return this.#socket.edge.url
   }
 
-  /** The hello that all members have received. A link that starts its handshake while we are entering waits for the answer to this hello. */
+  /** The hello that all members have received. A link that starts its handshake while we join the room waits for the response to it. */
   get sentHello(): Hello | undefined {
     return this.#isGreeted ? this.#hello : undefined
   }
@@ -175,9 +175,9 @@ export class RoomConnection implements Relay {
       case 'accepted':
       case 'skipped':
       case 'throttled':
-      case 'missedVisitor':
+      case 'missedUnknownSender':
         return this.listener.broadcastReported?.(effect)
-      case 'heard':
+      case 'received':
         return this.listener.received(effect.as, effect.from, effect.payload)
       case 'drop':
         return this.listener.dropped(effect.reason)
@@ -202,10 +202,13 @@ export class RoomConnection implements Relay {
 
 function blockedError(retryAfterMs: number): WaypostError {
   const until = retryAfterMs === 0 ? '' : ` until ${new Date(Date.now() + retryAfterMs).toISOString()}`
-  const hint = 'An administrator of the edge can end it.'
+  const hint = 'An administrator of the edge can lift the ban.'
   return new WaypostError('not-allowed', `the edge blocks this peer${until}`, { retryAfterMs, hint })
 }
 
 export function wrongPasswordError(room: string): WaypostError {
-  return new WaypostError('wrong-password', `the room '${room}' has another password`)
+  return new WaypostError(
+    'wrong-password',
+    `the password does not match that of the other members of the room '${room}'`,
+  )
 }

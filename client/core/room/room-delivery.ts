@@ -86,7 +86,7 @@ export class FormerRooms {
     return numbers
   }
 
-  keep(room: string, numbers: RoomNumbers): void {
+  store(room: string, numbers: RoomNumbers): void {
     this.#rooms.set(room, numbers)
   }
 }
@@ -158,7 +158,7 @@ export class RoomDelivery {
   }
 
   report(report: BroadcastReport): void {
-    if (report.kind === 'missedVisitor') this.#listener.missed()
+    if (report.kind === 'missedUnknownSender') this.#listener.missed()
     else this.#outbox.dispatch(report)
   }
 
@@ -411,7 +411,7 @@ export class RoomDelivery {
     this.#isReceiving = false
     this.#inbox.dispatch({ kind: 'close' })
     this.#inbox.stop()
-    this.#client.formerRooms.keep(this.#connection.name, this.#numbers())
+    this.#client.formerRooms.store(this.#connection.name, this.#numbers())
   }
 
   /** Called when the room's socket has closed permanently. */

@@ -1,4 +1,4 @@
-// The `Room` that applications get. It makes no decisions about members itself: it is a view of the membership machine
+// Implements the public `Room` interface. This class makes no decisions about members itself: it is a view of the membership machine
 // (protocol/core/room/membership/machine.ts), and leaves the ordering and repair of messages to room-delivery.ts.
 //
 // A received message passes three stages: `#admit` waits until its sender is a member, the inbox waits until it is next in order, and
@@ -96,7 +96,7 @@ export function mergePresence<Presence extends object>(
   return merged
 }
 
-/** A page whose timers still run this long after `pagehide` has been restored. */
+/** If a timer of this length fires after `pagehide`, the page must have been restored from the back/forward cache. */
 const PAGE_GONE_MS = 1_000
 
 export interface RoomClient extends DeliveryClient {
@@ -110,7 +110,7 @@ export interface RoomClient extends DeliveryClient {
 interface Member<Presence extends object> {
   readonly endpoint: KnownMember
   peer: RoomPeer<Presence>
-  heardAtMs: number
+  receivedAtMs: number
 }
 
 /** An incoming message, stream or call that can only be processed once its sender is a member. */
@@ -124,7 +124,7 @@ interface Arrival {
 }
 
 export class RoomView<Presence extends object> implements ChannelOwner, RoomObserver {
-  /** The object that the application gets. */
+  /** The public `Room` object that `join()` returns. */
   readonly api: Room<Presence>
   readonly room: string
   readonly delivery: RoomDelivery
@@ -155,7 +155,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   /** Undefined until the room first becomes large. */
   #roster: Promise<RosterPresence | undefined> | undefined
   #isExcluded: (endpoint: Endpoint) => boolean = () => false
-  #hasMissedVisitor = false
+  #hasMissedUnknownSender = false
   #state: RoomState | 'joining' = 'joining'
 
   constructor(active: ActiveRoom, client: RoomClient, presence: Partial<Presence>) {
@@ -200,7 +200,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
         return () => void sharing.then((end) => end?.())
       },
       on: (event, listener) => {
-        queueMicrotask(() => this.#hasMissedVisitor && this.#missed())
+        queueMicrotask(() => this.#hasMissedUnknownSender && this.#missed())
         return this.#listeners.add(event, listener)
       },
       close,
@@ -219,7 +219,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#members.set(member, {
       endpoint,
       peer: new RoomPeer(endpoint, 'connected', {}, links),
-      heardAtMs: 0,
+      receivedAtMs: 0,
     })
     this.delivery.added(endpoint)
     this.#dispatch({ kind: 'arrived', member, reach: reachOf(endpoint) })
@@ -322,7 +322,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   #missed(connectionId?: string): void {
     if (connectionId === undefined) {
       // This can happen before `join()` resolves, so the event is deferred until it has a listener.
-      this.#hasMissedVisitor = !this.#listeners.has('missed')
+      this.#hasMissedUnknownSender = !this.#listeners.has('missed')
       return void (this.#state !== 'closed' && this.#listeners.emit('missed', undefined))
     }
     const member = this.#members.get(connectionId)
@@ -356,8 +356,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
    * Presence is sent on the channel with the empty name. A message holds the version, the presence, and a flag that requests the receiver's
    * presence.
    */
-  #sendPresence({ connectionId: member }: Endpoint, as: 'datagram' | 'message' | 'question'): void {
-    const bytes = encodeCbor([this.room, '', this.#version, this.#presence, as === 'question'], 'presence')
+  #sendPresence({ connectionId: member }: Endpoint, as: 'datagram' | 'message' | 'request'): void {
+    const bytes = encodeCbor([this.room, '', this.#version, this.#presence, as === 'request'], 'presence')
     if (as === 'datagram') return this.#sendDatagram(member, bytes)
     // Presence is sent ahead of all other messages, so that peers know our name when our first message arrives.
     this.delivery
@@ -368,7 +368,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   #receivePresence(message: ReceivedMessage): void {
-    const [, version, presence, isQuestion] = message.values
+    const [, version, presence, isRequest] = message.values
     if (typeof version !== 'number' || typeof presence !== 'object') return reject(this, message, 'invalid')
     message.handling.finish()
     this.#dispatch({
@@ -376,11 +376,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
       member: message.endpoint.connectionId,
       version,
       presence,
-      isQuestion: isQuestion === true,
+      isRequest: isRequest === true,
     })
   }
 
-  /** Reads what a member has published in the roster. The first byte is for `PASSWORD_MARK`. */
+  /** Reads what a member has published in the roster. The first byte of the entry is reserved for `PASSWORD_MARK`. */
   #readRoster(endpoint: KnownMember): void {
     if (endpoint.metadata.length <= 1 || !this.#isMember(endpoint.connectionId)) return
     void this.#openRoster().then((roster) => roster?.receive(endpoint, endpoint.metadata.subarray(1)))
@@ -474,7 +474,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     const [channel] = message.values
     if (lacks(member.endpoint, DENIED.send) && typeof channel === 'string' && !isReservedChannel(channel))
       return reject(this, message, 'not-allowed')
-    member.heardAtMs = nowMs()
+    member.receivedAtMs = nowMs()
     this.#channels.receive({ ...message, from: member.peer })
   }
 
@@ -543,7 +543,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   /** Returns the peer's reachable endpoint from which we most recently received something. */
   endpointOf(to: To): Endpoint {
     const rank = (endpoint: KnownMember) =>
-      reachOf(endpoint) === 'none' ? -1 : (this.#members.get(endpoint.connectionId)?.heardAtMs ?? 0)
+      reachOf(endpoint) === 'none' ? -1 : (this.#members.get(endpoint.connectionId)?.receivedAtMs ?? 0)
     return this.#endpointsOf(to).reduce((best, endpoint) => (rank(endpoint) > rank(best) ? endpoint : best))
   }
 

@@ -25,10 +25,10 @@ const KEY_ANSWER_MS = 10_000
 const KEY_RETRY_MS = 5_000
 
 export interface RosterPresenceOwner {
-  /** True for exactly one member of the room. */
+  /** True if this client should create the room's key. That is the case for exactly one member. */
   readonly isFirst: boolean
   isMember(endpoint: Endpoint): boolean
-  askForKey(endpoint: Endpoint, id: string): Promise<unknown>
+  requestKey(endpoint: Endpoint, id: string): Promise<unknown>
   publish(sealed: Uint8Array): void
   /** Receives a member's decrypted presence. */
   received(endpoint: Endpoint, presence: Uint8Array): void
@@ -51,17 +51,17 @@ export class RosterPresence {
   readonly #owner: RosterPresenceOwner
   readonly #keys = new Map<string, RoomKey>()
   /** The ids of the keys that we are currently requesting. */
-  readonly #asked = new Set<string>()
+  readonly #requested = new Set<string>()
   /** Encrypted presence data whose key we do not have yet, keyed by connection id. */
-  readonly #unread = new Map<string, SealedPresence>()
-  /** Like `#unread`, but for members that failed to provide the key. Those requests are retried later. */
+  readonly #awaitingKey = new Map<string, SealedPresence>()
+  /** Like `#awaitingKey`, but for members that failed to provide the key. Those requests are retried later. */
   readonly #unanswered = new Map<string, SealedPresence>()
   #retry: ReturnType<typeof setTimeout> | undefined
   #isClosed = false
   #presence: Uint8Array | undefined
   #waiting: ReturnType<typeof setTimeout> | undefined
   /** The key with which we encrypt our own presence. */
-  #own: RoomKey | undefined
+  #ownKey: RoomKey | undefined
 
   constructor(suite: Suite, self: Endpoint, owner: RosterPresenceOwner) {
     this.#suite = suite
@@ -77,8 +77,8 @@ export class RosterPresence {
   /** Publishes our presence as soon as there is a key. The first member creates the key itself. */
   async publish(presence: Uint8Array): Promise<void> {
     this.#presence = presence
-    if (this.#own !== undefined) return this.#publish(this.#own)
-    if (this.#asked.size > 0 || this.#isClosed) return
+    if (this.#ownKey !== undefined) return this.#publish(this.#ownKey)
+    if (this.#requested.size > 0 || this.#isClosed) return
     if (this.#owner.isFirst) return this.#makeKey()
     this.#waiting ??= setTimeout(() => this.#makeKey(), KEY_WAIT_MS)
   }
@@ -90,34 +90,34 @@ export class RosterPresence {
   }
 
   async #makeKey(): Promise<void> {
-    if (this.#own === undefined) await this.#learn(this.#suite.random(SIZES.aeadKey))
+    if (this.#ownKey === undefined) await this.#addKey(this.#suite.random(SIZES.aeadKey))
   }
 
   /** Reads a member's presence from the roster, as soon as there is a key for it. */
   async receive(endpoint: Endpoint, sealed: Uint8Array): Promise<void> {
     this.#unanswered.delete(endpoint.connectionId)
-    this.#unread.delete(endpoint.connectionId)
+    this.#awaitingKey.delete(endpoint.connectionId)
     if (sealed.length < SEALED_AT || this.#isClosed) return
     const id = keyIdOf(sealed)
     const key = this.#keys.get(id)
     if (key !== undefined) return this.#open(key, { endpoint, sealed })
-    this.#unread.set(endpoint.connectionId, { endpoint, sealed })
-    if (this.#asked.has(id)) return
-    this.#asked.add(id)
-    const answer = await this.#owner.askForKey(endpoint, id).catch(() => undefined) // The request is retried below.
-    this.#asked.delete(id)
+    this.#awaitingKey.set(endpoint.connectionId, { endpoint, sealed })
+    if (this.#requested.has(id)) return
+    this.#requested.add(id)
+    const answer = await this.#owner.requestKey(endpoint, id).catch(() => undefined) // The request is retried below.
+    this.#requested.delete(id)
     const isKey = answer instanceof Uint8Array && answer.length === SIZES.aeadKey
-    if (isKey && (await this.#learn(answer)) === id) return
-    const unread = this.#unread.get(endpoint.connectionId)
+    if (isKey && (await this.#addKey(answer)) === id) return
+    const unread = this.#awaitingKey.get(endpoint.connectionId)
     if (unread !== undefined && keyIdOf(unread.sealed) === id) {
-      this.#unread.delete(endpoint.connectionId)
+      this.#awaitingKey.delete(endpoint.connectionId)
       this.#unanswered.set(endpoint.connectionId, unread)
-      if (!this.#isClosed) this.#retry ??= setTimeout(() => this.#askAgain(), KEY_RETRY_MS)
+      if (!this.#isClosed) this.#retry ??= setTimeout(() => this.#retryRequests(), KEY_RETRY_MS)
     }
-    await this.#askNext(id)
+    await this.#requestFromNext(id)
   }
 
-  #askAgain(): void {
+  #retryRequests(): void {
     this.#retry = undefined
     const unanswered = [...this.#unanswered.values()]
     this.#unanswered.clear()
@@ -126,23 +126,23 @@ export class RosterPresence {
   }
 
   /** Requests the key from another member that uses it, after the previous member failed to respond. */
-  async #askNext(id: string): Promise<void> {
-    const next = [...this.#unread.values()].find(({ sealed }) => keyIdOf(sealed) === id)
+  async #requestFromNext(id: string): Promise<void> {
+    const next = [...this.#awaitingKey.values()].find(({ sealed }) => keyIdOf(sealed) === id)
     if (next !== undefined) await this.receive(next.endpoint, next.sealed)
     else if (this.#presence !== undefined) await this.publish(this.#presence)
   }
 
   /** Stores a key and returns its id. If members have created several keys, all of them converge on the one with the lowest id. */
-  async #learn(bytes: Uint8Array): Promise<string> {
+  async #addKey(bytes: Uint8Array): Promise<string> {
     const hash = await this.#suite.hash.sha256(bytes)
     const key = { id: hash.slice(0, KEY_ID_BYTES), bytes, aead: await this.#suite.aead.key(bytes) }
     const id = toBase64url(key.id)
     this.#keys.set(id, key)
-    if (this.#own === undefined || id < toBase64url(this.#own.id)) {
-      this.#own = key
+    if (this.#ownKey === undefined || id < toBase64url(this.#ownKey.id)) {
+      this.#ownKey = key
       await this.#publish(key)
     }
-    const unread = [...this.#unread.values(), ...this.#unanswered.values()].filter(
+    const unread = [...this.#awaitingKey.values(), ...this.#unanswered.values()].filter(
       ({ sealed }) => keyIdOf(sealed) === id,
     )
     await Promise.all(unread.map(({ endpoint, sealed }) => this.receive(endpoint, sealed)))
@@ -183,7 +183,7 @@ export function openRosterPresence<From extends Contact>(
       return room.everyone.every(({ connectionId }) => identity.connectionId < connectionId)
     },
     isMember: ({ connectionId }) => connection.machine.roster.of(connectionId) !== undefined,
-    askForKey: (to, id) => keys.request(id, { to, timeoutMs: KEY_ANSWER_MS }),
+    requestKey: (to, id) => keys.request(id, { to, timeoutMs: KEY_ANSWER_MS }),
     publish: (sealed) => connection.dispatch({ kind: 'describe', metadata: concat([mark, sealed]) }),
     received: (endpoint, bytes) => {
       if (connection.machine.roster.of(endpoint.connectionId) === undefined) return

@@ -45,7 +45,7 @@ class Member {
       get isFirst() {
         return [...edge.members.keys()].sort()[0] === name
       },
-      askForKey: async (tab, id) => {
+      requestKey: async (tab, id) => {
         this.asked.push(tab.id)
         return edge.members.get(tab.id)?.answer(id)
       },

@@ -40,9 +40,9 @@ export interface MessagePlan {
 
 export interface Message extends MessagePlan {
   readonly number: number
-  readonly from: Visit
-  /** The intended recipients. Each is represented by its latest room membership (`Visit`) at the time of sending. */
-  readonly audience: readonly Visit[]
+  readonly from: Membership
+  /** The intended recipients. Each is represented by its latest room membership (`Membership`) at the time of sending. */
+  readonly audience: readonly Membership[]
   /** True if the room was connected and had no other peers when the call began or resolved. */
   wasRoomEmpty: boolean
   readonly receivers: Set<Client>
@@ -55,10 +55,10 @@ export interface Observer {
   readonly messages: Message[]
   started(call: Call): void
   settled(call: Call): void
-  received(visit: Visit, number: number, from: Peer<Presence>): void
-  missedVisitor(visit: Visit): void
-  peerEvent(visit: Visit, event: 'join' | 'update' | 'leave' | 'missed', peer: Peer<Presence>): void
-  ended(visit: Visit): void
+  received(membership: Membership, number: number, from: Peer<Presence>): void
+  missedUnknownSender(membership: Membership): void
+  peerEvent(membership: Membership, event: 'join' | 'update' | 'leave' | 'missed', peer: Peer<Presence>): void
+  ended(membership: Membership): void
 }
 
 interface Payload {
@@ -69,7 +69,7 @@ interface Payload {
 export class Client {
   readonly page: Page
   readonly observer: Observer
-  readonly visits: Visit[] = []
+  readonly memberships: Membership[] = []
   /** Undefined until `connect` has resolved. */
   waypost: Waypost | undefined
   endedAtMs = NEVER
@@ -88,8 +88,8 @@ export class Client {
     return this.waypost !== undefined && this.endedAtMs === NEVER
   }
 
-  lastVisit(room: string): Visit | undefined {
-    return this.visits.findLast(({ name }) => name === room)
+  lastMembership(room: string): Membership | undefined {
+    return this.memberships.findLast(({ name }) => name === room)
   }
 
   log(what: string): void {
@@ -152,7 +152,7 @@ export class Client {
 
   #end(): void {
     this.endedAtMs = Math.min(this.endedAtMs, this.nowMs)
-    for (const visit of this.visits) visit.end()
+    for (const membership of this.memberships) membership.end()
   }
 }
 
@@ -164,7 +164,7 @@ export interface VisitPlan {
 }
 
 /** One membership of a client in a room, from the call to `join` until the client leaves. */
-export class Visit {
+export class Membership {
   readonly client: Client
   readonly name: string
   readonly plan: VisitPlan
@@ -181,7 +181,7 @@ export class Visit {
     this.name = name
     this.plan = plan
     this.startedAtMs = client.nowMs
-    client.visits.push(this)
+    client.memberships.push(this)
     const presence = { version: ++client.presenceVersion }
     this.join = client.call(
       `join(${name})`,
@@ -219,7 +219,9 @@ export class Visit {
     const room = this.room as Room<Presence>
     const { kind, to, channel, priority, timeoutMs } = plan
     const number = messages.length
-    const audience = (to ? [to] : room.peers).map(({ id }) => clients.get(id)?.lastVisit(this.name) as Visit)
+    const audience = (to ? [to] : room.peers).map(
+      ({ id }) => clients.get(id)?.lastMembership(this.name) as Membership,
+    )
     const isEmpty = () => room.state === 'joined' && room.peers.length === 0
     const wasEmpty = isEmpty()
     const target = to ? audience[0]?.client.page.name : 'everyone'
@@ -275,7 +277,7 @@ export class Visit {
     for (const event of ['join', 'update', 'leave'] as const)
       room.on(event, (peer) => observer.peerEvent(this, event, peer))
     room.on('missed', (peer) =>
-      peer ? observer.peerEvent(this, 'missed', peer) : observer.missedVisitor(this),
+      peer ? observer.peerEvent(this, 'missed', peer) : observer.missedUnknownSender(this),
     )
     room.on('state', (state, error) => {
       this.client.log(`${this.name} is ${state} ${error?.message ?? ''}`)

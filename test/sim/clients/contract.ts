@@ -11,11 +11,11 @@ import { KEEP_ALIVE_MS, PRESENCE_TIMEOUT_MS } from '../../../protocol/core/room/
 import {
   type Call,
   type Client,
+  type Membership,
   type Message,
   NEVER,
   type Observer,
   type Presence,
-  type Visit,
 } from './application.ts'
 import type { Faults } from './faults.ts'
 import type { Stage } from './realm.ts'
@@ -41,7 +41,7 @@ const NOTICED_LATER_MS = PRESENCE_TIMEOUT_MS - KEEP_ALIVE_MS - PONG_TIMEOUT_MS
 export type Unmet = readonly [rule: string, what: string]
 
 /** What a client has learned about one other client during one room membership. */
-interface Acquaintance {
+interface PeerHistory {
   /** The peer as reported by the last event, or undefined after it has left. */
   peer: Peer<Presence> | undefined
   joinedAtMs: number
@@ -54,7 +54,7 @@ interface Acquaintance {
   readonly lastNumbers: Map<string, number>
 }
 
-const nameOf = ({ client }: Visit) => client.page.name
+const nameOf = ({ client }: Membership) => client.page.name
 
 export class Contract implements Observer {
   readonly clients = new Map<string, Client>()
@@ -62,10 +62,10 @@ export class Contract implements Observer {
   readonly #stage: Stage
   readonly #faults: Faults
   readonly #pending = new Set<Call>()
-  readonly #views = new Map<Visit, Map<Client, Acquaintance>>()
-  readonly #missedVisitorAtMs = new Map<Visit, number>()
+  readonly #views = new Map<Membership, Map<Client, PeerHistory>>()
+  readonly #missedUnknownSenderAtMs = new Map<Membership, number>()
   /** The room memberships that have received an event since their `room.peers` was last checked against the events. */
-  readonly #changed = new Set<Visit>()
+  readonly #changed = new Set<Membership>()
 
   constructor(stage: Stage, faults: Faults) {
     this.#stage = stage
@@ -97,7 +97,7 @@ export class Contract implements Observer {
     if (
       error?.code === 'timeout' &&
       !what.startsWith('stream') &&
-      !error.message.includes('its clock disagrees') && // docs/guarantees.md (8) allows an early timeout that blames the clock.
+      !error.message.includes('its clock disagrees') && // docs/guarantees.md (8) allows an early timeout whose message names a wrong clock as the cause.
       this.#nowMs - call.startedAtMs < timeoutMs - 2
     )
       broken('early timeout', `timed out after ${waitedMs} ms instead of ${timeoutMs} ms`)
@@ -105,21 +105,21 @@ export class Contract implements Observer {
 
   // ---- messages --------------------------------------------------------------------------------------------------------
 
-  received(visit: Visit, number: number, from: Peer<Presence>): void {
-    const { client } = visit
+  received(membership: Membership, number: number, from: Peer<Presence>): void {
+    const { client } = membership
     const message = this.messages[number] as Message
     const sender = message.from.client
     const broken = (rule: string, how: string) =>
-      this.#stage.violation(rule, `#${number} at ${nameOf(visit)} ${how}`)
-    this.#stage.log?.(nameOf(visit), `receives #${number} from ${sender.page.name}`)
+      this.#stage.violation(rule, `#${number} at ${nameOf(membership)} ${how}`)
+    this.#stage.log?.(nameOf(membership), `receives #${number} from ${sender.page.name}`)
     this.#stage.count('deliveries')
     if (message.receivers.has(client)) broken('duplicate', 'arrived twice')
     message.receivers.add(client)
     const isForUs = message.to === undefined ? client !== sender : message.to.id === client.waypost?.id
-    if (!isForUs || message.from.name !== visit.name || from.id !== sender.waypost?.id)
+    if (!isForUs || message.from.name !== membership.name || from.id !== sender.waypost?.id)
       broken('misdelivered', 'has the wrong sender, receiver or room')
     if (message.kind === 'stream') return
-    const { lastNumbers } = this.#acquaintance(visit, sender)
+    const { lastNumbers } = this.#historyOf(membership, sender)
     const lane = `${message.channel} ${message.priority} ${message.from.startedAtMs}`
     const last = lastNumbers.get(lane) ?? -1
     if (number < last) broken('order', `arrived after #${last}`)
@@ -128,20 +128,21 @@ export class Contract implements Observer {
 
   #unmetOf({ call, from, to, audience, receivers, number, kind }: Message): Unmet | undefined {
     if (call.settledAtMs === NEVER || call.error !== undefined) return undefined
-    for (const visit of audience) {
-      if (receivers.has(visit.client)) continue
-      const what = `${kind} #${number} of ${nameOf(from)} resolved, but ${nameOf(visit)} never got it`
+    for (const membership of audience) {
+      if (receivers.has(membership.client)) continue
+      const what = `${kind} #${number} of ${nameOf(from)} resolved, but ${nameOf(membership)} never got it`
       if (to !== undefined) {
-        if (!this.#closedBeforeDelivery(visit, call)) return ['acknowledged but lost', what]
-      } else if (visit.isOpen && visit.joinedAtMs <= call.startedAtMs) {
+        if (!this.#closedBeforeDelivery(membership, call)) return ['acknowledged but lost', what]
+      } else if (membership.isOpen && membership.joinedAtMs <= call.startedAtMs) {
         // A member knows that it may have missed messages if it got a `missed` event, saw the sender leave, or saw the sender join only
         // after the message was sent.
-        const { missedAtMs, joinedAtMs, peer } = this.#acquaintance(visit, from.client)
-        const isToldOfVisitor = (this.#missedVisitorAtMs.get(visit) ?? 0) >= call.startedAtMs
-        if (joinedAtMs === NEVER && !isToldOfVisitor) return ['visitor missed silently', what]
-        const knewSender = peer !== undefined && joinedAtMs <= Math.max(call.startedAtMs, visit.joinedAtMs)
+        const { missedAtMs, joinedAtMs, peer } = this.#historyOf(membership, from.client)
+        const gotMissedEvent = (this.#missedUnknownSenderAtMs.get(membership) ?? 0) >= call.startedAtMs
+        if (joinedAtMs === NEVER && !gotMissedEvent) return ['unknown sender missed silently', what]
+        const knewSender =
+          peer !== undefined && joinedAtMs <= Math.max(call.startedAtMs, membership.joinedAtMs)
         const hasAlwaysBeenHealthy =
-          from.isOpen && !this.#faults.troubled([from.client.page, visit.client.page], 0)
+          from.isOpen && !this.#faults.affected([from.client.page, membership.client.page], 0)
         if ((knewSender || hasAlwaysBeenHealthy) && missedAtMs < call.startedAtMs)
           return ['room-wide message lost silently', what]
       }
@@ -150,13 +151,13 @@ export class Contract implements Observer {
   }
 
   /** A client that closes need not deliver the messages that it has already acknowledged. */
-  #closedBeforeDelivery({ client, name }: Visit, call: Call): boolean {
-    return client.visits.some(({ name: other, endedAtMs, joinedAtMs, plan }) => {
+  #closedBeforeDelivery({ client, name }: Membership, call: Call): boolean {
+    return client.memberships.some(({ name: other, endedAtMs, joinedAtMs, plan }) => {
       if (other !== name || endedAtMs === NEVER || endedAtMs < call.startedAtMs) return false
       const deliverableAtMs = Math.max(call.settledAtMs, joinedAtMs + plan.listensAfterMs)
       return (
         endedAtMs <= deliverableAtMs + PROMPTLY_MS ||
-        this.#faults.troubled([client.page, call.client.page], call.startedAtMs, endedAtMs)
+        this.#faults.affected([client.page, call.client.page], call.startedAtMs, endedAtMs)
       )
     })
   }
@@ -177,14 +178,14 @@ export class Contract implements Observer {
         broken('declined but delivered', '')
       else if (!this.#mayFail(message)) broken('needless failure', `rejected with ${call.error.message}`)
     }
-    for (const { visits, page } of this.clients.values())
-      for (const { join, plan, client } of visits) {
+    for (const { memberships, page } of this.clients.values())
+      for (const { join, plan, client } of memberships) {
         if (join.error === undefined || client.endedAtMs <= join.settledAtMs) continue
         const pages =
           plan.password === undefined ? [page] : [...this.clients.values()].map((each) => each.page)
         if (
           join.error.code === 'wrong-password' ||
-          !this.#faults.troubled(pages, join.settledAtMs - PROGRESS_MS, join.settledAtMs)
+          !this.#faults.affected(pages, join.settledAtMs - PROGRESS_MS, join.settledAtMs)
         )
           this.#stage.violation(
             'needless failure',
@@ -198,12 +199,12 @@ export class Contract implements Observer {
     if (to === undefined || receiver === undefined || receiver.endedAtMs <= call.settledAtMs) return false
     const pages = [from.client.page, receiver.client.page] as const
     // After a reconnect, or a join that replaces the socket of the previous join, the next message may wait seconds for new keys.
-    const hasRejoined = [...from.client.visits, ...receiver.client.visits].some(
+    const hasRejoined = [...from.client.memberships, ...receiver.client.memberships].some(
       ({ endedAtMs }) => endedAtMs <= call.settledAtMs,
     )
     if (
       hasRejoined ||
-      this.#faults.troubled(pages, 0, call.settledAtMs) ||
+      this.#faults.affected(pages, 0, call.settledAtMs) ||
       pages[0].directCutUntilMs.has(pages[1])
     )
       return false
@@ -214,52 +215,56 @@ export class Contract implements Observer {
   #mayFail(message: Message): boolean {
     const { from, audience, call } = message
     if (from.endedAtMs <= call.settledAtMs) return true
-    if (audience.length > 0) return audience.every((visit) => this.#mayFailFor(visit, message))
+    if (audience.length > 0) return audience.every((membership) => this.#mayFailFor(membership, message))
     // The client may have known of members for which it had not emitted a join event yet.
-    const others = [...this.clients.values()].flatMap(({ visits }) => visits)
-    return others.some((visit) => visit.name === from.name && this.#mayFailFor(visit, message))
+    const others = [...this.clients.values()].flatMap(({ memberships }) => memberships)
+    return others.some((membership) => membership.name === from.name && this.#mayFailFor(membership, message))
   }
 
-  #mayFailFor(receiver: Visit, { call, from, workMs }: Message): boolean {
+  #mayFailFor(receiver: Membership, { call, from, workMs }: Message): boolean {
     const { startedAtMs, settledAtMs, error, timeoutMs } = call
     const pages = [from.client.page, receiver.client.page]
-    const sawLeave = (visit: Visit, other: Visit) =>
-      this.#acquaintance(visit, other.client).leftAtMs.some(
+    const sawLeave = (membership: Membership, other: Membership) =>
+      this.#historyOf(membership, other.client).leftAtMs.some(
         (atMs) => atMs >= startedAtMs - 2 * RECONNECT_GRACE_MS && atMs <= settledAtMs + RECONNECT_GRACE_MS,
       )
     // Either side may not yet know that the other has left and rejoined.
-    const isNews = ({ name, endedAtMs }: Visit) =>
+    const isNews = ({ name, endedAtMs }: Membership) =>
       name === from.name &&
       endedAtMs <= settledAtMs &&
-      (endedAtMs >= startedAtMs - PROMPTLY_MS || this.#faults.troubled(pages, endedAtMs, settledAtMs))
+      (endedAtMs >= startedAtMs - PROMPTLY_MS || this.#faults.affected(pages, endedAtMs, settledAtMs))
     if (receiver.endedAtMs <= settledAtMs || sawLeave(receiver, from) || sawLeave(from, receiver)) return true
-    if (receiver.client.visits.some(isNews) || from.client.visits.some(isNews)) return true
+    if (receiver.client.memberships.some(isNews) || from.client.memberships.some(isNews)) return true
     // A receiver that stays cut off from this room cannot learn that the sender has joined it, and eventually reports the sender as unknown
     // through another room.
     const isUnknownThere =
       (error?.cause === 'not-in-room' || error?.cause === 'not-a-member') &&
       settledAtMs - startedAtMs >= CUT_OFF_STRANGER_WAITS_MS
-    if (isUnknownThere && this.#faults.troubled(pages, startedAtMs, settledAtMs)) return true
+    if (isUnknownThere && this.#faults.affected(pages, startedAtMs, settledAtMs)) return true
     if (error?.code !== 'timeout') return false
-    const patienceMs = PROGRESS_MS + workMs
-    return timeoutMs < patienceMs || this.#faults.troubled(pages, settledAtMs - patienceMs, settledAtMs)
+    const allowedMs = PROGRESS_MS + workMs
+    return timeoutMs < allowedMs || this.#faults.affected(pages, settledAtMs - allowedMs, settledAtMs)
   }
 
   // ---- membership and presence -----------------------------------------------------------------------------------------
 
-  peerEvent(visit: Visit, event: 'join' | 'update' | 'leave' | 'missed', peer: Peer<Presence>): void {
+  peerEvent(
+    membership: Membership,
+    event: 'join' | 'update' | 'leave' | 'missed',
+    peer: Peer<Presence>,
+  ): void {
     const other = this.clients.get(peer.id) as Client
-    const known = this.#acquaintance(visit, other)
-    const what = `${event}(${other.page.name}) in ${visit.name}`
+    const known = this.#historyOf(membership, other)
+    const what = `${event}(${other.page.name}) in ${membership.name}`
     const broken = (rule: string, how: string) =>
-      this.#stage.violation(rule, `${what} at ${nameOf(visit)} ${how}`)
-    this.#stage.log?.(nameOf(visit), `event ${what}: ${peer.state}, presence ${peer.presence.version}`)
+      this.#stage.violation(rule, `${what} at ${nameOf(membership)} ${how}`)
+    this.#stage.log?.(nameOf(membership), `event ${what}: ${peer.state}, presence ${peer.presence.version}`)
     this.#stage.count(`events: ${event}`)
-    if (visit.room?.state === 'closed') broken('event grammar', 'came after the room was closed')
-    if (visit.endedAtMs !== NEVER) return
+    if (membership.room?.state === 'closed') broken('event grammar', 'came after the room was closed')
+    if (membership.endedAtMs !== NEVER) return
     if (event === 'missed') {
       known.missedAtMs = this.#nowMs
-      if (!this.#mayMiss(visit, other))
+      if (!this.#mayMiss(membership, other))
         broken('needless missed', 'came although nothing had disturbed the two')
       return
     }
@@ -271,58 +276,62 @@ export class Contract implements Observer {
     if (event === 'update' && (peer.presence.version ?? 0) < (known.peer?.presence.version ?? 0))
       broken('presence went back', `from ${known.peer?.presence.version} to ${peer.presence.version}`)
     if (event === 'join') known.joinedAtMs = this.#nowMs
-    if (event === 'leave') this.#checkLeave(visit, other, known, broken)
-    const { page } = visit.client
+    if (event === 'leave') this.#checkLeave(membership, other, known, broken)
+    const { page } = membership.client
     if (
       this.#nowMs - known.reconnectingSinceMs > RECONNECT_GRACE_MS + SLACK_MS &&
-      !this.#faults.troubled([page], known.reconnectingSinceMs)
+      !this.#faults.affected([page], known.reconnectingSinceMs)
     )
       broken('late leave', 'came when the peer had been reconnecting for longer than the grace period')
     const isReconnecting = event !== 'leave' && peer.state === 'reconnecting'
     known.reconnectingSinceMs = isReconnecting ? Math.min(known.reconnectingSinceMs, this.#nowMs) : NEVER
     known.peer = event === 'leave' ? undefined : peer
-    this.#changed.add(visit)
+    this.#changed.add(membership)
   }
 
-  missedVisitor(visit: Visit): void {
-    this.#stage.log?.(nameOf(visit), `event missed() in ${visit.name}`)
+  missedUnknownSender(membership: Membership): void {
+    this.#stage.log?.(nameOf(membership), `event missed() in ${membership.name}`)
     this.#stage.count('events: missed without a peer')
-    this.#missedVisitorAtMs.set(visit, this.#nowMs)
+    this.#missedUnknownSenderAtMs.set(membership, this.#nowMs)
     // In a room with a password, the event also reports a member that left before its proof of the password arrived.
-    const unproven = [...this.clients.values()].filter(({ visits }) =>
-      visits.some(({ name, plan, isOpen }) => name === visit.name && plan.password !== undefined && !isOpen),
+    const unproven = [...this.clients.values()].filter(({ memberships }) =>
+      memberships.some(
+        ({ name, plan, isOpen }) => name === membership.name && plan.password !== undefined && !isOpen,
+      ),
     )
     if (
-      !this.#faults.troubled(
-        [visit.client, ...unproven].map(({ page }) => page),
+      !this.#faults.affected(
+        [membership.client, ...unproven].map(({ page }) => page),
         0,
       )
     )
       this.#stage.violation(
         'needless missed',
-        `missed() at ${nameOf(visit)} came although it was never cut off`,
+        `missed() at ${nameOf(membership)} came although it was never cut off`,
       )
   }
 
-  #mayMiss(visit: Visit, sender: Client): boolean {
-    const hasLeft = (client: Client) => client.visits.some(({ endedAtMs }) => endedAtMs !== NEVER)
+  #mayMiss(membership: Membership, sender: Client): boolean {
+    const hasLeft = (client: Client) => client.memberships.some(({ endedAtMs }) => endedAtMs !== NEVER)
     return (
-      hasLeft(sender) || hasLeft(visit.client) || this.#faults.troubled([visit.client.page, sender.page], 0)
+      hasLeft(sender) ||
+      hasLeft(membership.client) ||
+      this.#faults.affected([membership.client.page, sender.page], 0)
     )
   }
 
   /** A peer that did not leave voluntarily may be removed only after it was unreachable for the whole grace period. */
   #checkLeave(
-    visit: Visit,
+    membership: Membership,
     other: Client,
-    known: Acquaintance,
+    known: PeerHistory,
     broken: (rule: string, how: string) => void,
   ): void {
     const nowMs = this.#nowMs
-    const pages = [visit.client.page, other.page] as const
+    const pages = [membership.client.page, other.page] as const
     known.leftAtMs.push(nowMs)
-    const departures = other.visits.filter(
-      ({ name, endedAtMs }) => name === visit.name && endedAtMs !== NEVER,
+    const departures = other.memberships.filter(
+      ({ name, endedAtMs }) => name === membership.name && endedAtMs !== NEVER,
     )
     if (departures.length > known.ownLeaves) return void known.ownLeaves++
     // docs/guarantees.md (5): a leave that we saw over a direct link can be repeated once, by the edge's delayed reports.
@@ -330,24 +339,24 @@ export class Contract implements Observer {
     const isRepeated =
       known.leftAtMs.filter((atMs) => atMs >= lastLeftAtMs).length === 2 &&
       known.joinedAtMs >= nowMs - SLACK_MS &&
-      this.#faults.troubled([visit.client.page], lastLeftAtMs, lastLeftAtMs + SLACK_MS) &&
-      this.#faults.troubled([visit.client.page], nowMs - SLACK_MS)
+      this.#faults.affected([membership.client.page], lastLeftAtMs, lastLeftAtMs + SLACK_MS) &&
+      this.#faults.affected([membership.client.page], nowMs - SLACK_MS)
     if (isRepeated) return
-    const theirs = other.lastVisit(visit.name)
+    const theirs = other.lastMembership(membership.name)
     if (!theirs?.isOpen) return
     // A peer that has removed us, or that joined while we were cut off, notifies us over the direct link, and we then remove it too.
-    const isStrangerToIt = this.#acquaintance(theirs, visit.client).peer === undefined
-    if (isStrangerToIt && this.#faults.troubled(pages, nowMs - PROMPTLY_MS)) return
+    const isStrangerToIt = this.#historyOf(theirs, membership.client).peer === undefined
+    if (isStrangerToIt && this.#faults.affected(pages, nowMs - PROMPTLY_MS)) return
     // The edge notices a silent peer later than the peer notices the silence, and that delay counts towards the grace period.
     const wasAnnouncedLate = known.reconnectingSinceMs === known.joinedAtMs
-    const wasSilent = this.#faults.troubled([other.page], 0, known.reconnectingSinceMs - NOTICED_LATER_MS)
+    const wasSilent = this.#faults.affected([other.page], 0, known.reconnectingSinceMs - NOTICED_LATER_MS)
     // A WebRTC connection is not a link until the handshake, which goes through the edge, has finished. Presence is the first message on a
     // link.
     const hasKeys = known.peer?.presence.version !== undefined
     const graceBeganAtMs = nowMs - RECONNECT_GRACE_MS + SLACK_MS
     if (
-      !this.#faults.troubled(pages, graceBeganAtMs - RECONNECT_GRACE_MS, graceBeganAtMs) ||
-      !this.#faults.troubled(pages, nowMs - PROMPTLY_MS)
+      !this.#faults.affected(pages, graceBeganAtMs - RECONNECT_GRACE_MS, graceBeganAtMs) ||
+      !this.#faults.affected(pages, nowMs - PROMPTLY_MS)
     )
       broken('reconnect taken for a leave', 'came although the peer was not away for the grace period')
     else if (
@@ -364,10 +373,10 @@ export class Contract implements Observer {
   }
 
   /** Every member must see the leave: immediately if the client closed, or after the grace period if it crashed. */
-  ended(visit: Visit): void {
-    const { client, name, endedAtMs } = visit
+  ended(membership: Membership): void {
+    const { client, name, endedAtMs } = membership
     const withinMs = client.page.isDead ? CRASH_NOTICED_MS + RECONNECT_GRACE_MS : PROMPTLY_MS
-    if (visit.room === undefined) return
+    if (membership.room === undefined) return
     this.#stage.world.after(withinMs, () => {
       if (client.page.isDead !== withinMs > PROMPTLY_MS) return // It crashed while it was closing.
       for (const [observer, view] of this.#views) {
@@ -380,13 +389,13 @@ export class Contract implements Observer {
         )
           continue
         if (
-          this.#faults.troubled([observer.client.page, client.page], endedAtMs) ||
-          client.lastVisit(name) !== visit
+          this.#faults.affected([observer.client.page, client.page], endedAtMs) ||
+          client.lastMembership(name) !== membership
         )
           continue
         this.#stage.violation(
           'late leave',
-          `${nameOf(observer)} still has ${nameOf(visit)} in ${name}, ${withinMs} ms after it went`,
+          `${nameOf(observer)} still has ${nameOf(membership)} in ${name}, ${withinMs} ms after it went`,
         )
       }
     })
@@ -395,30 +404,30 @@ export class Contract implements Observer {
   /** Checks that `room.peers` is consistent with the events so far. Call this between simulator events. */
   checkViews(): void {
     if (this.#changed.size === 0) return
-    for (const visit of this.#changed) this.#checkView(visit)
+    for (const membership of this.#changed) this.#checkView(membership)
     this.#changed.clear()
   }
 
-  #checkView(visit: Visit): void {
-    if (!visit.isOpen) return
+  #checkView(membership: Membership): void {
+    if (!membership.isOpen) return
     const describe = (peer: Peer<Presence>) =>
       `${this.clients.get(peer.id)?.page.name} ${peer.state} ${peer.presence.version}`
-    const told = [...(this.#views.get(visit)?.values() ?? [])].flatMap(({ peer }) => peer ?? [])
-    const listed = visit.room?.peers ?? []
+    const told = [...(this.#views.get(membership)?.values() ?? [])].flatMap(({ peer }) => peer ?? [])
+    const listed = membership.room?.peers ?? []
     if (told.length === listed.length && told.every((peer) => listed.includes(peer))) return
     const [byEvents, byList] = [told, listed].map((peers) => peers.map(describe).sort().join(', '))
     if (byEvents !== byList)
       this.#stage.violation(
         'events disagree with room.peers',
-        `at ${nameOf(visit)}, events say [${byEvents}], and the list says [${byList}]`,
+        `at ${nameOf(membership)}, events say [${byEvents}], and the list says [${byList}]`,
       )
   }
 
-  #unmetView(visit: Visit, everyone: readonly Visit[]): Unmet | undefined {
-    const where = `${visit.name} at ${nameOf(visit)}`
-    const peers = visit.room?.peers ?? []
-    const others = everyone.filter((other) => other !== visit && other.name === visit.name)
-    if (visit.room?.state !== 'joined') return ['no recovery', `${where} is ${visit.room?.state}`]
+  #unmetView(membership: Membership, everyone: readonly Membership[]): Unmet | undefined {
+    const where = `${membership.name} at ${nameOf(membership)}`
+    const peers = membership.room?.peers ?? []
+    const others = everyone.filter((other) => other !== membership && other.name === membership.name)
+    if (membership.room?.state !== 'joined') return ['no recovery', `${where} is ${membership.room?.state}`]
     for (const other of others) {
       const peer = peers.find(({ id }) => id === other.client.waypost?.id)
       if (peer === undefined) return ['missing peer', `${where} lacks ${nameOf(other)}`]
@@ -440,10 +449,12 @@ export class Contract implements Observer {
   unmet(): Unmet | undefined {
     for (const { client, what } of this.#pending)
       if (!client.page.isDead) return ['unsettled promise', `${what} of ${client.page.name} is still pending`]
-    const open = [...this.clients.values()].flatMap(({ visits }) => visits.filter(({ isOpen }) => isOpen))
-    for (const visit of open) {
-      this.#checkView(visit)
-      const unmet = this.#unmetView(visit, open)
+    const open = [...this.clients.values()].flatMap(({ memberships }) =>
+      memberships.filter(({ isOpen }) => isOpen),
+    )
+    for (const membership of open) {
+      this.#checkView(membership)
+      const unmet = this.#unmetView(membership, open)
       if (unmet !== undefined) return unmet
     }
     for (const message of this.messages) {
@@ -453,8 +464,8 @@ export class Contract implements Observer {
     return undefined
   }
 
-  #acquaintance(visit: Visit, other: Client): Acquaintance {
-    const view = this.#views.get(visit) ?? new Map<Client, Acquaintance>()
+  #historyOf(membership: Membership, other: Client): PeerHistory {
+    const view = this.#views.get(membership) ?? new Map<Client, PeerHistory>()
     const known = view.get(other) ?? {
       peer: undefined,
       joinedAtMs: NEVER,
@@ -464,7 +475,7 @@ export class Contract implements Observer {
       ownLeaves: 0,
       lastNumbers: new Map(),
     }
-    this.#views.set(visit, view.set(other, known))
+    this.#views.set(membership, view.set(other, known))
     return known
   }
 }

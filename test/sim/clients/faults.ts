@@ -51,7 +51,7 @@ export class Faults {
   readonly #edge: Edge
   readonly #pages: readonly Page[]
   readonly #random: Random
-  readonly #troubles: Trouble[] = []
+  readonly #periods: Trouble[] = []
 
   constructor(stage: Stage, edge: Edge, pages: readonly Page[]) {
     this.#stage = stage
@@ -62,16 +62,14 @@ export class Faults {
 
   /** When every client should have recovered from the last fault. */
   get recoveredAtMs(): number {
-    return Math.max(0, ...this.#troubles.map(({ untilMs }) => untilMs))
+    return Math.max(0, ...this.#periods.map(({ untilMs }) => untilMs))
   }
 
   /** Returns true if a fault affected any of the pages during this period. */
-  troubled(pages: readonly Page[], fromMs: number, untilMs = this.#stage.world.nowMs): boolean {
-    return this.#troubles.some(
-      (trouble) =>
-        trouble.fromMs <= untilMs &&
-        trouble.untilMs >= fromMs &&
-        (!trouble.page || pages.includes(trouble.page)),
+  affected(pages: readonly Page[], fromMs: number, untilMs = this.#stage.world.nowMs): boolean {
+    return this.#periods.some(
+      (period) =>
+        period.fromMs <= untilMs && period.untilMs >= fromMs && (!period.page || pages.includes(period.page)),
     )
   }
 
@@ -156,12 +154,12 @@ export class Faults {
   /** Reconnect backoff doubles, so the next wait is about as long as the outage so far, including any faults directly before it. */
   #trouble(page: Page | undefined, ms: number, noticeMs: number): void {
     const { nowMs } = this.#stage.world
-    const earlier = this.#troubles.filter(
+    const earlier = this.#periods.filter(
       (other) => other.untilMs + 5_000 >= nowMs && (!page || !other.page || other.page === page),
     )
     const endMs = Math.max(nowMs + ms, ...earlier.map(({ untilMs }) => untilMs))
     const backoffMs = earlier.length > 0 ? RECONNECT_MAX_MS : Math.min(RECONNECT_MAX_MS, 4 * ms)
     this.healedAtMs = Math.max(this.healedAtMs, nowMs + ms)
-    this.#troubles.push({ page, fromMs: nowMs, untilMs: endMs + noticeMs + backoffMs + RECONNECT_MS })
+    this.#periods.push({ page, fromMs: nowMs, untilMs: endMs + noticeMs + backoffMs + RECONNECT_MS })
   }
 }

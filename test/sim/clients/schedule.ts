@@ -13,7 +13,7 @@ import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { Random } from '../random.ts'
 import { promisesKept, World } from '../simulator.ts'
-import { CHANNELS, Client, type MessagePlan, NEVER, Visit } from './application.ts'
+import { CHANNELS, Client, Membership, type MessagePlan, NEVER } from './application.ts'
 import { Contract, type Unmet } from './contract.ts'
 import { FAULTS, Faults } from './faults.ts'
 import type { FeatureWorkload, SimulatedFeature } from './feature.ts'
@@ -77,7 +77,7 @@ function drawLightSetting(random: Random): ReturnType<typeof drawSetting> {
 
 /** Most faults are short. Others last about as long as the grace period, where the two sides may disagree, or much longer. */
 function drawFaultMs(random: Random): number {
-  const [leastMs, mostMs] = random.pick([
+  const [minMs, maxMs] = random.pick([
     [20, 500],
     [500, 3_000],
     [500, 3_000],
@@ -87,7 +87,7 @@ function drawFaultMs(random: Random): number {
     [20_000, 36_000],
     [36_000, 70_000],
   ] as const)
-  return leastMs + random.below(mostMs - leastMs)
+  return minMs + random.below(maxMs - minMs)
 }
 
 export class Schedule implements Stage {
@@ -227,41 +227,41 @@ export class Schedule implements Stage {
 
   #join(client: Client, name: string): void {
     const { password, hasLateListeners } = this.#setting
-    if (!client.isRunning || client.lastVisit(name)?.endedAtMs === NEVER) return
+    if (!client.isRunning || client.lastMembership(name)?.endedAtMs === NEVER) return
     const listensAfterMs = hasLateListeners ? this.#random.below(4_000) : 0
-    new Visit(client, { name, password: name === 'main' ? password : undefined, listensAfterMs })
+    new Membership(client, { name, password: name === 'main' ? password : undefined, listensAfterMs })
   }
 
   #act(client: Client): void {
     const random = this.#random
     const name = random.pick(this.#setting.rooms)
-    const visit = client.lastVisit(name)
-    if (random.chance(this.#setting.churnShare)) return this.#churn(client, visit)
+    const membership = client.lastMembership(name)
+    if (random.chance(this.#setting.churnShare)) return this.#churn(client, membership)
     if (this.#workloads.length > 0 && random.chance(0.6)) return random.pick(this.#workloads).act(client)
-    if (!visit?.isOpen) return this.#join(client, name)
-    if (random.chance(0.2)) return visit.updatePresence()
+    if (!membership?.isOpen) return this.#join(client, name)
+    if (random.chance(0.2)) return membership.updatePresence()
     // Back-to-back messages test ordering. A flood exceeds what a receiver buffers for a listener that is added late.
     const isFlood =
       this.#setting.hasLateListeners && this.#setting.size < SMALL_ROOM_PEERS_MAX && random.chance(0.02)
     const lane = { channel: random.pick(CHANNELS), priority: random.chance(0.9) ? 'normal' : 'high' } as const
     if (isFlood)
       for (let sent = 0; sent < 130; sent++)
-        visit.send({
-          ...this.#drawMessage(visit),
+        membership.send({
+          ...this.#drawMessage(membership),
           ...lane,
           kind: 'send',
-          to: visit.room?.peers[0],
+          to: membership.room?.peers[0],
           bytes: 0,
           workMs: 0,
         })
     else
       for (let left = random.pick([1, 1, 2, 3]); left > 0; left--)
-        visit.send({ ...this.#drawMessage(visit), ...lane })
+        membership.send({ ...this.#drawMessage(membership), ...lane })
   }
 
-  #drawMessage(visit: Visit): MessagePlan {
+  #drawMessage(membership: Membership): MessagePlan {
     const random = this.#random
-    const peers = visit.room?.peers ?? []
+    const peers = membership.room?.peers ?? []
     const to = peers.length > 0 && random.chance(0.6) ? random.pick(peers) : undefined
     const kind = to === undefined || random.chance(0.6) ? 'send' : random.chance(0.85) ? 'request' : 'stream'
     return {
@@ -275,17 +275,17 @@ export class Schedule implements Stage {
     }
   }
 
-  #churn(client: Client, visit: Visit | undefined): void {
+  #churn(client: Client, membership: Membership | undefined): void {
     const random = this.#random
     const { page } = client
     const event = random.pick(['rejoin', 'rejoin', 'leave', 'close', 'crash', 'arrive'] as const)
     this.count(`churn: ${event}`)
     if (event === 'rejoin' || event === 'leave') {
-      if (!visit?.isOpen) return
-      visit.leave()
+      if (!membership?.isOpen) return
+      membership.leave()
       if (event === 'leave') return
-      if (random.chance(0.3)) return this.#join(client, visit.name)
-      return this.#plan(random.below(3_000), () => page.run(() => this.#join(client, visit.name)))
+      if (random.chance(0.3)) return this.#join(client, membership.name)
+      return this.#plan(random.below(3_000), () => page.run(() => this.#join(client, membership.name)))
     }
     if (event === 'close') client.close()
     if (event === 'crash') {
@@ -300,8 +300,8 @@ export class Schedule implements Stage {
 
   #probe(client: Client): void {
     if (this.#setting.size >= SMALL_ROOM_PEERS_MAX && this.#random.chance(0.6)) return
-    for (const visit of client.visits) {
-      if (!visit.isOpen) continue
+    for (const membership of client.memberships) {
+      if (!membership.isOpen) continue
       const plan = {
         kind: 'send',
         channel: 'chat',
@@ -310,9 +310,9 @@ export class Schedule implements Stage {
         bytes: 0,
         workMs: 0,
       } as const
-      const peers = visit.room?.peers ?? []
-      visit.send({ ...plan, to: undefined })
-      if (peers.length > 0) visit.send({ ...plan, kind: 'request', to: this.#random.pick(peers) })
+      const peers = membership.room?.peers ?? []
+      membership.send({ ...plan, to: undefined })
+      if (peers.length > 0) membership.send({ ...plan, kind: 'request', to: this.#random.pick(peers) })
     }
   }
 

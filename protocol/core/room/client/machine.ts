@@ -88,7 +88,7 @@ export type RoomClientEffect =
   /** In small rooms, `hello` is the first message of the joining member's handshake. */
   | { readonly kind: 'arrived'; readonly member: KnownMember; readonly hello?: Uint8Array }
   | {
-      readonly kind: 'heard'
+      readonly kind: 'received'
       readonly as: 'relay' | 'signal' | 'broadcast'
       readonly from: KnownMember
       readonly payload: Uint8Array
@@ -108,7 +108,7 @@ export type BroadcastReport =
   /** We exceeded a rate limit, and the room dropped one of our messages. */
   | { readonly kind: 'throttled' }
   /** A member may have joined and left again while we were disconnected. Its messages cannot be recovered. */
-  | { readonly kind: 'missedVisitor' }
+  | { readonly kind: 'missedUnknownSender' }
 
 export type EndReason = 'left' | SocketEnd
 
@@ -234,8 +234,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     // The socket may also have broken in the middle of a roster.
     this.roster.socketLost(nowMs)
     if (this.#hasJoined) this.#offlineUntilMs = Number.POSITIVE_INFINITY
-    // Other members may have seen us join on a socket whose welcome never arrived. A room's departure count starts at the current time
-    // (departures.ts), so 0 will not match it, which causes a `missedVisitor` effect.
+    // Other members may have seen us join on a socket whose welcome never arrived, so we may have missed their messages. A real departure
+    // count is never near 0 (see departures.ts), so this value makes the next welcome cause a `missedUnknownSender` effect.
     else if (this.#hasConnected) this.#departures = 0
     this.outgoing.socketGone()
   }
@@ -303,7 +303,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'broadcast': {
         const from = this.roster.at(frame.address)
         if (from === undefined) return this.#emit({ kind: 'drop', reason: 'unknown-peer' })
-        return this.#emit({ kind: 'heard', as: frame.kind, from, payload: frame.payload })
+        return this.#emit({ kind: 'received', as: frame.kind, from, payload: frame.payload })
       }
       case 'sweep':
         return // This is the response to our own sweep.
@@ -365,7 +365,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     const known = [this.#config, ...this.roster.members()]
     const { departures } = this.#lastWelcome
     if (!knowsAllDeparted(this.#lastWelcome, this.#departures ?? departures, known))
-      this.#emit({ kind: 'missedVisitor' })
+      this.#emit({ kind: 'missedUnknownSender' })
     this.#departures = departures
     if (this.#joinedMetadata !== this.#metadata)
       this.#sendUrgently({ kind: 'metadata', address: 0, metadata: this.#metadata })
@@ -401,7 +401,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     const { socket } = this.#socket
     if (socket === undefined) return
     const isSending = (this.outgoing.wakeAtMs() ?? Number.POSITIVE_INFINITY) <= nowMs
-    // A sweep costs nothing extra if it shares a message with other frames.
+    // A sweep request is not billed separately if it travels in the same WebSocket message as other frames.
     if (isSending && this.roster.present < SWEEPERS && this.#socket.isPingNear(nowMs)) {
       this.#sendUrgently({ kind: 'sweep' })
       this.#socket.pinged(nowMs)

@@ -87,9 +87,9 @@ interface Sender<Message> {
   /** The number by which the sender's frames refer to us. It is undefined until the sender's first status. */
   alias: number | undefined
   /** True if the sender's latest messages may have been lost, even though we see no gap. */
-  isInDoubt: boolean
+  mayHaveLostTail: boolean
   /** True if either side reconnected before the sender's first status arrived, so no repair has been requested yet. */
-  isUnasked: boolean
+  isRequestDeferred: boolean
   /** True if the sender departed while we were disconnected from it. */
   wasLostInOutage?: boolean
 }
@@ -132,8 +132,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       case 'returned': {
         // No repair is requested from a member that has never sent a room-wide message, because its first such message comes with a status.
         const sender = this.#senderOf(input.member)
-        sender.isUnasked = sender.alias === undefined
-        sender.isInDoubt = !sender.isUnasked
+        sender.isRequestDeferred = sender.alias === undefined
+        sender.mayHaveLostTail = !sender.isRequestDeferred
         this.#repairs.delete(sender)
         return this.#watch(sender, nowMs, 0)
       }
@@ -142,11 +142,11 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
         // would open links between all pairs of members after an outage.
         if (this.#former.get(input.member)?.wasLostInOutage) return
         for (const stream of this.#senderOf(input.member).streams) expectFromStart(stream)
-        return this.#doubt(input.member, nowMs)
+        return this.#suspectLoss(input.member, nowMs)
       case 'frameLost':
-        return this.#doubt(input.member, nowMs)
+        return this.#suspectLoss(input.member, nowMs)
       case 'interrupted':
-        for (const member of input.members) this.#senderOf(member).isInDoubt = true
+        for (const member of input.members) this.#senderOf(member).mayHaveLostTail = true
         return
       case 'removed':
         return this.#remove(this.#senderOf(input.member), input.isBlocked ? 'backlog' : undefined)
@@ -160,9 +160,9 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
   }
 
-  #doubt(member: string, nowMs: number): void {
+  #suspectLoss(member: string, nowMs: number): void {
     const sender = this.#senderOf(member)
-    sender.isInDoubt = true
+    sender.mayHaveLostTail = true
     this.#watch(sender, nowMs)
   }
 
@@ -173,8 +173,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       id,
       streams: PRIORITIES.map(newStream<Message>),
       alias: undefined,
-      isInDoubt: false,
-      isUnasked: false,
+      mayHaveLostTail: false,
+      isRequestDeferred: false,
     }
     this.#former.delete(id)
     this.#senders.set(id, sender)
@@ -182,7 +182,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   #remove(sender: Sender<Message>, skips: Stream<Message>['skips'] | undefined): void {
-    sender.wasLostInOutage = sender.isInDoubt && skips === undefined
+    sender.wasLostInOutage = sender.mayHaveLostTail && skips === undefined
     if (this.#giveUp(sender) && skips === undefined) this.#effects.push({ kind: 'missed', member: sender.id })
     for (const stream of sender.streams) stream.skips = skips ?? stream.skips
     this.#senders.delete(sender.id)
@@ -272,19 +272,19 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
     if (hasMissed) this.#effects.push({ kind: 'missed', member: sender.id })
     if (kind === 'answer') {
-      sender.isInDoubt = false
+      sender.mayHaveLostTail = false
       this.#repairs.delete(sender)
     }
     // A first status may have been queued in the link during an outage, in which case it does not cover the frames lost
     // in that outage.
-    if (sender.isUnasked && kind === 'status') sender.isInDoubt = true
-    sender.isUnasked = false
+    if (sender.isRequestDeferred && kind === 'status') sender.mayHaveLostTail = true
+    sender.isRequestDeferred = false
     this.#watch(sender, nowMs)
   }
 
   /** Starts requesting repairs from the sender if something is missing, and stops if nothing is. */
   #watch(sender: Sender<Message>, nowMs: number, waitMs = REQUEST_AFTER_MS): void {
-    if (!sender.isInDoubt && !sender.streams.some(hasGap)) return void this.#repairs.delete(sender)
+    if (!sender.mayHaveLostTail && !sender.streams.some(hasGap)) return void this.#repairs.delete(sender)
     if (this.#repairs.has(sender)) return
     this.#repairs.set(sender, {
       requestAtMs: nowMs + waitMs,
@@ -312,8 +312,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   #giveUp(sender: Sender<Message>): boolean {
     const gaps = sender.streams.filter(hasGap)
     for (const stream of gaps) this.#skipTo(stream, stream.highest + 1)
-    const mayHaveMissed = gaps.length > 0 || sender.isInDoubt
-    sender.isInDoubt = false
+    const mayHaveMissed = gaps.length > 0 || sender.mayHaveLostTail
+    sender.mayHaveLostTail = false
     this.#repairs.delete(sender)
     return mayHaveMissed
   }

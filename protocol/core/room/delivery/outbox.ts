@@ -227,11 +227,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       case 'linkOnly':
         member.isLinkOnly = input.isLinkOnly
         // Frames sent since the member lost its connection to the edge can reach it only through a repair.
-        return input.isLinkOnly ? this.#doubt(member) : undefined
+        return input.isLinkOnly ? this.#suspectLoss(member) : undefined
       case 'requested':
         return this.#sendStatus(member, input.next)
       case 'skipped':
-        return this.#doubt(member)
+        return this.#suspectLoss(member)
     }
   }
 
@@ -328,10 +328,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #sendByLink(
     member: Member,
     { token, stream }: Send,
-    place: Pick<LinkMessage, 'isRoomWide' | 'after'>,
+    position: Pick<LinkMessage, 'isRoomWide' | 'after'>,
     bytes: Uint8Array,
   ): void {
-    const message = { member: member.id, token, stream, ...place, serial: ++this.#serial }
+    const message = { member: member.id, token, stream, ...position, serial: ++this.#serial }
     streamOf(member, stream).pending.add(message)
     this.#effects.push({ kind: 'sendByLink', message, bytes })
   }
@@ -414,7 +414,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   // ---- repairs -------------------------------------------------------------------------------------------------------
 
   /** Sends a status when possible, because the member may have missed frames without knowing it. */
-  #doubt(member: Member): void {
+  #suspectLoss(member: Member): void {
     member.needsStatus ||= member.streams.some(({ uncertain }) => uncertain > 0)
     this.#sendStatusIfDue(member)
   }

@@ -80,8 +80,8 @@ const RETRY_MAX_MS = 60_000
  * Near the size limit of small rooms, members can disagree on whether presence is sent over links or through the roster. In rooms below
  * this size, we therefore also request missing presence over the link, after a delay.
  */
-const ASKING_MEMBERS_MAX = 2 * SMALL_ROOM_PEERS_MAX
-const ASKING_LATE_MS = 12_000
+const LATE_REQUEST_MEMBERS_MAX = 2 * SMALL_ROOM_PEERS_MAX
+const LATE_REQUEST_MS = 12_000
 /**
  * How long messages from an unknown sender are held while we are disconnected from the room, since the sender may well be a member. The
  * time is below the sender's default timeout, so that its calls fail with the real cause. A longer wait would also hold up the link's later
@@ -125,7 +125,7 @@ interface ReceivedPresence {
   /** Null means that the member has closed the room. */
   readonly presence: object | null
   /** True if the member requests our presence. */
-  readonly isQuestion: boolean
+  readonly isRequest: boolean
 }
 
 export type MembershipEffect<Held> =
@@ -149,7 +149,7 @@ export type MembershipEffect<Held> =
   | {
       readonly kind: 'sendPresence'
       readonly member: string
-      readonly as: 'datagram' | 'message' | 'question'
+      readonly as: 'datagram' | 'message' | 'request'
     }
   | { readonly kind: 'publishPresence' }
   /** Process this held message as if it had just arrived. */
@@ -165,7 +165,7 @@ interface Member {
   presence: object
   hasSaidGoodbye: boolean
   /** True if we sent our presence when the member arrived. */
-  isGreeted: boolean
+  hasOurPresence: boolean
   backoffMs: number
 }
 
@@ -185,9 +185,9 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
    * our presence again.
    */
   readonly #deadlines = new Map<Member, number>()
-  readonly #ungreeted = new Set<Member>()
+  readonly #newMembers = new Set<Member>()
   /** Members that get our presence over their link as soon as they can be reached. */
-  readonly #owed = new Set<Member>()
+  readonly #presenceDue = new Set<Member>()
   readonly #held = new Map<string, HeldMessages<Held>>()
   #heldBytes = 0
   readonly #pacer = new PresencePacer()
@@ -269,12 +269,12 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
       version: -1,
       presence: {},
       hasSaidGoodbye: false,
-      isGreeted: false,
+      hasOurPresence: false,
       backoffMs: PRESENCE_WAIT_MS,
     }
     this.#members.set(id, member)
     this.#count++
-    this.#ungreeted.add(member)
+    this.#newMembers.add(member)
     if (!this.#hasEntered) return this.#announce(member, 'listed')
     this.#deadlines.set(member, nowMs + PRESENCE_WAIT_MS)
     this.#endHold(id) // The member's presence may be among the held messages.
@@ -304,7 +304,7 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
       return void this.#effects.push({ kind: 'evict', member: member.id })
     // Without the edge, the member cannot read our presence from the roster. Its response also shows whether it still counts us as a
     // member.
-    if (reach === 'link') this.#owed.add(member)
+    if (reach === 'link') this.#presenceDue.add(member)
     if (reach === 'none' || before === 'none') this.#update(member)
   }
 
@@ -315,8 +315,8 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
     const wasAnnounced = member.state !== 'arriving'
     member.state = 'left'
     this.#count--
-    this.#ungreeted.delete(member)
-    this.#owed.delete(member)
+    this.#newMembers.delete(member)
+    this.#presenceDue.delete(member)
     if (!hasLeft || !wasAnnounced) return this.#forget(member, wasAnnounced)
     this.#deadlines.set(member, nowMs + DEPARTED_GRACE_MS)
     this.#effects.push({ kind: 'leave', member: member.id })
@@ -338,10 +338,10 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
       if (member.state === 'left') this.#forget(member)
       else if (member.state === 'arriving' && this.#isLarge) {
         this.#announce(member, 'join')
-        this.#askLate(member, nowMs)
+        this.#requestLater(member, nowMs)
       } else {
         if (member.state === 'arriving') this.#announce(member, 'join')
-        this.#owed.add(member)
+        this.#presenceDue.add(member)
       }
     }
     for (const [id, held] of this.#held) if (this.#endOf(held) <= nowMs) this.#endHold(id, 'not-in-room')
@@ -391,10 +391,10 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
     return this.#isLarge ? this.#count : 0
   }
 
-  #presence(member: Member, { version, presence, isQuestion }: ReceivedPresence): void {
+  #presence(member: Member, { version, presence, isRequest }: ReceivedPresence): void {
     const isFirst = member.version < 0
     // Two members send each other their initial presence at the same time, so ours has already answered the member's first request.
-    if (isQuestion && !(isFirst && member.isGreeted)) this.#owed.add(member)
+    if (isRequest && !(isFirst && member.hasOurPresence)) this.#presenceDue.add(member)
     if (version <= member.version) return
     member.version = version
     member.hasSaidGoodbye = presence === null
@@ -404,14 +404,14 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
     }
     member.presence = presence
     // Our initial presence was not delivered or never sent, so the member still needs it.
-    if (isFirst && member.isGreeted === false && !this.#isLarge) this.#owed.add(member)
+    if (isFirst && member.hasOurPresence === false && !this.#isLarge) this.#presenceDue.add(member)
     if (isFirst) this.#deadlines.delete(member)
     if (member.state === 'arriving') this.#announce(member, 'join')
     else if (!isFirst || Object.keys(presence).length > 0) this.#update(member)
   }
 
   #retryLater(member: Member, nowMs: number): void {
-    member.isGreeted = false
+    member.hasOurPresence = false
     this.#setRetry(member, nowMs)
   }
 
@@ -421,32 +421,33 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
     member.backoffMs = Math.min(2 * member.backoffMs, RETRY_MAX_MS)
   }
 
-  #askLate(member: Member, nowMs: number): void {
-    const isNeeded = member.version < 0 && this.#count < ASKING_MEMBERS_MAX && !this.#deadlines.has(member)
-    if (isNeeded) this.#deadlines.set(member, nowMs + ASKING_LATE_MS)
+  #requestLater(member: Member, nowMs: number): void {
+    const isNeeded =
+      member.version < 0 && this.#count < LATE_REQUEST_MEMBERS_MAX && !this.#deadlines.has(member)
+    if (isNeeded) this.#deadlines.set(member, nowMs + LATE_REQUEST_MS)
   }
 
   #sendPresence(nowMs: number): void {
     if (!this.#hasEntered) return
     const isLarge = this.#isLarge
-    for (const member of this.#ungreeted) {
-      member.isGreeted = !isLarge
-      if (isLarge) this.#askLate(member, nowMs)
-      else this.#owed.add(member)
+    for (const member of this.#newMembers) {
+      member.hasOurPresence = !isLarge
+      if (isLarge) this.#requestLater(member, nowMs)
+      else this.#presenceDue.add(member)
     }
-    this.#ungreeted.clear()
+    this.#newMembers.clear()
     const change = this.#pacer.take(this.#audience, nowMs)
     if (isLarge && (change?.isNew || !this.#isPublished)) this.#effects.push({ kind: 'publishPresence' })
     this.#isPublished = isLarge
     if (change !== undefined) this.#sendChange(change.isReliable)
-    for (const member of this.#owed) {
+    for (const member of this.#presenceDue) {
       if (member.reach === 'none') continue
-      this.#owed.delete(member)
+      this.#presenceDue.delete(member)
       const lacksTheirs = member.version < 0
       this.#effects.push({
         kind: 'sendPresence',
         member: member.id,
-        as: lacksTheirs ? 'question' : 'message',
+        as: lacksTheirs ? 'request' : 'message',
       })
       if (lacksTheirs) this.#setRetry(member, nowMs)
     }
@@ -455,7 +456,7 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
   #sendChange(isReliable: boolean): void {
     for (const member of this.#members.values()) {
       if (member.state === 'left' || (this.#isLarge && member.reach !== 'link')) continue
-      if (isReliable) this.#owed.add(member)
+      if (isReliable) this.#presenceDue.add(member)
       else if (member.reach !== 'none')
         this.#effects.push({ kind: 'sendPresence', member: member.id, as: 'datagram' })
     }

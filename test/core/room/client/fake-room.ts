@@ -113,7 +113,7 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
         if (!this.here.has(effect.member.connectionId)) throw new Error(`${effect.kind}, and not here`)
         this.told.push(`${effect.kind} ${effect.member.peer[0]}`)
         return
-      case 'heard':
+      case 'received':
         this.told.push(`heard ${effect.as} ${effect.from.peer[0]}`)
         return
       case 'entered':

@@ -25,8 +25,8 @@ class Scene {
     return this
   }
 
-  presence(member: string, version: number, presence: object | null, isQuestion = false): this {
-    return this.give({ kind: 'presence', member, version, presence, isQuestion })
+  presence(member: string, version: number, presence: object | null, isRequest = false): this {
+    return this.give({ kind: 'presence', member, version, presence, isRequest })
   }
 
   after(ms: number): this {
