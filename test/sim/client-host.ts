@@ -177,7 +177,7 @@ export class Client {
         this.#world.trace(this.name, effect.kind)
         for (const link of this.links.values()) link.reachChanged()
         return
-      case 'heard':
+      case 'received':
         if (effect.as === 'broadcast')
           this.#listener.broadcast(this, effect.from.connectionId, effect.payload)
         else if (effect.as === 'relay')

@@ -41,7 +41,7 @@ export interface MessagePlan {
 export interface Message extends MessagePlan {
   readonly number: number
   readonly from: Membership
-  /** The intended recipients. Each is represented by its latest room membership (`Membership`) at the time of sending. */
+  /** The intended recipients. Each is represented by its latest `Membership` at the time of sending. */
   readonly audience: readonly Membership[]
   /** True if the room was connected and had no other peers when the call began or resolved. */
   wasRoomEmpty: boolean
