@@ -116,7 +116,7 @@ class OurTable implements Table {
     const asked = ROOTS.map(async (root) => {
       const name = encodeURIComponent(shardObjectName('default', root))
       const { body } = await this.#probes.ask('GET', `/?of=SHARDS&name=${name}`, {})
-      return (JSON.parse(body.toString()) as { readonly asked: number }).asked
+      return (JSON.parse(body.toString()) as { readonly requests: number }).requests
     })
     return (await Promise.all(asked)).reduce((sum, each) => sum + each, 0)
   }

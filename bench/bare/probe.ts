@@ -7,7 +7,7 @@ import type { ShardAnswer, ShardRequest, StoredRecord, Verified } from '../../pr
 interface Probed {
   getByName(name: string): {
     probe(): Promise<unknown>
-    ask(requests: readonly ShardRequest[]): Promise<readonly ShardAnswer[]>
+    execute(requests: readonly ShardRequest[]): Promise<readonly ShardAnswer[]>
   }
 }
 
@@ -20,7 +20,9 @@ export default {
     const object = env[searchParams.get('of') ?? '']?.getByName(searchParams.get('name') ?? '')
     if (object === undefined) return new Response(null, { status: 404 })
     if (request.method !== 'POST') return Response.json(await object.probe())
-    const answers = await object.ask(putsOf(await request.arrayBuffer(), Number(searchParams.get('bytes'))))
+    const answers = await object.execute(
+      putsOf(await request.arrayBuffer(), Number(searchParams.get('bytes'))),
+    )
     const refused = answers.find(({ kind }) => kind !== 'stored')
     return Response.json(refused ?? null, { status: refused === undefined ? 200 : 500 })
   },

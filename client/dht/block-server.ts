@@ -6,7 +6,7 @@ import {
   type BlockName,
   encodeBlockHead,
   encodeMissing,
-  WantReader,
+  wantReader,
 } from '../../protocol/dht/block-exchange/frames.ts'
 import type { DhtDrop } from '../../protocol/dht/types.ts'
 import type { WaypostStream } from '../core/index.ts'
@@ -70,11 +70,11 @@ export class BlockServer {
     const { readable, writable } = stream
     const [reader, writer] = [readable.getReader(), writable.getWriter()]
     writer.closed.catch(() => {}) // The next write fails too.
-    const wants = new WantReader()
+    const readWants = wantReader()
     for (;;) {
       const { done, value } = await reader.read()
       if (done) return writer.close()
-      const frames = wants.push(value)
+      const frames = readWants(value)
       if (typeof frames === 'string') {
         this.#dropped(frames)
         throw new TypeError(`malformed frame: ${frames}`)

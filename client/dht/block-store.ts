@@ -67,9 +67,9 @@ export class BlockStore {
   }
 
   static async open(storage: Storage, nowMs: () => number = Date.now): Promise<BlockStore> {
-    const kept = new BlockStore(storage, nowMs)
-    await kept.#withLock(async () => {})
-    return kept
+    const store = new BlockStore(storage, nowMs)
+    await store.#withLock(async () => {})
+    return store
   }
 
   get contents(): readonly StoredContent[] {
@@ -228,14 +228,8 @@ function unpack(
 ): { readonly content: StoredContent; readonly isComplete: boolean } | undefined {
   const manifest = t.tryDecode(MANIFEST, bytes)
   if (manifest === undefined) return undefined
-  const {
-    isComplete,
-    untilMs,
-    root: { code, digest },
-    codec,
-    blocks,
-  } = manifest
-  const root = tryAddress(CID.createV1(codec, create(code, digest)))
+  const { isComplete, untilMs, codec, blocks } = manifest
+  const root = tryAddress(CID.createV1(codec, create(manifest.root.code, manifest.root.digest)))
   return root && { content: { root, untilMs, blocks }, isComplete }
 }
 

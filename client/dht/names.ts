@@ -4,20 +4,12 @@
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { nameKey, signRecord } from '../../protocol/dht/crypto/record-signature.ts'
 import { readSigned, type SignedKind } from '../../protocol/dht/records/signed-record.ts'
-import {
-  type DhtDrop,
-  expiryOf,
-  type Key,
-  type SignedRecord,
-  type Verified,
-} from '../../protocol/dht/types.ts'
-import type { EdgeClock } from '../core/index.ts'
+import { expiryOf, type Key, type SignedRecord, type Verified } from '../../protocol/dht/types.ts'
 import type { Published } from './api.ts'
-import type { DhtQueries, FoundRecord } from './queries.ts'
+import type { DhtHost, DhtQueries, FoundRecord } from './queries.ts'
 import type { SequenceStore } from './sequence-store.ts'
 
 /** Maximum number of attempts to publish a name while another device with the same identity is publishing it too. */
@@ -39,33 +31,23 @@ export interface PublishedRecord extends Published {
 }
 
 export class Names {
-  readonly #suite: Suite
-  readonly #clock: EdgeClock
+  readonly #host: DhtHost
   readonly #identity: Identity
   readonly #queries: DhtQueries
   readonly #seen: SequenceStore
-  readonly #dropped: (reason: DhtDrop) => void
+
   /** The latest publication for each key, so that publications of the same key run one at a time. */
   readonly #turns = new Map<string, Promise<unknown>>()
 
-  constructor(
-    suite: Suite,
-    clock: EdgeClock,
-    identity: Identity,
-    queries: DhtQueries,
-    seen: SequenceStore,
-    dropped: (reason: DhtDrop) => void,
-  ) {
-    this.#suite = suite
-    this.#clock = clock
+  constructor(host: DhtHost, identity: Identity, queries: DhtQueries, seen: SequenceStore) {
+    this.#host = host
     this.#identity = identity
     this.#queries = queries
     this.#seen = seen
-    this.#dropped = dropped
   }
 
   keyOf(kind: SignedKind, peer: Uint8Array, salt: Uint8Array): Promise<Key> {
-    return kind === 'name' ? nameKey(this.#suite.hash, peer, salt) : Promise.resolve(peer)
+    return kind === 'name' ? nameKey(this.#host.suite.hash, peer, salt) : Promise.resolve(peer)
   }
 
   async publish(name: NewName, signal: AbortSignal): Promise<PublishedRecord> {
@@ -88,19 +70,17 @@ export class Names {
       const sequence: bigint = last + 1n
       // Persist the sequence number before using it, so that it is never reused even after a crash.
       await this.#seen.note('own', key, sequence)
-      const { kind, salt, value, ttlMs } = name
+      const { ttlMs, ...fields } = name
       const terms = {
-        kind,
-        salt,
-        value,
+        ...fields,
         sequence,
-        createdMs: this.#clock.dateMs(),
+        createdMs: this.#host.clock.dateMs(),
         ttlSeconds: Math.ceil(ttlMs / 1_000),
       }
-      const record = await signRecord(this.#suite, this.#identity, terms)
+      const record = await signRecord(this.#host.suite, this.#identity, terms)
       const stored = await this.#queries.put(key, record.bytes, signal)
       if (stored !== 'stale') {
-        this.#seen.newest(record, this.#clock.dateMs())
+        this.#seen.newest(record, this.#host.clock.dateMs())
         return { sequence, expiresAt: Math.min(stored, expiryOf(record)), record }
       }
       const there = (await this.#found(key, name.kind, signal))?.record.sequence ?? sequence
@@ -123,11 +103,11 @@ export class Names {
     const key = await this.keyOf(kind, peer, salt)
     const found = await this.#found(key, kind, signal, isThorough)
     if (found === undefined) throw new WaypostError('not-found', `the peer has no such ${kind} in the DHT`)
-    const record = this.#seen.newest(found.record, this.#clock.dateMs())
-    if (record !== found.record && !equalBytes(record.bytes, found.record.bytes)) this.#dropped('stale')
+    const record = this.#seen.newest(found.record, this.#host.clock.dateMs())
+    if (record !== found.record && !equalBytes(record.bytes, found.record.bytes)) this.#host.dropped('stale')
     const seen = await this.#seen.sequence('seen', key)
     if (seen !== undefined && seen > record.sequence) {
-      this.#dropped('stale')
+      this.#host.dropped('stale')
       throw new WaypostError('unverified', 'the record is older than one seen before', { cause: 'stale' })
     }
     await this.#seen.note('seen', key, record.sequence)
@@ -141,16 +121,12 @@ export class Names {
     kind: SignedKind,
     signal: AbortSignal,
     isThorough = false,
-  ): Promise<(FoundRecord & OfName) | undefined> {
+  ): Promise<(FoundRecord & Pick<PublishedRecord, 'record'>) | undefined> {
     const found = await this.#queries.record(key, 'signed', signal, isThorough)
     if (found === undefined) return undefined
     const { record, expiresAtMs } = found
     if (record.kind === kind) return { record: record as Verified<SignedRecord>, expiresAtMs }
-    this.#dropped('wrong-key')
+    this.#host.dropped('wrong-key')
     throw new WaypostError('unverified', `the record under this key is not of the kind ${kind}`)
   }
-}
-
-interface OfName {
-  readonly record: Verified<SignedRecord>
 }

@@ -5,7 +5,6 @@ import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep, withDeadline } from '../../protocol/core/base/promises.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
-import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { isProvided, verifyProvidedHead } from '../../protocol/dht/crypto/provider-list.ts'
 import { verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
@@ -20,7 +19,7 @@ import {
   type StoredRecord,
   type Verified,
 } from '../../protocol/dht/types.ts'
-import type { EdgeClock } from '../core/index.ts'
+import type { FeatureHost } from '../core/index.ts'
 import type { Provider } from './api.ts'
 
 /** Maximum retry delay that the client accepts from the edge after a refusal, and maximum number of attempts. */
@@ -34,12 +33,15 @@ const MESH_EAGER_WRITE_BYTES_MAX = 12 * KIB
 /** After the mesh finds a record, the lookup waits this long for the edge, which may have a newer version. */
 const EDGE_GRACE_MS = 1_000
 
+/** The client never sends `closest`, which only the edge's HTTP API offers. */
+export type SourceRequest = Exclude<DhtRequest, { kind: 'closest' }>
+
 export interface DhtSource {
   /**
    * Resolves to undefined if the source does not answer. A thorough search takes longer, but finds records that malicious
    * nodes are hiding. Rejects if the signal is aborted or the request cannot be sent.
    */
-  ask(query: DhtRequest, signal: AbortSignal, isThorough?: boolean): Promise<DhtAnswer | undefined>
+  query(request: SourceRequest, signal: AbortSignal, isThorough?: boolean): Promise<DhtAnswer | undefined>
 }
 
 export interface FoundRecord {
@@ -52,7 +54,7 @@ export interface FoundRecord {
 type Verdict<Value> =
   | { readonly kind: 'found'; readonly value: Value }
   | { readonly kind: 'nothing' }
-  | { readonly kind: 'refused' | 'false' | 'unreachable'; readonly error: unknown }
+  | { readonly kind: 'refused' | 'invalid' | 'unreachable'; readonly error: unknown }
 
 type Check<Value> = (answer: DhtAnswer) => Verdict<Value> | Promise<Verdict<Value>>
 
@@ -63,24 +65,17 @@ const EXPIRED_HINT = 'The record is too old or from the future, unless the clock
 
 const NOTHING = { kind: 'nothing' } as const
 
+export type DhtHost = Pick<FeatureHost, 'suite' | 'clock'> & { dropped(reason: DhtDrop): void }
+
 export class DhtQueries {
   readonly #edge: DhtSource
   readonly #mesh: DhtSource
-  readonly #suite: Suite
-  readonly #clock: EdgeClock
-  readonly #dropped: (reason: DhtDrop) => void
+  readonly #host: DhtHost
 
-  constructor(
-    sources: { readonly edge: DhtSource; readonly mesh: DhtSource },
-    suite: Suite,
-    clock: EdgeClock,
-    dropped: (reason: DhtDrop) => void,
-  ) {
-    this.#edge = sources.edge
-    this.#mesh = sources.mesh
-    this.#suite = suite
-    this.#clock = clock
-    this.#dropped = dropped
+  constructor(host: DhtHost, edge: DhtSource, mesh: DhtSource) {
+    this.#host = host
+    this.#edge = edge
+    this.#mesh = mesh
   }
 
   /** Returns undefined if there is no such record. */
@@ -92,11 +87,11 @@ export class DhtQueries {
   ): Promise<FoundRecord | undefined> {
     const check: Check<FoundRecord> = async (answer) => {
       if (answer.kind !== 'record') return this.#unexpected()
-      const record = await verifyRecord(this.#suite, answer.bytes, key, this.#clock.dateMs())
+      const record = await verifyRecord(this.#host.suite, answer.bytes, key, this.#host.clock.dateMs())
       if (typeof record === 'string') return this.#invalid(record)
       return { kind: 'found', value: { record, expiresAtMs: Math.min(answer.expiresAtMs, endOf(record)) } }
     }
-    const { edge, mesh } = this.#ask({ kind: 'get', key, of }, check, signal, isThorough)
+    const { edge, mesh } = this.#queryBoth({ kind: 'get', key, of }, check, signal, isThorough)
     void this.#compare(edge, mesh)
     return resultOf(await best(edge, mesh))
   }
@@ -124,45 +119,50 @@ export class DhtQueries {
     isThorough = false,
   ): Promise<readonly Provider[]> {
     const check = (answer: DhtAnswer) => this.#checkProviders(answer, key, limit)
-    const { edge, mesh } = this.#ask({ kind: 'providers', key, limit, near: '' }, check, signal, isThorough)
+    const { edge, mesh } = this.#queryBoth(
+      { kind: 'providers', key, limit, near: '' },
+      check,
+      signal,
+      isThorough,
+    )
     return resultOf(await best(edge, mesh)) ?? []
   }
 
   async #checkProviders(answer: DhtAnswer, key: Key, limit: number): Promise<Verdict<readonly Provider[]>> {
     if (answer.kind !== 'providers') return this.#unexpected()
-    const nowMs = this.#clock.dateMs()
+    const nowMs = this.#host.clock.dateMs()
     const heads = await Promise.all(
-      answer.heads.slice(0, limit).map((bytes) => verifyProvidedHead(this.#suite, bytes, nowMs)),
+      answer.heads.slice(0, limit).map((bytes) => verifyProvidedHead(this.#host.suite, bytes, nowMs)),
     )
     const found = new Map<string, Provider>()
-    let falsehood: Verdict<never> = NOTHING
+    let failure: Verdict<never> = NOTHING
     for (const { peer, head: at, index, path, expiresAtMs } of answer.providers.slice(0, limit)) {
       const head = heads[at] ?? 'malformed'
-      if (typeof head === 'string') falsehood = this.#invalid(head)
+      if (typeof head === 'string') failure = this.#invalid(head)
       else if (!equalBytes(head.peer, peer) || !isProvided(head, { key, index, path }))
-        falsehood = this.#invalid('wrong-key')
+        failure = this.#invalid('wrong-key')
       else {
         const id = peerIdText(peer)
         const expiresAt = Math.min(expiresAtMs, expiryOf(head))
         found.set(id, { peer: id, region: head.region, expiresAt })
       }
     }
-    return found.size > 0 ? { kind: 'found', value: [...found.values()] } : falsehood
+    return found.size > 0 ? { kind: 'found', value: [...found.values()] } : failure
   }
 
-  #ask<Value>(query: DhtRequest, check: Check<Value>, signal: AbortSignal, isThorough: boolean) {
-    const edge = this.#verify(this.#askEdge(query, signal), check)
-    const mesh = this.#verify(this.#askMesh(query, signal, edge, isThorough), check)
+  #queryBoth<Value>(request: SourceRequest, check: Check<Value>, signal: AbortSignal, isThorough: boolean) {
+    const edge = this.#verify(this.#queryEdge(request, signal), check)
+    const mesh = this.#verify(this.#queryMesh(request, signal, edge, isThorough), check)
     return { edge, mesh }
   }
 
   /** Writes to both sources. The edge's answer decides the outcome, unless the edge is unreachable or temporarily overloaded. */
-  async #write(query: DhtRequest, signal: AbortSignal): Promise<Verdict<number>> {
+  async #write(request: SourceRequest, signal: AbortSignal): Promise<Verdict<number>> {
     const check: Check<number> = (answer) =>
       answer.kind === 'stored' ? { kind: 'found', value: answer.expiresAtMs } : this.#unexpected()
-    const isSmall = query.kind !== 'put' || query.record.length <= MESH_EAGER_WRITE_BYTES_MAX
-    const edge = this.#verify(this.#askEdge(query, signal), check)
-    const writeToMesh = () => this.#verify(this.#askMesh(query, signal, edge, false), check)
+    const isSmall = request.kind !== 'put' || request.record.length <= MESH_EAGER_WRITE_BYTES_MAX
+    const edge = this.#verify(this.#queryEdge(request, signal), check)
+    const writeToMesh = () => this.#verify(this.#queryMesh(request, signal, edge, false), check)
     const early = isSmall ? writeToMesh() : undefined
     const verdict = await edge
     const isFinal = verdict.kind === 'refused' && !isTemporary((verdict.error as WaypostError).cause)
@@ -172,9 +172,9 @@ export class DhtQueries {
   }
 
   /** Queries the edge, retrying if the refusal is temporary and the requested delay is short. */
-  async #askEdge(query: DhtRequest, signal: AbortSignal): Promise<DhtAnswer | undefined> {
+  async #queryEdge(request: SourceRequest, signal: AbortSignal): Promise<DhtAnswer | undefined> {
     for (let attempt = 1; ; attempt++) {
-      const answer = await this.#edge.ask(query, signal)
+      const answer = await this.#edge.query(request, signal)
       if (answer?.kind !== 'refused' || !isTemporary(answer.reason)) return answer
       if (attempt >= DHT_TRIES_MAX || answer.retryAfterMs > DHT_WAIT_MS_MAX) return answer
       await sleep(answer.retryAfterMs, signal)
@@ -182,21 +182,24 @@ export class DhtQueries {
   }
 
   /** Queries the mesh. If it finds nothing and the edge is unable to confirm that, the search is repeated thoroughly. */
-  async #askMesh(
-    query: DhtRequest,
+  async #queryMesh(
+    request: SourceRequest,
     signal: AbortSignal,
     edge: Promise<Verdict<unknown>>,
     isThorough: boolean,
   ): Promise<DhtAnswer | undefined> {
-    const answer = await this.#mesh.ask(query, signal, isThorough)
+    const answer = await this.#mesh.query(request, signal, isThorough)
     if (isThorough || answer === undefined || !isEmpty(answer)) return answer
     const { kind } = await edge
-    return kind === 'unreachable' || kind === 'refused' ? this.#mesh.ask(query, signal, true) : answer
+    return kind === 'unreachable' || kind === 'refused' ? this.#mesh.query(request, signal, true) : answer
   }
 
-  async #verify<Value>(asking: Promise<DhtAnswer | undefined>, check: Check<Value>): Promise<Verdict<Value>> {
+  async #verify<Value>(
+    pending: Promise<DhtAnswer | undefined>,
+    check: Check<Value>,
+  ): Promise<Verdict<Value>> {
     try {
-      const answer = await asking
+      const answer = await pending
       if (answer === undefined) return UNREACHABLE
       if (isEmpty(answer)) return NOTHING
       return answer.kind === 'refused' ? refused(answer) : await check(answer)
@@ -212,22 +215,21 @@ export class DhtQueries {
   async #compare(edge: Promise<Verdict<FoundRecord>>, mesh: Promise<Verdict<FoundRecord>>): Promise<void> {
     const [ours, theirs] = [await edge, await mesh]
     if (ours.kind !== 'found' || theirs.kind !== 'found') return
-    if (compareRecords(theirs.value.record, ours.value.record) > 0) this.#dropped('disagreement')
+    if (compareRecords(theirs.value.record, ours.value.record) > 0) this.#host.dropped('disagreement')
   }
 
   #unexpected(): Verdict<never> {
-    this.#dropped('unexpected')
-    return { kind: 'false', error: new WaypostError('unverified', 'the answer does not match the request') }
+    this.#host.dropped('unexpected')
+    return { kind: 'invalid', error: new WaypostError('unverified', 'the answer does not match the request') }
   }
 
   #invalid(why: DhtRefusal): Verdict<never> {
-    this.#dropped(dropOf(why))
-    const problem = `the answer failed verification: ${why}`
-    const error =
-      why === 'expired'
-        ? new WaypostError('unverified', problem, { cause: why, hint: EXPIRED_HINT })
-        : new WaypostError('unverified', problem, { cause: why })
-    return { kind: 'false', error }
+    this.#host.dropped(dropOf(why))
+    const options = { cause: why, ...(why === 'expired' && { hint: EXPIRED_HINT }) }
+    return {
+      kind: 'invalid',
+      error: new WaypostError('unverified', `the answer failed verification: ${why}`, options),
+    }
   }
 }
 

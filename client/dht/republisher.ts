@@ -33,11 +33,6 @@ export class Republisher {
     this.#rearm()
   }
 
-  delete(name: string): void {
-    this.#all.delete(name)
-    this.#rearm()
-  }
-
   close(): void {
     this.#closed = true
     this.#all.clear()

@@ -74,15 +74,15 @@ export class SequenceStore {
   }
 
   #page(origin: SequenceOrigin, key: Uint8Array): Promise<Page> {
-    const place = storageKey(origin, key)
-    const page = this.#pages.get(place) ?? this.#read(place)
-    this.#pages.set(place, page)
-    page.catch(() => this.#pages.delete(place))
+    const pageKey = storageKey(origin, key)
+    const page = this.#pages.get(pageKey) ?? this.#read(pageKey)
+    this.#pages.set(pageKey, page)
+    page.catch(() => this.#pages.delete(pageKey))
     return page
   }
 
-  async #read(place: string): Promise<Page> {
-    const bytes = await this.#storage.get(place)
+  async #read(pageKey: string): Promise<Page> {
+    const bytes = await this.#storage.get(pageKey)
     const page: Page = new BoundedMap(SEQUENCES_PER_PAGE_MAX)
     // Storage is authenticated, so a page that does not decode can only have been written by a newer release.
     for (const entry of (bytes && t.tryDecode(PAGE, bytes)) ?? []) page.set(toBase64url(entry.key), entry)
@@ -90,15 +90,15 @@ export class SequenceStore {
   }
 
   /** Merges the page with what other browser tabs have stored, keeping the higher sequence numbers, and writes it back. */
-  async #save(place: string, page: Page): Promise<void> {
-    const release = await this.#storage.lock(place)
+  async #save(pageKey: string, page: Page): Promise<void> {
+    const release = await this.#storage.lock(pageKey)
     try {
-      for (const [name, stored] of await this.#read(place)) {
+      for (const [name, stored] of await this.#read(pageKey)) {
         const known = page.get(name)
         if (known === undefined ? page.size < SEQUENCES_PER_PAGE_MAX : known.sequence < stored.sequence)
           page.set(name, stored)
       }
-      await this.#storage.commit(new Map([[place, t.encode(PAGE, [...page.values()])]]))
+      await this.#storage.commit(new Map([[pageKey, t.encode(PAGE, [...page.values()])]]))
     } finally {
       release()
     }

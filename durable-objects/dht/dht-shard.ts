@@ -4,8 +4,9 @@
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
-import { type ShardPlace, shardObjectName, shardPlaceOf } from '../../protocol/dht/key-space.ts'
-import { type ShardConfig, type ShardSettings, shardConfig } from '../../protocol/dht/shard/config.ts'
+import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
+import { type ShardAddress, shardAddressOf, shardObjectName } from '../../protocol/dht/key-space.ts'
+import { SHARD_SETTINGS, type ShardConfig, type ShardSettings } from '../../protocol/dht/shard/config.ts'
 import { ShardMachine } from '../../protocol/dht/shard/machine.ts'
 import { ShardMonitor } from '../../protocol/dht/shard/monitor.ts'
 import type { ParentAnswer, ShardEffect, ShardInput, ShardLookup } from '../../protocol/dht/shard/types.ts'
@@ -35,25 +36,25 @@ type ChildAnswer = (answer: ParentAnswer | undefined) => void
 
 export class DhtShard extends EdgeObject<Settings> {
   readonly #config: ShardConfig
-  readonly #place: ShardPlace | undefined
+  readonly #address: ShardAddress | undefined
   readonly #store: SqliteShardStore
   readonly #alarm: Alarm
-  #made: ShardMachine<Answer, ChildAnswer> | undefined
+  #loaded: ShardMachine<Answer, ChildAnswer> | undefined
   readonly #admissions: Admissions
   readonly #reporter: MetricsReporter
   #monitor: ShardMonitor | undefined
-  #asked = 0
+  #requests = 0
   #storeFailures = 0
   /** Set if a Cloudflare quota blocked a write in the current call, so that the Worker can report the real cause. */
   #quotaError: unknown
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
-    this.#config = shardConfig(env)
-    this.#place = shardPlaceOf(ctx.id.name)
+    this.#config = readSettings(SHARD_SETTINGS, env)
+    this.#address = shardAddressOf(ctx.id.name)
     this.#store = new SqliteShardStore(ctx.storage)
     this.#alarm = new Alarm(ctx, this.#store.exists)
-    const { network = '', region = '', prefix = '' } = this.#place ?? {}
+    const { network = '', region = '', prefix = '' } = this.#address ?? {}
     const source = { kind: 'shard', network, name: `${region}/${prefix}` } as const
     this.#reporter = new MetricsReporter(env, source, () =>
       (this.#monitor as ShardMonitor).report(this.#machine.gauges(), region !== ''),
@@ -62,8 +63,8 @@ export class DhtShard extends EdgeObject<Settings> {
   }
 
   /** Executes verified requests in order, in one transaction. */
-  ask(requests: readonly ShardRequest[], payer?: Payer): Promise<readonly ShardAnswer[]> {
-    this.#asked += requests.length
+  execute(requests: readonly ShardRequest[], payer?: Payer): Promise<readonly ShardAnswer[]> {
+    this.#requests += requests.length
     this.#quotaError = undefined
     return new Promise((resolve, reject) => {
       const answered = (answers: readonly ShardAnswer[]) => {
@@ -71,13 +72,13 @@ export class DhtShard extends EdgeObject<Settings> {
         if (this.#quotaError === undefined) resolve(answers)
         else reject(this.#quotaError)
       }
-      this.#receive({ kind: 'asked', origin: answered, requests }, payer)
+      this.#receive({ kind: 'requests', origin: answered, requests }, payer)
     })
   }
 
   /** Called by a child shard to read records from before the split. Resolves to undefined if the child should retry later. */
   lookUp(lookups: readonly ShardLookup[]): Promise<ParentAnswer | undefined> {
-    return new Promise((resolve) => this.#receive({ kind: 'childAsked', child: resolve, lookups }))
+    return new Promise((resolve) => this.#receive({ kind: 'childLookups', child: resolve, lookups }))
   }
 
   /** Called by a child shard to report that it or its descendants have split. */
@@ -97,17 +98,17 @@ export class DhtShard extends EdgeObject<Settings> {
 
   /** Returns statistics for the health check and for tests. It writes nothing, so probing does not create a shard. */
   probe() {
-    const counts = { asked: this.#asked, storeFailures: this.#storeFailures }
-    return this.#place === undefined ? counts : { ...this.#machine.stats(Date.now()), ...counts }
+    const counts = { requests: this.#requests, storeFailures: this.#storeFailures }
+    return this.#address === undefined ? counts : { ...this.#machine.stats(Date.now()), ...counts }
   }
 
   get #machine(): ShardMachine<Answer, ChildAnswer> {
-    if (this.#place === undefined) throw new TypeError('the name of this object is not a shard name')
-    if (this.#made === undefined) {
-      this.#made = new ShardMachine(this.#place.prefix, this.#store, this.#config, Math.random)
-      this.#monitor = new ShardMonitor(this.#reporter.everyMs, this.#made, Date.now())
+    if (this.#address === undefined) throw new TypeError('the name of this object is not a shard name')
+    if (this.#loaded === undefined) {
+      this.#loaded = new ShardMachine(this.#address.prefix, this.#store, this.#config, Math.random)
+      this.#monitor = new ShardMonitor(this.#reporter.everyMs, this.#loaded, Date.now())
     }
-    return this.#made
+    return this.#loaded
   }
 
   /** A sweep has no payer, because the cost of its metrics report was included when the records were stored. */
@@ -132,8 +133,8 @@ export class DhtShard extends EdgeObject<Settings> {
         return effect.to(effect.answers)
       case 'answerChild':
         return effect.to(effect.answer)
-      case 'askParent':
-        return void this.#askParent(effect.token, effect.parent, effect.lookups)
+      case 'queryParent':
+        return void this.#queryParent(effect.token, effect.parent, effect.lookups)
       case 'reportSplit':
         return void this.#reportSplit(effect.parent, effect.prefixes)
       case 'storeFailed':
@@ -143,7 +144,7 @@ export class DhtShard extends EdgeObject<Settings> {
     }
   }
 
-  async #askParent(token: number, parent: string, lookups: readonly ShardLookup[]): Promise<void> {
+  async #queryParent(token: number, parent: string, lookups: readonly ShardLookup[]): Promise<void> {
     const answer = await retryOnce(async () => await this.#relative(parent).lookUp(lookups)).catch(
       () => undefined,
     )
@@ -161,7 +162,7 @@ export class DhtShard extends EdgeObject<Settings> {
   }
 
   #relative(prefix: string): Relative {
-    const { network = '', region = '' } = this.#place ?? {}
+    const { network = '', region = '' } = this.#address ?? {}
     return this.env.SHARDS.getByName(shardObjectName(network, prefix, region))
   }
 }

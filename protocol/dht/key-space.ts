@@ -19,7 +19,7 @@ const SHARD_ROOT_BITS = 4
 export const KEY_BYTES = 32
 export const KEY_BITS = KEY_BYTES * 8
 
-export interface ShardPlace {
+export interface ShardAddress {
   readonly network: string
   /** Empty in a deployment's first region, which may be its only one. */
   readonly region: Region | ''
@@ -35,7 +35,7 @@ export function shardObjectName(network: string, prefix: string, region: Region 
  * Parses the name of a shard object. Returns undefined for other names, such as that of the object that the health check
  * probes.
  */
-export function shardPlaceOf(name: string | null | undefined): ShardPlace | undefined {
+export function shardAddressOf(name: string | null | undefined): ShardAddress | undefined {
   const [network = '', dht = '', ...more] = (name ?? '').split('/')
   const [prefix = '', region = '', ...rest] = more.toReversed()
   if (!isNetworkName(network) || dht !== 'dht' || !isPrefix(prefix) || rest.length > 0) return undefined

@@ -17,10 +17,10 @@ export function cacheKeyOf(
 
 /** Returns all cache keys of a DHT key. */
 export function cacheKeysOf(network: string, key: Key): readonly string[] {
-  return LOOKED.map((of) => cacheKeyOf(network, { key, of }))
+  return RECORD_TYPES.map((of) => cacheKeyOf(network, { key, of }))
 }
 
-const LOOKED = [undefined, 'signed', 'value'] as const
+const RECORD_TYPES = [undefined, 'signed', 'value'] as const
 
 interface Entry {
   readonly record: CacheableRecord
@@ -63,7 +63,9 @@ export class RecordCache {
     this.#drop(name)
     const isValue = record.bytes[0] === VALUE_TAG
     const freshUntilMs = isValue ? record.expiresAtMs : Math.min(record.expiresAtMs, nowMs + this.#freshMs)
-    this.#keep(name, { record, freshUntilMs })
+    this.#last = { record, freshUntilMs }
+    this.#entries.set(name, this.#last)
+    this.#bytes += sizeOf(name, this.#last)
     for (const oldest of this.#entries.keys()) {
       if (this.#bytes <= this.#bytesMax) return
       this.#drop(oldest)
@@ -80,12 +82,6 @@ export class RecordCache {
     if (entry === undefined) return
     this.#entries.delete(name)
     this.#bytes -= sizeOf(name, entry)
-  }
-
-  #keep(name: string, entry: Entry): void {
-    this.#entries.set(name, entry)
-    this.#last = entry
-    this.#bytes += sizeOf(name, entry)
   }
 }
 

@@ -25,8 +25,8 @@ export const SITE_SETTINGS = {
 type SiteSettings = Given<typeof SITE_SETTINGS>
 
 /** Throws RangeError if the setting is invalid. */
-export function sitesOf({ DHT_REGIONS: given }: SiteSettings): readonly ShardSite[] {
-  return SITE_SETTINGS.DHT_REGIONS.read('DHT_REGIONS', given)
+export function sitesOf({ DHT_REGIONS: raw }: SiteSettings): readonly ShardSite[] {
+  return SITE_SETTINGS.DHT_REGIONS.read('DHT_REGIONS', raw)
 }
 
 /** Sorts sites by their distance from a region, if it is known. */
@@ -35,9 +35,9 @@ export function nearestFirst(sites: readonly ShardSite[], from: Region | ''): re
   return sites.toSorted((a, b) => milesBetween(from, a.hint) - milesBetween(from, b.hint))
 }
 
-function parseSites(given: string): readonly ShardSite[] | undefined {
-  if (given === '') return ONE_SITE
-  const names = given.split(',').map((name) => name.trim())
+function parseSites(raw: string): readonly ShardSite[] | undefined {
+  if (raw === '') return ONE_SITE
+  const names = raw.split(',').map((name) => name.trim())
   const known = names.filter(isRegion)
   if (known.length < names.length || new Set(known).size < known.length) return undefined
   return known.map((hint, at) => ({ region: at === 0 ? '' : hint, hint }))
@@ -85,7 +85,7 @@ export class RegionQuery {
   answers(): readonly ShardAnswer[] | undefined {
     const found = this.#query.answers()
     if (found === undefined) return undefined
-    const open = this.#open.filter((place, i) => !this.#settles(place, found[i]))
+    const open = this.#open.filter((index, i) => !this.#settles(index, found[i]))
     const leaves = this.#leaves[this.#site + 1]
     this.#open = open
     if (open.length === 0 || leaves === undefined) {
@@ -95,7 +95,7 @@ export class RegionQuery {
     this.#site++
     this.#query = new ShardQuery(
       leaves,
-      open.map((place) => this.#requests[place] as ShardRequest),
+      open.map((index) => this.#requests[index] as ShardRequest),
     )
     return undefined
   }
@@ -111,16 +111,16 @@ export class RegionQuery {
   }
 
   /** Records one region's answer, and returns true if no further region has to be asked. */
-  #settles(place: number, answer: ShardAnswer | undefined): boolean {
-    const request = this.#requests[place]
+  #settles(index: number, answer: ShardAnswer | undefined): boolean {
+    const request = this.#requests[index]
     if (request === undefined || answer === undefined) return true
-    const before = this.#answers[place]
+    const before = this.#answers[index]
     // Regions lag each other by seconds at most, so the first answer stands even if it is `nothing`. Only a refusal is
     // replaced.
-    if (before === undefined || before.kind === 'refused') this.#answers[place] = answer
+    if (before === undefined || before.kind === 'refused') this.#answers[index] = answer
     if (isWrite(request) && answer.kind === 'stored') this.#writtenAt.set(request, this.#site)
     const isSuccess = answer.kind === 'stored' || hasResult(answer)
-    if (isSuccess) this.#answers[place] = answer
+    if (isSuccess) this.#answers[index] = answer
     return isSuccess || (isWrite(request) && !isFailure(answer))
   }
 }

@@ -3,7 +3,7 @@
 
 import { compareDistance } from './key-space.ts'
 import type { ShardTreeCache } from './shard-tree.ts'
-import type { ClosestEntry, ProvidedKey, ShardAnswer, ShardRequest } from './types.ts'
+import type { ClosestEntry, ShardAnswer, ShardRequest } from './types.ts'
 import { refusal } from './types.ts'
 
 /**
@@ -23,38 +23,38 @@ const BUSY_MS = 1_000
 const CLOSEST_ROUNDS = [1, 3, 12, 48] as const
 
 interface Part {
-  readonly question: Question
+  readonly pending: Pending
   readonly request: ShardRequest
   readonly shard: string
   tries: number
 }
 
-interface Question {
+interface Pending {
   readonly request: ShardRequest
   readonly answers: ShardAnswer[]
   /** Number of parts that are still unanswered. */
   open: number
   /** For `closest`, the leaves that have been asked or are about to be. */
-  readonly asked: Set<string>
+  readonly queried: Set<string>
   round: number
 }
 
 export class ShardQuery {
   readonly #leaves: ShardTreeCache
-  readonly #questions: readonly Question[]
+  readonly #pending: readonly Pending[]
   readonly #calls = new Map<ShardCall, readonly Part[]>()
   #waiting: Part[] = []
 
   constructor(leaves: ShardTreeCache, requests: readonly ShardRequest[]) {
     this.#leaves = leaves
-    this.#questions = requests.map((request) => ({
+    this.#pending = requests.map((request) => ({
       request,
       answers: [],
       open: 0,
-      asked: new Set(),
+      queried: new Set(),
       round: 0,
     }))
-    for (const question of this.#questions) this.#begin(question)
+    for (const pending of this.#pending) this.#route(pending, pending.request, 0)
   }
 
   /** Returns the calls to make now, one for each shard. When no call is left or pending, `answers()` returns the result. */
@@ -78,69 +78,61 @@ export class ShardQuery {
   /** Returns the answers in the order of the requests, or undefined while some are missing. */
   answers(): readonly ShardAnswer[] | undefined {
     if (this.#waiting.length > 0 || this.#calls.size > 0) return undefined
-    return this.#questions.map(({ request, answers }) => merged(request, answers))
+    return this.#pending.map(({ request, answers }) => merged(request, answers))
   }
 
-  #begin(question: Question): void {
-    const { request } = question
-    if (request.kind === 'closest') return this.#askNearest(question)
-    if (request.kind !== 'provide') return this.#ask(question, request, this.#shardOf(request))
-    this.#provide(question, request.keys)
+  /** Sends a request to the shards that hold its keys, according to the cached shard tree. */
+  #route(pending: Pending, request: ShardRequest, tries: number): void {
+    if (request.kind === 'closest') return this.#queryNearest(pending)
+    if (request.kind === 'provide') {
+      const byShard = Map.groupBy(request.keys, ({ key }) => this.#leaves.leafOf(key))
+      for (const [shard, keys] of byShard) this.#enqueue(pending, { ...request, keys }, shard, tries)
+    } else {
+      const key = request.kind === 'put' ? request.record.key : request.key
+      this.#enqueue(pending, request, this.#leaves.leafOf(key), tries)
+    }
   }
 
-  #provide(question: Question, keys: readonly ProvidedKey[]): void {
-    if (question.request.kind !== 'provide') return
-    const byShard = Map.groupBy(keys, ({ key }) => this.#leaves.leafOf(key))
-    for (const [shard, there] of byShard) this.#ask(question, { ...question.request, keys: there }, shard)
-  }
-
-  #askNearest(question: Question): void {
-    const { request, asked, round } = question
+  #queryNearest(pending: Pending): void {
+    const { request, queried, round } = pending
     if (request.kind !== 'closest') return
     const more = CLOSEST_ROUNDS[round]
     if (more === undefined) return
-    question.round++
-    const leaves = this.#leaves.nearest(request.target).filter((leaf) => !asked.has(leaf))
-    for (const leaf of leaves.slice(0, more)) this.#ask(question, request, leaf)
+    pending.round++
+    const leaves = this.#leaves.nearest(request.target).filter((leaf) => !queried.has(leaf))
+    for (const leaf of leaves.slice(0, more)) this.#enqueue(pending, request, leaf)
   }
 
-  #ask(question: Question, request: ShardRequest, shard: string, tries = 0): void {
-    question.open++
-    question.asked.add(shard)
-    this.#waiting.push({ question, request, shard, tries })
+  #enqueue(pending: Pending, request: ShardRequest, shard: string, tries = 0): void {
+    pending.open++
+    pending.queried.add(shard)
+    this.#waiting.push({ pending, request, shard, tries })
   }
 
   #settle(part: Part, answer: ShardAnswer | undefined): void {
-    const { question, request, tries } = part
-    question.open--
+    const { pending, request, tries } = part
+    pending.open--
     const isLast = tries + 1 >= DHT_SHARD_ATTEMPTS_MAX
     if (answer?.kind === 'moved') {
       this.#leaves.note(answer)
-      if (isLast) question.answers.push(refusal('busy', BUSY_MS))
-      else this.#askAgain(part, answer.leaves)
-    } else if (answer !== undefined) question.answers.push(answer)
-    else if (isLast || tries > 0) question.answers.push(FAILED)
-    else this.#ask(question, request, part.shard, tries + 1)
-    if (request.kind === 'closest' && question.open === 0 && isShort(question)) this.#askNearest(question)
+      if (isLast) pending.answers.push(refusal('busy', BUSY_MS))
+      else this.#redirect(part, answer.leaves)
+    } else if (answer !== undefined) pending.answers.push(answer)
+    else if (isLast || tries > 0) pending.answers.push(FAILED)
+    else this.#enqueue(pending, request, part.shard, tries + 1)
+    if (request.kind === 'closest' && pending.open === 0 && isShort(pending)) this.#queryNearest(pending)
   }
 
-  #askAgain({ question, request, tries }: Part, leaves: readonly string[]): void {
-    if (request.kind === 'closest') {
-      for (const leaf of leaves) if (!question.asked.has(leaf)) this.#ask(question, request, leaf, tries + 1)
-    } else if (request.kind === 'provide') {
-      const byShard = Map.groupBy(request.keys, ({ key }) => this.#leaves.leafOf(key))
-      for (const [shard, keys] of byShard) this.#ask(question, { ...request, keys }, shard, tries + 1)
-    } else this.#ask(question, request, this.#shardOf(request), tries + 1)
-  }
-
-  #shardOf(request: Exclude<ShardRequest, { kind: 'closest' | 'provide' }>): string {
-    return this.#leaves.leafOf(request.kind === 'put' ? request.record.key : request.key)
+  #redirect({ pending, request, tries }: Part, leaves: readonly string[]): void {
+    if (request.kind !== 'closest') return this.#route(pending, request, tries + 1)
+    for (const leaf of leaves)
+      if (!pending.queried.has(leaf)) this.#enqueue(pending, request, leaf, tries + 1)
   }
 }
 
 const FAILED: ShardAnswer = refusal('internal', BUSY_MS)
 
-function isShort({ request, answers }: Question): boolean {
+function isShort({ request, answers }: Pending): boolean {
   if (request.kind !== 'closest') return false
   return answers.reduce((sum, answer) => sum + recordsOf(answer).length, 0) < request.limit
 }

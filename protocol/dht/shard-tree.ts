@@ -2,6 +2,7 @@
 // callers cache the splits that they learn from redirects. Shards never merge, so a view with more splits is always the newer
 // one.
 
+import { BoundedMap } from '../core/base/bounded-map.ts'
 import type { Region } from '../core/edge/regions.ts'
 import { bitOf, bitsOf, ROOTS, rootOf } from './key-space.ts'
 import type { Key, Moved } from './types.ts'
@@ -35,28 +36,21 @@ export function movedTo(prefix: string, splits: ReadonlySet<string>): Moved {
   return { kind: 'moved', prefix, version, leaves: leavesBelow(prefix, splits) }
 }
 
-/** Maximum number of shard trees that an isolate caches, one per network and region. Beyond this, the cache is cleared. */
+/** Maximum number of shard trees that an isolate caches, one per network and region. Beyond this, the least recently used is evicted. */
 const TREES_CACHED_MAX = 256
 
 /** An isolate's cached shard trees for each network and region. They may be out of date, in which case redirects correct them. */
 export class ShardTreeCaches {
-  readonly #tries = new Map<string, ShardTreeCache>()
+  readonly #trees = new BoundedMap<string, ShardTreeCache>(TREES_CACHED_MAX)
 
   /** Returns the known leaves of each site, in the order of the sites. */
   of(network: string, sites: readonly ShardSite[]): readonly [ShardTreeCache, ...ShardTreeCache[]] {
-    return sites.map(({ region }) => this.#trie(`${network}/${region}`)) as [
-      ShardTreeCache,
-      ...ShardTreeCache[],
-    ]
-  }
-
-  #trie(name: string): ShardTreeCache {
-    const known = this.#tries.get(name)
-    if (known !== undefined) return known
-    if (this.#tries.size >= TREES_CACHED_MAX) this.#tries.clear()
-    const leaves = new ShardTreeCache()
-    this.#tries.set(name, leaves)
-    return leaves
+    const trees = sites.map(({ region }) => {
+      const tree = this.#trees.get(`${network}/${region}`) ?? new ShardTreeCache()
+      this.#trees.set(`${network}/${region}`, tree)
+      return tree
+    })
+    return trees as [ShardTreeCache, ...ShardTreeCache[]]
   }
 }
 
@@ -96,11 +90,11 @@ export class ShardTreeCache {
 
   /** Returns all leaves, those nearest to the target first. */
   nearest(target: Key): readonly string[] {
-    const away = (leaf: string) => [...leaf].map((bit, at) => Number(bit) ^ bitOf(target, at)).join('')
+    const distance = (leaf: string) => [...leaf].map((bit, at) => Number(bit) ^ bitOf(target, at)).join('')
     const leaves = ROOTS.flatMap((root) => this.below(root))
     return leaves
-      .map((leaf) => ({ leaf, away: away(leaf) }))
-      .sort((a, b) => (a.away < b.away ? -1 : 1))
+      .map((leaf) => ({ leaf, distance: distance(leaf) }))
+      .sort((a, b) => (a.distance < b.distance ? -1 : 1))
       .map(({ leaf }) => leaf)
   }
 }

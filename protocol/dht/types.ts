@@ -131,14 +131,14 @@ export type ShardAnswer = DhtAnswer | Moved
 
 /**
  * Acknowledges a write. `isNew` is false if nothing was written because the stored record still has more than a quarter of the
- * requested lifetime left. For `provide`, `kept` counts the accepted keys; the rest are covered by a newer list from the same
+ * requested lifetime left. For `provide`, `accepted` counts the accepted keys; the rest are covered by a newer list from the same
  * peer.
  */
 export interface Stored {
   readonly kind: 'stored'
   readonly expiresAtMs: number
   readonly isNew: boolean
-  readonly kept?: number
+  readonly accepted?: number
 }
 
 /** A redirect: the shard does not hold the key. `leaves` lists the shards under `prefix` that accept writes. */

@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { BlockServer, STREAMS_MAX, STREAMS_PER_PEER_MAX } from '../../client/dht/block-server.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { AnswerReader, type BlockAnswer, encodeWant } from '../../protocol/dht/block-exchange/frames.ts'
+import { answerReader, type BlockAnswer, encodeWant } from '../../protocol/dht/block-exchange/frames.ts'
 import { SHA2_256 } from '../../protocol/dht/types.ts'
 
 const digest = (n: number) => new Uint8Array(32).fill(n)
@@ -43,10 +43,10 @@ function serving(find: (first: number) => Promise<Uint8Array | undefined>) {
 type End = ReturnType<typeof pair>['end']
 
 async function answers({ reader }: End, count: number): Promise<readonly BlockAnswer[]> {
-  const [frames, from] = [[] as BlockAnswer[], new AnswerReader()]
+  const [frames, from] = [[] as BlockAnswer[], answerReader()]
   while (frames.length < count) {
     const { value } = await reader.read()
-    const read = from.push(value as Uint8Array)
+    const read = from(value as Uint8Array)
     if (typeof read === 'string') throw new Error(read)
     frames.push(...read)
   }

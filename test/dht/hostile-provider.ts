@@ -2,7 +2,7 @@
 
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import type { ByteStream } from '../../client/index.ts'
-import { encodeBlockHead, WantReader } from '../../protocol/dht/block-exchange/frames.ts'
+import { encodeBlockHead, wantReader } from '../../protocol/dht/block-exchange/frames.ts'
 import { type DhtPeer, openPeer } from './clients.ts'
 
 /** Returns the answer to a request, or undefined for no answer. */
@@ -19,9 +19,9 @@ export async function liar(url: string, room: string, cid: string, lie: Lie): Pr
   const host = hostOf(peer.waypost, 'dht')
   const { onStream } = host
   const serve = async ({ readable, writable }: ByteStream) => {
-    const [wants, writer] = [new WantReader(), writable.getWriter()]
+    const [wants, writer] = [wantReader(), writable.getWriter()]
     for await (const bytes of readable) {
-      const frames = wants.push(bytes)
+      const frames = wants(bytes)
       if (typeof frames === 'string') throw new Error(frames)
       for (const _ of frames) {
         asked++

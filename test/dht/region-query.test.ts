@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
-import { ROOTS, shardObjectName, shardPlaceOf } from '../../protocol/dht/key-space.ts'
+import { ROOTS, shardAddressOf, shardObjectName } from '../../protocol/dht/key-space.ts'
 import { nearestFirst, ONE_SITE, RegionQuery, sitesOf } from '../../protocol/dht/region-query.ts'
 import { ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
@@ -36,11 +36,11 @@ describe('DHT regions', () => {
     for (const region of ['', ...REGIONS] as const)
       for (const prefix of [...ROOTS, '010101']) {
         const place = { network: 'demo', region, prefix }
-        expect(shardPlaceOf(shardObjectName('demo', prefix, region))).toEqual(place)
+        expect(shardAddressOf(shardObjectName('demo', prefix, region))).toEqual(place)
       }
     expect(shardObjectName('demo', '0101')).toBe('demo/dht/0101')
     for (const name of ['demo/dht/mars/0101', 'demo/dht//0101', 'demo/dht/weur/apac/0101', 'demo/dht/weur'])
-      expect(shardPlaceOf(name)).toBeUndefined()
+      expect(shardAddressOf(name)).toBeUndefined()
   })
 })
 

@@ -2,7 +2,7 @@
 // noticing. Also tests the region and node id in an announcement.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { VISIT_LINGER_MS, VISIT_ROOMS_MAX } from '../../client/dht/rendezvous.ts'
+import { PROVIDER_ROOM_LINGER_MS, PROVIDER_ROOMS_MAX } from '../../client/dht/rendezvous.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -53,7 +53,7 @@ describe('content of a peer that shares no room with the reader', () => {
     const ours = await bob.waypost.join(room, { presence: { name: 'a reader' } })
     await got
     // After this delay, the client leaves any room that only the DHT was using.
-    await new Promise((resolve) => setTimeout(resolve, VISIT_LINGER_MS + 500))
+    await new Promise((resolve) => setTimeout(resolve, PROVIDER_ROOM_LINGER_MS + 500))
     expect(ours.state).toBe('joined')
     expect(ours.peers.map(({ id }) => id)).toEqual([alice.id])
     expect(library.peers).toMatchObject([{ id: bob.id, presence: { name: 'a reader' } }])
@@ -63,8 +63,8 @@ describe('content of a peer that shares no room with the reader', () => {
     expect(heard).toEqual(['thank you'])
   })
 
-  it(`is looked for in at most ${VISIT_ROOMS_MAX} rooms`, async () => {
-    const rooms = Array.from({ length: VISIT_ROOMS_MAX + 1 }, newRoom)
+  it(`is looked for in at most ${PROVIDER_ROOMS_MAX} rooms`, async () => {
+    const rooms = Array.from({ length: PROVIDER_ROOMS_MAX + 1 }, newRoom)
     const [alice, bob, host] = [await openPeer(edge.url), await openPeer(edge.url), await openPeer(edge.url)]
     await alice.waypost.join(rooms.at(-1) as string)
     for (const room of rooms) await host.waypost.join(room)

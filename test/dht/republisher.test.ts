@@ -10,7 +10,7 @@ describe('republisher', () => {
     vi.useRealTimers()
   })
 
-  it('renews in the last quarter of a lifetime, retries after a minute, and skips deleted entries', async () => {
+  it('renews in the last quarter of a lifetime, and retries after a minute', async () => {
     vi.useFakeTimers()
     const startMs = Date.now()
     const said: string[] = []
@@ -25,8 +25,7 @@ describe('republisher', () => {
       return Date.now() + day
     })
     renewals.set('b', atMs - 1, async () => void said.push('b'))
-    renewals.set('c', atMs, async () => void said.push('c'))
-    renewals.delete('c')
+
     await vi.advanceTimersByTimeAsync(atMs - startMs)
     expect(said).toEqual(['b', `a ${atMs - startMs}`])
     fails = false

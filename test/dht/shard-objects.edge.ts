@@ -17,7 +17,7 @@ export function askShard(
   ...requests: readonly ShardRequest[]
 ): Promise<readonly ShardAnswer[]> {
   const stub = shardObject(network, prefix) as unknown as {
-    ask(requests: readonly ShardRequest[]): Promise<readonly ShardAnswer[]>
+    execute(requests: readonly ShardRequest[]): Promise<readonly ShardAnswer[]>
   }
-  return stub.ask(requests)
+  return stub.execute(requests)
 }

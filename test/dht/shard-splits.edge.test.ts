@@ -128,7 +128,7 @@ describe('shards that split under load', () => {
     const again = headOf(peerOf(1), { createdMs: Date.now() + 1 })
     expect(
       await caller.ask({ kind: 'provide', head: again, keys: providedOf(keys.slice(0, 1)) }),
-    ).toMatchObject({ kind: 'stored', isNew: false, kept: 1 })
+    ).toMatchObject({ kind: 'stored', isNew: false, accepted: 1 })
   })
 
   it("sets a shard's alarm for the time when its record expires", async () => {

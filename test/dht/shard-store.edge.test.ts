@@ -6,7 +6,8 @@ import { getTableConfig } from 'drizzle-orm/sqlite-core'
 import { describe, expect, it } from 'vitest'
 import * as schema from '../../durable-objects/dht/schema.ts'
 import { SqliteShardStore } from '../../durable-objects/dht/sqlite-store.ts'
-import { DEFAULT_SHARD_CONFIG } from '../../protocol/dht/shard/config.ts'
+import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
+import { SHARD_SETTINGS } from '../../protocol/dht/shard/config.ts'
 import { ShardMachine } from '../../protocol/dht/shard/machine.ts'
 import { headOf, keyOf, peerOf, providedOf, signedOf, valueRecord } from './sample-records.ts'
 import { shardStoreCompliance } from './shard/store-compliance.ts'
@@ -48,14 +49,14 @@ describe('the shard store', () => {
       const machine = new ShardMachine<undefined, undefined>(
         '0000',
         new SqliteShardStore(storage),
-        DEFAULT_SHARD_CONFIG,
+        readSettings(SHARD_SETTINGS, {}),
         Math.random,
       )
       const nowMs = Date.now()
       const put = (record: ReturnType<typeof valueRecord>, atMs = nowMs) =>
         rowsOf(storage, () =>
           machine.receive(
-            { kind: 'asked', origin: undefined, requests: [{ kind: 'put', record, owner: peerOf(1) }] },
+            { kind: 'requests', origin: undefined, requests: [{ kind: 'put', record, owner: peerOf(1) }] },
             atMs,
           ),
         )
@@ -74,8 +75,8 @@ describe('the shard store', () => {
         keys: providedOf(keys),
       } as const
       const provided = rowsOf(storage, () => {
-        const effects = machine.receive({ kind: 'asked', origin: undefined, requests: [request] }, last)
-        expect(effects).toMatchObject([{ answers: [{ kind: 'stored', kept: 100 }] }])
+        const effects = machine.receive({ kind: 'requests', origin: undefined, requests: [request] }, last)
+        expect(effects).toMatchObject([{ answers: [{ kind: 'stored', accepted: 100 }] }])
       })
       expect(provided).toBe(100 + 1 + 1)
     })
@@ -109,7 +110,7 @@ describe('unused shard', () => {
   it('stores nothing when it is only read', async () => {
     const stub = shardObject('unwritten', '0000')
     const size = await runInDurableObject(stub, (_, { storage }) => storage.sql.databaseSize)
-    await stub.ask([
+    await stub.execute([
       { kind: 'get', key: keyOf(1, '0000') },
       { kind: 'providers', key: keyOf(1, '0000'), limit: 9, near: '' },
       { kind: 'closest', target: keyOf(1, '0000'), limit: 20 },

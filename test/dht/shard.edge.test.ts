@@ -29,7 +29,7 @@ describe('shard', () => {
     const [a, b] = [keyOf(1, PREFIX), keyOf(2, PREFIX)]
     const head = headOf(peerOf(1), { createdMs: Date.now() })
     const [stored] = await askShard('providers', PREFIX, { kind: 'provide', head, keys: providedOf([a, b]) })
-    expect(stored).toMatchObject({ kind: 'stored', isNew: true, kept: 2 })
+    expect(stored).toMatchObject({ kind: 'stored', isNew: true, accepted: 2 })
     const [found] = await askShard('providers', PREFIX, {
       kind: 'providers',
       key: b,

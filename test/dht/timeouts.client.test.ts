@@ -3,7 +3,7 @@
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import type { AskOptions } from '../../client/dht/index.ts'
+import type { DhtCallOptions } from '../../client/dht/index.ts'
 import { codeOf } from '../support/clients.ts'
 import { type DhtPeer, openPeer } from './clients.ts'
 
@@ -15,7 +15,7 @@ afterAll(() => void silentEdge.close().closeAllConnections())
 
 const openSilentPeer = () => openPeer(`http://127.0.0.1:${(silentEdge.address() as AddressInfo).port}`)
 
-async function codesOf({ id, dht }: DhtPeer, options: AskOptions): Promise<string[]> {
+async function codesOf({ id, dht }: DhtPeer, options: DhtCallOptions): Promise<string[]> {
   const calls = [
     dht.put(new Uint8Array(1), options),
     dht.get(CID, options),

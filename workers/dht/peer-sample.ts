@@ -12,7 +12,7 @@ import type { ShardAnswer } from '../../protocol/dht/types.ts'
 import { accessMode } from '../core/access/authorization.ts'
 import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
-import { askShards } from './shard-client.ts'
+import { queryShards } from './shard-client.ts'
 
 /** Maximum number of networks whose samples are cached. Each sample takes about ten kilobytes. */
 const BOOTSTRAP_PEERS_NETWORKS = 256
@@ -47,7 +47,7 @@ async function samplePeers(c: EdgeContext): Promise<SampledPeer[]> {
     // Let concurrent requests use the old sample while this one refreshes it.
     if (sample !== undefined) known.set(network, { ...sample, atMs: nowMs })
     const target = crypto.getRandomValues(new Uint8Array(32))
-    const [answer] = await askShards(c, [{ kind: 'closest', target, limit: DHT_CLOSEST_MAX }])
+    const [answer] = await queryShards(c, [{ kind: 'closest', target, limit: DHT_CLOSEST_MAX }])
     sample = { atMs: nowMs, peers: peersIn(answer) }
     known.set(network, sample)
   }

@@ -22,7 +22,7 @@ import { regionOf } from '../core/region.ts'
 import * as s from '../core/schema.ts'
 import { mediaTypeOf } from '../core/validation.ts'
 import { type NamedKey, namedKey } from './record-keys.ts'
-import { ask } from './verified-requests.ts'
+import { handleRequest } from './verified-requests.ts'
 
 /** The media type of signed records (names and announcements). Plain values are sent as octet streams. */
 const RECORD_TYPE = 'application/vnd.waypost.record'
@@ -199,7 +199,7 @@ async function getRecord(c: EdgeContext): Promise<Response> {
   const key = namedKey(c.req.param('key') ?? '')?.key
   if (key === undefined) return refuseBadKey(c)
   const of = c.req.query('of') as 'signed' | 'value' | undefined
-  const answer = await ask(c, { kind: 'get', key, ...(of && { of }) })
+  const answer = await handleRequest(c, { kind: 'get', key, ...(of && { of }) })
   if (answer.kind === 'nothing') return refuse(c, 404, 'no-such-record', 'nothing is stored under this key')
   if (answer.kind !== 'record') return refuseAnswer(c, answer)
   const value = readValue(answer.bytes)?.value
@@ -225,8 +225,8 @@ async function tagOf(key: Uint8Array, signed: Uint8Array | undefined): Promise<s
 }
 
 /** Compares ETags weakly, because a proxy that compresses a response marks its ETag as weak. */
-function isOneOf(tag: string, asked: string | undefined): boolean {
-  const tags = (asked ?? '').split(',').map((each) => each.trim().replace(/^W\//, ''))
+function isOneOf(tag: string, header: string | undefined): boolean {
+  const tags = (header ?? '').split(',').map((each) => each.trim().replace(/^W\//, ''))
   return tags.includes(tag) || tags.includes('*')
 }
 
@@ -240,7 +240,7 @@ function ownBytes(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
 async function closestPeers(c: EdgeContext): Promise<Response> {
   const target = namedKey(c.req.param('target') ?? '')?.key
   if (target === undefined) return refuseBadKey(c)
-  const answer = await ask(c, {
+  const answer = await handleRequest(c, {
     kind: 'closest',
     target,
     limit: Number(c.req.query('limit') ?? DHT_CLOSEST_MAX),
@@ -269,7 +269,7 @@ async function findProviders(c: EdgeContext): Promise<Response> {
   if (key === undefined) return refuseBadKey(c)
   const limit = Number(c.req.query('limit') ?? DHT_PROVIDERS_ANSWERED_MAX)
   const near = (c.req.query('near') as Region | undefined) ?? regionOf(c.req.raw)
-  const answer = await ask(c, { kind: 'providers', key, limit, near })
+  const answer = await handleRequest(c, { kind: 'providers', key, limit, near })
   if (answer.kind !== 'providers') return refuseAnswer(c, answer)
   const body: s.TypeOf<typeof Providers> = {
     heads: answer.heads.map(toBase64url),
@@ -286,7 +286,7 @@ async function findProviders(c: EdgeContext): Promise<Response> {
 
 async function store(c: EdgeContext, query: DhtRequest): Promise<Response> {
   const { subject } = c.get('pass')
-  const answer = await ask(c, query, subject)
+  const answer = await handleRequest(c, query, subject)
   // Only forgeries are reported here. The shards report all other offences.
   if (answer.kind === 'refused' && answer.reason.startsWith('wrong-'))
     reportOffence(c, subject, answer.reason)

@@ -18,7 +18,7 @@ import { SharedLoads } from '../core/shared-loads.ts'
 
 interface ShardStub {
   /** Resolves to one answer per request, in the same order. */
-  ask(requests: readonly ShardRequest[], payer?: Payer): Promise<readonly ShardAnswer[]>
+  execute(requests: readonly ShardRequest[], payer?: Payer): Promise<readonly ShardAnswer[]>
 }
 
 export type ShardNamespace = Namespace<ShardStub>
@@ -28,7 +28,7 @@ interface Bindings extends Env {
   readonly DHT_REGIONS?: string
 }
 
-const tries = new ShardTreeCaches()
+const trees = new ShardTreeCaches()
 
 /** Maximum delay before a peer that announced itself through another isolate appears in the result of `closest`. */
 const PEER_LISTS_SHARED_MS = 60_000
@@ -39,26 +39,26 @@ const peerLists = new SharedLoads<ShardAnswer | undefined>('a shard of the DHT',
  * Resolves to one answer per request, in order. An unreachable shard produces a refusal rather than an exception. Writes are
  * charged to the edge's budget first, and the promise rejects if a quota is exhausted.
  */
-export function askShards(
+export function queryShards(
   c: EdgeContext,
   requests: readonly ShardRequest[],
 ): Promise<readonly ShardAnswer[]> {
   const sites = nearestFirst(sitesOf(c.env as Bindings), regionOf(c.req.raw))
   const cost = costOfRequests(requests, sites.length)
-  const ask = () => askSites(c, sites, requests)
+  const execute = () => querySites(c, sites, requests)
   // A provider list is never refunded, because it wakes many shards and some of them may store it. Also, in a deployment with several
   // regions, the other regions may lack a record that the nearest one already had.
   const wrote = (answer: ShardAnswer, index: number) =>
     sites.length > 1 || requests[index]?.kind === 'provide' || (answer.kind === 'stored' && answer.isNew)
-  return cost.rows === 0 ? ask() : paidWrite(c, cost, ask, (answers) => answers.some(wrote))
+  return cost.rows === 0 ? execute() : paidWrite(c, cost, execute, (answers) => answers.some(wrote))
 }
 
-async function askSites(
+async function querySites(
   c: EdgeContext,
   sites: readonly ShardSite[],
   requests: readonly ShardRequest[],
 ): Promise<readonly ShardAnswer[]> {
-  const leaves = tries.of(c.get('network'), sites)
+  const leaves = trees.of(c.get('network'), sites)
   const query = new RegionQuery(leaves, requests)
   for (let answers = query.answers(); ; answers = query.answers()) {
     if (answers !== undefined) {
@@ -81,8 +81,8 @@ async function finish(c: EdgeContext, site: ShardSite, query: ShardQuery): Promi
 }
 
 async function round(c: EdgeContext, site: ShardSite, query: ShardQuery | RegionQuery): Promise<void> {
-  const asked = query.calls().map(async (call) => ({ call, answers: await callShard(c, site, call) }))
-  for (const { call, answers } of await Promise.all(asked)) query.answered(call, answers)
+  const calls = query.calls().map(async (call) => ({ call, answers: await callShard(c, site, call) }))
+  for (const { call, answers } of await Promise.all(calls)) query.answered(call, answers)
 }
 
 async function callShard(
@@ -92,12 +92,13 @@ async function callShard(
 ): Promise<readonly ShardAnswer[] | undefined> {
   const options: { locationHint?: Region } = hint === undefined ? {} : { locationHint: hint }
   const name = shardObjectName(c.get('network'), shard, region)
-  const ask = async (requests: readonly ShardRequest[]) =>
-    (c.env as Bindings).SHARDS.getByName(name, options).ask(requests, await payerOf(c))
+  const execute = async (requests: readonly ShardRequest[]) =>
+    (c.env as Bindings).SHARDS.getByName(name, options).execute(requests, await payerOf(c))
   try {
     const [request] = requests
-    if (request?.kind === 'closest' && requests.length === 1) return await askClosest(name, request, ask)
-    const answers = await ask(requests)
+    if (request?.kind === 'closest' && requests.length === 1)
+      return await queryClosest(name, request, execute)
+    const answers = await execute(requests)
     if (requests.some(({ kind }) => kind === 'put')) peerLists.delete(name)
     return answers
   } catch (error) {
@@ -110,14 +111,14 @@ async function callShard(
  * In a small network, `closest` has to query every shard to find enough peers, so one anonymous request would cost 16 object requests.
  * However, a shard with fewer peers than the limit returns all of them for any target, so the isolate can reuse that answer.
  */
-async function askClosest(
+async function queryClosest(
   name: string,
   request: Extract<ShardRequest, { kind: 'closest' }>,
-  ask: (requests: readonly ShardRequest[]) => Promise<readonly ShardAnswer[]>,
+  execute: (requests: readonly ShardRequest[]) => Promise<readonly ShardAnswer[]>,
 ): Promise<readonly ShardAnswer[]> {
   let own: readonly ShardAnswer[] | undefined
   const load = async () => {
-    own = await ask([{ ...request, limit: DHT_CLOSEST_MAX }])
+    own = await execute([{ ...request, limit: DHT_CLOSEST_MAX }])
     return { atMs: Date.now(), value: own[0] }
   }
   const shared = await peerLists.get(name, PEER_LISTS_SHARED_MS, load).catch((error: unknown) => {
@@ -125,5 +126,5 @@ async function askClosest(
     throw error
   })
   const isComplete = shared?.kind === 'closest' && shared.records.length < DHT_CLOSEST_MAX
-  return own ?? (isComplete ? [shared] : ask([request]))
+  return own ?? (isComplete ? [shared] : execute([request]))
 }

@@ -13,7 +13,7 @@ import { admissionContext } from '../core/admission-context.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { hashAddress } from '../core/middleware/client-address.ts'
 import { regionOf } from '../core/region.ts'
-import { askShards } from './shard-client.ts'
+import { queryShards } from './shard-client.ts'
 
 /** Size of each isolate's cache of recently read records. This is a sixteenth of the isolate's memory. */
 const DHT_HOT_BYTES_MAX = 8 * MIB
@@ -81,17 +81,17 @@ const hot = new RecordCache(DHT_HOT_BYTES_MAX, DHT_FRESH_MS)
 
 const FAILED: DhtAnswer = refusal('internal', 1_000)
 
-/** Handles one request. `asker` is the authenticated peer, which is required only for writes. */
-export async function ask(
+/** Handles one request. `sender` is the authenticated peer, which is required only for writes. */
+export async function handleRequest(
   c: EdgeContext,
   query: DhtRequest,
-  asker: Uint8Array = NO_BYTES,
+  sender: Uint8Array = NO_BYTES,
 ): Promise<DhtAnswer> {
   if (query.kind === 'get') return get(c, query)
   const request =
-    asRead(query) ?? (await verifyRequest(await admissionContext(c.env), query, asker, Date.now()))
+    asRead(query) ?? (await verifyRequest(await admissionContext(c.env), query, sender, Date.now()))
   if (typeof request === 'string') return refusal(request)
-  const answer = await askShard(c, await withSource(c, request))
+  const answer = await queryShard(c, await withSource(c, request))
   if (query.kind === 'put') hot.forget(c.get('network'), query.key)
   return answer
 }
@@ -118,15 +118,15 @@ async function get(c: EdgeContext, query: DhtRequest & { readonly kind: 'get' })
   // Only an explicit request for a value can use this cache. Otherwise a signed record takes precedence, and those are never
   // cached.
   const cached = query.of === 'value' ? await cachedValue(network, query.key, nowMs) : undefined
-  const answer = cached ?? (await askShard(c, query))
+  const answer = cached ?? (await queryShard(c, query))
   if (answer.kind !== 'record') return answer
   hot.keep(name, answer, Date.now())
-  const kept = cached === undefined ? cacheValue(network, query.key, answer, Date.now()) : undefined
-  if (kept !== undefined) c.executionCtx.waitUntil(kept)
+  const caching = cached === undefined ? cacheValue(network, query.key, answer, Date.now()) : undefined
+  if (caching !== undefined) c.executionCtx.waitUntil(caching)
   return answer
 }
 
-async function askShard(c: EdgeContext, request: ShardRequest): Promise<DhtAnswer> {
-  const [answer] = await askShards(c, [request])
+async function queryShard(c: EdgeContext, request: ShardRequest): Promise<DhtAnswer> {
+  const [answer] = await queryShards(c, [request])
   return answer === undefined || answer.kind === 'moved' ? FAILED : answer
 }

@@ -25,7 +25,6 @@ import type { NodeClaim } from '../../../protocol/dht/records/announcement.ts'
 import { encodeProvidedKey, readProvidedKey } from '../../../protocol/dht/records/provider-list.ts'
 import {
   type DhtAnswer,
-  type DhtRequest,
   expiryOf,
   type Key,
   type ProvidedHead,
@@ -36,7 +35,7 @@ import {
 } from '../../../protocol/dht/types.ts'
 import { type Holder, type HolderListener, openHolder } from '../../connections/index.ts'
 import { type FeatureHost, hostOf, MachineRunner, perPeer, type Waypost } from '../../core/index.ts'
-import type { DhtSource } from '../queries.ts'
+import type { DhtSource, SourceRequest } from '../queries.ts'
 import { HELLO, type LocalNode, localNode } from './node-id.ts'
 import { PeerDiscovery } from './peer-discovery.ts'
 
@@ -54,7 +53,7 @@ const MESH_NODE_ID_WAIT_MS = 10_000
 // ---- verifying records and providers, and converting them to the machine's items
 
 /** Returns undefined if the bytes are invalid, or belong to another key. */
-async function checked(
+async function verifyItem(
   suite: VerifyingSuite,
   itemKind: PublicationKind,
   key: Key,
@@ -109,35 +108,6 @@ function secureRandom(): number {
   return value / 2 ** 32
 }
 
-/** Maps peers to the numbers that the machine uses for them. */
-class Neighbours {
-  readonly #numbers = new Map<PeerId, number>()
-  readonly #peers = new Map<number, PeerId>()
-  #last = 0
-
-  add(peer: PeerId): number {
-    const number = ++this.#last
-    this.#numbers.set(peer, number)
-    this.#peers.set(number, peer)
-    return number
-  }
-
-  numberOf(peer: PeerId): number | undefined {
-    return this.#numbers.get(peer)
-  }
-
-  peerOf(number: number): PeerId | undefined {
-    return this.#peers.get(number)
-  }
-
-  delete(peer: PeerId): number | undefined {
-    const number = this.#numbers.get(peer)
-    this.#numbers.delete(peer)
-    if (number !== undefined) this.#peers.delete(number)
-    return number
-  }
-}
-
 /** Joins the mesh. It has its own feature host, so that its messages and status are separate from those of block exchange. */
 export function openMesh(waypost: Waypost): Mesh {
   const host = hostOf(waypost, 'mesh')
@@ -151,7 +121,10 @@ export class Mesh implements DhtSource {
   readonly #host: FeatureHost
   readonly #openHolder: (listener: HolderListener) => Promise<Holder>
   readonly #connected = new Set<PeerId>()
-  readonly #neighbours = new Neighbours()
+  /** The machine identifies each neighbour by a number, which is never reused. */
+  readonly #numbers = new Map<PeerId, number>()
+  readonly #peers = new Map<number, PeerId>()
+  #lastNumber = 0
   readonly #lookups = new Map<number, (result: LookupResult) => void>()
   #lastLookup = 0
   #node: LocalNode | undefined
@@ -213,7 +186,7 @@ export class Mesh implements DhtSource {
   peerChanged(peer: PeerId, isConnected: boolean): void {
     if (isConnected) {
       this.#connected.add(peer)
-      if (this.#neighbours.numberOf(peer) === undefined) this.#greet(peer, true)
+      if (!this.#numbers.has(peer)) this.#greet(peer, true)
     } else {
       this.#connected.delete(peer)
       this.#removeNeighbour(peer)
@@ -222,14 +195,16 @@ export class Mesh implements DhtSource {
 
   onMessage(peer: PeerId, bytes: Uint8Array): void {
     if (bytes[0] === MESH_HELLO) return void this.#greeted(peer, bytes)
-    const neighbour = this.#neighbours.numberOf(peer)
+    const neighbour = this.#numbers.get(peer)
     if (neighbour === undefined) return this.#host.dropped('unknown-peer')
     this.#runner?.dispatch({ kind: 'message', neighbour, bytes })
   }
 
   #removeNeighbour(peer: PeerId): void {
-    const neighbour = this.#neighbours.delete(peer)
+    const neighbour = this.#numbers.get(peer)
     if (neighbour === undefined) return
+    this.#numbers.delete(peer)
+    this.#peers.delete(neighbour)
     this.#runner?.dispatch({ kind: 'unlinked', neighbour })
     this.#discovery?.unlinked(peer)
   }
@@ -255,26 +230,30 @@ export class Mesh implements DhtSource {
     if (!this.#connected.has(peer)) return this.#host.dropped('unknown-peer')
     if (hello.wantsAnswer) this.#greet(peer, false)
     this.#removeNeighbour(peer) // A second greeting means that the peer restarted, or has a new node id.
-    const neighbour = this.#neighbours.add(peer)
+    const neighbour = ++this.#lastNumber
+    this.#numbers.set(peer, neighbour)
+    this.#peers.set(neighbour, peer)
     this.#runner.dispatch({ kind: 'linked', neighbour, node, roundTripMs: undefined })
     this.#discovery?.linked(peer, node)
   }
 
-  // ---- questions -----------------------------------------------------------------------------------------------
+  // ---- queries -------------------------------------------------------------------------------------------------
 
-  async ask(query: DhtRequest, signal: AbortSignal, isThorough = false): Promise<DhtAnswer | undefined> {
+  async query(
+    request: SourceRequest,
+    signal: AbortSignal,
+    isThorough = false,
+  ): Promise<DhtAnswer | undefined> {
     if (this.status.neighbours === 0 || this.#lookups.size >= MESH_LOOKUPS_MAX) return undefined
-    switch (query.kind) {
+    switch (request.kind) {
       case 'get':
-        return recordOf(await this.#find('value', query.key, signal, isThorough))
+        return recordOf(await this.#find('value', request.key, signal, isThorough))
       case 'providers':
-        return providersOf(await this.#find('providers', query.key, signal, isThorough), query.limit)
+        return providersOf(await this.#find('providers', request.key, signal, isThorough), request.limit)
       case 'put':
-        return this.#put(query.key, query.record, signal)
+        return this.#put(request.key, request.record, signal)
       case 'provide':
-        return this.#provide(query.announcement, signal)
-      case 'closest':
-        return undefined // Node ids are not PeerIds, so the mesh cannot find peers close to a PeerId.
+        return this.#provide(request.announcement, signal)
     }
   }
 
@@ -287,8 +266,9 @@ export class Mesh implements DhtSource {
     const lookup = ++this.#lastLookup
     const { promise, resolve } = Promise.withResolvers<LookupResult>()
     this.#lookups.set(lookup, resolve)
-    this.#runner?.dispatch(inputOf(lookup))
     try {
+      // The machine throws if too many lookups are running, and the entry must not outlive that.
+      this.#runner?.dispatch(inputOf(lookup))
       return await orAborted(promise, signal)
     } finally {
       if (this.#lookups.delete(lookup)) this.#runner?.dispatch({ kind: 'cancel', lookup })
@@ -344,7 +324,7 @@ export class Mesh implements DhtSource {
   #perform(effect: MeshEffect): void {
     switch (effect.kind) {
       case 'send': {
-        const peer = this.#neighbours.peerOf(effect.neighbour)
+        const peer = this.#peers.get(effect.neighbour)
         return peer === undefined ? undefined : this.#send(peer, effect.bytes)
       }
       case 'verify':
@@ -359,7 +339,7 @@ export class Mesh implements DhtSource {
       case 'wanted':
         return this.#discovery?.wanted(effect.buckets)
       case 'spare': {
-        const peer = this.#neighbours.peerOf(effect.neighbour)
+        const peer = this.#peers.get(effect.neighbour)
         return peer === undefined ? undefined : this.#discovery?.release(peer)
       }
       case 'found':
@@ -368,7 +348,7 @@ export class Mesh implements DhtSource {
   }
 
   async #verify({ task, itemKind, key, bytes }: Extract<MeshEffect, { kind: 'verify' }>): Promise<void> {
-    const item = await checked(this.#host.suite, itemKind, key, bytes, this.#host.clock.dateMs())
+    const item = await verifyItem(this.#host.suite, itemKind, key, bytes, this.#host.clock.dateMs())
     this.#runner?.dispatch({ kind: 'verified', task, item })
   }
 }

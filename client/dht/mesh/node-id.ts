@@ -32,10 +32,10 @@ export async function localNode(
 ): Promise<LocalNode> {
   // Storage is only a cache here, so a failure just means repeating the proof of work.
   const stored = await storage.get(STORED_AS).catch(() => undefined)
-  const kept = stored && t.tryDecode(CLAIM, stored)
-  if (kept?.era === eraOf(dateMs)) {
-    const id = await checkNode(hash, peer, kept, dateMs)
-    if (id !== undefined) return { id, claim: kept }
+  const cached = stored && t.tryDecode(CLAIM, stored)
+  if (cached?.era === eraOf(dateMs)) {
+    const id = await checkNode(hash, peer, cached, dateMs)
+    if (id !== undefined) return { id, claim: cached }
   }
   const era = eraOf(dateMs)
   const proofOfWork = await solve(await nodePuzzle(hash, peer, era), { signal })
@@ -48,4 +48,4 @@ export async function localNode(
 export const HELLO = t.prefixed(MESH_HELLO, t.record({ wantsAnswer: t.flag, claim: CLAIM }))
 
 /** The metadata that a node publishes in a discovery room. */
-export const PRESENCE = t.record({ isKeeper: t.flag, claim: CLAIM })
+export const PRESENCE = t.record({ isMarker: t.flag, claim: CLAIM })

@@ -110,11 +110,11 @@ export class PeerDiscovery implements HolderListener {
   #perform(effect: DiscoveryEffect): void {
     switch (effect.kind) {
       case 'enter':
-        return this.#join(effect.room, effect.isKeeper)
+        return this.#join(effect.room)
       case 'leave':
         return this.#leave(effect.room)
-      case 'setKeeper':
-        return this.#rooms.get(effect.room)?.describe(this.#presence(effect.isKeeper))
+      case 'setMarker':
+        return this.#rooms.get(effect.room)?.describe(this.#presence(effect.isMarker))
       case 'connect':
         return this.#connect(effect.room, effect.peer as PeerId)
     }
@@ -131,14 +131,14 @@ export class PeerDiscovery implements HolderListener {
     return [...this.#rooms.values()].flatMap((room) => room.endpointOf(peer) ?? [])
   }
 
-  #presence(isKeeper: boolean): Uint8Array {
-    return t.encode(PRESENCE, { isKeeper, claim: this.#node.claim })
+  #presence(isMarker: boolean): Uint8Array {
+    return t.encode(PRESENCE, { isMarker, claim: this.#node.claim })
   }
 
-  #join(bits: Bits, isKeeper: boolean): void {
+  #join(bits: Bits): void {
     const room: SelectiveRoom = this.#host.links.joinRoom({
       name: neighbourhoodRoom(bits),
-      metadata: this.#presence(isKeeper),
+      metadata: this.#presence(false),
       joinTimeoutMs: DISCOVERY_ENTER_MS,
       accept: (member) => this.#accept(bits, room, member),
       joined: () => this.#runner.dispatch({ kind: 'entered', room: bits }),
@@ -169,9 +169,9 @@ export class PeerDiscovery implements HolderListener {
       dropped('unverified')
       return false
     }
-    const { isKeeper } = presence
+    const { isMarker } = presence
     if (room.has(member))
-      this.#runner.dispatch({ kind: 'seen', room: bits, member: { peer: member.id, node, isKeeper } })
+      this.#runner.dispatch({ kind: 'seen', room: bits, member: { peer: member.id, node, isMarker } })
     return true
   }
 }

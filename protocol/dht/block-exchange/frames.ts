@@ -53,20 +53,18 @@ export type BlockAnswer =
   | { readonly kind: 'missing' }
 export type FrameProblem = 'malformed' | 'too-large'
 
-/** Splits a byte stream into frames, buffering at most one incomplete frame. */
-class FrameReader<Frame> {
-  readonly #splitter: FrameSplitter
-  readonly #decode: (frame: Uint8Array) => Frame
-
-  constructor(frameLength: (header: Uint8Array) => number | undefined, decode: (frame: Uint8Array) => Frame) {
-    this.#splitter = new FrameSplitter(BLOCK_HEAD_BYTES, frameLength)
-    this.#decode = decode
-  }
-
-  /** Returns the frames that the chunk completes, or a problem, after which the reader must be discarded. */
-  push(chunk: Uint8Array): readonly Frame[] | FrameProblem {
+/**
+ * Returns a function that takes the next chunk of a stream and returns the frames that the chunk completes. Once that function has
+ * returned a problem, it must not be called again.
+ */
+function frameReader<Frame>(
+  lengthOf: (header: Uint8Array) => number | undefined,
+  decode: (frame: Uint8Array) => Frame,
+) {
+  const splitter = new FrameSplitter(BLOCK_HEAD_BYTES, lengthOf)
+  return (chunk: Uint8Array): readonly Frame[] | FrameProblem => {
     try {
-      return Array.from(this.#splitter.push(chunk), this.#decode)
+      return Array.from(splitter.push(chunk), decode)
     } catch (error) {
       if (error instanceof RangeError) return 'too-large'
       if (error instanceof WireError) return 'malformed'
@@ -75,26 +73,20 @@ class FrameReader<Frame> {
   }
 }
 
-export class WantReader extends FrameReader<BlockName> {
-  constructor() {
-    super(wantLength, (frame) => ({ code: frame[1] as HashCode, digest: frame.subarray(2) }))
-  }
-}
+export const wantReader = () =>
+  frameReader<BlockName>(wantLength, (frame) => ({ code: frame[1] as HashCode, digest: frame.subarray(2) }))
 
 function wantLength([kind, code]: Uint8Array): number | undefined {
   if (kind !== KIND.want || (code !== undefined && !isHashCode(code))) badValue()
   return code === undefined ? undefined : WANT_BYTES
 }
 
-export class AnswerReader extends FrameReader<BlockAnswer> {
-  constructor() {
-    super(answerLength, (frame) =>
-      frame[0] === KIND.missing
-        ? { kind: 'missing' }
-        : { kind: 'block', bytes: frame.subarray(BLOCK_HEAD_BYTES) },
-    )
-  }
-}
+export const answerReader = () =>
+  frameReader<BlockAnswer>(answerLength, (frame) =>
+    frame[0] === KIND.missing
+      ? { kind: 'missing' }
+      : { kind: 'block', bytes: frame.subarray(BLOCK_HEAD_BYTES) },
+  )
 
 function answerLength(header: Uint8Array): number | undefined {
   if (header[0] === KIND.missing) return 1

@@ -35,7 +35,7 @@ export type ExchangeInput =
 
 export type ExchangeEffect =
   | { readonly kind: 'open'; readonly peer: string }
-  | { readonly kind: 'ask'; readonly peer: string; readonly block: string }
+  | { readonly kind: 'request'; readonly peer: string; readonly block: string }
   /** The peer sent a corrupt block or a malformed frame, and will not be asked again. */
   | { readonly kind: 'close'; readonly peer: string }
   /** The block has arrived. The host has its bytes. */
@@ -64,12 +64,12 @@ export const EXCHANGE_TRIES_MAX = 4
 
 interface Provider {
   readonly peer: string
-  state: 'backing-off' | 'open' | 'over'
+  state: 'backing-off' | 'open' | 'dropped'
   /** The peer is not tried again before this time. */
   retryAtMs: number
   failures: number
   /** Outstanding requests in the order they were sent, each with the time it was sent. */
-  readonly asked: Map<string, number>
+  readonly requested: Map<string, number>
   readonly missing: Set<string>
   lastProgressAtMs: number
 }
@@ -116,21 +116,21 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
       case 'received':
         return this.#received(provider, input.block)
       case 'missing':
-        if (provider.asked.delete(input.block)) provider.missing.add(input.block)
+        if (provider.requested.delete(input.block)) provider.missing.add(input.block)
         return
       case 'lost':
         return provider.state === 'open' ? this.#backOff(provider, nowMs) : undefined
       case 'misbehaved':
         this.#emit({ kind: 'drop', reason: input.reason })
         if (provider.state === 'open') this.#emit({ kind: 'close', peer: provider.peer })
-        provider.asked.clear()
-        provider.state = 'over'
+        provider.requested.clear()
+        provider.state = 'dropped'
     }
   }
 
   /** Accepts a verified block, even if its sender has disconnected in the meantime. */
   #received(provider: Provider, block: string): void {
-    provider.asked.delete(block)
+    provider.requested.delete(block)
     provider.failures = 0
     if (this.#wanted.delete(block)) this.#emit({ kind: 'completed', block, peer: provider.peer })
   }
@@ -142,7 +142,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
       state: 'backing-off',
       retryAtMs: 0,
       failures: 0,
-      asked: new Map(),
+      requested: new Map(),
       missing: new Set(),
       lastProgressAtMs: 0,
     })
@@ -157,20 +157,20 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
   }
 
   #backOff(provider: Provider, nowMs: number): void {
-    provider.asked.clear()
+    provider.requested.clear()
     provider.failures++
-    provider.state = provider.failures >= EXCHANGE_TRIES_MAX ? 'over' : 'backing-off'
+    provider.state = provider.failures >= EXCHANGE_TRIES_MAX ? 'dropped' : 'backing-off'
     provider.retryAtMs = nowMs + backoffMs(provider.failures - 1, EXCHANGE_RETRY_MS, NEVER)
   }
 
   #settle(nowMs: number): void {
     for (const provider of this.#providers.values()) this.#open(provider, nowMs)
     // Hand out requests round-robin, so that the first peer does not get all of them.
-    for (let asked = true; asked; ) {
-      asked = false
-      for (const provider of this.#providers.values()) asked = this.#askOne(provider, nowMs) || asked
+    for (let hasSent = true; hasSent; ) {
+      hasSent = false
+      for (const provider of this.#providers.values()) hasSent = this.#requestOne(provider, nowMs) || hasSent
     }
-    this.#giveUp()
+    this.#failUnavailable()
   }
 
   /** Opens a stream only while blocks are still needed, because even an idle stream uses up one of the provider's slots. */
@@ -182,38 +182,38 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     this.#emit({ kind: 'open', peer: provider.peer })
   }
 
-  #askOne(provider: Provider, nowMs: number): boolean {
-    if (provider.state !== 'open' || provider.asked.size >= EXCHANGE_WINDOW) return false
+  #requestOne(provider: Provider, nowMs: number): boolean {
+    if (provider.state !== 'open' || provider.requested.size >= EXCHANGE_WINDOW) return false
     const block = this.#nextFor(provider, nowMs)
     if (block === undefined) return false
-    if (provider.asked.size === 0) provider.lastProgressAtMs = nowMs
-    provider.asked.set(block, nowMs)
-    this.#emit({ kind: 'ask', peer: provider.peer, block })
+    if (provider.requested.size === 0) provider.lastProgressAtMs = nowMs
+    provider.requested.set(block, nowMs)
+    this.#emit({ kind: 'request', peer: provider.peer, block })
     return true
   }
 
   #nextFor(provider: Provider, nowMs: number): string | undefined {
     let late: string | undefined
     for (const block of this.#wanted) {
-      if (provider.asked.has(block) || provider.missing.has(block)) continue
-      const others = this.#askedAtMs(block)
+      if (provider.requested.has(block) || provider.missing.has(block)) continue
+      const others = this.#requestTimes(block)
       if (others.length === 0) return block
       // A block that is already requested from one peer is requested a second time only from an idle peer.
       const [sinceMs = NEVER] = others
-      if (others.length === 1 && provider.asked.size === 0 && nowMs >= sinceMs + EXCHANGE_STEAL_MS)
+      if (others.length === 1 && provider.requested.size === 0 && nowMs >= sinceMs + EXCHANGE_STEAL_MS)
         late ??= block
     }
     return late
   }
 
-  #askedAtMs(block: string): readonly number[] {
-    return [...this.#providers.values()].flatMap(({ asked }) => asked.get(block) ?? [])
+  #requestTimes(block: string): readonly number[] {
+    return [...this.#providers.values()].flatMap(({ requested }) => requested.get(block) ?? [])
   }
 
   /** Fails the blocks that no known peer can supply, after searching once for more providers. */
-  #giveUp(): void {
+  #failUnavailable(): void {
     if (this.#searching && !this.#searched) return
-    const left = [...this.#providers.values()].filter(({ state }) => state !== 'over')
+    const left = [...this.#providers.values()].filter(({ state }) => state !== 'dropped')
     for (const block of this.#wanted) {
       if (left.some(({ missing }) => !missing.has(block))) continue
       if (!this.#searched) {
@@ -229,24 +229,24 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     let atMs = NEVER
     if (this.#wanted.size === 0) return atMs
     const idle = [...this.#providers.values()].some(
-      ({ state, asked }) => state === 'open' && asked.size === 0,
+      ({ state, requested }) => state === 'open' && requested.size === 0,
     )
     for (const provider of this.#providers.values()) {
       if (provider.state === 'backing-off') atMs = Math.min(atMs, provider.retryAtMs)
       atMs = Math.min(atMs, stalledAtMs(provider))
-      const [oldestMs] = provider.asked.values()
+      const [oldestMs] = provider.requested.values()
       if (idle && oldestMs !== undefined) atMs = Math.min(atMs, this.#stealAtMs(provider))
     }
     return atMs
   }
 
   /** Returns the time at which this peer's oldest outstanding block may also be requested from an idle peer. */
-  #stealAtMs({ asked }: Provider): number {
-    for (const [block, sinceMs] of asked) {
+  #stealAtMs({ requested }: Provider): number {
+    for (const [block, sinceMs] of requested) {
       const free = [...this.#providers.values()].some(
-        (other) => other.state === 'open' && other.asked.size === 0 && !other.missing.has(block),
+        (other) => other.state === 'open' && other.requested.size === 0 && !other.missing.has(block),
       )
-      if (free && this.#wanted.has(block) && this.#askedAtMs(block).length === 1)
+      if (free && this.#wanted.has(block) && this.#requestTimes(block).length === 1)
         return sinceMs + EXCHANGE_STEAL_MS
     }
     return NEVER
@@ -258,6 +258,6 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
 }
 
 /** Returns the time at which the peer counts as stalled. A peer with no outstanding requests never stalls. */
-function stalledAtMs({ state, asked, lastProgressAtMs }: Provider): number {
-  return state === 'open' && asked.size > 0 ? lastProgressAtMs + EXCHANGE_STALL_MS : NEVER
+function stalledAtMs({ state, requested, lastProgressAtMs }: Provider): number {
+  return state === 'open' && requested.size > 0 ? lastProgressAtMs + EXCHANGE_STALL_MS : NEVER
 }

@@ -116,15 +116,7 @@ async function proveHead(
   if (!isCurrent('provided', { createdMs, ttlSeconds }, nowMs)) return 'expired'
   if (!(await signatures.verify(publicKey, SIGN_LIST, covered, signature))) return 'wrong-signature'
   const [peer, id] = [await peerIdOf(hash, publicKey), await hash.sha256(bytes)]
-  const own = bytes.slice() // Copied, because the original buffer also holds up to 1,024 keys.
-  return {
-    peer,
-    id,
-    createdMs,
-    ttlSeconds,
-    region,
-    count,
-    root: root.slice(),
-    bytes: own,
-  } as Verified<ProvidedTree>
+  // The bytes are copied, because their original buffer also holds up to 1,024 keys.
+  const head = { peer, id, createdMs, ttlSeconds, region, count, root: root.slice(), bytes: bytes.slice() }
+  return head as Verified<ProvidedTree>
 }

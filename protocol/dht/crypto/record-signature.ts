@@ -1,6 +1,5 @@
 // Signs and verifies records, and derives their keys. Checks run cheapest first: length, layout, time, key and finally the
-// signature. `checkRecord` runs everything up to the signature and `verifySignature` verifies the signature, so a caller can put
-// its own checks in between.
+// signature.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
@@ -8,13 +7,8 @@ import { type Hash, SIZES, type Signatures } from '../../core/crypto/suite.ts'
 import { type Identity, peerIdOf } from '../../core/identity/keys.ts'
 import { DHT_AHEAD_MS, DHT_TTL_SECONDS_MAX, DHT_TTL_SECONDS_MIN } from '../limits.ts'
 import { tryDecodeAnnouncement } from '../records/announcement.ts'
-import { type ReadValue, readRecord, recordBytesMax } from '../records/record.ts'
-import {
-  encodeSigned,
-  type ReadSigned,
-  type SignedTerms,
-  signedBytesOfRecord,
-} from '../records/signed-record.ts'
+import { readRecord, recordBytesMax } from '../records/record.ts'
+import { encodeSigned, type SignedTerms, signedBytesOfRecord } from '../records/signed-record.ts'
 import type { DhtRefusal, SignedRecord, StoredRecord, Verified } from '../types.ts'
 import { digestOf } from './digest.ts'
 import { IPNS, NAME_LABEL, SIGN_RECORD } from './labels.ts'
@@ -51,13 +45,6 @@ export function isCurrent(kind: TtlKind, { createdMs, ttlSeconds }: Times, nowMs
 
 export type VerifyingSuite = { readonly hash: Hash; readonly signatures: Pick<Signatures, 'verify'> }
 
-/** A record that has passed every check except the signature. */
-export interface CheckedRecord {
-  readonly record: StoredRecord
-  /** Undefined for a value, which has no signature. */
-  readonly signed: ReadSigned | undefined
-}
-
 export type NewRecord = Omit<SignedTerms, 'salt'> & { readonly salt?: Uint8Array }
 
 /** Signs a name or an announcement. Throws a RangeError if the record could never be accepted. */
@@ -78,68 +65,30 @@ export async function signRecord(
 
 /** Fully verifies a record that is claimed to belong to `key`. */
 export async function verifyRecord(
-  suite: VerifyingSuite,
+  { hash, signatures }: VerifyingSuite,
   bytes: Uint8Array,
   key: Uint8Array,
   nowMs: number,
 ): Promise<Verified<StoredRecord> | DhtRefusal> {
-  const checked = await checkRecord(suite.hash, bytes, key, nowMs)
-  return typeof checked === 'string' ? checked : verifySignature(suite, checked)
-}
-
-export async function checkRecord(
-  hash: Hash,
-  bytes: Uint8Array,
-  key: Uint8Array,
-  nowMs: number,
-): Promise<CheckedRecord | DhtRefusal> {
   const bytesMax = recordBytesMax(bytes)
   if (bytesMax > 0 && bytes.length > bytesMax) return 'too-large'
   const read = key.length === SIZES.hash ? readRecord(bytes) : undefined
   if (read === undefined) return 'malformed'
-  switch (read.kind) {
-    case 'value':
-      return checkValue(hash, bytes, read, key)
-    case 'ipns':
-      // IPNS signatures cannot be verified here. The edge accepts IPNS records only at /routing/v1/ipns.
-      return equalBytes(await ipnsKey(hash, read.name), key) ? 'wrong-signature' : 'wrong-key'
-    default:
-      return checkSigned(hash, bytes, read, key, nowMs)
+  // IPNS signatures cannot be verified here. The edge accepts IPNS records only at /routing/v1/ipns.
+  if (read.kind === 'ipns')
+    return equalBytes(await ipnsKey(hash, read.name), key) ? 'wrong-signature' : 'wrong-key'
+  if (read.kind === 'value') {
+    const { code, ttlSeconds, value } = read
+    if (!isValidTtl('value', ttlSeconds)) return 'expired'
+    if (!equalBytes(await digestOf(hash, code, value), key)) return 'wrong-key'
+    return { kind: 'value', key, ttlSeconds, bytes } as Verified<StoredRecord>
   }
-}
-
-export async function verifySignature(
-  { signatures }: Pick<VerifyingSuite, 'signatures'>,
-  { record, signed }: CheckedRecord,
-): Promise<Verified<StoredRecord> | DhtRefusal> {
-  const isProved =
-    signed === undefined ||
-    (await signatures.verify(signed.publicKey, SIGN_RECORD, signed.covered, signed.signature))
-  return isProved ? (record as Verified<StoredRecord>) : 'wrong-signature'
-}
-
-async function checkValue(
-  hash: Hash,
-  bytes: Uint8Array,
-  { code, ttlSeconds, value }: ReadValue,
-  key: Uint8Array,
-): Promise<CheckedRecord | DhtRefusal> {
-  if (!isValidTtl('value', ttlSeconds)) return 'expired'
-  if (!equalBytes(await digestOf(hash, code, value), key)) return 'wrong-key'
-  return { record: { kind: 'value', key, ttlSeconds, bytes }, signed: undefined }
-}
-
-async function checkSigned(
-  hash: Hash,
-  bytes: Uint8Array,
-  read: ReadSigned,
-  key: Uint8Array,
-  nowMs: number,
-): Promise<CheckedRecord | DhtRefusal> {
   if (read.kind === 'announcement' && tryDecodeAnnouncement(read.value) === undefined) return 'malformed'
   if (!isCurrent(read.kind, read, nowMs)) return 'expired'
   const record = await signedRecord(hash, await peerIdOf(hash, read.publicKey), read, bytes)
-  return equalBytes(record.key, key) ? { record, signed: read } : 'wrong-key'
+  if (!equalBytes(record.key, key)) return 'wrong-key'
+  const isSigned = await signatures.verify(read.publicKey, SIGN_RECORD, read.covered, read.signature)
+  return isSigned ? (record as Verified<StoredRecord>) : 'wrong-signature'
 }
 
 async function signedRecord(

@@ -22,13 +22,13 @@ export function asRead(query: DhtRequest): ShardRequest | undefined {
 }
 
 /**
- * Verifies a request from `asker`, the peer that the pass was issued to. A peer may store other peers' names, which then count
+ * Verifies a request from `sender`, the peer that the pass was issued to. A peer may store other peers' names, which then count
  * against its own quota, but it can only announce or provide keys for itself.
  */
 export async function verifyRequest(
   suite: VerifyingSuite,
   query: DhtRequest,
-  asker: Uint8Array,
+  sender: Uint8Array,
   nowMs: number,
 ): Promise<ShardRequest | DhtRefusal> {
   switch (query.kind) {
@@ -39,13 +39,13 @@ export async function verifyRequest(
     case 'put': {
       const record = await verifyRecord(suite, query.record, query.key, nowMs)
       if (typeof record === 'string') return record
-      if (record.kind === 'announcement' && !equalBytes(record.peer, asker)) return 'wrong-key'
-      return { kind: 'put', record, owner: asker }
+      if (record.kind === 'announcement' && !equalBytes(record.peer, sender)) return 'wrong-key'
+      return { kind: 'put', record, owner: sender }
     }
     case 'provide': {
       const verified = await verifyProvided(suite, query.announcement, nowMs)
       if (typeof verified === 'string') return verified
-      if (!equalBytes(verified.head.peer, asker)) return 'wrong-key'
+      if (!equalBytes(verified.head.peer, sender)) return 'wrong-key'
       return { kind: 'provide', head: verified.head, keys: verified.keys }
     }
   }

@@ -8,6 +8,8 @@ import { compareVersions } from '../records/precedence.ts'
 import type { Key } from '../types.ts'
 import { MESH_NODES_MAX } from './limits.ts'
 import type { RequestKind } from './messages.ts'
+import type { OwnPath } from './request-table.ts'
+import { isPut } from './router.ts'
 import { byDistance, type LookupResult, type Neighbour, type NodeId, type VerifiedItem } from './types.ts'
 
 /**
@@ -47,20 +49,26 @@ export class Lookup {
   readonly used = new Set<Neighbour>()
   /** True once every neighbour has been used as a first hop. */
   exhausted = false
+  /** The paths that await an answer, including the read-back. */
+  readonly paths = new Set<OwnPath>()
+  /** Number of results that are being verified. */
+  verifying = 0
+  /** Number of copies that have been reported as stored. */
+  copies = 0
   #active = 0
   #begun = 0
   #allowed: number
-  #verifying = 0
+
   /** Number of paths that returned a verified result. */
   #agreed = 0
-  #moreAtMs: number
+  #hedgeAtMs: number
   #graceAtMs: number | undefined
   #best: VerifiedItem | undefined
   readonly #providers = new Map<string, VerifiedItem>()
   readonly #nodes = new Map<string, NodeId>()
-  #copies = 0
+
   /** State of the read-back, an extra path that checks whether a record that we stored can really be found. */
-  #readBack: 'not yet' | 'under way' | 'over' = 'not yet'
+  #readBack: 'pending' | 'running' | 'done' = 'pending'
   #hops = 0
   #hopsOfFirst: number | undefined
 
@@ -68,40 +76,36 @@ export class Lookup {
     this.plan = plan
     this.deadlineMs = nowMs + MESH_LOOKUP_MS
     this.#allowed = plan.paths
-    this.#moreAtMs = nowMs + hedgeAfterMs
+    this.#hedgeAtMs = nowMs + hedgeAfterMs
   }
 
   /** The next time at which the lookup may have to act without an input. */
   get wakeAtMs(): number {
-    const more = this.#mayBeginMore ? this.#moreAtMs : this.deadlineMs
+    const more = this.#mayBeginMore ? this.#hedgeAtMs : this.deadlineMs
     return Math.min(this.deadlineMs, more, this.#graceAtMs ?? more)
   }
 
   get wantsPath(): boolean {
-    if (!this.#mayBeginMore || this.#active >= this.#allowed || this.#readBack === 'under way') return false
-    return this.#agreed === 0 || this.#agreed + this.#active + this.#verifying < MESH_QUORUM
-  }
-
-  get isPut(): boolean {
-    return this.plan.kind === 'store' || this.plan.kind === 'addProvider'
+    if (!this.#mayBeginMore || this.#active >= this.#allowed || this.#readBack === 'running') return false
+    return this.#agreed === 0 || this.#agreed + this.#active + this.verifying < MESH_QUORUM
   }
 
   /** True if this lookup stores a record and still has to read it back to confirm that it can be found. */
   get wantsReadBack(): boolean {
-    return this.isPut && this.#readBack === 'not yet' && this.#mayBeginMore
+    return isPut(this.plan.kind) && this.#readBack === 'pending' && this.#mayBeginMore
   }
 
   startReadBack(): void {
-    this.#readBack = 'under way'
+    this.#readBack = 'running'
   }
 
   /**
-   * Records the outcome of the read-back; `isThere` is also true if there was no neighbour left to ask. If the record was not
+   * Records the outcome of the read-back; `wasFound` is also true if there was no neighbour left to ask. If the record was not
    * found, some of the reported copies are discounted so that more paths start.
    */
-  wasReadBack(isThere: boolean): void {
-    this.#readBack = isThere ? 'over' : 'not yet'
-    if (!isThere) this.#copies = Math.min(this.#copies, MESH_COPIES) - MESH_COPIES_DISCOUNTED
+  endReadBack(wasFound: boolean): void {
+    this.#readBack = wasFound ? 'done' : 'pending'
+    if (!wasFound) this.copies = Math.min(this.copies, MESH_COPIES) - MESH_COPIES_DISCOUNTED
   }
 
   get #mayBeginMore(): boolean {
@@ -131,17 +135,17 @@ export class Lookup {
   }
 
   /** Allows one more parallel path if the running paths have not responded within `hedgeAfterMs`. */
-  waited(nowMs: number, hedgeAfterMs: number): void {
-    if (nowMs < this.#moreAtMs) return
+  hedgeIfDue(nowMs: number, hedgeAfterMs: number): void {
+    if (nowMs < this.#hedgeAtMs) return
     this.#allowed++
-    this.#moreAtMs = nowMs + hedgeAfterMs
+    this.#hedgeAtMs = nowMs + hedgeAfterMs
   }
 
   isOver(nowMs: number): boolean {
     if (nowMs >= this.deadlineMs || (this.#graceAtMs !== undefined && nowMs >= this.#graceAtMs)) return true
-    if (this.#readBack === 'under way') return false
-    if (this.#active === 0 && this.#verifying === 0 && !this.wantsPath) return true
-    if (this.isPut) return this.#copies >= MESH_COPIES
+    if (this.#readBack === 'running') return false
+    if (this.#active === 0 && this.verifying === 0 && !this.wantsPath) return true
+    if (isPut(this.plan.kind)) return this.copies >= MESH_COPIES
     return this.#best?.final === true || this.#agreed >= MESH_QUORUM
   }
 
@@ -149,14 +153,6 @@ export class Lookup {
     if (this.#best !== undefined && equalBytes(this.#best.bytes, bytes)) return true
     for (const item of this.#providers.values()) if (equalBytes(item.bytes, bytes)) return true
     return false
-  }
-
-  startVerification(): void {
-    this.#verifying++
-  }
-
-  verified(): void {
-    this.#verifying--
   }
 
   /** Counts a path that returned a valid result. The first such path starts a short grace period for the others. */
@@ -183,14 +179,10 @@ export class Lookup {
     for (const node of nodes) this.#nodes.set(toBase64url(node), node.slice())
   }
 
-  addCopies(copies: number): void {
-    this.#copies += copies
-  }
-
   get result(): LookupResult {
     const items = this.#best === undefined ? [...this.#providers.values()] : [this.#best]
     const nodes = [...this.#nodes.values()].sort(byDistance(this.plan.key)).slice(0, MESH_NODES_MAX)
     const hops = this.#hopsOfFirst ?? this.#hops
-    return { items, nodes, copies: this.#copies, hops, paths: this.#begun }
+    return { items, nodes, copies: this.copies, hops, paths: this.#begun }
   }
 }

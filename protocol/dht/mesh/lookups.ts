@@ -4,7 +4,7 @@
 import { equalBytes } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
-import { NO_BYTES } from '../../core/base/units.ts'
+import { NEVER, NO_BYTES } from '../../core/base/units.ts'
 import type { Key } from '../types.ts'
 import {
   MESH_DETOURS,
@@ -76,11 +76,9 @@ const POSTPONED_MS = 1_000
 export class MeshRepublisher {
   readonly #publications = new Map<string, MeshPublication & { dueAtMs: number }>()
 
-  get wakeAtMs(): number | undefined {
-    let first: number | undefined
-    for (const { dueAtMs } of this.#publications.values()) {
-      if (first === undefined || dueAtMs < first) first = dueAtMs
-    }
+  get wakeAtMs(): number {
+    let first = NEVER
+    for (const { dueAtMs } of this.#publications.values()) first = Math.min(first, dueAtMs)
     return first
   }
 
@@ -91,10 +89,6 @@ export class MeshRepublisher {
     if (!this.#publications.has(name) && this.#publications.size >= MESH_PUBLISHED_MAX)
       throw new RangeError(`more than ${MESH_PUBLISHED_MAX} records are published`)
     this.#publications.set(name, { ...publication, dueAtMs: nowMs })
-  }
-
-  remove(key: Key): void {
-    for (const itemKind of ['record', 'provided']) this.#publications.delete(itemKind + toBase64url(key))
   }
 
   /** Delays the records that are due, because too many are already being republished. */
@@ -125,6 +119,14 @@ interface PathResult {
   agreed: boolean
 }
 
+type PathRequest = Pick<Lookup['plan'], 'kind' | 'number' | 'bytes' | 'detours'>
+/** `wasSent` is false if no unused neighbour was left to start the path. */
+type PathListener = Pick<OwnPath, 'answered'> & { ended(wasSent: boolean): void }
+
+/** Returns the records or provider entries in an answer. */
+const itemsIn = (answer: PathAnswer) =>
+  answer.kind === 'record' ? [answer.bytes] : answer.kind === 'providers' ? answer.provided : []
+
 const PUTS = { record: 'store', provided: 'addProvider' } as const
 
 export class Lookups {
@@ -133,8 +135,7 @@ export class Lookups {
   readonly #config: Pick<MeshConfig, 'paths' | 'pathsMax'>
   readonly #pathTimeout = new PathTimeout()
   readonly #published = new MeshRepublisher()
-  /** Lookups with their active paths. */
-  readonly #lookups = new Map<Lookup, Set<OwnPath>>()
+  readonly #lookups = new Set<Lookup>()
   /** Number of running lookups that republish a record. These are not reported to the host. */
   #publishing = 0
 
@@ -144,11 +145,8 @@ export class Lookups {
     this.#config = config
   }
 
-  get wakeAtMs(): number | undefined {
-    let first = this.#published.wakeAtMs
-    for (const { wakeAtMs } of this.#lookups.keys())
-      if (first === undefined || wakeAtMs < first) first = wakeAtMs
-    return first
+  get wakeAtMs(): number {
+    return Math.min(this.#published.wakeAtMs, ...Array.from(this.#lookups, ({ wakeAtMs }) => wakeAtMs))
   }
 
   find(host: number, kind: RequestKind, key: Key, isThorough: boolean): void {
@@ -166,19 +164,15 @@ export class Lookups {
     const lookup = this.#begin(host, PUTS[itemKind], key, item.bytes, MESH_STORE_DETOURS)
     const { held, links, dateMs } = this.#state
     const isNear = links.neighbours.nearerThanUs(key) < MESH_NEAR
-    if (isNear && held.put(itemKind, key, item, dateMs)) lookup.addCopies(1)
+    if (isNear && held.put(itemKind, key, item, dateMs)) lookup.copies++
   }
 
   publish(itemKind: PublicationKind, key: Key, item: VerifiedItem): void {
     this.#published.add({ itemKind, key: key.slice(), item }, this.#state.nowMs)
   }
 
-  retract(key: Key): void {
-    this.#published.remove(key)
-  }
-
   cancel(host: number): void {
-    for (const lookup of this.#lookups.keys()) if (lookup.plan.host === host) this.#forget(lookup)
+    for (const lookup of this.#lookups) if (lookup.plan.host === host) this.#forget(lookup)
   }
 
   onWake(): void {
@@ -194,8 +188,8 @@ export class Lookups {
   /** Runs after every input. Begins the paths that lookups need, and completes finished lookups. */
   settle(): void {
     const { nowMs } = this.#state
-    for (const lookup of this.#lookups.keys()) {
-      lookup.waited(nowMs, this.#hedgeAfterMs)
+    for (const lookup of this.#lookups) {
+      lookup.hedgeIfDue(nowMs, this.#hedgeAfterMs)
       while (!lookup.isOver(nowMs) && lookup.wantsPath) this.#startPath(lookup)
       if (!lookup.isOver(nowMs)) continue
       if (nowMs < lookup.deadlineMs && lookup.wantsReadBack) this.#startReadBack(lookup)
@@ -211,85 +205,60 @@ export class Lookups {
     if (host !== undefined && this.#lookups.size - this.#publishing >= MESH_LOOKUPS_MAX)
       throw new RangeError(`more than ${MESH_LOOKUPS_MAX} lookups`)
     if (host === undefined) this.#publishing++
-    const { nowMs } = this.#state
-    const finding = {
-      paths: this.#config.paths ?? MESH_PATHS,
-      pathsMax: this.#config.pathsMax ?? MESH_PATHS_MAX,
-    }
-    const storing = { paths: MESH_STORE_PATHS, pathsMax: MESH_PATHS_MAX }
-    const plan = {
-      host,
-      number: this.#number(),
-      kind,
-      key: key.slice(),
-      bytes,
-      detours,
-      ...(isPut(kind) ? storing : finding),
-    }
-    const lookup = new Lookup(plan, nowMs, this.#hedgeAfterMs)
-    this.#lookups.set(lookup, new Set())
+    const { paths = MESH_PATHS, pathsMax = MESH_PATHS_MAX } = isPut(kind)
+      ? { paths: MESH_STORE_PATHS }
+      : this.#config
+    const plan = { host, number: this.#number(), kind, key: key.slice(), bytes, detours, paths, pathsMax }
+    const lookup = new Lookup(plan, this.#state.nowMs, this.#hedgeAfterMs)
+    this.#lookups.add(lookup)
     return lookup
   }
 
   #startPath(lookup: Lookup): void {
-    const { kind, key, bytes, number, detours } = lookup.plan
     const beganAtMs = this.#state.nowMs
-    const usedBefore = lookup.used.size
-    const paths = this.#lookups.get(lookup)
-    const path: OwnPath = {
-      used: lookup.used,
+    lookup.onPathStarted()
+    this.#sendRequest(lookup, lookup.plan, {
       answered: (answer, from) => {
-        paths?.delete(path)
         this.#pathTimeout.measured(this.#state.nowMs - beganAtMs)
         this.#pathAnswered(lookup, from, answer)
       },
-      ended: () => {
-        paths?.delete(path)
-        if (lookup.used.size === usedBefore) lookup.onPathUnavailable()
-        else lookup.onPathEnded(0)
-      },
-    }
-    lookup.onPathStarted()
-    paths?.add(path)
-    this.#sendRequest(kind, key, bytes, number, detours, lookup.deadlineMs, path)
+      ended: (wasSent) => (wasSent ? lookup.onPathEnded(0) : lookup.onPathUnavailable()),
+    })
   }
 
   /** Searches for the stored record through an unused neighbour. This exposes nodes that only claim to have stored it. */
   #startReadBack(lookup: Lookup): void {
-    const { kind, key, bytes } = lookup.plan
-    const usedBefore = lookup.used.size
-    const paths = this.#lookups.get(lookup)
-    const isOver = (isThere: boolean) => {
-      paths?.delete(path)
-      lookup.wasReadBack(isThere)
-    }
-    const path: OwnPath = {
-      used: lookup.used,
-      answered: (answer) => {
-        const returned =
-          answer.kind === 'record' ? [answer.bytes] : answer.kind === 'providers' ? answer.provided : []
-        isOver(returned.some((one) => equalBytes(one, bytes)))
-      },
-      ended: () => isOver(lookup.used.size === usedBefore),
-    }
+    const kind = lookup.plan.kind === 'store' ? 'findValue' : 'getProviders'
+    const search = { kind, number: this.#number(), bytes: NO_BYTES, detours: MESH_DETOURS } as const
     lookup.startReadBack()
-    paths?.add(path)
-    const asks = kind === 'store' ? 'findValue' : 'getProviders'
-    this.#sendRequest(asks, key, NO_BYTES, this.#number(), MESH_DETOURS, lookup.deadlineMs, path)
+    this.#sendRequest(lookup, search, {
+      answered: (answer) =>
+        lookup.endReadBack(itemsIn(answer).some((item) => equalBytes(item, lookup.plan.bytes))),
+      ended: (wasSent) => lookup.endReadBack(!wasSent),
+    })
   }
 
-  #sendRequest(
-    kind: RequestKind,
-    key: Key,
-    bytes: Uint8Array,
-    lookup: bigint,
-    detours: number,
-    deadlineMs: number,
-    path: OwnPath,
-  ): void {
-    // The router handles our own path like a neighbour's request with its full hop budget.
-    const withinMs = Math.min(MESH_PATH_MS, deadlineMs - this.#state.nowMs)
-    this.#router.begin({ kind, token: 0, lookup, hops: MESH_HOPS_MAX, detours, withinMs, key, bytes }, path)
+  /** Starts one path. The router handles it like a neighbour's request with a full budget of hops. */
+  #sendRequest(lookup: Lookup, { kind, number, bytes, detours }: PathRequest, listener: PathListener): void {
+    const { used, paths, plan } = lookup
+    const usedBefore = used.size
+    const path: OwnPath = {
+      used,
+      answered: (answer, from) => {
+        paths.delete(path)
+        listener.answered(answer, from)
+      },
+      ended: () => {
+        paths.delete(path)
+        listener.ended(used.size > usedBefore)
+      },
+    }
+    paths.add(path)
+    const withinMs = Math.min(MESH_PATH_MS, lookup.deadlineMs - this.#state.nowMs)
+    this.#router.begin(
+      { kind, token: 0, lookup: number, hops: MESH_HOPS_MAX, detours, withinMs, key: plan.key, bytes },
+      path,
+    )
   }
 
   /** Generates a lookup id, and registers it so that the router refuses the lookup if it loops back to this node. */
@@ -304,18 +273,17 @@ export class Lookups {
     const { kind, key } = lookup.plan
     const hops = nextHop(answer.hops)
     lookup.onPathEnded(hops)
-    if (answer.kind === 'stored') return lookup.addCopies(Math.min(answer.copies, MESH_COPIES_OF_PATH))
+    if (answer.kind === 'stored') lookup.copies += Math.min(answer.copies, MESH_COPIES_OF_PATH)
     if (answer.kind === 'nodes') {
       lookup.addNodes(answer.nodes)
       if (kind === 'findNode') lookup.countResult(hops, this.#state.nowMs, this.#hedgeAfterMs)
       else lookup.onPathEmpty()
-      return
     }
     const result: PathResult = { hops, agreed: false }
-    for (const bytes of answer.kind === 'record' ? [answer.bytes] : answer.provided) {
+    for (const bytes of itemsIn(answer)) {
       if (lookup.knows(bytes)) this.#countResult(lookup, result)
       else {
-        lookup.startVerification()
+        lookup.verifying++
         this.#state.verify(itemKindOf(kind), key, bytes, (item) => this.#found(lookup, from, result, item))
       }
     }
@@ -323,7 +291,7 @@ export class Lookups {
 
   #found(lookup: Lookup, from: RoutingEntry, result: PathResult, item: VerifiedItem | undefined): void {
     if (!this.#lookups.has(lookup)) return
-    lookup.verified()
+    lookup.verifying--
     if (item === undefined) return this.#state.reject(from, 'unverified')
     this.#addItem(lookup, item)
     this.#countResult(lookup, result)
@@ -340,10 +308,9 @@ export class Lookups {
   }
 
   #forget(lookup: Lookup): void {
-    const paths = this.#lookups.get(lookup)
     this.#lookups.delete(lookup)
     if (lookup.plan.host === undefined) this.#publishing--
-    if (paths !== undefined && paths.size > 0) this.#router.forget(paths)
+    if (lookup.paths.size > 0) this.#router.forget(lookup.paths)
   }
 
   get #hedgeAfterMs(): number {

@@ -14,6 +14,7 @@
 //    verifications and the record store are all limited.
 
 import type { DateOf } from '../../core/base/machine-interface.ts'
+import { NEVER } from '../../core/base/units.ts'
 import { Lookups } from './lookups.ts'
 import { isRequest, tryDecodeMesh } from './messages.ts'
 import { NodeState } from './node-state.ts'
@@ -54,13 +55,14 @@ export class MeshNode implements MeshMachine {
   }
 
   get wakeAtMs(): number | undefined {
-    const times = [this.#state.links.wakeAtMs, this.#router.wakeAtMs, this.#lookups.wakeAtMs]
-    const due = times.filter((time) => time !== undefined)
-    return due.length === 0 ? undefined : Math.min(...due)
+    const atMs = Math.min(this.#state.links.wakeAtMs, this.#router.wakeAtMs, this.#lookups.wakeAtMs)
+    return atMs === NEVER ? undefined : atMs
   }
 
   receive(input: MeshInput, nowMs: number): readonly MeshEffect[] {
-    this.#state.beginInput(nowMs, this.#dateOf?.(nowMs) ?? nowMs)
+    this.#state.nowMs = nowMs
+    this.#state.dateMs = this.#dateOf?.(nowMs) ?? nowMs
+    this.#state.effects = []
     this.#receive(input)
     this.#lookups.settle()
     return this.#state.effects
@@ -84,8 +86,7 @@ export class MeshNode implements MeshMachine {
         return this.#lookups.cancel(input.lookup)
       case 'publish':
         return this.#lookups.publish(input.itemKind, input.key, input.item)
-      case 'retract':
-        return this.#lookups.retract(input.key)
+
       case 'verified':
         return this.#state.verified(input.task, input.item)
       case 'wake':
@@ -103,7 +104,7 @@ export class MeshNode implements MeshMachine {
       return this.#state.drop('rate-limited', neighbour)
     const message = tryDecodeMesh(bytes)
     if (message === undefined) return this.#state.reject(entry, 'malformed')
-    if (isRequest(message)) return this.#router.asked(entry, message)
+    if (isRequest(message)) return this.#router.onRequest(entry, message)
     switch (message.kind) {
       case 'ping':
         return this.#state.send(entry, { kind: 'pong', token: message.token })
@@ -111,7 +112,7 @@ export class MeshNode implements MeshMachine {
         if (!links.pong(entry, message.token, nowMs)) this.#state.drop('stale', neighbour)
         return
       default:
-        return this.#router.answered(entry, message)
+        return this.#router.onAnswer(entry, message)
     }
   }
 }

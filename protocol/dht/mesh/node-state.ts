@@ -18,7 +18,7 @@ export class NodeState {
   nowMs = 0
   /** The current date, which is used to expire records. */
   dateMs = 0
-  #effects: MeshEffect[] = []
+  effects: MeshEffect[] = []
   readonly #tasks = new Map<number, Verified>()
   #nextTask = 1
 
@@ -29,19 +29,8 @@ export class NodeState {
     this.held = new RecordStore(self, random)
   }
 
-  /** Prepares for a new input by setting the time and clearing the previous input's effects. */
-  beginInput(nowMs: number, dateMs: number): void {
-    this.nowMs = nowMs
-    this.dateMs = dateMs
-    this.#effects = []
-  }
-
-  get effects(): readonly MeshEffect[] {
-    return this.#effects
-  }
-
   emit(effect: MeshEffect): void {
-    this.#effects.push(effect)
+    this.effects.push(effect)
   }
 
   /** Does nothing if the neighbour is no longer linked. */

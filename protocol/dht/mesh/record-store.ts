@@ -18,30 +18,25 @@ import type { NodeId, PublicationKind, VerifiedItem } from './types.ts'
 export const MESH_HELD_RECORDS_MAX = 1_024
 export const MESH_HELD_BYTES_MAX = 8 * MIB
 
+/** The items under one key. Providers are named by their PeerId, and the key's record has the name RECORD. */
 interface Slot {
   readonly key: Key
-  record: VerifiedItem | undefined
-  readonly providers: Map<string, VerifiedItem>
+  readonly items: Map<string, VerifiedItem>
 }
+
+const RECORD = ''
 
 export class RecordStore {
   readonly #self: NodeId
   readonly #selection: ProviderSelection
   readonly #slots = new Map<string, Slot>()
-  #records = 0
-  #bytes = 0
+  /** The number and the total size of the stored records and provider entries. */
+  records = 0
+  bytes = 0
 
   constructor(self: NodeId, random: Random) {
     this.#selection = new ProviderSelection(random)
     this.#self = self
-  }
-
-  get records(): number {
-    return this.#records
-  }
-
-  get bytes(): number {
-    return this.#bytes
   }
 
   /**
@@ -51,84 +46,55 @@ export class RecordStore {
   put(itemKind: PublicationKind, key: Key, item: VerifiedItem, nowMs: number): boolean {
     if (item.expiresAtMs <= nowMs || item.bytes.length > MESH_HELD_BYTES_MAX) return false
     const name = toBase64url(key)
-    const slot = this.#slots.get(name) ?? { key: key.slice(), record: undefined, providers: new Map() }
-    const kept = { ...item, bytes: item.bytes.slice() }
-    if (itemKind === 'record') {
-      if (
-        slot.record !== undefined &&
-        slot.record.expiresAtMs > nowMs &&
-        compareVersions(slot.record, item) > 0
-      )
-        return false
-      this.#count(slot.record, -1)
-      slot.record = kept
-    } else {
-      const provider = toBase64url(item.peer ?? item.digest)
-      const known = slot.providers.get(provider)
-      if (known !== undefined && known.expiresAtMs > item.expiresAtMs) return false
-      if (known === undefined && slot.providers.size >= MESH_PROVIDERS_MAX) this.#evictProvider(slot, nowMs)
-      this.#count(known, -1)
-      slot.providers.set(provider, kept)
+    const slot: Slot = this.#slots.get(name) ?? { key: key.slice(), items: new Map() }
+    const id = itemKind === 'record' ? RECORD : toBase64url(item.peer ?? item.digest)
+    const known = slot.items.get(id)
+    if (known !== undefined && known.expiresAtMs > nowMs) {
+      const isOlder = id === RECORD ? compareVersions(known, item) > 0 : known.expiresAtMs > item.expiresAtMs
+      if (isOlder) return false
     }
-    this.#count(kept, 1)
+    if (known === undefined && id !== RECORD) {
+      const providers = new Map([...slot.items].filter(([other]) => other !== RECORD))
+      if (providers.size >= MESH_PROVIDERS_MAX) this.#remove(slot, this.#selection.toEvict(providers, nowMs))
+    }
+    this.records += known === undefined ? 1 : 0
+    this.bytes += item.bytes.length - (known?.bytes.length ?? 0)
+    slot.items.set(id, { ...item, bytes: item.bytes.slice() })
     this.#slots.set(name, slot)
-    return this.#evictUntilWithinLimits(name, nowMs)
+    if (this.#isFull) this.#evict(nowMs)
+    return this.#slots.has(name)
   }
 
   record(key: Key, nowMs: number): VerifiedItem | undefined {
-    const record = this.#slots.get(toBase64url(key))?.record
+    const record = this.#slots.get(toBase64url(key))?.items.get(RECORD)
     return record !== undefined && record.expiresAtMs > nowMs ? record : undefined
   }
 
   providers(key: Key, nowMs: number): VerifiedItem[] {
-    const providers = this.#slots.get(toBase64url(key))?.providers
-    return providers === undefined
-      ? []
-      : [...providers.values()].filter(({ expiresAtMs }) => expiresAtMs > nowMs)
-  }
-
-  #evictProvider({ providers }: Slot, nowMs: number): void {
-    const peer = this.#selection.toEvict(providers, nowMs)
-    this.#count(providers.get(peer), -1)
-    providers.delete(peer)
-  }
-
-  /** Deletes items until the store is within its limits. Returns whether the key `name` is still stored. */
-  #evictUntilWithinLimits(name: string, nowMs: number): boolean {
-    if (!this.#isFull) return true
-    for (const [other, slot] of this.#slots) this.#removeExpired(other, slot, nowMs)
-    while (this.#isFull) {
-      let [farthest, slot] = [...this.#slots][0] as [string, Slot]
-      for (const [other, candidate] of this.#slots) {
-        if (compareDistance(slot.key, candidate.key, this.#self) < 0) [farthest, slot] = [other, candidate]
-      }
-      this.#count(slot.record, -1)
-      for (const item of slot.providers.values()) this.#count(item, -1)
-      this.#slots.delete(farthest)
-    }
-    return this.#slots.has(name)
+    const items = [...(this.#slots.get(toBase64url(key))?.items ?? [])]
+    return items.flatMap(([id, item]) => (id !== RECORD && item.expiresAtMs > nowMs ? item : []))
   }
 
   get #isFull(): boolean {
-    return this.#records > MESH_HELD_RECORDS_MAX || this.#bytes > MESH_HELD_BYTES_MAX
+    return this.records > MESH_HELD_RECORDS_MAX || this.bytes > MESH_HELD_BYTES_MAX
   }
 
-  #removeExpired(name: string, slot: Slot, nowMs: number): void {
-    if (slot.record !== undefined && slot.record.expiresAtMs <= nowMs) {
-      this.#count(slot.record, -1)
-      slot.record = undefined
+  /** Deletes all expired items, and then the farthest keys until the store is within its limits. */
+  #evict(nowMs: number): void {
+    for (const slot of this.#slots.values())
+      for (const [id, { expiresAtMs }] of slot.items) if (expiresAtMs <= nowMs) this.#remove(slot, id)
+    while (this.#isFull) {
+      const farthest = [...this.#slots.values()].reduce((a, b) =>
+        compareDistance(a.key, b.key, this.#self) < 0 ? b : a,
+      )
+      for (const id of farthest.items.keys()) this.#remove(farthest, id)
     }
-    for (const [provider, item] of slot.providers) {
-      if (item.expiresAtMs > nowMs) continue
-      slot.providers.delete(provider)
-      this.#count(item, -1)
-    }
-    if (slot.record === undefined && slot.providers.size === 0) this.#slots.delete(name)
   }
 
-  #count(item: VerifiedItem | undefined, times: 1 | -1): void {
-    if (item === undefined) return
-    this.#records += times
-    this.#bytes += times * item.bytes.length
+  #remove({ key, items }: Slot, id: string): void {
+    this.records--
+    this.bytes -= items.get(id)?.bytes.length ?? 0
+    items.delete(id)
+    if (items.size === 0) this.#slots.delete(toBase64url(key))
   }
 }

@@ -2,6 +2,7 @@
 // this table knows where each answer has to go, requests need no sender address and answers need no route.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
+import { NEVER } from '../../core/base/units.ts'
 import type { Answer, MeshRequest } from './messages.ts'
 import type { RoutingEntry } from './routing-table.ts'
 import type { Neighbour } from './types.ts'
@@ -27,7 +28,7 @@ export interface OwnPath {
 
 export interface ForwardedRequest {
   /** The request as it was received, or as it was built for one of our own paths. */
-  readonly ask: MeshRequest
+  readonly message: MeshRequest
   readonly for: { readonly entry: RoutingEntry; readonly token: number } | OwnPath
   readonly deadlineMs: number
   readonly tried: Neighbour[]
@@ -46,12 +47,12 @@ interface Sent {
   readonly request: ForwardedRequest
   readonly to: RoutingEntry
   /** When to try another neighbour as well. Undefined if another neighbour has already been tried, or if none may be tried. */
-  moreAtMs: number | undefined
+  hedgeAtMs: number | undefined
 }
 
-/** `more` means that the neighbour is slow and another should be tried too. `over` means that the deadline has passed. */
+/** `hedge` means that the neighbour is slow and another should be tried too. `expired` means that the deadline has passed. */
 export interface RequestTimer {
-  readonly kind: 'more' | 'over'
+  readonly kind: 'hedge' | 'expired'
   readonly request: ForwardedRequest
   readonly to: RoutingEntry
 }
@@ -63,11 +64,7 @@ export class RequestTable {
   readonly #sent = new Map<number, Sent>()
   readonly #late = new BoundedMap<number, Neighbour>(LATE_MAX)
   /** A lower bound on the time at which the next timer is due. */
-  #dueAtMs: number | undefined
-
-  get wakeAtMs(): number | undefined {
-    return this.#dueAtMs
-  }
+  wakeAtMs = NEVER
 
   canForward(entry: RoutingEntry): boolean {
     return this.#sent.size < MESH_FORWARDED_MAX && entry.forwarded < MESH_FORWARDED_PER_NEIGHBOUR_MAX
@@ -77,12 +74,12 @@ export class RequestTable {
     return !this.#sent.has(token) && !this.#late.has(token)
   }
 
-  wait(token: number, request: ForwardedRequest, to: RoutingEntry, moreAtMs: number | undefined): void {
-    const sent = { request, to, moreAtMs }
+  wait(token: number, request: ForwardedRequest, to: RoutingEntry, hedgeAtMs: number | undefined): void {
+    const sent = { request, to, hedgeAtMs }
     this.#sent.set(token, sent)
     if ('entry' in request.for && request.inFlight === 0) request.for.entry.forwarded++
     request.inFlight++
-    this.#isDue(sent)
+    this.#schedule(sent)
   }
 
   /**
@@ -101,9 +98,9 @@ export class RequestTable {
   }
 
   /** Ends requests whose answers are no longer needed. */
-  forget(isMeant: (request: ForwardedRequest) => boolean): void {
+  forget(matches: (request: ForwardedRequest) => boolean): void {
     for (const [token, sent] of this.#sent) {
-      if (!isMeant(sent.request)) continue
+      if (!matches(sent.request)) continue
       sent.request.over = true
       this.#end(token, sent)
       this.#late.set(token, sent.to.neighbour)
@@ -123,34 +120,33 @@ export class RequestTable {
 
   takeDue(nowMs: number): RequestTimer[] {
     const due: RequestTimer[] = []
-    if (this.#dueAtMs === undefined || this.#dueAtMs > nowMs) return due
-    this.#dueAtMs = undefined
+    if (this.wakeAtMs > nowMs) return due
+    this.wakeAtMs = NEVER
     for (const [token, sent] of this.#sent) {
       const { request, to } = sent
       if (request.deadlineMs <= nowMs) {
         this.#end(token, sent)
         this.#late.set(token, to.neighbour)
-        due.push({ kind: 'over', request, to })
+        due.push({ kind: 'expired', request, to })
         continue
       }
-      if (sent.moreAtMs !== undefined && sent.moreAtMs <= nowMs) {
-        sent.moreAtMs = undefined
-        due.push({ kind: 'more', request, to })
+      if (sent.hedgeAtMs !== undefined && sent.hedgeAtMs <= nowMs) {
+        sent.hedgeAtMs = undefined
+        due.push({ kind: 'hedge', request, to })
       }
-      this.#isDue(sent)
+      this.#schedule(sent)
     }
     return due
   }
 
-  #isDue({ request, moreAtMs }: Sent): void {
-    const atMs = Math.min(request.deadlineMs, moreAtMs ?? request.deadlineMs)
-    if (this.#dueAtMs === undefined || atMs < this.#dueAtMs) this.#dueAtMs = atMs
+  #schedule({ request, hedgeAtMs }: Sent): void {
+    this.wakeAtMs = Math.min(this.wakeAtMs, request.deadlineMs, hedgeAtMs ?? NEVER)
   }
 
   #end(token: number, { request }: Sent): void {
     this.#sent.delete(token)
     request.inFlight--
     if ('entry' in request.for && request.inFlight === 0) request.for.entry.forwarded--
-    if (this.#sent.size === 0) this.#dueAtMs = undefined
+    if (this.#sent.size === 0) this.wakeAtMs = NEVER
   }
 }

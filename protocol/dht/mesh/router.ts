@@ -24,7 +24,7 @@ const MESH_SILENCE_MS = 150
 /** Maximum number of neighbours that a node tries for one request, including those that refuse at once. */
 const MESH_TRIES_MAX = 4
 /** Number of lookup ids that a node remembers in order to forward each lookup only once. */
-export const MESH_SEEN_MAX = 1_024
+const MESH_SEEN_MAX = 1_024
 /**
  * Maximum number of concurrent verifications on behalf of neighbours, at 2 ms each. Beyond this, writes are refused as `busy`
  * and records in answers are ignored.
@@ -48,7 +48,8 @@ export const nextHop = (hops: number) => Math.min(MESH_HOPS_MAX, hops + 1)
 
 export class RequestRouter {
   readonly #state: NodeState
-  readonly #seen = new ForwardedLookups()
+  /** The most recent lookups that this node has forwarded. Forwarding each only once prevents routing loops. */
+  readonly #seen = new BoundedMap<bigint, true>(MESH_SEEN_MAX)
   readonly #pending = new RequestTable()
   /** Number of verifications in progress, for records to store and for records in answers. */
   #verifying = 0
@@ -59,47 +60,49 @@ export class RequestRouter {
     this.#nextToken = randomU32(state.random)
   }
 
-  get wakeAtMs(): number | undefined {
+  get wakeAtMs(): number {
     return this.#pending.wakeAtMs
   }
 
   /** Marks a lookup of our own as seen, so that this node does not forward it for others. */
   markAsOurs(lookup: bigint): void {
-    this.#seen.add(lookup)
+    this.#seen.set(lookup, true)
   }
 
-  begin(ask: MeshRequest, path: OwnPath): void {
-    this.#forward(this.#newRequest(ask, path))
+  begin(message: MeshRequest, path: OwnPath): void {
+    this.#forward(this.#newRequest(message, path))
   }
 
-  #newRequest(ask: MeshRequest, asker: ForwardedRequest['for']): ForwardedRequest {
-    const deadlineMs = this.#state.nowMs + ask.withinMs
+  #newRequest(message: MeshRequest, origin: ForwardedRequest['for']): ForwardedRequest {
+    const deadlineMs = this.#state.nowMs + message.withinMs
     const counts = { reroutes: 0, copies: 0, inFlight: 0, checking: 0 } as const
-    return { ask, for: asker, deadlineMs, tried: [], ...counts, over: false }
+    return { message, for: origin, deadlineMs, tried: [], ...counts, over: false }
   }
 
   forget(paths: ReadonlySet<OwnPath>): void {
     this.#pending.forget((request) => !('entry' in request.for) && paths.has(request.for))
   }
 
-  asked(entry: RoutingEntry, ask: MeshRequest): void {
+  onRequest(entry: RoutingEntry, message: MeshRequest): void {
     const { links, nowMs } = this.#state
     const refuse = (reason: MeshRefusal) =>
-      this.#state.send(entry, { kind: 'refused', token: ask.token, reason })
+      this.#state.send(entry, { kind: 'refused', token: message.token, reason })
     if (!links.neighbours.admitRequest(entry, nowMs)) {
       this.#state.drop('rate-limited', entry.neighbour)
       return refuse('busy')
     }
     // Answer from the local store even if this lookup was seen before. Otherwise an attacker could hide a record by sending
     // the lookup here first.
-    if (this.#answerLocally(entry, ask)) return
+    if (this.#answerLocally(entry, message)) return
     if (!this.#pending.canForward(entry)) return refuse('busy')
-    if (!this.#seen.add(ask.lookup)) return refuse('served')
-    const request = this.#newRequest(ask, { entry, token: ask.token })
-    if (!isPut(ask.kind) || links.neighbours.nearerThanUs(ask.key) >= MESH_NEAR) return this.#forward(request)
+    if (this.#seen.has(message.lookup)) return refuse('served')
+    this.#seen.set(message.lookup, true)
+    const request = this.#newRequest(message, { entry, token: message.token })
+    if (!isPut(message.kind) || links.neighbours.nearerThanUs(message.key) >= MESH_NEAR)
+      return this.#forward(request)
     if (this.#verifying >= MESH_VERIFYING_MAX) return refuse('busy')
     this.#verifying++
-    this.#state.verify(itemKindOf(ask.kind), ask.key, ask.bytes, (item) =>
+    this.#state.verify(itemKindOf(message.kind), message.key, message.bytes, (item) =>
       this.#storeAndForward(request, entry, item),
     )
   }
@@ -120,7 +123,7 @@ export class RequestRouter {
 
   /** Stores a verified record and forwards the request. An invalid record is refused and goes no further. */
   #storeAndForward(request: ForwardedRequest, entry: RoutingEntry, item: VerifiedItem | undefined): void {
-    const { kind, key, token } = request.ask
+    const { kind, key, token } = request.message
     this.#verifying--
     if (item === undefined) {
       this.#state.reject(entry, 'unverified')
@@ -133,27 +136,28 @@ export class RequestRouter {
 
   /** Sends the request to the next neighbour, or ends the path if there is no suitable one. */
   #forward(request: ForwardedRequest): void {
-    const { ask, tried } = request
+    const { message, tried } = request
     const { links, nowMs } = this.#state
     const withinMs = Math.floor(request.deadlineMs - nowMs - MESH_HOP_MS)
     if (withinMs < MESH_HOP_MS_MIN) return this.#end(request, 'late')
-    if (ask.hops === 0 || tried.length >= MESH_TRIES_MAX) return this.#end(request)
-    const next = links.neighbours.next(ask.key, isExcluded(request))
+    if (message.hops === 0 || tried.length >= MESH_TRIES_MAX) return this.#end(request)
+    const next = links.neighbours.next(message.key, isExcluded(request))
     const isOwn = !('entry' in request.for)
     // Our own paths may start with a hop away from the key, because each must start at a different neighbour.
-    const isAway = !isOwn && next !== undefined && compareDistance(next.node, this.#state.self, ask.key) >= 0
-    const detours = ask.detours - Math.max(request.reroutes, isAway ? 1 : 0)
+    const isFarther =
+      !isOwn && next !== undefined && compareDistance(next.node, this.#state.self, message.key) >= 0
+    const detours = message.detours - Math.max(request.reroutes, isFarther ? 1 : 0)
     if (next === undefined || detours < 0) return this.#end(request)
     // Close to the key, a refusal means that another path of this lookup has already been there, so more distant neighbours
     // would add nothing.
-    if (isAway && tried.length > 0 && !isPut(ask.kind)) return this.#end(request)
+    if (isFarther && tried.length > 0 && !isPut(message.kind)) return this.#end(request)
     const token = this.#token()
     tried.push(next.neighbour)
     if (!('entry' in request.for)) request.for.used.add(next.neighbour)
-    const moreAtMs =
-      isOwn || isPut(ask.kind) || detours === 0 ? undefined : nowMs + ask.hops * MESH_SILENCE_MS
-    this.#pending.wait(token, request, next, moreAtMs)
-    this.#state.send(next, { ...ask, token, hops: ask.hops - 1, detours, withinMs })
+    const hedgeAtMs =
+      isOwn || isPut(message.kind) || detours === 0 ? undefined : nowMs + message.hops * MESH_SILENCE_MS
+    this.#pending.wait(token, request, next, hedgeAtMs)
+    this.#state.send(next, { ...message, token, hops: message.hops - 1, detours, withinMs })
   }
 
   /**
@@ -166,14 +170,14 @@ export class RequestRouter {
     this.#forward(request)
   }
 
-  answered(entry: RoutingEntry, answer: Answer): void {
+  onAnswer(entry: RoutingEntry, answer: Answer): void {
     const request = this.#pending.take(answer.token, entry.neighbour)
     if (request === undefined) return this.#state.reject(entry, 'unexpected')
     if (request === 'late') {
       this.#state.links.neighbours.answered(entry)
       return this.#state.drop('stale', entry.neighbour)
     }
-    if (!ANSWERS[request.ask.kind].includes(answer.kind)) {
+    if (!ANSWERS[request.message.kind].includes(answer.kind)) {
       this.#state.reject(entry, 'unexpected')
       return this.#forward(request)
     }
@@ -183,8 +187,8 @@ export class RequestRouter {
       this.#markAnswered(request)
       return request.for.answered(answer, entry)
     }
-    const isNothing = answer.kind === 'nodes' && request.ask.kind !== 'findNode'
-    if (isNothing && request.ask.detours - request.reroutes > MESH_DETOURS) return this.#reroute(request)
+    const isNothing = answer.kind === 'nodes' && request.message.kind !== 'findNode'
+    if (isNothing && request.message.detours - request.reroutes > MESH_DETOURS) return this.#reroute(request)
     if (answer.kind === 'record') return this.#verifyAnswer(request, entry, answer)
     this.#relayAnswer(request, answer)
   }
@@ -198,7 +202,7 @@ export class RequestRouter {
     entry: RoutingEntry,
     answer: Answer & { readonly kind: 'record' },
   ): void {
-    const { key } = request.ask
+    const { key } = request.message
     const { held, links } = this.#state
     if (this.#verifying >= MESH_VERIFYING_MAX) return this.#forward(request)
     this.#verifying++
@@ -223,7 +227,7 @@ export class RequestRouter {
     const hops = nextHop(answer.hops)
     if (answer.kind !== 'stored') return this.#state.send(to, { ...answer, token, hops })
     // A path cannot have stored more copies than it has hops.
-    const copies = request.copies + Math.min(answer.copies, request.ask.hops)
+    const copies = request.copies + Math.min(answer.copies, request.message.hops)
     this.#state.send(to, { kind: 'stored', token, hops, copies })
   }
 
@@ -237,15 +241,15 @@ export class RequestRouter {
   #end(request: ForwardedRequest, why?: 'late'): void {
     if (request.over || request.inFlight > 0 || request.checking > 0) return
     request.over = true
-    const { ask } = request
+    const { message } = request
     if (!('entry' in request.for)) return request.for.ended()
     const { entry, token } = request.for
     if (why !== undefined && request.copies === 0)
       return this.#state.send(entry, { kind: 'refused', token, reason: why })
-    if (isPut(ask.kind))
+    if (isPut(message.kind))
       return this.#state.send(entry, { kind: 'stored', token, hops: 0, copies: request.copies })
     const { neighbours } = this.#state.links
-    const nodes = ask.kind === 'findNode' ? neighbours.nodesNear(ask.key, MESH_NODES_MAX) : []
+    const nodes = message.kind === 'findNode' ? neighbours.nodesNear(message.key, MESH_NODES_MAX) : []
     this.#state.send(entry, { kind: 'nodes', token, hops: 0, nodes })
   }
 
@@ -253,7 +257,7 @@ export class RequestRouter {
     const { links, nowMs } = this.#state
     for (const { kind, request, to } of this.#pending.takeDue(nowMs)) {
       links.timedOut(to, nowMs)
-      if (kind === 'over') this.#end(request, 'late')
+      if (kind === 'expired') this.#end(request, 'late')
       else this.#reroute(request)
     }
   }
@@ -279,16 +283,4 @@ function isExcluded(request: ForwardedRequest): (entry: RoutingEntry) => boolean
   }
   const from = request.for.entry.neighbour
   return ({ neighbour }) => neighbour === from || tried.includes(neighbour)
-}
-
-/** The most recent lookups that this node has forwarded. Forwarding each only once prevents routing loops. */
-export class ForwardedLookups {
-  readonly #lookups = new BoundedMap<bigint, true>(MESH_SEEN_MAX)
-
-  /** Returns false if the lookup was seen before. */
-  add(lookup: bigint): boolean {
-    if (this.#lookups.has(lookup)) return false
-    this.#lookups.set(lookup, true)
-    return true
-  }
 }

@@ -66,7 +66,6 @@ export type Added =
 export class RoutingTable {
   readonly #self: NodeId
   readonly #entries = new Map<Neighbour, RoutingEntry>()
-  readonly #inBucket: number[] = []
 
   constructor(self: NodeId) {
     this.#self = self
@@ -87,11 +86,9 @@ export class RoutingTable {
   add(neighbour: Neighbour, node: NodeId, roundTripMs: number | undefined, nowMs: number): Added {
     const bucket = sharedBits(this.#self, node)
     if (this.#entries.size >= MESH_NEIGHBOURS_MAX) return { kind: 'full', oldest: undefined }
-    if ((this.#inBucket[bucket] ?? 0) >= MESH_BUCKET_MAX) {
-      const others = [...this.#entries.values()].filter((entry) => entry.bucket === bucket)
+    const others = [...this.#entries.values()].filter((entry) => entry.bucket === bucket)
+    if (others.length >= MESH_BUCKET_MAX)
       return { kind: 'full', oldest: others.reduce((a, b) => (b.lastSeenAtMs < a.lastSeenAtMs ? b : a)) }
-    }
-    this.#count(bucket, 1)
     this.#entries.set(neighbour, {
       neighbour,
       node,
@@ -108,11 +105,9 @@ export class RoutingTable {
     return { kind: 'added' }
   }
 
-  remove(neighbour: Neighbour): void {
-    const entry = this.#entries.get(neighbour)
-    if (entry === undefined) return
-    this.#entries.delete(neighbour)
-    this.#count(entry.bucket, -1)
+  /** Returns false if the neighbour was not in the table. */
+  remove(neighbour: Neighbour): boolean {
+    return this.#entries.delete(neighbour)
   }
 
   /** Charges a message to the neighbour's rate limits. Returns false if it exceeds them. */
@@ -130,9 +125,9 @@ export class RoutingTable {
 
   /** Charges a request to the neighbour's rate limit. Returns false if it exceeds the limit. */
   admitRequest(entry: RoutingEntry, nowMs: number): boolean {
-    const asks = take(entry.requestsUntilMs, REQUESTS, 1, nowMs)
-    if (asks.ok) entry.requestsUntilMs = asks.paidUntilMs
-    return asks.ok
+    const requests = take(entry.requestsUntilMs, REQUESTS, 1, nowMs)
+    if (requests.ok) entry.requestsUntilMs = requests.paidUntilMs
+    return requests.ok
   }
 
   faulted(entry: RoutingEntry): void {
@@ -176,17 +171,9 @@ export class RoutingTable {
 
   /** Empty buckets that are farther away than our nearest neighbours. */
   get empty(): number[] {
-    let depth = this.#inBucket.length - 1
-    for (let near = this.#inBucket[depth] ?? 0; near < MESH_NEAREST_WANTED && depth > 0; )
-      near += this.#inBucket[--depth] as number
-    const empty: number[] = []
-    for (let bucket = 0; bucket < depth; bucket++) if (this.#inBucket[bucket] === 0) empty.push(bucket)
-    return empty
-  }
-
-  #count(bucket: number, by: 1 | -1): void {
-    while (this.#inBucket.length <= bucket) this.#inBucket.push(0)
-    this.#inBucket[bucket] = (this.#inBucket[bucket] as number) + by
+    const buckets = [...this.#entries.values()].map(({ bucket }) => bucket).sort((a, b) => b - a)
+    const depth = buckets[MESH_NEAREST_WANTED - 1] ?? 0
+    return Array.from({ length: depth }, (_, bucket) => bucket).filter((bucket) => !buckets.includes(bucket))
   }
 }
 

@@ -80,14 +80,13 @@ export type MeshInput =
       readonly item: VerifiedItem
     }
   | { readonly kind: 'cancel'; readonly lookup: number }
-  /** Republishes the item periodically until it expires or is retracted. This produces no `found` or `done` effects. */
+  /** Republishes the item periodically until it expires. This produces no `found` or `done` effects. */
   | {
       readonly kind: 'publish'
       readonly itemKind: PublicationKind
       readonly key: Key
       readonly item: VerifiedItem
     }
-  | { readonly kind: 'retract'; readonly key: Key }
   | { readonly kind: 'verified'; readonly task: number; readonly item: VerifiedItem | undefined }
   | { readonly kind: 'wake' }
 
@@ -104,8 +103,8 @@ export type MeshEffect =
   /** A lookup found a record or a provider. Further records are reported only if they are newer. */
   | { readonly kind: 'found'; readonly lookup: number; readonly item: VerifiedItem }
   | { readonly kind: 'done'; readonly lookup: number; readonly result: LookupResult }
-  /** The mesh needs links to nodes in these buckets. If `nearest` is true, it also needs more links to its closest nodes. */
-  | { readonly kind: 'wanted'; readonly buckets: readonly number[]; readonly nearest: boolean }
+  /** The mesh needs links to nodes in these buckets.  */
+  | { readonly kind: 'wanted'; readonly buckets: readonly number[] }
   /** The mesh does not need this link, because the bucket is full or the neighbour does not answer. */
   | { readonly kind: 'spare'; readonly neighbour: Neighbour }
   | { readonly kind: 'drop'; readonly reason: MeshDrop; readonly neighbour: Neighbour }

@@ -1,18 +1,7 @@
 // Settings of the DHT's shards, with their defaults.
 
-import type { Rate } from '../../core/base/token-bucket.ts'
 import { KIB, MIB } from '../../core/base/units.ts'
-import { type Given, integer, readSettings } from '../../core/edge/settings/setting-types.ts'
-
-export interface ShardConfig {
-  readonly splitRecords: number
-  readonly splitBytes: number
-  readonly splitPerSecond: number
-  readonly requests: Rate
-  readonly peerRecords: number
-  readonly peerBytes: number
-  readonly addressRecords: number
-}
+import { type Given, integer, type ValuesOf } from '../../core/edge/settings/setting-types.ts'
 
 export const SHARD_SETTINGS = {
   // Each split threshold is about a quarter of what one Durable Object can handle under poor conditions.
@@ -39,37 +28,24 @@ export const SHARD_SETTINGS = {
   ),
   // The default quota holds sixteen full provider lists, or 256 values of 64 KiB.
   DHT_PEER_RECORDS: integer(
-    'Most records that a peer may store in one shard. Further writes get `over-quota`',
+    'Maximum number of records that a peer may store in one shard. Further writes get `over-quota`',
     { default: 16_384, min: 1, max: 10_000_000 },
   ),
-  DHT_PEER_BYTES: integer('Most bytes that a peer may store in one shard. Further writes get `over-quota`', {
-    default: 16 * MIB,
-    min: 8 * KIB,
-    max: 2 ** 32,
-  }),
+  DHT_PEER_BYTES: integer(
+    'Maximum number of bytes that a peer may store in one shard. Further writes get `over-quota`',
+    {
+      default: 16 * MIB,
+      min: 8 * KIB,
+      max: 2 ** 32,
+    },
+  ),
   // With sixteen shards, the default allows for several hundred peers behind one IP address, as in a school.
   DHT_ADDRESS_RECORDS: integer(
-    'Most announcements, and separately IPNS records, from one IP address in one shard',
+    'Maximum number of announcements, and separately IPNS records, from one IP address in one shard',
     { default: 64, min: 1, max: 10_000_000 },
   ),
 }
 
 export type ShardSettings = Given<typeof SHARD_SETTINGS>
 
-/** Throws RangeError naming the setting that is invalid. */
-export function shardConfig(given: ShardSettings): ShardConfig {
-  const settings = readSettings(SHARD_SETTINGS, given)
-  const { DHT_REQUESTS_PER_SECOND: perSecond } = settings
-
-  return {
-    splitRecords: settings.DHT_SPLIT_RECORDS,
-    splitBytes: settings.DHT_SPLIT_BYTES,
-    splitPerSecond: settings.DHT_SPLIT_PER_SECOND,
-    requests: { perSecond, burst: 2 * perSecond },
-    peerRecords: settings.DHT_PEER_RECORDS,
-    peerBytes: settings.DHT_PEER_BYTES,
-    addressRecords: settings.DHT_ADDRESS_RECORDS,
-  }
-}
-
-export const DEFAULT_SHARD_CONFIG: ShardConfig = shardConfig({})
+export type ShardConfig = ValuesOf<typeof SHARD_SETTINGS>

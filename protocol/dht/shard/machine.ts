@@ -47,8 +47,8 @@ class Load {
   #perSecond = 0
   #atMs = Number.NEGATIVE_INFINITY
 
-  constructor(rate: Rate) {
-    this.#rate = rate
+  constructor(perSecond: number) {
+    this.#rate = { perSecond, burst: 2 * perSecond }
   }
 
   /**
@@ -140,7 +140,7 @@ interface Held<Origin, Child> {
     | { readonly kind: 'outside'; readonly origin: Origin; readonly requests: readonly ShardRequest[] }
     | { readonly kind: 'child'; readonly child: Child; readonly lookups: readonly ShardLookup[] }
   readonly findings: Findings
-  asked: readonly ShardLookup[]
+  lookups: readonly ShardLookup[]
   rounds: number
 }
 
@@ -185,13 +185,13 @@ export class ShardMachine<Origin, Child>
     this.#store = store
     this.#config = config
     this.#selection = new ProviderSelection(random)
-    this.#load = new Load(config.requests)
+    this.#load = new Load(config.DHT_REQUESTS_PER_SECOND)
     this.#sweeper = new ExpirySweeper(store, config)
     this.#notifier = new SplitNotifier()
     const state = store.state()
     this.#records = state.records
     this.#recordsWritten = state.records
-    this.#writtenEvery = Math.max(1, Math.floor(config.splitRecords / 64))
+    this.#writtenEvery = Math.max(1, Math.floor(config.DHT_SPLIT_RECORDS / 64))
     this.#parent = isRoot(prefix) || state.isParentDrained ? 'drained' : 'unknown'
     this.#isDrained = state.isDrained
     for (const { prefix: split, atMs, reported } of store.splits()) {
@@ -239,12 +239,12 @@ export class ShardMachine<Origin, Child>
   receive(input: ShardInput<Origin, Child>, nowMs: number): readonly ShardEffect<Origin, Child>[] {
     this.#effects = []
     switch (input.kind) {
-      case 'asked':
-        this.#asked(input.origin, input.requests, nowMs)
+      case 'requests':
+        this.#onRequests(input.origin, input.requests, nowMs)
         break
-      case 'childAsked': {
+      case 'childLookups': {
         const of = { kind: 'child', child: input.child, lookups: input.lookups } as const
-        this.#answerOrHold({ of, findings: new Findings(), asked: [], rounds: 0 }, nowMs)
+        this.#answerOrHold({ of, findings: new Findings(), lookups: [], rounds: 0 }, nowMs)
         break
       }
       case 'parentAnswered':
@@ -274,7 +274,7 @@ export class ShardMachine<Origin, Child>
 
   // ---- requests ---------------------------------------------------------------------------------------------
 
-  #asked(origin: Origin, requests: readonly ShardRequest[], nowMs: number): void {
+  #onRequests(origin: Origin, requests: readonly ShardRequest[], nowMs: number): void {
     if (requests.length > SHARD_CALL_REQUESTS_MAX)
       throw new RangeError(
         `a call may contain at most ${SHARD_CALL_REQUESTS_MAX} requests, not ${requests.length}`,
@@ -283,7 +283,7 @@ export class ShardMachine<Origin, Child>
     const retryAfterMs = this.#load.refuse(requests, nowMs)
     if (retryAfterMs === undefined) {
       const of = { kind: 'outside', origin, requests } as const
-      this.#answerOrHold({ of, findings: new Findings(), asked: [], rounds: 0 }, nowMs)
+      this.#answerOrHold({ of, findings: new Findings(), lookups: [], rounds: 0 }, nowMs)
     } else this.#answerAll(origin, requests, refusal('busy', retryAfterMs))
     this.#splitIfDue(nowMs)
   }
@@ -294,26 +294,21 @@ export class ShardMachine<Origin, Child>
    */
   #answerOrHold(held: Held<Origin, Child>, nowMs: number): void {
     const { of } = held
-    if (of.kind === 'outside' && this.isSplit) return this.#answerAll(of.origin, of.requests, this.#moved())
-    if (of.kind === 'child' && this.#parent !== 'unknown' && !this.isSplit)
-      return void this.#effects.push({ kind: 'answerChild', to: of.child, answer: this.#moved() })
-    const view = this.#view(held.findings, nowMs)
+    const hasMoved = of.kind === 'outside' ? this.isSplit : this.#parent !== 'unknown' && !this.isSplit
+    if (hasMoved) return this.#reject(held, this.#moved())
+    const view = new View(this.#store, this.#prefix, held.findings, this.#parent !== 'drained', nowMs)
     const missing = this.#missing(of, view)
     if (missing.length === 0 && (this.#parent !== 'unknown' || (of.kind === 'child' && this.isSplit)))
       return this.#answer(held, view, nowMs)
     const size = of.kind === 'outside' ? of.requests.length : 1
     if (held.rounds >= SHARD_ROUNDS_MAX || this.#heldRequests + size > SHARD_HELD_MAX)
-      return this.#giveUp(held)
+      return this.#reject(held)
     held.rounds++
-    held.asked = missing
+    held.lookups = missing
     const token = this.#token++
     this.#held.set(token, held)
     this.#heldRequests += size
-    this.#effects.push({ kind: 'askParent', token, parent: this.#parentPrefix, lookups: missing })
-  }
-
-  #view(findings: Findings, nowMs: number): View {
-    return new View(this.#store, this.#prefix, findings, this.#parent !== 'drained', nowMs)
+    this.#effects.push({ kind: 'queryParent', token, parent: this.#parentPrefix, lookups: missing })
   }
 
   #missing(of: Held<Origin, Child>['of'], view: View): ShardLookup[] {
@@ -347,15 +342,15 @@ export class ShardMachine<Origin, Child>
     // Reads are synchronous and cannot be interleaved, so they skip the transaction, which would cost more than the read
     // itself.
     const isWritten = requests.some(isWrite)
-    const together = isWritten ? <T>(work: () => T) => store.atomically(work) : <T>(work: () => T) => work()
+    const decideAll = () => {
+      const context = { store, quota, view, selection: this.#selection, prefix, isFull, nowMs }
+      const decided = requests.map((request) => decide(context, request))
+      quota.flush()
+      this.#writeRecords(this.#records + quota.records)
+      return decided
+    }
     try {
-      const answers = together(() => {
-        const context = { store, quota, view, selection: this.#selection, prefix, isFull, nowMs }
-        const decided = requests.map((request) => decide(context, request))
-        quota.flush()
-        this.#writeRecords(this.#records + quota.records)
-        return decided
-      })
+      const answers = isWritten ? store.atomically(decideAll) : decideAll()
       this.#records += quota.records
       this.#hasGrown ||= isWritten
       for (const answer of answers)
@@ -371,10 +366,14 @@ export class ShardMachine<Origin, Child>
     this.#effects.push({ kind: 'answer', to, answers: requests.map(() => answer) })
   }
 
-  /** Refuses requests because the parent is unreachable, or because too many are already waiting for it. */
-  #giveUp({ of }: Held<Origin, Child>): void {
-    if (of.kind === 'outside') this.#answerAll(of.origin, of.requests, refusal('busy', SHARD_RETRY_MS))
-    else this.#effects.push({ kind: 'answerChild', to: of.child, answer: undefined })
+  /**
+   * Redirects the caller. Without a redirect, it answers `busy`, which means that the parent is unreachable or that too many requests
+   * are already waiting for it.
+   */
+  #reject({ of }: Held<Origin, Child>, moved?: Moved): void {
+    if (of.kind === 'outside')
+      this.#answerAll(of.origin, of.requests, moved ?? refusal('busy', SHARD_RETRY_MS))
+    else this.#effects.push({ kind: 'answerChild', to: of.child, answer: moved })
   }
 
   // ---- the parent -------------------------------------------------------------------------------------------
@@ -385,14 +384,9 @@ export class ShardMachine<Origin, Child>
     this.#held.delete(token)
     const { of } = held
     this.#heldRequests -= of.kind === 'outside' ? of.requests.length : 1
-    if (answer === undefined) return this.#giveUp(held)
-    if (answer.kind === 'moved') {
-      if (of.kind === 'outside') this.#answerAll(of.origin, of.requests, answer)
-      else this.#effects.push({ kind: 'answerChild', to: of.child, answer })
-      return
-    }
+    if (answer?.kind !== 'split') return this.#reject(held, answer)
     if (this.#parent === 'unknown') this.#parent = 'split'
-    held.findings.add(held.asked, answer.findings)
+    held.findings.add(held.lookups, answer.findings)
     // This is safe for other requests that are still waiting, because a drained parent has no rows for them either.
     if (answer.isDrained && this.#parent === 'split') this.#parentIsDrained()
     this.#answerOrHold(held, nowMs)
@@ -423,7 +417,7 @@ export class ShardMachine<Origin, Child>
   // ---- splits -----------------------------------------------------------------------------------------------
 
   get #isTooBig(): boolean {
-    return this.#records > this.#config.splitRecords || this.#store.bytes > this.#config.splitBytes
+    return this.#records > this.#config.DHT_SPLIT_RECORDS || this.#store.bytes > this.#config.DHT_SPLIT_BYTES
   }
 
   get #isAtMaxDepth(): boolean {
@@ -435,7 +429,7 @@ export class ShardMachine<Origin, Child>
     // Reading the size costs as much as a `get`, so it is read only after writes.
     const isTooBig = this.#hasGrown && this.#isTooBig
     this.#hasGrown = isTooBig
-    if (isTooBig || this.#load.perSecond(nowMs) > this.#config.splitPerSecond)
+    if (isTooBig || this.#load.perSecond(nowMs) > this.#config.DHT_SPLIT_PER_SECOND)
       this.#change(() => this.#noteSplits([this.#prefix], nowMs))
   }
 

@@ -39,14 +39,14 @@ export class Quota {
     this.#config = config
   }
 
-  canKeep(owner: Uint8Array, records: number, bytes: number): boolean {
+  canStore(owner: Uint8Array, records: number, bytes: number): boolean {
     if (records <= 0 && bytes <= 0) return true
     const shares = owner.length === 0 ? SHARD_ANONYMOUS_SHARES : 1
     const { usage } = this.#account(owner)
-    if (isSource(owner)) return usage.records + records <= this.#config.addressRecords
+    if (isSource(owner)) return usage.records + records <= this.#config.DHT_ADDRESS_RECORDS
     return (
-      usage.records + records <= this.#config.peerRecords * shares &&
-      usage.bytes + bytes <= this.#config.peerBytes * shares
+      usage.records + records <= this.#config.DHT_PEER_RECORDS * shares &&
+      usage.bytes + bytes <= this.#config.DHT_PEER_BYTES * shares
     )
   }
 

@@ -206,8 +206,9 @@ export class View {
     const providers = [...own, ...older].filter((row) => isLive(row, this.#nowMs))
     const heads = new Map<string, HeadRow>(theirs.heads.map((head) => [keyText(head.id), head]))
     for (const { head } of own) {
-      const kept = heads.has(keyText(head)) ? undefined : this.#store.head(head)
-      if (kept !== undefined) heads.set(keyText(head), { id: kept.id, peer: kept.peer, bytes: kept.bytes })
+      const stored = heads.has(keyText(head)) ? undefined : this.#store.head(head)
+      if (stored !== undefined)
+        heads.set(keyText(head), { id: stored.id, peer: stored.peer, bytes: stored.bytes })
     }
     const needed = new Set(providers.map(({ head }) => keyText(head)))
     return {
@@ -219,8 +220,8 @@ export class View {
 
   #nearest(lookup: ShardLookup & { readonly kind: 'nearest' }): RecordRow[] {
     const { target, prefix } = lookup
-    const scan = (from: Key, to: Key, way: 'up' | 'down', limit: number) =>
-      this.#store.announced(from, to, way, limit, this.#nowMs)
+    const scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number) =>
+      this.#store.announced(from, to, direction, limit, this.#nowMs)
     const rows: RecordRow[] = []
     for (const key of nearest(prefix, target, DHT_CLOSEST_MAX, scan)) {
       const row = this.#store.record('announcement', key)
@@ -249,7 +250,7 @@ function isLive(row: { readonly expiresAtMs: number } | undefined, nowMs: number
 }
 
 /** Returns up to `limit` keys in a range, in the given direction. `from` is excluded when scanning down. */
-export type Scan = (from: Key, to: Key, way: 'up' | 'down', limit: number) => Key[]
+export type Scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number) => Key[]
 
 /**
  * Returns the keys with the given prefix that are closest to the target by XOR distance, closest first. The target does not

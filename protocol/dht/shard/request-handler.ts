@@ -170,7 +170,7 @@ function put(
   if (before === undefined && context.isFull) return refusal('busy', SHARD_FULL_RETRY_MS)
   const isSameOwner = before !== undefined && equalBytes(before.owner, next.owner)
   const more = bytesOfRecord(next) - (isSameOwner && before !== undefined ? bytesOfRecord(before) : 0)
-  if (!quota.canKeep(next.owner, isSameOwner ? 0 : 1, more)) return refusal('over-quota')
+  if (!quota.canStore(next.owner, isSameOwner ? 0 : 1, more)) return refusal('over-quota')
   if (before !== undefined) quota.note(before.owner, -1, -bytesOfRecord(before))
   quota.note(next.owner, 1, bytesOfRecord(next))
   const endsAtMs = Math.max(next.expiresAtMs, view.recordHidesUntilMs(next.slot, next.key))
@@ -185,15 +185,15 @@ function providers(
   const found = view.find({ kind: 'providers', key: request.key })
   const chosen = selection.sample(found.providers, Math.min(request.limit, SHARD_PROVIDERS_MAX), request.near)
   const heads: Uint8Array[] = []
-  const places = new Map<string, number>()
+  const headIndexes = new Map<string, number>()
   const entries = chosen.flatMap((row) => {
     const id = keyText(row.head)
-    let head = places.get(id)
+    let head = headIndexes.get(id)
     if (head === undefined) {
       const bytes = found.heads.find((each) => keyText(each.id) === id)?.bytes
       if (bytes === undefined) return []
       head = heads.push(bytes) - 1
-      places.set(id, head)
+      headIndexes.set(id, head)
     }
     const { peer, index, path, expiresAtMs } = row
     return [{ peer, head, index, path, expiresAtMs }]
@@ -215,22 +215,19 @@ function provide(context: ShardContext, request: ShardRequest & { readonly kind:
   const expiresAtMs = Math.min(expiryOf(head), context.nowMs + DHT_TTL_MS_MAX.provided)
   if (expiresAtMs <= context.nowMs) return refusal('expired')
   const planned: Planned[] = []
-  let [kept, firstEndMs] = [0, Number.POSITIVE_INFINITY]
+  let [accepted, firstEndMs] = [0, Number.POSITIVE_INFINITY]
   for (const each of unique(request.keys)) {
     const existing = context.view.provider(each.key, head.peer)
     if (existing !== undefined && existing.createdMs > head.createdMs) continue
-    if (existing !== undefined && !isWorthWriting(expiresAtMs, existing.expiresAtMs, context.nowMs)) {
-      kept++
-      firstEndMs = Math.min(firstEndMs, existing.expiresAtMs)
-    } else {
-      planned.push(planFor(context, head, each, expiresAtMs))
-      kept++
-      firstEndMs = Math.min(firstEndMs, expiresAtMs)
-    }
+    const isFresh =
+      existing !== undefined && !isWorthWriting(expiresAtMs, existing.expiresAtMs, context.nowMs)
+    if (!isFresh) planned.push(planFor(context, head, each, expiresAtMs))
+    accepted++
+    firstEndMs = Math.min(firstEndMs, isFresh ? existing.expiresAtMs : expiresAtMs)
   }
-  if (kept === 0) return refusal('stale')
+  if (accepted === 0) return refusal('stale')
   const rejected = planned.length === 0 ? undefined : write(context, head, planned)
-  return rejected ?? { kind: 'stored', expiresAtMs: firstEndMs, isNew: planned.length > 0, kept }
+  return rejected ?? { kind: 'stored', expiresAtMs: firstEndMs, isNew: planned.length > 0, accepted }
 }
 
 function planFor(
@@ -266,7 +263,7 @@ function write(
     bytes += bytesOfProvider(row) - (before === undefined ? 0 : bytesOfProvider(before))
   }
   if (isFull && records > 0) return refusal('busy', SHARD_FULL_RETRY_MS)
-  if (!quota.canKeep(head.peer, records, bytes)) return refusal('over-quota')
+  if (!quota.canStore(head.peer, records, bytes)) return refusal('over-quota')
   quota.chargeHead({ id: head.id, peer: head.peer, bytes: head.bytes }, planned.length)
   for (const { row, before, out } of planned) {
     for (const gone of [before, out]) {

@@ -108,8 +108,8 @@ export interface ShardStore {
   /** Returns the first record in the wanted slots that has not expired. */
   live(key: Key, of: LookupKind, nowMs: number): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined
   putRecord(row: RecordRow): void
-  /** Returns up to `limit` keys of unexpired announcements in a range. `from` is included only if `way` is `up`. */
-  announced(from: Key, to: Key, way: 'up' | 'down', limit: number, nowMs: number): Key[]
+  /** Returns up to `limit` keys of unexpired announcements in a range. `from` is included only if `direction` is `up`. */
+  announced(from: Key, to: Key, direction: 'up' | 'down', limit: number, nowMs: number): Key[]
 
   provider(key: Key, peer: Uint8Array): ProviderRow | undefined
   /** Returns all providers of the key, including expired ones. */
@@ -166,8 +166,8 @@ export type ParentAnswer =
 
 /** `Origin` and `Child` are opaque handles with which the host identifies the caller to answer. */
 export type ShardInput<Origin, Child> =
-  | { readonly kind: 'asked'; readonly origin: Origin; readonly requests: readonly ShardRequest[] }
-  | { readonly kind: 'childAsked'; readonly child: Child; readonly lookups: readonly ShardLookup[] }
+  | { readonly kind: 'requests'; readonly origin: Origin; readonly requests: readonly ShardRequest[] }
+  | { readonly kind: 'childLookups'; readonly child: Child; readonly lookups: readonly ShardLookup[] }
   /** `answer` is undefined if the parent is busy or cannot be reached. */
   | { readonly kind: 'parentAnswered'; readonly token: number; readonly answer: ParentAnswer | undefined }
   /** A child, or a shard below it, has split. */
@@ -180,7 +180,7 @@ export type ShardEffect<Origin, Child> =
   /** `answer` is undefined if the shard is busy. */
   | { readonly kind: 'answerChild'; readonly to: Child; readonly answer: ParentAnswer | undefined }
   | {
-      readonly kind: 'askParent'
+      readonly kind: 'queryParent'
       readonly token: number
       readonly parent: string
       readonly lookups: readonly ShardLookup[]

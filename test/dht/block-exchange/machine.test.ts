@@ -70,7 +70,7 @@ class Scene {
           this.opened.push(effect.peer)
           this.asked.set(effect.peer, [])
           break
-        case 'ask':
+        case 'request':
           this.asked.get(effect.peer)?.push(effect.block)
           if (this.of(effect.peer).length > EXCHANGE_WINDOW) throw new Error('more than a window')
           if ([...this.asked.values()].filter((blocks) => blocks.includes(effect.block)).length > 2)
@@ -135,8 +135,8 @@ describe('block scheduling', () => {
     expect(machine.receive({ kind: 'want', block: 'y' }, 0)).toEqual([])
     expect(machine.receive({ kind: 'provider', peer: 'a' }, 0).map(({ kind }) => kind)).toEqual([
       'open',
-      'ask',
-      'ask',
+      'request',
+      'request',
     ])
     expect(machine.receive({ kind: 'misbehaved', peer: 'a', reason: 'wrong-key' }, 0).at(-1)?.kind).toBe(
       'close',
@@ -150,12 +150,15 @@ describe('block scheduling', () => {
   it('searches for more providers if the known ones lack a block', () => {
     const machine = new ExchangeMachine()
     machine.receive({ kind: 'provider', peer: 'a' }, 0)
-    expect(machine.receive({ kind: 'want', block: 'x' }, 0).map(({ kind }) => kind)).toEqual(['open', 'ask'])
+    expect(machine.receive({ kind: 'want', block: 'x' }, 0).map(({ kind }) => kind)).toEqual([
+      'open',
+      'request',
+    ])
     const missing = { kind: 'missing', peer: 'a', block: 'x' } as const
     expect(machine.receive(missing, 0)).toEqual([{ kind: 'search' }])
     expect(machine.receive({ kind: 'provider', peer: 'b' }, 0).map(({ kind }) => kind)).toEqual([
       'open',
-      'ask',
+      'request',
     ])
   })
 

@@ -9,13 +9,11 @@ import type { Identity } from '../../../protocol/core/identity/keys.ts'
 import { makeValue } from '../../../protocol/dht/crypto/digest.ts'
 import { SIGN_LIST, SIGN_RECORD } from '../../../protocol/dht/crypto/labels.ts'
 import {
-  checkRecord,
   ipnsKey,
   type NewRecord,
   nameKey,
   signRecord,
   verifyRecord,
-  verifySignature,
 } from '../../../protocol/dht/crypto/record-signature.ts'
 import { DHT_AHEAD_MS } from '../../../protocol/dht/limits.ts'
 import { encodeAnnouncement } from '../../../protocol/dht/records/announcement.ts'
@@ -225,16 +223,6 @@ describe('signed record', () => {
     expect(looked).toBe(0)
     await check(name.bytes, name.key)
     expect(looked).toBe(1)
-  })
-
-  it('can be verified in two steps', async () => {
-    const checked = await checkRecord(suite.hash, name.bytes, name.key, NOW)
-    if (typeof checked === 'string') throw new Error(checked)
-    expect(checked.record).toEqual(name)
-    expect(await verifySignature(suite, checked)).toEqual(name)
-    const altered = await checkRecord(suite.hash, flipped(name.bytes, 8 * 40), name.key, NOW)
-    if (typeof altered === 'string') throw new Error(altered)
-    expect(await verifySignature(suite, altered)).toBe('wrong-signature')
   })
 })
 

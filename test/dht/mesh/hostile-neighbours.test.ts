@@ -89,7 +89,7 @@ class Mob {
           item: this.#item(key),
         })),
       () => this.gives({ kind: 'publish', itemKind: 'record', key, item: this.#item(key) }),
-      () => this.gives({ kind: 'retract', key }),
+
       () => this.startVerification(),
       () => this.startVerification(),
       () => this.passes(random.exponential(300)),
@@ -171,14 +171,14 @@ describe('mesh node among hostile neighbours', () => {
       try {
         for (let step = 0; step < 400; step++) mob.does()
         // The neighbours stop sending. All verifications finish, and then all lookups.
-        for (const key of mob.keys) mob.gives({ kind: 'retract', key })
+
         while (mob.tasks.length > 0) mob.startVerification()
         mob.passes(MESH_LOOKUP_MS + 1)
         while (mob.tasks.length > 0) mob.startVerification()
         mob.passes(MESH_LOOKUP_MS + 1)
         expect(mob.done).toEqual(mob.begun)
         forwarded += mob.tokens.length
-        // The only timer that may be left is the one that reports wanted links.
+        // The only timers that may be left are those that republish records and report wanted links.
         for (const neighbour of mob.linked) mob.gives({ kind: 'unlinked', neighbour })
         const atMs = mob.node.wakeAtMs
         mob.passes(120_000)

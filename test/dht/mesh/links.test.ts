@@ -86,13 +86,11 @@ describe('missing links', () => {
   it('are reported to the host immediately, and then at most every 30 seconds', () => {
     links(1, 6, 1_000_000)
     expect(node.wakeAtMs).toBe(1_000_000)
-    expect(wanted(gives({ kind: 'wake' }, 1_000_000))).toEqual([
-      { kind: 'wanted', buckets: [], nearest: true },
-    ])
+    expect(wanted(gives({ kind: 'wake' }, 1_000_000))).toEqual([{ kind: 'wanted', buckets: [] }])
     for (const [i, bucket] of [7, 7, 8, 0, 2].entries()) links(10 + i, bucket, 1_000_500)
     expect(node.wakeAtMs).toBe(1_000_000 + MESH_REFRESH_MS)
     expect(wanted(gives({ kind: 'wake' }, 1_000_000 + MESH_REFRESH_MS))).toEqual([
-      { kind: 'wanted', buckets: [1, 3, 4, 5], nearest: false },
+      { kind: 'wanted', buckets: [1, 3, 4, 5] },
     ])
   })
 

@@ -107,15 +107,16 @@ describe('DHT search without a result', () => {
   const askMesh = async (edge: DhtAnswer | undefined, mesh: DhtAnswer | undefined, isThorough = false) => {
     const asked: boolean[] = []
     const sources = {
-      edge: { ask: async () => edge } satisfies DhtSource,
+      edge: { query: async () => edge } satisfies DhtSource,
       mesh: {
-        ask: async (_, __, isThorough = false) => {
+        query: async (_, __, isThorough = false) => {
           asked.push(isThorough)
           return mesh
         },
       } satisfies DhtSource,
     }
-    const queries = new DhtQueries(sources, await openSuite(), deviceClock(), () => {})
+    const host = { suite: await openSuite(), clock: deviceClock(), dropped: () => {} }
+    const queries = new DhtQueries(host, sources.edge, sources.mesh)
     await queries
       .record(new Uint8Array(32), 'signed', new AbortController().signal, isThorough)
       .catch(() => {})

@@ -7,6 +7,7 @@ import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { Mesh } from '../../../client/dht/mesh/mesh.ts'
 import { HELLO, localNode } from '../../../client/dht/mesh/node-id.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
+import { signProvided } from '../../../protocol/dht/crypto/provider-list.ts'
 import { deviceClock } from '../../support/device-clock.ts'
 
 /** Returns a client's mesh, along with functions that act as another peer. */
@@ -41,6 +42,7 @@ async function neighbour() {
   )
   return {
     mesh,
+    identity,
     said,
     linked(isReached: boolean) {
       mesh.peerChanged(peer.id, isReached)
@@ -78,4 +80,26 @@ describe('a peer that sends a mesh hello', () => {
     await greets()
     expect(mesh.status.neighbours).toBe(1)
   })
+})
+
+it('the mesh still answers after bursts of writes have exceeded its limit of concurrent lookups', async () => {
+  const { mesh, identity, linked, greets } = await neighbour()
+  linked(true)
+  await greets()
+  const keys = Array.from({ length: 16 }, () => crypto.getRandomValues(new Uint8Array(32)))
+  const terms = { ttlSeconds: 3_600, region: '', createdMs: Date.now() }
+  const announcement = await signProvided({ id: identity.bytes, key: identity.key }, keys, terms)
+  // Each key needs a lookup, so this burst needs twice as many as the mesh allows.
+  const burst = new AbortController()
+  const writes = Array.from({ length: 8 }, () => mesh.query({ kind: 'provide', announcement }, burst.signal))
+  const failed = writes.map((write) => write.catch(() => {}))
+  // The writes that exceed the limit fail at once, while the others wait for the silent neighbour.
+  let failures = 0
+  for (const write of failed) void write.then(() => failures++)
+  await expect.poll(() => failures).toBeGreaterThanOrEqual(4)
+  burst.abort()
+  await Promise.all(failed)
+  // An overloaded mesh would resolve to undefined without looking at the request.
+  const answer = await mesh.query({ kind: 'put', key: keys[0]!, record: announcement }, noEnd())
+  expect(answer).toMatchObject({ kind: 'refused', reason: 'malformed' })
 })

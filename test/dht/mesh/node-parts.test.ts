@@ -1,4 +1,4 @@
-// Unit tests for the parts of a mesh node: distance, routing table, record store, loop detection, timeouts and republishing.
+// Unit tests for the parts of a mesh node: distance, routing table, record store,  timeouts and republishing.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -16,7 +16,7 @@ import {
   MESH_HELD_RECORDS_MAX,
   RecordStore,
 } from '../../../protocol/dht/mesh/record-store.ts'
-import { ForwardedLookups, MESH_SEEN_MAX } from '../../../protocol/dht/mesh/router.ts'
+
 import {
   MESH_BUCKET_MAX,
   MESH_NEIGHBOURS_MAX,
@@ -213,25 +213,16 @@ describe('record store', () => {
   })
 })
 
-describe('seen lookups', () => {
-  it('are remembered up to a limit', () => {
-    const seen = new ForwardedLookups()
-    for (let i = 0n; i <= MESH_SEEN_MAX; i++) expect(seen.add(i)).toBe(true)
-    expect(seen.add(1n)).toBe(false)
-    expect(seen.add(0n)).toBe(true)
-  })
-})
-
 describe('timeout of a path', () => {
   it('starts at a multiple of the round-trip time, and then follows measurements within bounds', () => {
-    const patience = new PathTimeout()
-    expect(patience.ms(100)).toBe(600)
-    for (let i = 0; i < 50; i++) patience.measured(700)
-    expect(Math.abs(patience.ms(100) - 700)).toBeLessThan(30)
-    for (let i = 0; i < 50; i++) patience.measured(10)
-    expect(patience.ms(100)).toBe(MESH_HEDGE_MS_MIN)
-    for (let i = 0; i < 50; i++) patience.measured(60_000)
-    expect(patience.ms(100)).toBe(MESH_HEDGE_MS_MAX)
+    const timeout = new PathTimeout()
+    expect(timeout.ms(100)).toBe(600)
+    for (let i = 0; i < 50; i++) timeout.measured(700)
+    expect(Math.abs(timeout.ms(100) - 700)).toBeLessThan(30)
+    for (let i = 0; i < 50; i++) timeout.measured(10)
+    expect(timeout.ms(100)).toBe(MESH_HEDGE_MS_MIN)
+    for (let i = 0; i < 50; i++) timeout.measured(60_000)
+    expect(timeout.ms(100)).toBe(MESH_HEDGE_MS_MAX)
   })
 })
 
@@ -251,16 +242,14 @@ describe('republisher of the mesh', () => {
     expect(published.takeDue(5 + MESH_REPUBLISH_MS, 5 + MESH_REPUBLISH_MS, 0)).toBeDefined()
     expect(published.wakeAtMs).toBe(5 + 1.75 * MESH_REPUBLISH_MS)
     expect(published.takeDue(3 * MESH_REPUBLISH_MS, 3 * MESH_REPUBLISH_MS, 0)).toBeUndefined()
-    expect(published.wakeAtMs).toBeUndefined()
+    expect(published.wakeAtMs).toBe(Number.POSITIVE_INFINITY)
   })
 
-  it('keeps republishing a value after its key is also provided, and retracts both together', () => {
+  it('keeps republishing a value after its key is also provided', () => {
     const published = new MeshRepublisher()
     for (const itemKind of ['record', 'provided'] as const)
       published.add({ itemKind, key: ORIGIN, item: item({ expiresAtMs: MESH_REPUBLISH_MS }) }, 0)
     const due = [published.takeDue(0, 0, 0.5), published.takeDue(0, 0, 0.5)]
     expect(due.map((publication) => publication?.itemKind)).toEqual(['record', 'provided'])
-    published.remove(ORIGIN)
-    expect(published.wakeAtMs).toBeUndefined()
   })
 })

@@ -4,17 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { MESH_PATH_MS } from '../../../protocol/dht/mesh/limits.ts'
 import { MESH_PONG_MS } from '../../../protocol/dht/mesh/links.ts'
 import { recordOf } from './simulation/records.ts'
-import {
-  answers,
-  at,
-  chainOf,
-  FOREVER_MS,
-  KEY,
-  LINK_MS,
-  type Member,
-  MeshNet,
-  VERIFY_MS,
-} from './small-mesh.ts'
+import { answers, at, chainOf, KEY, LINK_MS, type Member, MeshNet, VERIFY_MS } from './small-mesh.ts'
 
 type Triple = [Member, Member, Member]
 
@@ -202,7 +192,7 @@ describe('mesh path', () => {
 })
 
 describe('mesh republishing', () => {
-  it('republishes a record until it is retracted', () => {
+  it('republishes a record until it expires', () => {
     const net = new MeshNet()
     const owner = net.joins('owner', at('0'))
     const holder = net.joins('holder', at('1'), true)
@@ -211,13 +201,13 @@ describe('mesh republishing', () => {
       kind: 'publish',
       itemKind: 'record',
       key: KEY,
-      item: recordOf(KEY, 1, true, FOREVER_MS),
+      item: recordOf(KEY, 1, true, 3_600_000),
     })
     net.passes(3_600_000)
     const stores = () => net.asked(holder).filter(({ ask }) => ask.kind === 'store').length
     expect(stores()).toBeGreaterThanOrEqual(5)
     expect(stores()).toBeLessThanOrEqual(8)
-    net.gives(owner, { kind: 'retract', key: KEY })
+
     const before = stores()
     net.passes(3_600_000)
     expect(stores()).toBe(before)

@@ -19,7 +19,7 @@ const TTL_SECONDS = 86_400
 export default {
   async fetch(request: Request, env: { readonly SHARDS: ShardNamespace }): Promise<Response> {
     const { network, leaf, orders } = await request.json<Orders>()
-    const answers = await env.SHARDS.getByName(shardObjectName(network, leaf)).ask(orders.map(requestOf))
+    const answers = await env.SHARDS.getByName(shardObjectName(network, leaf)).execute(orders.map(requestOf))
     return Response.json(answers.map(outcomeOf))
   },
 }

@@ -97,7 +97,7 @@ describe('a shard with signed records', () => {
 
 describe("a shard's quota", () => {
   it('limits the records and bytes of each owner', () => {
-    const { world, one } = shard({ peerRecords: 2, peerBytes: 20_000 })
+    const { world, one } = shard({ DHT_PEER_RECORDS: 2, DHT_PEER_BYTES: 20_000 })
     const name = (seed: string) => signedOf(keyOf(seed, ROOT), { createdMs: world.nowMs })
     expect([one(put(name('a'))), one(put(name('b'))), one(put(name('c')))]).toEqual([
       'stored',
@@ -110,7 +110,7 @@ describe("a shard's quota", () => {
   })
 
   it('is released when a record expires, or when another peer stores it', () => {
-    const { world, one } = shard({ peerRecords: 1 })
+    const { world, one } = shard({ DHT_PEER_RECORDS: 1 })
     one(put(valueRecord(key, { ttlSeconds: 60 })))
     expect(one(put(valueRecord(keyOf(2, ROOT))))).toBe('over-quota')
     world.nowMs += 50_000
@@ -123,7 +123,7 @@ describe("a shard's quota", () => {
   })
 
   it('for an IP address is released when its announcement expires', () => {
-    const { world, one } = shard({ addressRecords: 1 })
+    const { world, one } = shard({ DHT_ADDRESS_RECORDS: 1 })
     const source = encodeSource(peerOf('address'), 'weur')
     const announce = (seed: number) => {
       const terms = { kind: 'announcement', createdMs: world.nowMs, ttlSeconds: 60 } as const
@@ -136,7 +136,7 @@ describe("a shard's quota", () => {
   })
 
   it('counts each provided key, but counts the head of their list only once', () => {
-    const { world, one } = shard({ peerRecords: 3, peerBytes: 8_000 })
+    const { world, one } = shard({ DHT_PEER_RECORDS: 3, DHT_PEER_BYTES: 8_000 })
     const keys = [1, 2, 3, 4].map((each) => keyOf(each, ROOT))
     const head = headOf(peerOf(1), { createdMs: world.nowMs })
     const provide = (of: Uint8Array[], by = head) => one({ kind: 'provide', head: by, keys: providedOf(of) })
@@ -176,7 +176,7 @@ describe('a shard with providers', () => {
   })
 
   it('deletes a head once no key refers to it', () => {
-    const { world, ask } = shard({ peerBytes: 13_000 })
+    const { world, ask } = shard({ DHT_PEER_BYTES: 13_000 })
     for (let day = 0; day < 5; day++) {
       expect(provide(world, 1, { ttlSeconds: 3_600 })).toMatchObject({ isNew: true })
       world.nowMs += 3_000_000
@@ -190,7 +190,7 @@ describe('a shard with providers', () => {
 
 describe('an overloaded shard', () => {
   it('answers `busy` with a retry delay when it reaches its rate limit', () => {
-    const { world, ask } = shard({ requests: { perSecond: 10, burst: 20 } })
+    const { world, ask } = shard({ DHT_REQUESTS_PER_SECOND: 10 })
     for (let call = 0; call < 20; call++) ask(get())
     expect(ask(get())).toEqual([{ kind: 'refused', reason: 'busy', retryAfterMs: 100 }])
     world.nowMs += 100
@@ -198,7 +198,7 @@ describe('an overloaded shard', () => {
   })
 
   it('splits after sustained load, but not after a burst', () => {
-    const { world } = shard({ splitPerSecond: 10 })
+    const { world } = shard({ DHT_SPLIT_PER_SECOND: 10 })
     for (let call = 0; call < 500; call++) world.ask(ROOT, get())
     expect(world.machine(ROOT).stats(world.nowMs).isLeaf).toBe(true)
     // A clock that is set back causes no split either.
@@ -213,7 +213,7 @@ describe('an overloaded shard', () => {
   })
 
   it('refuses new records as `busy` but still serves existing ones if it cannot split further', () => {
-    const world = new World({ splitRecords: 1 })
+    const world = new World({ DHT_SPLIT_RECORDS: 1 })
     const caller = new Caller(world)
     const deep = '0'.repeat(16)
     const asked: (string | undefined)[] = []
@@ -242,7 +242,7 @@ describe('a shard split', () => {
   const moved = { kind: 'moved', prefix: ROOT, version: 1, leaves: ['00000', '00001'] }
 
   it('makes the shard answer `moved`, while its children serve its records', () => {
-    const world = new World({ splitRecords: 3 })
+    const world = new World({ DHT_SPLIT_RECORDS: 3 })
     world.ask(ROOT, put(signedOf(key, { createdMs: world.nowMs })))
     fill(world, ROOT)
     expect(world.ask(ROOT, get())).toEqual([moved])
@@ -259,7 +259,7 @@ describe('a shard split', () => {
   })
 
   it('costs a caller one redirect if its cache is empty, and at most two if its cache is outdated', () => {
-    const world = new World({ splitRecords: 3 })
+    const world = new World({ DHT_SPLIT_RECORDS: 3 })
     const stale = new Caller(world)
     fill(world, ROOT)
     stale.ask(get())
@@ -276,7 +276,7 @@ describe('a shard split', () => {
   })
 
   it("lets a child's newer record hide the parent's older one, even after the newer record has expired", () => {
-    const world = new World({ splitRecords: 3 })
+    const world = new World({ DHT_SPLIT_RECORDS: 3 })
     world.ask(ROOT, put(signedOf(key, { createdMs: world.nowMs, sequence: 5, ttlSeconds: 86_400 })))
     fill(world, ROOT)
     const older = signedOf(key, { createdMs: world.nowMs, sequence: 4 })
@@ -291,7 +291,7 @@ describe('a shard split', () => {
   })
 
   it('redirects a write that was still waiting for the parent', () => {
-    const world = new World({ splitRecords: 3 })
+    const world = new World({ DHT_SPLIT_RECORDS: 3 })
     fill(world, ROOT)
     const held = world.call('00000', [put(signedOf(key, { createdMs: world.nowMs, sequence: 9 }))])
     // The write waits for shard 0000. Meanwhile, shard 00000 receives enough records to split.
@@ -310,7 +310,7 @@ describe('a shard split', () => {
   })
 
   it('is complete once the parent has no records left, after which the child stops querying it', () => {
-    const world = new World({ splitRecords: 3 })
+    const world = new World({ DHT_SPLIT_RECORDS: 3 })
     world.ask(ROOT, put(signedOf(key, { createdMs: world.nowMs, ttlSeconds: 60 })))
     fill(world, ROOT)
     world.ask('00000', put(valueRecord(key, { ttlSeconds: 604_800 })))
@@ -325,7 +325,7 @@ describe('a shard split', () => {
   })
 
   it('does not miss records that arrive during a sweep', () => {
-    const world = new World({ splitRecords: 3 })
+    const world = new World({ DHT_SPLIT_RECORDS: 3 })
     world.ask(ROOT, put(valueRecord(key, { ttlSeconds: 60 })))
     world.nowMs += 60_000 + SHARD_SWEEP_REST_MS
     // The sweep reads its first page, which is empty. Then all records arrive. Then it reads the last page.
@@ -340,13 +340,13 @@ describe('a shard split', () => {
 
   it('is reported to the parent after a restart if the shard died before reporting it', () => {
     const disks = memoryDisks()
-    const world = new World({ splitRecords: 3 }, disks)
+    const world = new World({ DHT_SPLIT_RECORDS: 3 }, disks)
     fill(world, ROOT)
     for (let each = 0; world.machine('00000').stats(world.nowMs).isLeaf; each++) {
       const call = world.call('00000', [put(valueRecord(keyOf(`b ${each}`, '00000')), peerOf(3))])
       while (call.answers === undefined) world.step()
     }
-    const next = new World({ splitRecords: 3 }, disks)
+    const next = new World({ DHT_SPLIT_RECORDS: 3 }, disks)
     expect(next.ask(ROOT, get())).toEqual([moved])
     next.ask('00000', get())
     expect(next.ask(ROOT, get())).toMatchObject([{ version: 2 }])
@@ -355,7 +355,7 @@ describe('a shard split', () => {
 
 describe('child shard whose parent does not answer', () => {
   it('is busy only until its parent answers', () => {
-    const world = new World({ splitRecords: 3 })
+    const world = new World({ DHT_SPLIT_RECORDS: 3 })
     world.ask(ROOT, put(signedOf(key, { createdMs: world.nowMs })))
     fill(world, ROOT)
     const call = world.call('00000', [get()])
@@ -368,7 +368,7 @@ describe('child shard whose parent does not answer', () => {
   })
 
   it('holds a limited number of requests while it waits for its parent', () => {
-    const world = new World({ splitRecords: 3 })
+    const world = new World({ DHT_SPLIT_RECORDS: 3 })
     fill(world, ROOT)
     const calls = Array.from({ length: SHARD_HELD_MAX + 5 }, () => world.call('00000', [get()]))
     expect(calls.filter(({ answers }) => answers !== undefined).length).toBe(5)

@@ -113,7 +113,7 @@ export function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): v
     fc.array(STEP, { minLength: 5, maxLength: 90 }),
     fc.integer({ min: 2, max: 6 }),
     (steps, splitRecords) => {
-      const world = new World({ splitRecords }, disks())
+      const world = new World({ DHT_SPLIT_RECORDS: splitRecords }, disks())
       const model = new Model()
       // Two callers cache the shard tree. The third is created afresh for each request.
       const callers = [new Caller(world), new Caller(world)]
@@ -221,7 +221,7 @@ export function losesNothing(disks: () => Disks, { runs, ...rest }: Terms): void
     fc.array(AT_ONCE, { minLength: 10, maxLength: 120 }),
     fc.integer({ min: 2, max: 6 }),
     (steps, splitRecords) => {
-      const world = new World({ splitRecords }, disks())
+      const world = new World({ DHT_SPLIT_RECORDS: splitRecords }, disks())
       const asked = new Asked(world)
       for (const step of steps) {
         if (step.kind === 'step') world.step(step.which)

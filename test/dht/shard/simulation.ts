@@ -1,7 +1,8 @@
 // Simulates a network's shards without Cloudflare. Calls between shards are queued until a test delivers them, in any order. A
 // shard that dies loses its memory but keeps its store.
 
-import { DEFAULT_SHARD_CONFIG, type ShardConfig } from '../../../protocol/dht/shard/config.ts'
+import { readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
+import { SHARD_SETTINGS, type ShardConfig } from '../../../protocol/dht/shard/config.ts'
 import { ShardMachine } from '../../../protocol/dht/shard/machine.ts'
 import type { ParentAnswer, ShardEffect, ShardInput, ShardStore } from '../../../protocol/dht/shard/types.ts'
 import { ShardTreeCache } from '../../../protocol/dht/shard-tree.ts'
@@ -48,8 +49,8 @@ export class World {
   readonly storeFailures: unknown[] = []
 
   constructor(config: Partial<ShardConfig> = {}, disks = memoryDisks()) {
-    const unpaced = { perSecond: 1_000_000, burst: 1_000_000 }
-    this.config = { ...DEFAULT_SHARD_CONFIG, splitPerSecond: 1_000_000, requests: unpaced, ...config }
+    const unlimited = { DHT_SPLIT_PER_SECOND: 1_000_000, DHT_REQUESTS_PER_SECOND: 1_000_000 }
+    this.config = { ...readSettings(SHARD_SETTINGS, {}), ...unlimited, ...config }
     this.#disks = disks
   }
 
@@ -83,7 +84,7 @@ export class World {
     const call: Call = { requests, answers: undefined }
     const life = this.#life(prefix)
     life.calls.add(call)
-    this.#receive(prefix, { kind: 'asked', origin: call, requests })
+    this.#receive(prefix, { kind: 'requests', origin: call, requests })
     return call
   }
 
@@ -136,14 +137,14 @@ export class World {
         life.children.delete(effect.to)
         this.#underWay.push(() => effect.to(effect.answer))
         return
-      case 'askParent': {
+      case 'queryParent': {
         const back = (answer: ParentAnswer | undefined) => {
           if (!life.isOver) this.#receive(prefix, { kind: 'parentAnswered', token: effect.token, answer })
         }
         this.#underWay.push(() => {
           const parent = this.#life(effect.parent)
           parent.children.add(back)
-          this.#receive(effect.parent, { kind: 'childAsked', child: back, lookups: effect.lookups })
+          this.#receive(effect.parent, { kind: 'childLookups', child: back, lookups: effect.lookups })
         })
         return
       }

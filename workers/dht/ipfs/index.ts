@@ -19,7 +19,7 @@ import { refuse } from '../../core/refusal.ts'
 import { regionOf } from '../../core/region.ts'
 import * as s from '../../core/schema.ts'
 import { cidOf, namedKey } from '../record-keys.ts'
-import { askShards } from '../shard-client.ts'
+import { queryShards } from '../shard-client.ts'
 import { withSource } from '../verified-requests.ts'
 import { verifyIpns } from './ipns.ts'
 
@@ -187,7 +187,7 @@ async function findProviders(c: EdgeContext): Promise<Response> {
   const named = namedKey(c.req.param('cid') ?? '')
   if (named === undefined) return refuseBadKey(c)
   const near = regionOf(c.req.raw)
-  const [answer] = await askShards(c, [
+  const [answer] = await queryShards(c, [
     { kind: 'providers', limit: DHT_PROVIDERS_ANSWERED_MAX, near, ...named },
   ])
   if (answer?.kind !== 'providers') return refuseFailure(c)
@@ -201,7 +201,7 @@ async function findPeer(c: EdgeContext): Promise<Response> {
   // Most IPFS peer ids use a hash that this DHT cannot store. Such an id is valid, so we respond with "not found" rather than with an
   // error.
   if (key === undefined) return isPeerOfIpfs(text) ? answerPeers(c, 'Peers', []) : refuseBadKey(c)
-  const [answer] = await askShards(c, [{ kind: 'get', key, of: 'signed' }])
+  const [answer] = await queryShards(c, [{ kind: 'get', key, of: 'signed' }])
   if (answer?.kind === 'nothing') return answerPeers(c, 'Peers', [])
   return answer?.kind === 'record'
     ? answerPeers(c, 'Peers', [peerEntry(key, answer.bytes)])
@@ -228,7 +228,7 @@ function isPeerOfIpfs(text: string): boolean {
 async function findClosestPeers(c: EdgeContext): Promise<Response> {
   const target = namedKey(c.req.param('key') ?? '')?.key
   if (target === undefined) return refuseBadKey(c)
-  const [answer] = await askShards(c, [{ kind: 'closest', target, limit: DHT_CLOSEST_MAX }])
+  const [answer] = await queryShards(c, [{ kind: 'closest', target, limit: DHT_CLOSEST_MAX }])
   if (answer?.kind !== 'closest') return refuseFailure(c)
   const entries = answer.records.map(({ key, bytes }) => peerEntry(key, bytes))
   return answerPeers(c, 'Peers', entries)
@@ -238,7 +238,7 @@ async function getIpns(c: EdgeContext): Promise<Response> {
   const name = nameOf(c.req.param('name') ?? '')
   if (name === undefined) return refuseBadKey(c)
   const { hash } = await passCheck(c.env)
-  const [answer] = await askShards(c, [{ kind: 'get', key: await ipnsKey(hash, name), of: 'signed' }])
+  const [answer] = await queryShards(c, [{ kind: 'get', key: await ipnsKey(hash, name), of: 'signed' }])
   if (answer?.kind === 'nothing')
     return refuse(c, 404, 'no-such-record', 'nothing is published under this name')
   const found = answer?.kind === 'record' ? readIpns(answer.bytes) : undefined
@@ -262,7 +262,7 @@ async function putIpns(c: EdgeContext): Promise<Response> {
       'unprocessable',
       'the record is malformed, expired, or not signed by the key of the name',
     )
-  const [answer] = await askShards(c, [await withSource(c, { kind: 'put', record, owner: undefined })])
+  const [answer] = await queryShards(c, [await withSource(c, { kind: 'put', record, owner: undefined })])
   if (answer?.kind === 'stored') return c.body(null, 200)
   if (answer?.kind !== 'refused') return refuseFailure(c)
   const { reason, retryAfterMs } = answer
@@ -283,7 +283,7 @@ const REFUSAL_STATUS: Readonly<Record<string, 409 | 429 | 500 | 503 | 507>> = {
 /** Looks up the announced addresses of all peers in one batch. */
 async function entriesOf(c: EdgeContext, peers: readonly Uint8Array[]): Promise<readonly PeerEntry[]> {
   const requests = peers.map((key): ShardRequest => ({ kind: 'get', key, of: 'signed' }))
-  const answers = await askShards(c, requests)
+  const answers = await queryShards(c, requests)
   return peers.map((peer, i) => {
     const answer = answers[i]
     return peerEntry(peer, answer?.kind === 'record' ? answer.bytes : undefined)

@@ -1,11 +1,11 @@
 // Finds other mesh nodes through rooms at the edge, by deciding which rooms to join and which members to connect to.
 //
 // Each room is named after a prefix of node ids, and is the "neighbourhood" of the nodes with that prefix, its "residents". A
-// crowded room splits in two, and a few "keepers" stay behind to signal the split to nodes that join later. To fill a distant
+// crowded room splits in two, and a few "markers" stay behind to signal the split to nodes that join later. To fill a distant
 // bucket of its routing table, a node briefly joins another room. README.md has the details.
 //
 // Invariants
-// 1. A node is in at most three rooms: its neighbourhood, a split room in which it is a keeper, and a room that it has joined temporarily.
+// 1. A node is in at most three rooms: its neighbourhood, a split room in which it is a marker, and a room that it has joined temporarily.
 // 2. Every `connect` ends with `linked` or `failed`. The pool in the `connections` feature creates the links and limits their
 //    number.
 
@@ -33,7 +33,7 @@ interface DiscoveryMember {
   readonly peer: string
   readonly node: Uint8Array
   /** True if the member belongs to a child neighbourhood, and stays here only to signal that this room has split. */
-  readonly isKeeper: boolean
+  readonly isMarker: boolean
 }
 
 export type DiscoveryInput =
@@ -55,10 +55,10 @@ export type DiscoveryInput =
   | { readonly kind: 'wake' }
 
 export type DiscoveryEffect =
-  | { readonly kind: 'enter'; readonly room: Bits; readonly isKeeper: boolean }
+  | { readonly kind: 'enter'; readonly room: Bits }
   | { readonly kind: 'leave'; readonly room: Bits }
   /** Change this node's metadata in the room. */
-  | { readonly kind: 'setKeeper'; readonly room: Bits; readonly isKeeper: boolean }
+  | { readonly kind: 'setMarker'; readonly room: Bits; readonly isMarker: boolean }
   | { readonly kind: 'connect'; readonly room: Bits; readonly peer: string }
 
 // ---- room names
@@ -71,8 +71,8 @@ export function neighbourhoodRoom(bits: Bits): string {
 }
 
 /** Returns the next smaller neighbourhood that contains the node id. */
-function childOf(bits: Bits, place: Uint8Array): Bits {
-  return bits + bitOf(place, bits.length)
+function childOf(bits: Bits, node: Uint8Array): Bits {
+  return bits + bitOf(node, bits.length)
 }
 
 /** Returns a random neighbourhood within the bucket. Its prefix has `depth` bits, or more if the bucket is deeper than that. */
@@ -82,17 +82,13 @@ export function bucketRoom(self: Uint8Array, bucket: number, depth: number, rand
   return bits
 }
 
-function livesIn(bits: Bits, place: Uint8Array): boolean {
-  return hasPrefix(bits, place)
-}
-
 // ---- this node's view of one room and its members
 
 /**
  * How long residents wait for a new member to connect before they initiate the connection themselves. This makes simultaneous
  * offers rare.
  */
-export const DISCOVERY_NEWCOMER_MS = 3_000
+export const DISCOVERY_CONNECT_DELAY_MS = 3_000
 /** Maximum number of members of a room that a node tracks, including those that joined only temporarily. Further members are ignored. */
 export const DISCOVERY_MEMBERS_MAX = 256
 
@@ -105,7 +101,7 @@ class RoomView {
   /** Cached until the membership changes, because every input needs these lists of about a hundred members. */
   #residents: readonly DiscoveryMember[] | undefined
   #nearest: readonly DiscoveryMember[] | undefined
-  #enteredAtMs: number | undefined
+  enteredAtMs: number | undefined
   #lastSeenAtMs = 0
 
   constructor(bits: Bits, self: Uint8Array) {
@@ -114,11 +110,7 @@ class RoomView {
   }
 
   get isIn(): boolean {
-    return this.#enteredAtMs !== undefined
-  }
-
-  get enteredAtMs(): number | undefined {
-    return this.#enteredAtMs
+    return this.enteredAtMs !== undefined
   }
 
   get members(): readonly DiscoveryMember[] {
@@ -127,7 +119,7 @@ class RoomView {
 
   /** Members whose node ids start with this room's prefix. Other members have joined only temporarily. */
   get residents(): readonly DiscoveryMember[] {
-    this.#residents ??= this.members.filter(({ node }) => livesIn(this.bits, node))
+    this.#residents ??= this.members.filter(({ node }) => hasPrefix(this.bits, node))
     return this.#residents
   }
 
@@ -138,7 +130,7 @@ class RoomView {
   }
 
   markEntered(nowMs: number): void {
-    this.#enteredAtMs = nowMs
+    this.enteredAtMs = nowMs
   }
 
   setMember(member: DiscoveryMember, nowMs: number): void {
@@ -156,8 +148,8 @@ class RoomView {
   /** Returns true if this node should connect to the peer now. The newer member connects first, while the older one waits for a moment. */
   shouldConnect(peer: string, nowMs: number): boolean {
     const seenAtMs = this.#members.get(peer)?.seenAtMs
-    if (seenAtMs === undefined || this.#enteredAtMs === undefined) return false
-    return seenAtMs <= this.#enteredAtMs || nowMs >= seenAtMs + DISCOVERY_NEWCOMER_MS
+    if (seenAtMs === undefined || this.enteredAtMs === undefined) return false
+    return seenAtMs <= this.enteredAtMs || nowMs >= seenAtMs + DISCOVERY_CONNECT_DELAY_MS
   }
 
   #clearCache(): void {
@@ -165,8 +157,8 @@ class RoomView {
     this.#nearest = undefined
   }
 
-  hasNewcomers(nowMs: number): boolean {
-    return nowMs < this.#lastSeenAtMs + DISCOVERY_NEWCOMER_MS
+  hasRecentJoins(nowMs: number): boolean {
+    return nowMs < this.#lastSeenAtMs + DISCOVERY_CONNECT_DELAY_MS
   }
 }
 
@@ -188,21 +180,21 @@ export function leastUsefulPeer<P>(
   self: Uint8Array,
   linked: readonly Linked<P>[],
   nearest: number,
-  mayGo: (peer: P) => boolean = () => true,
+  mayClose: (peer: P) => boolean = () => true,
 ): P | undefined {
   const far = linked.toSorted((a, b) => compareDistance(a.node, b.node, self)).slice(nearest)
   const sizes = new Map<number, number>()
   const sizeOf = ({ node }: Linked<P>) => sizes.get(sharedBits(self, node)) ?? 0
   for (const one of far) sizes.set(sharedBits(self, one.node), sizeOf(one) + 1)
-  let least: Linked<P> | undefined
+  let worst: Linked<P> | undefined
   // `linked` is sorted oldest first, so the oldest link wins a tie.
   for (const one of linked) {
-    if (!far.includes(one) || !mayGo(one.peer)) continue
-    const isLess =
-      least === undefined || (one.isInbound === least.isInbound ? sizeOf(one) > sizeOf(least) : one.isInbound)
-    if (isLess) least = one
+    if (!far.includes(one) || !mayClose(one.peer)) continue
+    const isWorse =
+      worst === undefined || (one.isInbound === worst.isInbound ? sizeOf(one) > sizeOf(worst) : one.isInbound)
+    if (isWorse) worst = one
   }
-  return least?.peer
+  return worst?.peer
 }
 
 /**
@@ -214,7 +206,7 @@ export const DISCOVERY_RESIDENTS_MAX = 128
  * Number of residents that stay behind in a split room to direct joining nodes to its two child rooms. Eight are unlikely to
  * all leave at once.
  */
-export const DISCOVERY_KEEPERS = 8
+export const DISCOVERY_MARKERS = 8
 /** A node that has fewer than this many other residents for DISCOVERY_LONELY_MS moves back up to the parent neighbourhood. */
 export const DISCOVERY_OTHERS_MIN = 4
 export const DISCOVERY_LONELY_MS = 120_000
@@ -235,7 +227,7 @@ export const DISCOVERY_RETRY_MS = 30_000
 export const DISCOVERY_BUSY_MS = 1_000
 export const DISCOVERY_IDLE_MS = 15_000
 
-interface Visit {
+interface BucketSearch {
   readonly bucket: number
   readonly room: RoomView
 }
@@ -246,8 +238,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   /** Peers that we are connecting to, each with the room in which we found it. */
   readonly #connecting = new Map<string, Bits>()
   #neighbourhood: RoomView | undefined
-  #keeperRoom: RoomView | undefined
-  #visit: Visit | undefined
+  #markedRoom: RoomView | undefined
+  #search: BucketSearch | undefined
   #wanted: readonly number[] = []
   /** When to join a neighbourhood, if the node is in none. */
   #joinAtMs = NEVER
@@ -264,9 +256,9 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
   get wakeAtMs(): number | undefined {
     if (this.#joinAtMs === NEVER) return undefined
-    const isBusy = this.#visit !== undefined || this.#deeperAtMs !== undefined
-    const isYoung = this.#neighbourhood?.hasNewcomers(this.#nowMs) === true
-    return this.#nowMs + (isBusy || isYoung ? DISCOVERY_BUSY_MS : DISCOVERY_IDLE_MS)
+    const isBusy = this.#search !== undefined || this.#deeperAtMs !== undefined
+    const hasRecentJoins = this.#neighbourhood?.hasRecentJoins(this.#nowMs) === true
+    return this.#nowMs + (isBusy || hasRecentJoins ? DISCOVERY_BUSY_MS : DISCOVERY_IDLE_MS)
   }
 
   /** The prefix of this node's neighbourhood, or undefined if it has not joined one. */
@@ -328,45 +320,47 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     this.#fillBuckets(this.#neighbourhood)
   }
 
-  /** Moves to a neighbourhood. If the node is already in that room as a keeper, it stays and becomes an ordinary resident. */
+  /** Moves to a neighbourhood. If the node is already in that room as a marker, it stays and becomes an ordinary resident. */
   #moveTo(bits: Bits): void {
-    const kept = this.#keeperRoom
-    if (kept?.bits === bits) {
-      this.#neighbourhood = kept
-      this.#keeperRoom = undefined
-      this.#emit({ kind: 'setKeeper', room: bits, isKeeper: false })
+    const markedRoom = this.#markedRoom
+    if (markedRoom?.bits === bits) {
+      this.#neighbourhood = markedRoom
+      this.#markedRoom = undefined
+      this.#emit({ kind: 'setMarker', room: bits, isMarker: false })
     } else this.#neighbourhood = this.#enter(bits)
     this.#deeperAtMs = undefined
     this.#lonelySinceMs = undefined
   }
 
   /**
-   * Moves to the child neighbourhood if this room has keepers, which means that it has split. If the room is overfull and has
-   * no keepers yet, this node may start the split.
+   * Moves to the child neighbourhood if this room has markers, which means that it has split. If the room is overfull and has
+   * no markers yet, this node may start the split.
    */
   #splitIfCrowded(neighbourhood: RoomView): void {
     const { bits } = neighbourhood
     if (bits.length >= DISCOVERY_BITS_MAX || this.#nowMs < this.#returnedUntilMs) return
     const residents = neighbourhood.residents
-    const keepers = residents.filter(({ isKeeper }) => isKeeper).length
-    if (keepers === 0) {
+    const markers = residents.filter(({ isMarker }) => isMarker).length
+    if (markers === 0) {
       this.#deeperAtMs = undefined
-      // All residents choose the same keepers: those with the lowest ids.
+      // All residents choose the same markers: those with the lowest ids.
       const isFull = residents.length + 1 > DISCOVERY_RESIDENTS_MAX
       const before = residents.filter(({ node }) => compareBytes(node, this.#config.self) < 0).length
-      if (isFull && before < DISCOVERY_KEEPERS) this.#moveDeeper(neighbourhood, true)
+      if (isFull && before < DISCOVERY_MARKERS) this.#moveDeeper(neighbourhood, true)
       return
     }
     // A node that has just joined moves to the child room at once. Existing residents move at random times, so that they do not
     // all join it together.
     const wait = neighbourhood.enteredAtMs === this.#nowMs ? 0 : this.#config.random() * DISCOVERY_SPREAD_MS
     this.#deeperAtMs ??= this.#nowMs + wait
-    if (this.#nowMs >= this.#deeperAtMs) this.#moveDeeper(neighbourhood, keepers < DISCOVERY_KEEPERS)
+    if (this.#nowMs >= this.#deeperAtMs) this.#moveDeeper(neighbourhood, markers < DISCOVERY_MARKERS)
   }
 
-  #moveDeeper(neighbourhood: RoomView, isKept: boolean): void {
-    if (isKept && this.#keeperRoom === undefined) this.#becomeKeeper(neighbourhood)
-    else this.#leave(neighbourhood)
+  #moveDeeper(neighbourhood: RoomView, staysBehind: boolean): void {
+    if (staysBehind && this.#markedRoom === undefined) {
+      this.#markedRoom = neighbourhood
+      this.#emit({ kind: 'setMarker', room: neighbourhood.bits, isMarker: true })
+    } else this.#leave(neighbourhood)
     this.#moveTo(childOf(neighbourhood.bits, this.#config.self))
   }
 
@@ -384,15 +378,10 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     this.#moveTo(neighbourhood.bits.slice(0, -1))
   }
 
-  #becomeKeeper(neighbourhood: RoomView): void {
-    this.#keeperRoom = neighbourhood
-    this.#emit({ kind: 'setKeeper', room: neighbourhood.bits, isKeeper: true })
-  }
-
   #ended(bits: Bits, isFull: boolean): void {
     const neighbourhood = this.#neighbourhood
-    if (this.#keeperRoom?.bits === bits) this.#keeperRoom = undefined
-    else if (this.#visit?.room.bits === bits) this.#visit = undefined
+    if (this.#markedRoom?.bits === bits) this.#markedRoom = undefined
+    else if (this.#search?.room.bits === bits) this.#search = undefined
     else if (neighbourhood?.bits === bits) {
       // Treat a full room as if it had split, since the child neighbourhood will have space.
       if (isFull && bits.length < DISCOVERY_BITS_MAX) return this.#moveTo(childOf(bits, this.#config.self))
@@ -415,18 +404,18 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
    * buckets require joining another room temporarily.
    */
   #fillBuckets(neighbourhood: RoomView): void {
-    this.#continueVisit()
+    this.#continueSearch()
     for (const bucket of this.#wanted) {
       if (this.#isFilled(bucket)) continue
       if (bucket >= neighbourhood.bits.length) this.#connectToBucket(neighbourhood, bucket)
-      else if (this.#visit === undefined && this.#config.hasCapacity()) {
+      else if (this.#search === undefined && this.#config.hasCapacity()) {
         const bits = bucketRoom(this.#config.self, bucket, neighbourhood.bits.length, this.#config.random)
-        this.#visit = { bucket, room: this.#enter(bits) }
+        this.#search = { bucket, room: this.#enter(bits) }
       }
     }
     // Each bucket is tried once. The mesh reports it again if it stays empty.
     this.#wanted = this.#wanted.filter(
-      (bucket) => bucket < neighbourhood.bits.length && bucket !== this.#visit?.bucket,
+      (bucket) => bucket < neighbourhood.bits.length && bucket !== this.#search?.bucket,
     )
   }
 
@@ -434,17 +423,17 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
    * Advances the search in a temporarily joined room: connects to a member, tries a room with a shorter prefix in the same
    * bucket, or leaves.
    */
-  #continueVisit(): void {
-    const visit = this.#visit
-    if (visit?.room.isIn !== true) return
-    const { bucket, room } = visit
-    if (this.#isFilled(bucket)) return this.#endVisit(visit)
+  #continueSearch(): void {
+    const search = this.#search
+    if (search?.room.isIn !== true) return
+    const { bucket, room } = search
+    if (this.#isFilled(bucket)) return this.#endSearch(search)
     if ([...this.#connecting.values()].includes(room.bits)) return
     if (this.#connectToBucket(room, bucket)) return
-    this.#endVisit(visit)
+    this.#endSearch(search)
     const shorter = bucket + 1 + ((room.bits.length - bucket - 1) >>> 1)
     if (shorter === room.bits.length || room.hasTriedMember || !this.#config.hasCapacity()) return
-    this.#visit = { bucket, room: this.#enter(room.bits.slice(0, shorter)) }
+    this.#search = { bucket, room: this.#enter(room.bits.slice(0, shorter)) }
   }
 
   #connectToBucket(room: RoomView, bucket: number): boolean {
@@ -469,16 +458,16 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   #roomOf(bits: Bits): RoomView | undefined {
-    return [this.#neighbourhood, this.#keeperRoom, this.#visit?.room].find((room) => room?.bits === bits)
+    return [this.#neighbourhood, this.#markedRoom, this.#search?.room].find((room) => room?.bits === bits)
   }
 
   #enter(bits: Bits): RoomView {
-    this.#emit({ kind: 'enter', room: bits, isKeeper: false })
+    this.#emit({ kind: 'enter', room: bits })
     return new RoomView(bits, this.#config.self)
   }
 
-  #endVisit({ room }: Visit): void {
-    this.#visit = undefined
+  #endSearch({ room }: BucketSearch): void {
+    this.#search = undefined
     this.#leave(room)
   }
 

@@ -8,8 +8,8 @@ import { isReservedName, isRoomName } from '../../../../protocol/core/base/names
 import { compareDistance, sharedBits } from '../../../../protocol/dht/key-space.ts'
 import {
   bucketRoom,
-  DISCOVERY_KEEPERS,
   DISCOVERY_LONELY_MS,
+  DISCOVERY_MARKERS,
   DISCOVERY_NEAREST,
   DISCOVERY_RESIDENTS_MAX,
   DISCOVERY_SPREAD_MS,
@@ -70,7 +70,7 @@ describe('a few mesh nodes', () => {
       return effects
     }
     // This node does not exist, so it never answers.
-    const ghost = { peer: 'ghost', node: placed(0, 1), isKeeper: false }
+    const ghost = { peer: 'ghost', node: placed(0, 1), isMarker: false }
     world.gives(one, { kind: 'seen', room: '', member: ghost })
     world.runs(DEFAULTS.connectTimeoutMs + RETRY_MS)
     expect(asked).toEqual(['ghost'])
@@ -110,10 +110,10 @@ describe('many mesh nodes', () => {
     expect(Math.max(...depths)).toBeLessThanOrEqual(3)
   })
 
-  it('leave a few keeper nodes in each split room to redirect joining nodes', () => {
-    const keepers = nodes.filter(({ rooms }) => rooms.get('')?.isKeeper).length
-    expect(keepers).toBeGreaterThanOrEqual(1)
-    expect(keepers).toBeLessThanOrEqual(2 * DISCOVERY_KEEPERS)
+  it('leave a few marker nodes in each split room to redirect joining nodes', () => {
+    const markers = nodes.filter(({ rooms }) => rooms.get('')?.isMarker).length
+    expect(markers).toBeGreaterThanOrEqual(1)
+    expect(markers).toBeLessThanOrEqual(2 * DISCOVERY_MARKERS)
     const late = world.arrives()
     world.runs(5_000)
     expect(late.meeting.neighbourhood?.length).toBeGreaterThanOrEqual(1)
@@ -135,7 +135,7 @@ describe('many mesh nodes', () => {
     expect(Math.max(...nodes.map(({ linksMost }) => linksMost))).toBeLessThanOrEqual(DEFAULTS.linksMax + 8)
     const links = nodes.map(({ linked }) => linked.size)
     expect(links.reduce((a, b) => a + b) / nodes.length).toBeLessThan(20)
-    // After a while, each node is only in its own room, apart from a few that are also keepers of another.
+    // After a while, each node is only in its own room, apart from a few that are also markers of another.
     expect(nodes.filter(({ rooms }) => rooms.size > 2).length).toBeLessThan(PEERS / 20)
     const entries = nodes.map((node) => node.entries)
     expect(entries.reduce((a, b) => a + b) / nodes.length).toBeLessThan(20)

@@ -2,10 +2,10 @@
 
 import { describe, expect, it } from 'vitest'
 import {
-  DISCOVERY_KEEPERS,
+  DISCOVERY_CONNECT_DELAY_MS,
+  DISCOVERY_MARKERS,
   DISCOVERY_MEMBERS_MAX,
   DISCOVERY_NEAREST,
-  DISCOVERY_NEWCOMER_MS,
 } from '../../../../protocol/dht/mesh/discovery/machine.ts'
 import { Alone, among, asked, enter, moved, names, placed, say } from './single-machine.ts'
 
@@ -28,10 +28,10 @@ describe('link discovery', () => {
     expect(names(came)).toEqual(['peer 4', 'peer 3', 'peer 2', 'peer 1'])
     for (const peer of names(came)) expect(one.tell({ kind: 'linked', peer, node: placed(0x80) })).toEqual([])
     expect(names(one.tell({ kind: 'unlinked', peer: 'peer 4' }))).toEqual(['peer 4'])
-    const nearer = { peer: 'nearer', node: placed(0x80, 1), isKeeper: false }
+    const nearer = { peer: 'nearer', node: placed(0x80, 1), isMarker: false }
     one.nowMs++
     one.tell({ kind: 'seen', room: '', member: nearer })
-    one.nowMs += DISCOVERY_NEWCOMER_MS - 1
+    one.nowMs += DISCOVERY_CONNECT_DELAY_MS - 1
     expect(one.tell({ kind: 'seen', room: '', member: nearer })).toEqual([])
     expect(names(one.onWake(1))).toEqual(['nearer'])
   })
@@ -39,7 +39,7 @@ describe('link discovery', () => {
   it('links only to nodes that belong to the neighbourhood, and tracks a limited number of members', () => {
     const askedBehind = (visitors: number) => {
       const one = new Alone(placed(0))
-      one.comesInto('', DISCOVERY_KEEPERS, DISCOVERY_KEEPERS)
+      one.comesInto('', DISCOVERY_MARKERS, DISCOVERY_MARKERS)
       return asked(
         one.comesInto('0', visitors + 1, 0, (i) => (i < visitors ? placed(0x80, i) : placed(0, 0, 1))),
       )
@@ -47,11 +47,11 @@ describe('link discovery', () => {
     expect([3, DISCOVERY_MEMBERS_MAX - 1, DISCOVERY_MEMBERS_MAX].map(askedBehind)).toEqual([1, 1, 0])
     // Updates from the members that it already tracks are still applied.
     const one = new Alone(placed(0))
-    one.comesInto('', DISCOVERY_KEEPERS, DISCOVERY_KEEPERS)
+    one.comesInto('', DISCOVERY_MARKERS, DISCOVERY_MARKERS)
     one.comesInto('0', DISCOVERY_MEMBERS_MAX, 0, (i) => (i > 0 ? placed(0x80, i) : placed(0, 0, 1)))
-    const keeper = { peer: 'peer 0', node: placed(0, 0, 1), isKeeper: true }
+    const marker = { peer: 'peer 0', node: placed(0, 0, 1), isMarker: true }
     one.nowMs++
-    expect(moved(one.tell({ kind: 'seen', room: '0', member: keeper }))).toEqual([
+    expect(moved(one.tell({ kind: 'seen', room: '0', member: marker }))).toEqual([
       say('0', true),
       enter('00'),
     ])

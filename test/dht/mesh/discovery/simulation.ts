@@ -29,7 +29,7 @@ export class Node {
   readonly place: Uint8Array
   readonly meeting: DiscoveryMachine
   readonly pool: ConnectionManager
-  readonly rooms = new Map<Bits, { isKeeper: boolean }>()
+  readonly rooms = new Map<Bits, { isMarker: boolean }>()
   readonly linked = new Map<Node, number>()
   readonly making = new Set<Node>()
   /** The peak number of rooms that the node was in at once, and the total number that it joined. */
@@ -156,14 +156,14 @@ export class MeetingWorld {
   #perform(node: Node, effect: DiscoveryEffect): void {
     switch (effect.kind) {
       case 'enter':
-        node.rooms.set(effect.room, { isKeeper: effect.isKeeper })
+        node.rooms.set(effect.room, { isMarker: false })
         node.roomsMost = Math.max(node.roomsMost, node.rooms.size)
         node.entries++
         return void this.#world.after(ENTER_MS, () => this.#entered(node, effect.room))
       case 'leave':
         return this.#leaves(node, effect.room)
-      case 'setKeeper': {
-        node.rooms.set(effect.room, { isKeeper: effect.isKeeper })
+      case 'setMarker': {
+        node.rooms.set(effect.room, { isMarker: effect.isMarker })
         for (const other of this.#rooms.get(effect.room) ?? []) this.#shows(other, effect.room, node)
         return
       }
@@ -207,8 +207,8 @@ export class MeetingWorld {
 
   #shows(to: Node, room: Bits, { name, place, rooms }: Node): void {
     if (to.name === name) return
-    const isKeeper = rooms.get(room)?.isKeeper === true
-    this.gives(to, { kind: 'seen', room, member: { peer: name, node: place, isKeeper } })
+    const isMarker = rooms.get(room)?.isMarker === true
+    this.gives(to, { kind: 'seen', room, member: { peer: name, node: place, isMarker } })
   }
 
   #leaves(node: Node, bits: Bits): void {

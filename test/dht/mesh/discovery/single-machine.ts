@@ -3,7 +3,7 @@
 import { expect } from 'vitest'
 import {
   type Bits,
-  DISCOVERY_KEEPERS,
+  DISCOVERY_MARKERS,
   type DiscoveryEffect,
   type DiscoveryInput,
   DiscoveryMachine,
@@ -46,11 +46,11 @@ export class Alone {
     return this.tell({ kind: 'wake' })
   }
 
-  /** Joins a room with the given number of other members, some of which are keepers, and returns the effects. */
-  comesInto(room: Bits, others = 0, keepers = 0, nodeOf = (i: number) => placed(0, 0, i + 1)) {
+  /** Joins a room with the given number of other members, some of which are markers, and returns the effects. */
+  comesInto(room: Bits, others = 0, markers = 0, nodeOf = (i: number) => placed(0, 0, i + 1)) {
     this.nowMs++
     const before = Array.from({ length: others }, (_, i) => {
-      const member = { peer: `peer ${i}`, node: nodeOf(i), isKeeper: i < keepers }
+      const member = { peer: `peer ${i}`, node: nodeOf(i), isMarker: i < markers }
       return this.tell({ kind: 'seen', room, member })
     })
     this.nowMs++
@@ -60,20 +60,20 @@ export class Alone {
   /** Descends through split rooms until the machine reaches one with the given number of other members. */
   livesIn(home: Bits, others: number): void {
     for (let bits = ''; bits.length < home.length; bits += '0')
-      this.comesInto(bits, DISCOVERY_KEEPERS, DISCOVERY_KEEPERS)
+      this.comesInto(bits, DISCOVERY_MARKERS, DISCOVERY_MARKERS)
     this.comesInto(home, others)
     expect(this.meeting.neighbourhood).toBe(home)
   }
 }
 
 /**
- * Returns a machine that has joined the root room with the given numbers of members and keepers, along with the effects of
+ * Returns a machine that has joined the root room with the given numbers of members and markers, along with the effects of
  * joining.
  */
-export function among(self: number | readonly number[], others: number, keepers = 0, hasCapacity = true) {
+export function among(self: number | readonly number[], others: number, markers = 0, hasCapacity = true) {
   const one = new Alone(placed(...[self].flat()))
   one.hasCapacity = hasCapacity
-  return { one, came: one.comesInto('', others, keepers, (i) => placed(0x80, i)) }
+  return { one, came: one.comesInto('', others, markers, (i) => placed(0x80, i)) }
 }
 
 export const asked = (effects: readonly DiscoveryEffect[]) =>
@@ -81,6 +81,6 @@ export const asked = (effects: readonly DiscoveryEffect[]) =>
 export const names = (effects: readonly DiscoveryEffect[]) =>
   effects.flatMap((effect) => (effect.kind === 'connect' ? [effect.peer] : []))
 export const moved = (effects: readonly DiscoveryEffect[]) => effects.filter(({ kind }) => kind !== 'connect')
-export const enter = (room: Bits) => ({ kind: 'enter', room, isKeeper: false })
+export const enter = (room: Bits) => ({ kind: 'enter', room })
 export const leave = (room: Bits) => ({ kind: 'leave', room })
-export const say = (room: Bits, isKeeper: boolean) => ({ kind: 'setKeeper', room, isKeeper })
+export const say = (room: Bits, isMarker: boolean) => ({ kind: 'setMarker', room, isMarker })

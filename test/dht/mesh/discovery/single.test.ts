@@ -1,4 +1,4 @@
-// Tests the decisions of a single discovery machine: which neighbourhood it joins, where it looks for links, and where it stays as a keeper
+// Tests the decisions of a single discovery machine: which neighbourhood it joins, where it looks for links, and where it stays as a marker
 // (a node that remains in a split room to redirect joining nodes).
 
 import { describe, expect, it } from 'vitest'
@@ -6,10 +6,10 @@ import {
   type Bits,
   DISCOVERY_BITS_MAX,
   DISCOVERY_BUSY_MS,
+  DISCOVERY_CONNECT_DELAY_MS,
   DISCOVERY_IDLE_MS,
-  DISCOVERY_KEEPERS,
   DISCOVERY_LONELY_MS,
-  DISCOVERY_NEWCOMER_MS,
+  DISCOVERY_MARKERS,
   DISCOVERY_OTHERS_MIN,
   DISCOVERY_RESIDENTS_MAX,
   DISCOVERY_RETRY_MS,
@@ -20,56 +20,56 @@ import {
 import { Alone, among, enter, leave, moved, names, placed, say } from './single-machine.ts'
 
 describe('a node choosing its neighbourhood', () => {
-  it('splits a full room and becomes its keeper if it has one of the lowest ids', () => {
+  it('splits a full room and becomes its marker if it has one of the lowest ids', () => {
     expect(moved(among(0, DISCOVERY_RESIDENTS_MAX - 1).came)).toEqual([])
     expect(moved(among(0, DISCOVERY_RESIDENTS_MAX).came)).toEqual([say('', true), enter('0')])
     const between = (before: number) => moved(among([0x80, before - 1, 1], DISCOVERY_RESIDENTS_MAX).came)
-    expect([between(DISCOVERY_KEEPERS - 1).length, between(DISCOVERY_KEEPERS).length]).toEqual([2, 0])
+    expect([between(DISCOVERY_MARKERS - 1).length, between(DISCOVERY_MARKERS).length]).toEqual([2, 0])
   })
 
-  it('moves on from a split room that it has just joined, but stays as a keeper if the room has too few keepers', () => {
-    expect(moved(among(0, DISCOVERY_KEEPERS - 1, DISCOVERY_KEEPERS - 1).came)).toEqual([
+  it('moves on from a split room that it has just joined, but stays as a marker if the room has too few markers', () => {
+    expect(moved(among(0, DISCOVERY_MARKERS - 1, DISCOVERY_MARKERS - 1).came)).toEqual([
       say('', true),
       enter('0'),
     ])
     const one = new Alone(placed(0))
     one.random = 0.9
-    expect(moved(one.comesInto('', DISCOVERY_KEEPERS, DISCOVERY_KEEPERS))).toEqual([leave(''), enter('0')])
+    expect(moved(one.comesInto('', DISCOVERY_MARKERS, DISCOVERY_MARKERS))).toEqual([leave(''), enter('0')])
   })
 
-  it('moves to a child room at a random time after a split, unless the keepers have left', () => {
+  it('moves to a child room at a random time after a split, unless the markers have left', () => {
     const one = new Alone(placed(0))
     one.comesInto('', DISCOVERY_OTHERS_MIN)
     one.random = 0.5
-    const keeper = (room: Bits) => {
-      const member = { peer: 'keeper', node: placed(0, 0, 99), isKeeper: true }
+    const marker = (room: Bits) => {
+      const member = { peer: 'marker', node: placed(0, 0, 99), isMarker: true }
       one.nowMs++
       return moved(one.tell({ kind: 'seen', room, member }))
     }
-    expect(keeper('')).toEqual([])
-    one.tell({ kind: 'gone', room: '', peer: 'keeper' })
+    expect(marker('')).toEqual([])
+    one.tell({ kind: 'gone', room: '', peer: 'marker' })
     expect(moved(one.onWake(DISCOVERY_SPREAD_MS))).toEqual([])
     for (const room of ['', '0']) {
-      expect(keeper(room)).toEqual([])
+      expect(marker(room)).toEqual([])
       expect(moved(one.onWake(DISCOVERY_SPREAD_MS / 2 - 1))).toEqual([])
       expect(moved(one.onWake(1))[1]).toEqual(enter(`${room}0`))
       one.comesInto(`${room}0`, DISCOVERY_OTHERS_MIN)
     }
   })
 
-  it('is the keeper of only one room, and becomes the keeper of another only after being removed from the first', () => {
+  it('is the marker of only one room, and becomes the marker of another only after being removed from the first', () => {
     const { one } = among(0, 1, 1)
     expect(moved(one.comesInto('0', 1, 1))).toEqual([leave('0'), enter('00')])
     one.tell({ kind: 'ended', room: '', isFull: false })
     expect(moved(one.comesInto('00', 1, 1))).toEqual([say('00', true), enter('000')])
   })
 
-  it('stops at the maximum depth, even if that room has keepers or is full', () => {
+  it('stops at the maximum depth, even if that room has markers or is full', () => {
     const one = new Alone(placed(0))
     one.livesIn('0'.repeat(DISCOVERY_BITS_MAX), DISCOVERY_OTHERS_MIN)
-    const keeper = { peer: 'keeper', node: placed(0, 0, 99), isKeeper: true }
+    const marker = { peer: 'marker', node: placed(0, 0, 99), isMarker: true }
     const room = one.meeting.neighbourhood as Bits
-    expect(moved(one.tell({ kind: 'seen', room, member: keeper }))).toEqual([])
+    expect(moved(one.tell({ kind: 'seen', room, member: marker }))).toEqual([])
     expect(moved(one.tell({ kind: 'ended', room, isFull: true }))).toEqual([])
     expect(moved(one.onWake(DISCOVERY_RETRY_MS - 1))).toEqual([])
     expect(moved(one.onWake(1))).toEqual([enter('')])
@@ -83,7 +83,7 @@ describe('a node choosing its neighbourhood', () => {
       expect(moved(one.onWake(1))).toEqual([leave(home), enter(home.slice(1))])
       one.tell({ kind: 'entered', room: home.slice(1) })
     }
-    one.comesInto('', DISCOVERY_KEEPERS, DISCOVERY_KEEPERS)
+    one.comesInto('', DISCOVERY_MARKERS, DISCOVERY_MARKERS)
     expect(moved(one.onWake(DISCOVERY_RETURNED_MS - 3))).toEqual([])
     expect(moved(one.onWake(1))).toEqual([leave(''), enter('0')])
   })
@@ -94,14 +94,14 @@ describe('a node choosing its neighbourhood', () => {
     one.nowMs += DISCOVERY_LONELY_MS
     one.tell({ kind: 'gone', room: '0', peer: 'peer 0' })
     expect(moved(one.onWake(DISCOVERY_LONELY_MS - 1))).toEqual([])
-    const back = { peer: 'peer 0', node: placed(0, 0, 1), isKeeper: false }
+    const back = { peer: 'peer 0', node: placed(0, 0, 1), isMarker: false }
     one.tell({ kind: 'seen', room: '0', member: back })
     one.tell({ kind: 'gone', room: '0', peer: 'peer 0' })
     expect(moved(one.onWake(DISCOVERY_LONELY_MS - 1))).toEqual([])
     expect(moved(one.onWake(1))).toEqual([leave('0'), enter('')])
   })
 
-  it('stops being a keeper when it moves back up into the room for which it was a keeper', () => {
+  it('stops being a marker when it moves back up into the room for which it was a marker', () => {
     const { one: lonely } = among(0, 1, 1)
     lonely.comesInto('0')
     expect(moved(lonely.onWake(DISCOVERY_LONELY_MS))).toEqual([leave('0'), say('', false)])
@@ -140,20 +140,20 @@ describe('the discovery timer', () => {
     for (let i = 0; i < DISCOVERY_OTHERS_MIN; i++)
       one.tell({ kind: 'linked', peer: `peer ${i}`, node: placed(0, 0, i + 1) })
     isBusy(true) // The members have just joined.
-    one.onWake(DISCOVERY_NEWCOMER_MS)
+    one.onWake(DISCOVERY_CONNECT_DELAY_MS)
     isBusy(false)
-    one.tell({ kind: 'seen', room: '000', member: { peer: 'late', node: placed(0x10), isKeeper: false } })
+    one.tell({ kind: 'seen', room: '000', member: { peer: 'late', node: placed(0x10), isMarker: false } })
     isBusy(true)
     one.tell({ kind: 'gone', room: '000', peer: 'late' })
-    one.onWake(DISCOVERY_NEWCOMER_MS)
+    one.onWake(DISCOVERY_CONNECT_DELAY_MS)
     isBusy(false)
     one.tell({ kind: 'wanted', buckets: [0] })
     isBusy(true)
     one.tell({ kind: 'ended', room: '100', isFull: false })
     isBusy(false)
     one.random = 0.9
-    one.tell({ kind: 'seen', room: '000', member: { peer: 'peer 0', node: placed(0, 0, 1), isKeeper: true } })
-    one.onWake(DISCOVERY_NEWCOMER_MS)
+    one.tell({ kind: 'seen', room: '000', member: { peer: 'peer 0', node: placed(0, 0, 1), isMarker: true } })
+    one.onWake(DISCOVERY_CONNECT_DELAY_MS)
     isBusy(true)
     one.tell({ kind: 'gone', room: '000', peer: 'peer 0' })
     isBusy(false)
@@ -162,7 +162,7 @@ describe('the discovery timer', () => {
 
 describe('an empty bucket', () => {
   const WANTED = { kind: 'wanted', buckets: [0] } as const
-  const OTHER = (peer: string) => ({ peer, node: placed(0x80), isKeeper: false })
+  const OTHER = (peer: string) => ({ peer, node: placed(0x80), isMarker: false })
 
   /** Returns a machine that has joined a neighbourhood and has links to its members. */
   function settled(home: Bits = '000'): Alone {
@@ -192,7 +192,7 @@ describe('an empty bucket', () => {
   it('is filled from our own room if it is at least as deep as our neighbourhood', () => {
     const one = settled()
     expect(one.tell({ kind: 'wanted', buckets: [3] })).toEqual([])
-    const late = { peer: 'late', node: placed(0x10), isKeeper: false }
+    const late = { peer: 'late', node: placed(0x10), isMarker: false }
     expect(one.tell({ kind: 'seen', room: '000', member: late })).toEqual([])
     expect(one.tell({ kind: 'wanted', buckets: [3] })).toEqual([
       { kind: 'connect', room: '000', peer: 'late' },
