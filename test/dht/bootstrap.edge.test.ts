@@ -24,7 +24,7 @@ describe('bootstrap', () => {
     const network = '?network=sampled&peers=1'
     const nowMs = Date.now()
     const clock = vi.spyOn(Date, 'now').mockReturnValue(nowMs)
-    const asked = vi.spyOn(DhtShard.prototype, 'ask')
+    const asked = vi.spyOn(DhtShard.prototype, 'execute')
     try {
       await bootstrap(network)
       // The refresh makes one call to each shard of the network.

@@ -34,14 +34,14 @@ function saidIn({ bytes }: StoredRecord): string {
 }
 
 export class Model {
-  readonly #kept = new Map<string, Kept>()
+  readonly #accepted = new Map<string, Kept>()
   readonly #providers = new Map<string, Map<string, Provider>>()
 
   get(key: Uint8Array, of: 'signed' | 'value', nowMs: number): ShardAnswer {
     for (const kind of of === 'value' ? ['value'] : ['announcement', 'name', 'ipns']) {
-      const kept = this.#live(kind + text(key), nowMs)
-      if (kept !== undefined)
-        return { kind: 'record', bytes: kept.record.bytes, expiresAtMs: kept.expiresAtMs }
+      const accepted = this.#live(kind + text(key), nowMs)
+      if (accepted !== undefined)
+        return { kind: 'record', bytes: accepted.record.bytes, expiresAtMs: accepted.expiresAtMs }
     }
     return { kind: 'nothing' }
   }
@@ -55,20 +55,20 @@ export class Model {
     if (verdict === 'stale') return { kind: 'refused', reason: 'stale', retryAfterMs: 0 }
     if (verdict === 'leave' && existing !== undefined)
       return { kind: 'stored', expiresAtMs: existing.expiresAtMs, isNew: false }
-    this.#kept.set(place, { record, expiresAtMs: end })
+    this.#accepted.set(place, { record, expiresAtMs: end })
     return { kind: 'stored', expiresAtMs: end, isNew: true }
   }
 
   provide(head: ProvidedHead, keys: readonly ProvidedKey[], nowMs: number): ShardAnswer {
     const end = Math.min(head.createdMs + head.ttlSeconds * 1_000, nowMs + 24 * HOUR_MS)
     if (end <= nowMs) return { kind: 'refused', reason: 'expired', retryAfterMs: 0 }
-    let [isNew, kept, first] = [false, 0, Number.POSITIVE_INFINITY]
+    let [isNew, accepted, first] = [false, 0, Number.POSITIVE_INFINITY]
     for (const { key } of keys) {
       const providers = this.#providersOf(key)
       const existing = providers.get(text(head.peer))
       const isThere = existing !== undefined && existing.expiresAtMs > nowMs
       if (isThere && existing.head.createdMs > head.createdMs) continue
-      kept++
+      accepted++
       if (isThere && !lastsLonger(end, existing.expiresAtMs, nowMs)) {
         first = Math.min(first, existing.expiresAtMs)
         continue
@@ -77,8 +77,8 @@ export class Model {
       isNew = true
       first = Math.min(first, end)
     }
-    if (kept === 0) return { kind: 'refused', reason: 'stale', retryAfterMs: 0 }
-    return { kind: 'stored', expiresAtMs: first, isNew, kept }
+    if (accepted === 0) return { kind: 'refused', reason: 'stale', retryAfterMs: 0 }
+    return { kind: 'stored', expiresAtMs: first, isNew, accepted }
   }
 
   /** Returns the providers of a key with their heads, sorted as text. */
@@ -88,7 +88,7 @@ export class Model {
   }
 
   closest(target: Uint8Array, hasPrefix: (key: Uint8Array) => boolean, nowMs: number): ClosestEntry[] {
-    const live = [...this.#kept.values()].filter(
+    const live = [...this.#accepted.values()].filter(
       ({ record, expiresAtMs }) =>
         record.kind === 'announcement' && expiresAtMs > nowMs && hasPrefix(record.key),
     )
@@ -105,8 +105,8 @@ export class Model {
   }
 
   #live(place: string, nowMs: number): Kept | undefined {
-    const kept = this.#kept.get(place)
-    return kept !== undefined && kept.expiresAtMs > nowMs ? kept : undefined
+    const accepted = this.#accepted.get(place)
+    return accepted !== undefined && accepted.expiresAtMs > nowMs ? accepted : undefined
   }
 
   #endOf(record: StoredRecord, nowMs: number): number {
