@@ -18,7 +18,7 @@ import {
   within,
 } from '../core/index.ts'
 import type { Agreement, AgreementOptions, VerifiedDecision } from './api.ts'
-import { OpenAgreement, type Place } from './open-agreement.ts'
+import { OpenAgreement, type Scope } from './open-agreement.ts'
 import { checkMembers, isPeerList, proposalOf, timeoutError } from './proposals.ts'
 
 export type {
@@ -67,18 +67,18 @@ export async function openAgreement<Value = unknown>(
   const name = room?.name ?? NETWORK_ROOM
   if (open.has(name))
     throw new RangeError(`openAgreement: the agreement of '${name}' is already open; close it first`)
-  const place =
+  const scope =
     room === undefined
-      ? networkPlace(of as Waypost, host)
-      : roomPlace(room, (error) => void agreement.close(error))
+      ? networkScope(of as Waypost, host)
+      : roomScope(room, (error) => void agreement.close(error))
   // In a large room we have no link to most members, so link events alone would miss their joins and leaves.
   const stops = (['join', 'leave'] as const).map((event) => room?.on(event, () => agreement.updateState()))
   const release = () => {
     for (const stop of stops) stop?.()
     open.delete(name)
-    place.release()
+    scope.release()
   }
-  const agreement = new OpenAgreement(host, { ...place, tag, release }, options as AgreementOptions)
+  const agreement = new OpenAgreement(host, { ...scope, tag, release }, options as AgreementOptions)
   open.set(name, agreement)
   try {
     const what = 'opening the agreement'
@@ -124,7 +124,7 @@ async function tagOf({ suite, network }: FeatureHost, room: string, password: st
   return passwordTag(suite.hash, key)
 }
 
-function roomPlace(room: AnyRoom, closed: (error?: WaypostError) => void): Omit<Place, 'tag'> {
+function roomScope(room: AnyRoom, closed: (error?: WaypostError) => void): Omit<Scope, 'tag'> {
   const access = accessOf(room, 'openAgreement')
   return {
     name: room.name,
@@ -138,7 +138,7 @@ function roomPlace(room: AnyRoom, closed: (error?: WaypostError) => void): Omit<
   }
 }
 
-function networkPlace(waypost: Waypost, host: FeatureHost): Omit<Place, 'tag'> {
+function networkScope(waypost: Waypost, host: FeatureHost): Omit<Scope, 'tag'> {
   host.edges.forgetRefusal()
   // Joining needs no timeout of its own, because `openAgreement` has one.
   const room = host.rooms.join(NETWORK_ROOM, Number.POSITIVE_INFINITY)

@@ -5,7 +5,6 @@ import { isSignedFor, roomHash, signVertex } from '../../protocol/agreement/cryp
 import {
   decodeVertex,
   EDGE_FRAME,
-  type EdgeFrame,
   encodeMessage,
   idBytes,
   type Welcome,
@@ -33,45 +32,8 @@ import type { Agreement, AgreementEvents, AgreementOptions, Decision } from './a
 import { Member, type Report } from './member.ts'
 import { checkMembers, checkProposal, decisionOf, Proposals } from './proposals.ts'
 
-interface EdgeListener {
-  received(frame: EdgeFrame): void
-  lost(): void
-  /** The socket has closed permanently. No further calls follow. */
-  ended(error: WaypostError): void
-}
-
-/** Creates the reconnecting socket to the agreement's log at the edge. */
-export function edgeConnection(
-  host: FeatureHost,
-  room: string,
-  tag: string,
-  listener: EdgeListener,
-): FeatureSocket {
-  const path = `v1/agreements/${encodeURIComponent(room)}${tag && `?tag=${tag}`}`
-  const socket = host.createSocket({
-    path,
-    room,
-    received: (bytes) => {
-      // Reconnecting is pointless, because we would just resend the refused proposal.
-      if (bytes[0] === FRAME.refusal && bytes[1] === REFUSAL.quota) {
-        socket.close()
-        return listener.ended(
-          new WaypostError('quota', 'the edge cannot store the agreement, because a quota is used up'),
-        )
-      }
-      const frame = tryDecode(EDGE_FRAME, bytes)
-      if (frame === undefined) return // Other refusals are followed by a close with the same code.
-      if (frame.kind === 'welcome') socket.accepted(AGREEMENT_PING_MS, frame.pass)
-      listener.received(frame)
-    },
-    lost: () => listener.lost(),
-    ended: (error) => listener.ended(error),
-  })
-  return socket
-}
-
 /** The room in which the members meet. */
-export interface Place {
+export interface Scope {
   readonly name: string
   /** A tag derived from the room's password. Empty if the room has no password. */
   readonly tag: string
@@ -90,7 +52,7 @@ export interface Place {
 export class OpenAgreement {
   readonly edge: FeatureSocket
   readonly #host: FeatureHost
-  readonly #place: Place
+  readonly #scope: Scope
   readonly #options: AgreementOptions
   readonly #opening = Promise.withResolvers<Agreement>()
   readonly #listeners = new Listeners<AgreementEvents>('agreement', ['decision', 'state', 'problem'])
@@ -103,21 +65,15 @@ export class OpenAgreement {
   #isFull = false
   #closing: Promise<void> | undefined
 
-  constructor(host: FeatureHost, place: Place, options: AgreementOptions) {
+  constructor(host: FeatureHost, scope: Scope, options: AgreementOptions) {
     this.#host = host
-    this.#place = place
+    this.#scope = scope
     this.#options = options
-    const enqueue = (task: () => unknown) => {
-      this.#frames = this.#frames
-        .then(() => this.#state !== 'closed' && task())
-        .catch((error) => this.close(error))
-    }
-    this.edge = edgeConnection(host, place.name, place.tag, {
-      received: (frame) =>
-        enqueue(() =>
-          frame.kind === 'welcome' ? this.#welcomed(frame) : this.#receiveBatch(frame.messages),
-        ),
-      lost: () => enqueue(() => this.#setConnected(false)),
+    this.edge = host.createSocket({
+      path: `v1/agreements/${encodeURIComponent(scope.name)}${scope.tag && `?tag=${scope.tag}`}`,
+      room: scope.name,
+      received: (bytes) => this.#fromEdge(bytes),
+      lost: () => this.#enqueue(() => this.#setConnected(false)),
       ended: (error) => void this.close(error),
     })
   }
@@ -137,7 +93,7 @@ export class OpenAgreement {
 
   /** Users without the `send` right receive the decisions, but do not vote. */
   get #voters(): readonly Endpoint[] {
-    return this.#place.endpoints().filter((endpoint) => !lacks(endpoint, DENIED.send))
+    return this.#scope.endpoints().filter((endpoint) => !lacks(endpoint, DENIED.send))
   }
 
   updateState(): void {
@@ -158,7 +114,7 @@ export class OpenAgreement {
     if (this.#state === 'closed') return this.#closing ?? Promise.resolve()
     const reason = error ?? new WaypostError('closed', 'the agreement is closed', { hint: 'Open it again.' })
     this.#closing = this.#parts?.member.close() ?? Promise.resolve()
-    this.#place.release()
+    this.#scope.release()
     this.#setState('closed', error)
     this.edge.close()
     this.#parts?.proposals.close(reason)
@@ -178,13 +134,33 @@ export class OpenAgreement {
     this.updateState()
   }
 
+  /** Handles the socket's events strictly in order, even though checking a welcome is asynchronous. */
+  #enqueue(task: () => unknown): void {
+    this.#frames = this.#frames
+      .then(() => this.#state !== 'closed' && task())
+      .catch((error) => this.close(error))
+  }
+
+  #fromEdge(bytes: Uint8Array): void {
+    // Reconnecting after this refusal is pointless, because we would just resend the refused proposal.
+    if (bytes[0] === FRAME.refusal && bytes[1] === REFUSAL.quota)
+      return void this.close(
+        new WaypostError('quota', 'the edge cannot store the agreement, because a quota is used up'),
+      )
+    const frame = tryDecode(EDGE_FRAME, bytes)
+    if (frame === undefined) return // Other refusals are followed by a close with the same code.
+    if (frame.kind === 'batch') return this.#enqueue(() => this.#receiveBatch(frame.messages))
+    this.edge.accepted(AGREEMENT_PING_MS, frame.pass)
+    this.#enqueue(() => this.#welcomed(frame))
+  }
+
   #receiveBatch(messages: readonly Uint8Array[]): void {
     if (this.#isConnected) for (const bytes of messages) this.#parts?.member.receive(EDGE, bytes)
   }
 
   async #welcomed(welcome: Welcome): Promise<void> {
     const { suite, network, self } = this.#host
-    const room = await roomHash(suite.hash, agreementObjectName(network, this.#place.name, this.#place.tag))
+    const room = await roomHash(suite.hash, agreementObjectName(network, this.#scope.name, this.#scope.tag))
     const expected = this.#parts?.member.machine.ledger.founding.id ?? this.#options.id
     if (welcome.founding.length === 0 && expected === undefined) {
       const value = [welcome.edge, ...checkMembers('openAgreement', this.#options.members ?? [self.id])]
@@ -205,7 +181,7 @@ export class OpenAgreement {
       this.#hasFirstMembers(founding)
     if (
       isExpected &&
-      isOfNetwork === (this.#place.name === NETWORK_ROOM) &&
+      isOfNetwork === (this.#scope.name === NETWORK_ROOM) &&
       (await isSignedFor(suite, room, founding))
     ) {
       if (this.#state !== 'closed') this.#parts ??= this.#begin(founding)
@@ -213,7 +189,7 @@ export class OpenAgreement {
     }
     const error = new WaypostError(
       'unverified',
-      `the edge has ${founding ? 'a different' : 'no'} agreement for '${this.#place.name}'`,
+      `the edge has ${founding ? 'a different' : 'no'} agreement for '${this.#scope.name}'`,
       {
         hint: 'Check `id` and `members`. If they are correct, a stranger founded the agreement first, it was deleted, or the edge is misbehaving.',
       },
@@ -238,7 +214,7 @@ export class OpenAgreement {
   #begin(founding: Vertex): { member: Member; proposals: Proposals } {
     const prefix = idBytes(founding.id)
     const member = new Member(this.#host, founding, {
-      endpoints: () => this.#place.endpoints(),
+      endpoints: () => this.#scope.endpoints(),
       send: (to, bytes) => {
         if (to === EDGE) this.edge.send(bytes)
         // A failed send is harmless, because the machine resends whatever gets lost.
@@ -279,7 +255,7 @@ export class OpenAgreement {
       case 'decided': {
         const decision = decisionOf(ledger.founding, decisions, report.certificate)
         this.#newest.set(decision.key, decision)
-        this.#place.enforce(decision, ledger)
+        this.#scope.enforce(decision, ledger)
         this.updateState()
         proposals.decided(decision)
         this.#listeners.emit('decision', decision)
@@ -292,7 +268,7 @@ export class OpenAgreement {
     const close = () => this.close()
     const propose = (what: string, key: string, value: unknown, callOptions: CallOptions = {}) => {
       checkOptions(what, callOptions, ['timeoutMs', 'signal'])
-      this.#place.requireSend?.()
+      this.#scope.requireSend?.()
       return proposals.propose(key, value, callOptions)
     }
     return {

@@ -1,8 +1,8 @@
 // Handles proposals on behalf of the application: validates its proposals, waits for them to be decided, and calls its `approve` function
 // for the proposals of other members.
 
-import { encodeProof, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
-import { copyOfValue, encodeValue, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
+import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
+import { copyOfValue, encodeProof, encodeValue, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { isRuleKey, type Objection } from '../../protocol/agreement/ledger.ts'
 import {
   MEMBERS_MAX,
@@ -114,7 +114,7 @@ export class Proposals {
   ])
   /** Pending `propose` calls, keyed by vertex id. */
   readonly #waiting = new Map<string, PromiseWithResolvers<Decision>>()
-  readonly #asked = new Map<string, AbortController>()
+  readonly #approvalRequests = new Map<string, AbortController>()
   #count = 0
   readonly #closing = new AbortController()
 
@@ -164,15 +164,15 @@ export class Proposals {
 
   async requestApproval(vertex: Vertex): Promise<void> {
     const { self, ledger } = this.#member.machine
-    this.#abortQuestions()
+    this.#abortApprovalRequests()
     // Only a network's member list is approved automatically. In a room, the edge could pose as a member to abuse automatic approval.
     const isNetworkList = ledger.isOfNetwork && vertex.key === 'members'
     if (vertex.proposer !== self && !isNetworkList) {
-      const asking = new AbortController()
-      this.#asked.set(vertex.id, asking)
+      const request = new AbortController()
+      this.#approvalRequests.set(vertex.id, request)
       const [answer] = this.#approver.emit('approve', {
         ...proposalOf(vertex),
-        signal: asking.signal,
+        signal: request.signal,
       } as never)
       if ((await answer) !== true) return
     }
@@ -181,7 +181,7 @@ export class Proposals {
 
   decided(decision: Decision): void {
     this.#waiting.get(decision.id)?.resolve(decision)
-    this.#abortQuestions()
+    this.#abortApprovalRequests()
   }
 
   refused({ id, key }: Vertex, objection: Objection | undefined): void {
@@ -190,18 +190,18 @@ export class Proposals {
 
   close(error: WaypostError): void {
     this.#closing.abort(error)
-    this.#abortQuestions()
+    this.#abortApprovalRequests()
   }
 
   #namesSupernodes(key: string): boolean {
     return key === 'supernodes' && this.#member.machine.ledger.isOfNetwork
   }
 
-  #abortQuestions(): void {
-    for (const [id, asking] of this.#asked) {
+  #abortApprovalRequests(): void {
+    for (const [id, request] of this.#approvalRequests) {
       if (!this.#closing.signal.aborted && this.#member.machine.ledger.open.has(id)) continue
-      this.#asked.delete(id)
-      asking.abort()
+      this.#approvalRequests.delete(id)
+      request.abort()
     }
   }
 }

@@ -149,12 +149,12 @@ export class Checkpoints {
     signal.throwIfAborted()
     if (this.#peers.infoOf(peer) === undefined) return false
     const { promise, resolve: answer } = Promise.withResolvers<boolean>()
-    const question = { peer, cid, answer }
+    const request = { peer, cid, answer }
     signal.addEventListener('abort', () => answer(false))
-    this.#requests.add(question)
+    this.#requests.add(request)
     this.#peers.send(peer, { kind: 'replicate', cid })
     const isStored = await withDeadline(promise, REPLICATION_TIMEOUT_MS, () => false)
-    this.#requests.delete(question)
+    this.#requests.delete(request)
     return isStored
   }
 
@@ -163,15 +163,15 @@ export class Checkpoints {
     const answer = (isStored: boolean) => this.#peers.send(peer, { kind: 'replicated', cid, isStored })
     const downloads = this.#downloads.get(peer) ?? { last: Promise.resolve(), count: 0 }
     if (owner === undefined || downloads.count >= 8) return answer(false)
-    const keep = async (limits: CallOptions) => this.#store(await this.#fetch(cid, limits), owner, limits)
+    const store = async (limits: CallOptions) => this.#store(await this.#fetch(cid, limits), owner, limits)
     this.#downloads.set(peer, downloads)
     downloads.count++
     downloads.last = downloads.last
-      .then(() => this.#within('replicate', { timeoutMs: REPLICATION_TIMEOUT_MS }, keep))
+      .then(() => this.#within('replicate', { timeoutMs: REPLICATION_TIMEOUT_MS }, store))
       .then(
         () => answer(true),
         (error) => {
-          this.#host.reportFailure("keeping a peer's checkpoint")(error)
+          this.#host.reportFailure("storing a peer's checkpoint")(error)
           answer(false)
         },
       )

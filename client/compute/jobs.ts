@@ -5,6 +5,7 @@ import { DATA_BYTES_MAX, PEERS_MAX, STUCK_MS } from '../../protocol/compute/limi
 import { Job, type JobEffect, type JobInput } from '../../protocol/compute/tasks/machine.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { unlessMalformed } from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
 import {
@@ -166,7 +167,7 @@ export class Jobs {
     const request = { kind: 'task', job, name: task } as const
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     /** The peers that were given tasks. We remember them because they may have left by the time their results are verified. */
-    const helpers = new Map<string, ComputePeer | undefined>()
+    const assignees = new Map<string, ComputePeer | undefined>()
     // Report progress only after saving, so that it never counts results that a reload would lose.
     const record = (index: number, data?: Uint8Array) => {
       const fraction = results.size / inputs.length
@@ -178,10 +179,10 @@ export class Jobs {
       const { index } = effect
       switch (effect.kind) {
         case 'assign':
-          helpers.set(effect.peer, peers.infoOf(effect.peer))
+          assignees.set(effect.peer, peers.infoOf(effect.peer))
           return peers.send(effect.peer, { ...request, index, data: inputs[index] as Uint8Array })
         case 'accept':
-          take(index, effect.data, helpers.get(effect.peer))
+          take(index, effect.data, assignees.get(effect.peer))
           return record(index, effect.data)
         case 'revoke':
           results.delete(index)
@@ -189,7 +190,7 @@ export class Jobs {
         case 'distrust':
           peers.send(effect.peer, { kind: 'drop', job })
           return void this.#listeners.emit('mismatch', {
-            from: helpers.get(effect.peer) as ComputePeer,
+            from: assignees.get(effect.peer) as ComputePeer,
             task,
             index,
           })
@@ -214,7 +215,7 @@ export class Jobs {
     } finally {
       runner.stop()
       this.#running.delete(job)
-      for (const peer of helpers.keys()) peers.send(peer, { kind: 'drop', job })
+      for (const peer of assignees.keys()) peers.send(peer, { kind: 'drop', job })
     }
   }
 
@@ -227,12 +228,8 @@ export class Jobs {
 
 /** Treats a result that is not valid CBOR as an error thrown by the task. */
 function checked(frame: Frame<'result'>): Frame<'result'> {
-  try {
-    decodeCbor(frame.data)
-    return frame
-  } catch {
-    return { ...frame, status: 'threw', data: encodeCbor(['a peer returned an invalid result'], 'message') }
-  }
+  if (unlessMalformed(() => decodeCbor(frame.data)) !== undefined) return frame
+  return { ...frame, status: 'threw', data: encodeCbor(['a peer returned an invalid result'], 'message') }
 }
 
 function errorOf(

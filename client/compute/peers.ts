@@ -237,17 +237,17 @@ export class Peers {
     for (const [name, endpoint] of members) {
       if (this.#greeted.has(name)) continue
       this.#greeted.add(name)
-      this.#sendHello(endpoint, 'question')
+      this.#sendHello(endpoint, 'request')
     }
   }
 
-  #hello(says: Frame<'hello'>['says']): Frame {
-    return { kind: 'hello', room: this.room, says, workers: this.workers }
+  #hello(type: Frame<'hello'>['type']): Frame {
+    return { kind: 'hello', room: this.room, type, workers: this.workers }
   }
 
-  #sendHello(endpoint: Endpoint, says: Frame<'hello'>['says']): void {
+  #sendHello(endpoint: Endpoint, type: Frame<'hello'>['type']): void {
     this.#host
-      .send(endpoint, encodeFrame(this.#hello(says)))
+      .send(endpoint, encodeFrame(this.#hello(type)))
       .catch(() => this.#greeted.delete(endpoint.connectionId))
   }
 
@@ -258,14 +258,14 @@ export class Peers {
     }
   }
 
-  #receiveHello({ id, connectionId }: Endpoint, { says, workers }: Frame<'hello'>): void {
+  #receiveHello({ id, connectionId }: Endpoint, { type, workers }: Frame<'hello'>): void {
     const endpoint = this.#members.find((member) => member.connectionId === connectionId && member.id === id)
     const known = this.#peers.get(connectionId)
     if (this.closed.aborted) return
     if (endpoint === undefined) return this.#host.dropped('not-a-member')
-    if (says === 'goodbye') return known && this.#remove(known)
+    if (type === 'goodbye') return known && this.#remove(known)
     if (known === undefined && this.#peers.size + 1 >= PEERS_MAX) return this.#host.dropped('too-large')
-    if (says === 'question') this.#sendHello(endpoint, 'answer')
+    if (type === 'request') this.#sendHello(endpoint, 'response')
     if (known !== undefined) return
     const info = { ...contactOf(endpoint), connectionId, workers: Math.min(workers, WORKERS_MAX) }
     this.#peers.set(connectionId, { endpoint, info, streams: new Set(), writers: new Map(), unsentBytes: 0 })
@@ -304,7 +304,7 @@ export class Peers {
     peer.streams.add(stream)
     peer.writers.set(name, writer)
     // Start with a hello, because the stream may overtake our answer to the peer's greeting.
-    Promise.all([writeFrame(writer, this.#hello('answer')), writer.closed]).catch(() => this.#remove(peer))
+    Promise.all([writeFrame(writer, this.#hello('response')), writer.closed]).catch(() => this.#remove(peer))
     // Holding the link keeps it direct, and gives us its measured rate.
     if (name === 'averages')
       peer.held = hold(this.#access.waypost, peer.endpoint).then(

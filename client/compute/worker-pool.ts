@@ -70,9 +70,9 @@ export class WorkerPool {
   /** Cancels the matching tasks. A running task can only be stopped by terminating its worker. */
   #drop(isDropped: (task: Task) => boolean): void {
     for (const [peer, queue] of this.#queues) {
-      const kept = queue.filter((task) => !isDropped(task))
-      if (kept.length === 0) this.#queues.delete(peer)
-      else this.#queues.set(peer, kept)
+      const remaining = queue.filter((task) => !isDropped(task))
+      if (remaining.length === 0) this.#queues.delete(peer)
+      else this.#queues.set(peer, remaining)
     }
     for (const thread of this.#threads) if (thread.task && isDropped(thread.task)) this.#terminate(thread)
     this.#next()
@@ -106,13 +106,8 @@ export class WorkerPool {
   #start(): Thread {
     const worker = this.#startWorker()
     const thread: Thread = { worker }
-    const fail = (status: 'threw' | 'declined', message: string) => {
-      this.#terminate(thread)
-      this.#finish(thread, status, message)
-      this.#next()
-    }
     worker.addEventListener('error', ({ message = 'its script did not load' }) =>
-      fail(thread.names ? 'threw' : 'declined', `the worker failed: ${message}`),
+      this.#fail(thread, thread.names ? 'threw' : 'declined', `the worker failed: ${message}`),
     )
     worker.addEventListener('message', ({ data: message }: MessageEvent<WorkerMessage | undefined>) => {
       if (message?.waypost === undefined || !this.#threads.has(thread)) return
@@ -128,7 +123,10 @@ export class WorkerPool {
       }
       this.#next()
     })
-    thread.timer = setTimeout(() => fail('declined', 'the worker did not call serve()'), WORKER_START_MS)
+    thread.timer = setTimeout(
+      () => this.#fail(thread, 'declined', 'the worker did not call serve()'),
+      WORKER_START_MS,
+    )
     this.#threads.add(thread)
     return thread
   }
@@ -145,11 +143,14 @@ export class WorkerPool {
       )
     worker.postMessage({ waypost: 'task', name: task.name, data: task.data })
     if (task.from === this.#peers.self) return
-    thread.timer = setTimeout(() => {
-      this.#terminate(thread)
-      this.#finish(thread, 'declined', `a peer stopped the task after ${PEER_TASK_MS_MAX / 1_000} s`)
-      this.#next()
-    }, PEER_TASK_MS_MAX)
+    const problem = `a peer stopped the task after ${PEER_TASK_MS_MAX / 1_000} s`
+    thread.timer = setTimeout(() => this.#fail(thread, 'declined', problem), PEER_TASK_MS_MAX)
+  }
+
+  #fail(thread: Thread, status: 'threw' | 'declined', message: string): void {
+    this.#terminate(thread)
+    this.#finish(thread, status, message)
+    this.#next()
   }
 
   #finish(thread: Thread, status: Frame<'result'>['status'], result: Uint8Array | string): void {

@@ -108,11 +108,13 @@ export class AddressBook {
    * Records a contact's address. Call this only with an address that its owner has signed or sent over an
    * authenticated link.
    */
-  learn(address: PrivateAddress): void {
+  remember(address: PrivateAddress): void {
     const known = this.contacts.get(address.id)
     const newest = this.newest(address)
-    this.contacts.set(address.id, newest)
-    if (newest !== known) this.#store(address.id, encodeAddress(address))
+    // Store a copy, because the address refers to the bytes of the whole envelope in which it arrived.
+    const bytes = encodeAddress(newest)
+    this.contacts.set(address.id, tryDecodeAddress(bytes) as PrivateAddress)
+    if (newest !== known) this.#store(address.id, bytes)
   }
 
   forget(id: PeerId): void {

@@ -1,8 +1,8 @@
 // The channels of private routes. They reuse the client's ordinary channels, but send over private routes
 // instead of links, and support neither streams nor files.
 
-import { WireError } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
+import { unlessMalformed } from '../../protocol/core/base/codec.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -21,7 +21,6 @@ import {
   type Via,
   whenHandled,
 } from '../core/index.ts'
-import type { AddressBook } from './address-book.ts'
 import type { PrivateChannel, PrivateSendOptions } from './api.ts'
 import type { RoutesContext } from './context.ts'
 import type { RunningUser } from './user.ts'
@@ -41,14 +40,12 @@ const recipientOf = (address: PrivateAddress, isReply: boolean): Recipient => ({
 
 export class PrivateChannels {
   readonly #context: RoutesContext
-  readonly #book: AddressBook
   readonly #user: RunningUser
   readonly #channels: Channels<Contact>
   readonly #opened = new Map<string, PrivateChannel>()
 
-  constructor(context: RoutesContext, book: AddressBook, user: RunningUser) {
+  constructor(context: RoutesContext, user: RunningUser) {
     this.#context = context
-    this.#book = book
     this.#user = user
     this.#channels = new Channels({
       room: '',
@@ -64,16 +61,19 @@ export class PrivateChannels {
 
   open(name: string, options?: ChannelOptions<unknown>): PrivateChannel {
     const { send, request, on } = this.#channels.open(name, options)
-    const checked = (what: string, given: PrivateSendOptions) => {
-      checkOptions(what, given, ['to', 'timeoutMs', 'signal'])
-      if (given?.to === undefined)
-        throw new TypeError(`${what}: \`to\` is missing; give the address of the recipient`)
-      return { ...given, timeoutMs: given.timeoutMs ?? SEND_TICKS * this.#context.directory.tickMs }
+    const checked = (what: string, sendOptions: PrivateSendOptions) => {
+      checkOptions(what, sendOptions, ['to', 'timeoutMs', 'signal'])
+      if (sendOptions?.to === undefined)
+        throw new TypeError(`${what}: \`to\` is missing; pass the address of the recipient`)
+      return {
+        ...sendOptions,
+        timeoutMs: sendOptions.timeoutMs ?? SEND_TICKS * this.#context.directory.tickMs,
+      }
     }
     const channel = this.#opened.get(name) ?? {
-      send: async (message, given) => send(message, checked('send', given)),
-      request: async (message, given) =>
-        request(message, checked('request', given)).catch((error: unknown) => {
+      send: async (message, sendOptions) => send(message, checked('send', sendOptions)),
+      request: async (message, sendOptions) =>
+        request(message, checked('request', sendOptions)).catch((error: unknown) => {
           throw error instanceof WaypostError && error.code === 'timeout'
             ? this.#user.timeoutError('request')
             : error
@@ -89,21 +89,11 @@ export class PrivateChannels {
 
   /** Returns a promise if the application handles the message asynchronously. */
   receive({ from, data }: EnvelopeBody, via: Via): Promise<unknown> | undefined {
-    try {
-      const values = decodeCbor(data).slice(1)
-      const message = {
-        endpoint: recipientOf(from, true),
-        from: { id: from.id },
-        room: '',
-        values,
-        via,
-        size: data.length,
-      }
-      return whenHandled((handling) => this.#channels.receive({ ...message, position: undefined, handling }))
-    } catch (error) {
-      if (!(error instanceof WireError)) throw error
-      return void this.#context.host.dropped('malformed')
-    }
+    const values = unlessMalformed(() => decodeCbor(data).slice(1))
+    if (values === undefined) return void this.#context.host.dropped('malformed')
+    const sender = { endpoint: recipientOf(from, true), from: { id: from.id }, room: '' }
+    const message = { ...sender, values, via, size: data.length, position: undefined }
+    return whenHandled((handling) => this.#channels.receive({ ...message, handling }))
   }
 
   /**
@@ -135,19 +125,20 @@ export class PrivateChannels {
   #addressOf(to: To): PrivateAddress {
     const text = typeof to === 'string' ? to.trim() : to.id
     if (typeof text !== 'string') throw new TypeError('`to` must be an address, a peer or its id')
-    const hint = 'Ask for a new address.'
-    const given = isPeerId(text)
-      ? this.#book.contacts.get(text)
+    const parsed = isPeerId(text)
+      ? this.#context.book.contacts.get(text)
       : tryDecodeAddress(fromBase64url(text) ?? new Uint8Array())
-    if (given === undefined && isPeerId(text))
+    if (parsed === undefined && isPeerId(text))
       throw new WaypostError('not-found', `no private address of ${text} is known`, {
         hint: 'Ask the peer for its address.',
       })
-    if (given === undefined)
+    if (parsed === undefined)
       throw new RangeError('`to` is not an address from `routes.address()`; check that it is complete')
-    const address = this.#book.newest(given)
+    const address = this.#context.book.newest(parsed)
     if (address.endSeconds * 1_000 < this.#context.directory.time.nowMs())
-      throw new WaypostError('not-found', `the address of ${address.id} has expired`, { hint })
+      throw new WaypostError('not-found', `the address of ${address.id} has expired`, {
+        hint: 'Ask for a new address.',
+      })
     return address
   }
 }

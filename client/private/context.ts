@@ -2,6 +2,7 @@
 
 import type { Random } from '../../protocol/core/base/machine-interface.ts'
 import type { FeatureHost } from '../core/index.ts'
+import type { AddressBook } from './address-book.ts'
 import type { Directory } from './directory.ts'
 import type { HopLinks } from './hop-links.ts'
 
@@ -11,6 +12,7 @@ export interface RoutesContext {
   readonly closed: AbortSignal
   readonly directory: Directory
   readonly links: HopLinks
+  readonly book: AddressBook
 }
 
 /** Routes, delays and the order of cells must not be predictable, so `Math.random` is not enough. */

@@ -4,6 +4,7 @@
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type HopKey, readHopRecord } from '../../protocol/private/crypto/hop-record.ts'
 import { type HopList, hopsIn, LAYERS, type ListedHop } from '../../protocol/private/directory.ts'
@@ -21,7 +22,11 @@ interface View {
   readonly digest: Uint8Array
 }
 
-const OPEN_AGAIN_MS = 1_000
+const OPEN_RETRY_MS = 1_000
+const ERROR_CODES: Readonly<Record<number, WaypostError['code']>> = {
+  403: 'not-allowed',
+  404: 'version-mismatch',
+}
 
 export class Directory {
   tickMs = 0
@@ -59,7 +64,7 @@ export class Directory {
           (error instanceof WaypostError && !['edge-unreachable', 'quota'].includes(error.code))
         )
           throw error
-        return new Promise((resolve) => setTimeout(resolve, OPEN_AGAIN_MS))
+        return sleep(OPEN_RETRY_MS)
       })
     directory.every(POLL_TICKS, () => directory.#read(), POLL_TICKS)
     // Monotonic time may have stood still during a sleep. If this read fails, the next poll corrects the clock.
@@ -116,17 +121,14 @@ export class Directory {
   }
 
   async #read(): Promise<void> {
-    const askedAtMs = nowMs()
+    const requestedAtMs = nowMs()
     const list = await requestEdge<HopList>(this.#host, `hops?since=${this.#sinceMs}`, this.#closed)
-    const isTick = list.tickMs >= 100 && list.tickMs === (this.tickMs || list.tickMs)
-    if (
-      !isTick ||
-      !(list.keyTicks >= 1 && list.keyTicks === (this.keyTicks || list.keyTicks)) ||
-      !Number.isSafeInteger(list.atMs)
-    )
+    // Neither the tick length nor the key lifetime may change after the first response.
+    const isUnchanged = this.tickMs === 0 || (list.tickMs === this.tickMs && list.keyTicks === this.keyTicks)
+    if (!(isUnchanged && list.tickMs >= 100 && list.keyTicks >= 1 && Number.isSafeInteger(list.atMs)))
       throw new RangeError('the edge returned an invalid list of hops')
     // The edge read its clock at some point between our request and its response, which bounds the offset.
-    this.#aheadMs = Math.min(Math.max(this.#aheadMs, list.atMs - nowMs()), list.atMs - askedAtMs)
+    this.#aheadMs = Math.min(Math.max(this.#aheadMs, list.atMs - nowMs()), list.atMs - requestedAtMs)
     this.#answeredAtMs = nowMs()
     this.#sinceMs = list.frozenAtMs
     const listed = LAYERS.flatMap((layer) => hopsIn(list.hops, layer).slice(0, LAYER_HOPS_MAX))
@@ -178,12 +180,7 @@ export async function requestEdge<Answer>(
   })
   const answer = await response.json()
   if (response.ok) return answer
-  const code =
-    response.status === 404
-      ? 'version-mismatch'
-      : response.status === 403
-        ? 'not-allowed'
-        : 'edge-unreachable'
+  const code = ERROR_CODES[response.status] ?? 'edge-unreachable'
   throw new WaypostError(
     code,
     `private routes: the edge answered ${response.status}: ${answer?.error?.message}`,

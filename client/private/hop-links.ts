@@ -58,10 +58,10 @@ export class HopLinks {
     if (endpoint !== undefined) room.connect(endpoint)
   }
 
-  #leaveOthers(kept: readonly PeerId[]): void {
+  #leaveOthers(wanted: readonly PeerId[]): void {
     const { links } = this.#host
     for (const [hop, { room, endpoint }] of this.#rooms) {
-      if (kept.includes(hop)) continue
+      if (wanted.includes(hop)) continue
       room.leave()
       this.#rooms.delete(hop)
       if (endpoint !== undefined && links.of(endpoint)?.isUsed === false) links.close(endpoint)

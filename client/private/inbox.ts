@@ -8,7 +8,6 @@ import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import { type EnvelopeBody, openPrivateEnvelope } from '../../protocol/private/crypto/envelope.ts'
 import { MAILBOX_DELETES_MAX } from '../../protocol/private/limits.ts'
 import type { FeatureHost, Via } from '../core/index.ts'
-import type { AddressBook } from './address-book.ts'
 import type { RoutesContext } from './context.ts'
 import { requestEdge } from './directory.ts'
 
@@ -37,7 +36,6 @@ export class Inbox {
   /** The access key that the mailbox has, as far as this client knows. */
   accessKey: Uint8Array | undefined
   readonly #context: RoutesContext
-  readonly #book: AddressBook
   readonly #seen: SeenMessages
   readonly #listener: InboxListener
   /** Messages that the application has not handled yet. */
@@ -46,9 +44,8 @@ export class Inbox {
   readonly #handled: string[] = []
   #cursor: string | undefined
 
-  constructor(context: RoutesContext, book: AddressBook, seen: SeenMessages, listener: InboxListener) {
+  constructor(context: RoutesContext, seen: SeenMessages, listener: InboxListener) {
     this.#context = context
-    this.#book = book
     this.#seen = seen
     this.#listener = listener
   }
@@ -60,7 +57,7 @@ export class Inbox {
 
   async open(envelope: Uint8Array): Promise<EnvelopeBody | undefined> {
     const { suite, self, dropped } = this.#context.host
-    const body = await openPrivateEnvelope(suite, self.id, this.#book.prekeys, envelope)
+    const body = await openPrivateEnvelope(suite, self.id, this.#context.book.prekeys, envelope)
     if (body === undefined) dropped('unopened')
     return body
   }
@@ -72,7 +69,7 @@ export class Inbox {
     if (body.kind === 'loop') return host.dropped('unexpected')
     if (host.isBlocked(body.from.id)) return host.dropped('stranger')
     if (Math.abs(directory.time.nowMs() - body.sentAtMs) > AGE_MAX_MS) return host.dropped('stale')
-    this.#book.learn(body.from)
+    this.#context.book.remember(body.from)
     if (body.kind === 'receipt') return this.#listener.receipt(body)
     const key = `${SEEN}${body.from.id}.${toBase64url(body.id)}`
     const seenAtMs = this.#seen.get(key)
@@ -101,11 +98,11 @@ export class Inbox {
    */
   async syncMailbox(): Promise<void> {
     const { host, closed } = this.#context
-    const { salt, accessKey } = this.#book.own
+    const { salt, accessKey } = this.#context.book.own
     const handled = this.#handled.slice(0, MAILBOX_DELETES_MAX)
     const key = accessKey === this.accessKey ? undefined : toBase64url(accessKey)
-    const visit = { salt: toBase64url(salt), accessKey: key, cursor: this.#cursor, handled }
-    const page = await requestEdge<MailboxPage>(host, 'mailbox', closed, visit)
+    const request = { salt: toBase64url(salt), accessKey: key, cursor: this.#cursor, handled }
+    const page = await requestEdge<MailboxPage>(host, 'mailbox', closed, request)
     this.accessKey = accessKey
     this.#cursor = page.cursor
     this.#handled.splice(0, handled.length)

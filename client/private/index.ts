@@ -7,7 +7,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../protocol/core/base/names.ts'
 import { checkPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeAddress, type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
-import { censusOf, LAYERS, type Layer } from '../../protocol/private/directory.ts'
+import { censusOf, LAYERS } from '../../protocol/private/directory.ts'
 import {
   type Cell,
   isCover,
@@ -26,16 +26,6 @@ import { HopLinks } from './hop-links.ts'
 import { Inbox, type SeenMessages } from './inbox.ts'
 import { RunningUser } from './user.ts'
 
-interface RoutesSetup extends Omit<RoutesContext, 'links'> {
-  readonly book: AddressBook
-  readonly seen: SeenMessages
-  readonly trusted: readonly PeerId[]
-  readonly wanted: Layer | undefined
-  readonly sharesAddress: boolean
-  /** The hop implementation. Undefined if this client does not act as a hop. */
-  readonly Hop: typeof RunningHop | undefined
-}
-
 /**
  * How many recent correspondents are notified of a new address immediately. The others learn it from their
  * next receipt.
@@ -49,7 +39,6 @@ const NOTIFIED_MAX = 8
 class Routes {
   readonly channels: PrivateChannels
   readonly #context: RoutesContext
-  readonly #book: AddressBook
   readonly #user: RunningUser
   readonly #hop: RunningHop | undefined
   readonly #inbox: Inbox
@@ -61,15 +50,19 @@ class Routes {
   #announced: PrivateAddress | undefined
   #nextTick = Promise.withResolvers<void>()
 
-  constructor({ host, closed, directory, book, seen, trusted, wanted, sharesAddress, Hop }: RoutesSetup) {
-    const context = { host, closed, directory, links: new HopLinks(host, closed) }
+  constructor(
+    context: RoutesContext,
+    seen: SeenMessages,
+    hop: RunningHop | undefined,
+    { trustedHops = [], shareAddress }: PrivateRoutesOptions,
+  ) {
+    const { host, closed, directory } = context
     this.#context = context
-    this.#book = book
-    this.#sharesAddress = sharesAddress
-    this.#hop = Hop && new Hop(context, wanted)
-    this.#user = new RunningUser(context, book, trusted)
-    this.channels = new PrivateChannels(context, book, this.#user)
-    this.#inbox = new Inbox(context, book, seen, {
+    this.#sharesAddress = shareAddress === true
+    this.#hop = hop
+    this.#user = new RunningUser(context, [...trustedHops] as PeerId[])
+    this.channels = new PrivateChannels(context, this.#user)
+    this.#inbox = new Inbox(context, seen, {
       message: (body, via) => this.channels.receive(body, via),
       owesReceipt: ({ from, id }) => {
         this.#noteCorrespondent(from.id)
@@ -95,13 +88,13 @@ class Routes {
 
   address: PrivateRoutes['address'] = async (options = {}) => {
     checkOptions('address', options, ['renew', 'timeoutMs', 'signal'])
-    const { directory, closed } = this.#context
+    const { directory, closed, book } = this.#context
     const { renew = false, timeoutMs = SEND_TICKS * directory.tickMs, signal } = options
     const usable = async () => {
-      if (renew) await this.#book.update(directory.time.nowMs(), { renew })
-      while (this.#book.address === undefined || this.#book.address.accessKey !== this.#inbox.accessKey)
+      if (renew) await book.update(directory.time.nowMs(), { renew })
+      while (book.address === undefined || book.address.accessKey !== this.#inbox.accessKey)
         await this.#nextTick.promise
-      return toBase64url(encodeAddress(this.#book.address))
+      return toBase64url(encodeAddress(book.address))
     }
     const late = () => this.#user.timeoutError('address')
     return within('address', { timeoutMs, signal, closed, late }, usable)
@@ -146,30 +139,30 @@ class Routes {
   }
 
   #onAddress(from: PeerId, bytes: Uint8Array): void {
+    const { host, book } = this.#context
     const address = tryDecodeAddress(bytes)
-    if (address?.id !== from || !this.#roomMembers().includes(from))
-      return this.#context.host.dropped('unexpected')
+    if (address?.id !== from || !this.#roomMembers().includes(from)) return host.dropped('unexpected')
     // Resend our address, because the peer may have opened its routes after we first sent it. A repeated
     // address is just its reply to ours.
-    const known = this.#book.contacts.get(from)
+    const known = book.contacts.get(from)
     if (known?.endSeconds !== address.endSeconds) this.#sharedWith.delete(from)
-    this.#book.learn(address)
+    book.remember(address)
   }
 
   async #updateAddress(): Promise<void> {
-    const { host, directory, links } = this.#context
+    const { host, directory, links, book } = this.#context
     const { machine } = this.#user
-    const blocked = [...this.#book.contacts.keys()].filter(host.isBlocked)
+    const blocked = [...book.contacts.keys()].filter(host.isBlocked)
     const changes = {
       delivery: machine.hopAt('delivery'),
       ranking: machine.choice.ranking,
       renew: blocked.length > 0,
     }
-    await this.#book.update(directory.time.nowMs(), changes)
-    for (const peer of blocked) this.#book.forget(peer)
+    await book.update(directory.time.nowMs(), changes)
+    for (const peer of blocked) book.forget(peer)
     this.#nextTick.resolve()
     this.#nextTick = Promise.withResolvers()
-    const { address, contacts } = this.#book
+    const { address, contacts } = book
     if (address === undefined) return
     if (address !== this.#announced) {
       this.#announced = address
@@ -199,7 +192,7 @@ const OPEN_TIMEOUT_MS = 20_000
  * closed. Only one tab per identity can have them open at a time.
  *
  * @example
- * const { channels, address, status } = await openPrivateRoutes(waypost)
+ * const routes = await openPrivateRoutes(waypost)
  * routes.channel('tips').on('message', (text) => console.log(text))
  * const address = await routes.address()
  */
@@ -217,10 +210,7 @@ export async function openPrivateRoutes(
   if (typeof hop !== 'boolean') checkChoice('openPrivateRoutes: hop', hop, LAYERS)
   if (!Array.isArray(trustedHops))
     throw new TypeError('openPrivateRoutes: trustedHops must be an array of peer ids')
-  const trusted = trustedHops.map((id: string) => {
-    checkPeerId(id)
-    return id
-  })
+  for (const id of trustedHops) checkPeerId(id)
   const host = hostOf(waypost, 'private')
   host.requireRight('mail')
   host.edges.forgetRefusal()
@@ -247,18 +237,9 @@ export async function openPrivateRoutes(
     ])
     const hopCode = hop === false ? undefined : await import('./hop.ts')
     closed.throwIfAborted()
-    const wanted = typeof hop === 'string' ? hop : undefined
-    return new Routes({
-      host,
-      closed,
-      directory,
-      book,
-      seen,
-      trusted,
-      wanted,
-      sharesAddress: options.shareAddress === true,
-      Hop: hopCode?.RunningHop,
-    })
+    const context = { host, closed, directory, book, links: new HopLinks(host, closed) }
+    const running = hopCode && new hopCode.RunningHop(context, typeof hop === 'string' ? hop : undefined)
+    return new Routes(context, seen, running, options)
   }
   try {
     const limits = { timeoutMs, signal, closed, late: () => late }

@@ -21,13 +21,13 @@ import { MAILBOX_SALT_BYTES } from '../../protocol/private/frames.ts'
 import { PRIVATE_OUTBOX_MAX, RETRY_TICKS, SEND_TICKS, USERS_MIN } from '../../protocol/private/limits.ts'
 import {
   type CellOrder,
+  ENDS,
   type SenderEffect,
   type SenderInput,
   SenderMachine,
 } from '../../protocol/private/sender/machine.ts'
 import type { Outgoing } from '../../protocol/private/sender/outbox.ts'
 import { type CallOptions, MachineRunner, type Via, within } from '../core/index.ts'
-import type { AddressBook } from './address-book.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
 
 interface Item extends Outgoing {
@@ -45,15 +45,13 @@ export class RunningUser {
   /** A secret that marks the loop cells that we send to ourselves, so that nobody else can forge one. */
   readonly loopId: Uint8Array
   readonly #context: RoutesContext
-  readonly #book: AddressBook
   readonly #trusted: readonly PeerId[]
   readonly #messages = new Set<Item>()
   readonly #receipts = new Set<Item>()
 
-  constructor(context: RoutesContext, book: AddressBook, trusted: readonly PeerId[]) {
-    const { host, directory, links, closed } = context
+  constructor(context: RoutesContext, trusted: readonly PeerId[]) {
+    const { host, directory, links, closed, book } = context
     this.#context = context
-    this.#book = book
     this.#trusted = trusted
     this.loopId = host.suite.random(BODY_ID_BYTES)
     this.machine = new SenderMachine({
@@ -130,7 +128,7 @@ export class RunningUser {
   }
 
   #add(parts: Omit<Item, 'mailed' | 'delivery'>, list: Set<Item>): Item {
-    const item = { ...parts, mailed: [], delivery: () => this.#book.newest(parts.to).delivery }
+    const item = { ...parts, mailed: [], delivery: () => this.#context.book.newest(parts.to).delivery }
     list.add(item)
     this.runner.dispatch({ kind: 'add', item })
     return item
@@ -139,12 +137,10 @@ export class RunningUser {
   #perform(effect: SenderEffect<Item>): void {
     switch (effect.kind) {
       case 'hello': {
-        const salt = effect.end === 'delivery' ? this.#book.own.salt : new Uint8Array(MAILBOX_SALT_BYTES)
-        const { links } = this.#context
-        links.want(
-          'user',
-          [this.machine.hopAt('entry'), this.machine.hopAt('delivery')].filter((hop) => hop !== undefined),
-        )
+        const { links, book } = this.#context
+        const salt = effect.end === 'delivery' ? book.own.salt : new Uint8Array(MAILBOX_SALT_BYTES)
+        const hops = ENDS.flatMap((end) => this.machine.hopAt(end) ?? [])
+        links.want('user', hops)
         return links.send(effect.to, { kind: 'hello', salt })
       }
       case 'cell':
@@ -165,18 +161,18 @@ export class RunningUser {
     }
     const box = await sealBoxes(host.suite, { tick, middleKey, delivery, deliveryKey }, payload)
     if (box !== undefined)
-      directory.time.setAlarm(order.leaveAtMs, () =>
+      directory.time.setAlarm(order.sendAtMs, () =>
         links.send(order.entry, { kind: 'cell', tick, next: middle, box }),
       )
   }
 
   async #payloadOf({ tick, load }: CellOrder<Item>): Promise<Payload | undefined> {
     const { suite, self } = this.#context.host
-    const from = this.#book.address
+    const from = this.#context.book.address
     const item = typeof load === 'string' ? undefined : load.item
     if (item !== undefined) this.#receipts.delete(item)
     if (load === 'cover' || from === undefined) return undefined
-    const to = item === undefined ? from : this.#book.newest(item.to)
+    const to = item === undefined ? from : this.#context.book.newest(item.to)
     const kind = item === undefined ? 'loop' : item.kind === 'receipt' ? 'receipt' : 'message'
     const sentAtMs = tick * this.#context.directory.tickMs
     const body = { kind, id: item?.id ?? this.loopId, sentAtMs, from, data: item?.data ?? NO_BYTES } as const

@@ -6,7 +6,7 @@ import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { PUBLIC, topicCipher } from '../../protocol/topics/crypto/password.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
-import { checkOptions, type FeatureHost, hostOf, nowMs, setAlarm, type Waypost } from '../core/index.ts'
+import { checkOptions, type FeatureHost, hostOf, nowMs, type Waypost, within } from '../core/index.ts'
 import type { Topic, TopicOptions } from './api.ts'
 import { Subscription } from './subscription.ts'
 
@@ -41,10 +41,9 @@ export async function openTopic<Message = unknown>(
   const subtle = crypto.subtle as unknown as Subtle
   const cipher =
     password === undefined ? PUBLIC : await topicCipher(subtle, suite, { network, name, password })
-  const aborted = () =>
-    new WaypostError('aborted', `opening the topic '${name}' was aborted`, { cause: signal?.reason })
+  const what = `opening the topic '${name}'`
   host.signal.throwIfAborted()
-  if (signal?.aborted) throw aborted()
+  if (signal?.aborted) throw new WaypostError('aborted', `${what} was aborted`, { cause: signal.reason })
   const open = subscriptionsOf(host)
   const key = `${cipher.tag}/${name}`
   const known = open.get(key)
@@ -56,20 +55,13 @@ export async function openTopic<Message = unknown>(
   open.set(key, subscription)
   if (known === undefined) subscription.closed.addEventListener('abort', () => open.delete(key))
   const topic = subscription.open()
-  const abortion = Promise.withResolvers<never>()
-  const abort = () => abortion.reject(aborted())
-  signal?.addEventListener('abort', abort)
   // Each caller has its own deadline. The subscription keeps trying for as long as any caller is waiting.
-  const alarm = setAlarm(deadlineMs, () => abortion.reject(subscription.relay.unreachableError()))
-  try {
-    await Promise.race([subscription.opened, abortion.promise])
-  } catch (error) {
+  const late = () => subscription.relay.socket.errorOf('unreachable')
+  const limits = { timeoutMs: deadlineMs - nowMs(), signal, closed: subscription.closed, late }
+  await within(what, limits, () => subscription.opened).catch(async (error) => {
     await topic.close()
     throw error
-  } finally {
-    alarm.cancel()
-    signal?.removeEventListener('abort', abort)
-  }
+  })
   return topic as Topic<Message>
 }
 

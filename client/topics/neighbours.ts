@@ -19,7 +19,7 @@ export interface NeighbourPorts {
   readonly name: string
   readonly closed: AbortSignal
   dispatch(input: GossipInput): void
-  askForGroups(): void
+  requestGroups(): void
   dropped(reason: string): void
 }
 
@@ -155,7 +155,7 @@ export class Neighbours {
       () => {
         this.#regrouping = undefined
         this.#wantsGroups = true
-        this.#ports.askForGroups()
+        this.#ports.requestGroups()
       },
       REGROUP_MS * (1 + Math.random()),
     )

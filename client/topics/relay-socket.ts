@@ -1,23 +1,19 @@
 // Keeps the socket to a topic's relay open.
 
-import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { TOPIC_PING_MS } from '../../protocol/topics/limits.ts'
-import { type FeatureHost, type FeatureSocket, nowMs, wallClockMs } from '../core/index.ts'
+import {
+  type FeatureHost,
+  type FeatureSocket,
+  type FeatureSocketOptions,
+  nowMs,
+  wallClockMs,
+} from '../core/index.ts'
 
-export interface RelayListener {
+interface RelayListener extends Pick<FeatureSocketOptions, 'answered' | 'lost' | 'ended'> {
   received(frames: readonly TopicFrame[]): void
-  answered?(pingedAtMs: number): void
-  lost(): void
-  /** The socket has closed permanently. No further calls follow. */
-  ended(error: WaypostError): void
-}
-
-export interface RelayTarget {
-  readonly name: string
-  readonly tag: string
 }
 
 /**
@@ -29,15 +25,15 @@ const SLEEP_MIN_MS = 5_000
 const TIME_WAIT_MS = 10_000
 
 export class RelaySocket {
+  readonly socket: FeatureSocket
   readonly #listener: RelayListener
-  readonly #socket: FeatureSocket
   /** The wall clock minus the monotonic clock, as of the last welcome. */
   #skewMs = wallClockMs() - nowMs()
   #endTimeWait: (() => void) | undefined
 
-  constructor(host: FeatureHost, { name, tag }: RelayTarget, listener: RelayListener) {
+  constructor(host: FeatureHost, name: string, tag: string, listener: RelayListener) {
     this.#listener = listener
-    this.#socket = host.createSocket({
+    this.socket = host.createSocket({
       ...listener,
       path: `v1/topics/${encodeURIComponent(name)}${tag && `?tag=${tag}`}`,
       room: name,
@@ -45,17 +41,9 @@ export class RelaySocket {
     })
   }
 
-  start(): void {
-    this.#socket.start()
-  }
-
-  reconnect(): void {
-    this.#socket.reconnect()
-  }
-
   /** Frames are dropped while the socket is not connected. */
   send(frames: readonly TopicFrame[]): void {
-    if (this.#socket.isAccepted) this.#socket.send(encodeFrames(frames))
+    if (this.socket.isAccepted) this.socket.send(encodeFrames(frames))
   }
 
   /**
@@ -69,25 +57,20 @@ export class RelaySocket {
     this.#skewMs = skewMs
     const { promise, resolve } = Promise.withResolvers<void>()
     this.#endTimeWait = resolve
-    this.reconnect()
+    this.socket.reconnect()
     await withDeadline(promise, TIME_WAIT_MS, () => {})
-  }
-
-  /** Returns the error for a caller that has waited too long for the first welcome. */
-  unreachableError(): WaypostError {
-    return this.#socket.errorOf('unreachable')
   }
 
   close(): void {
     this.#endTimeWait?.()
-    this.#socket.close()
+    this.socket.close()
   }
 
   receive(bytes: Uint8Array): void {
     // A relay sends a refusal only just before it closes the socket. If the client has never written to the
     // socket, workerd 1.20261208.1 reports that close ten seconds late. Most subscribers never write, so we
     // treat the refusal itself as the close.
-    if (this.#socket.isAccepted && bytes[0] === FRAME.refusal) return this.#socket.refused(bytes[1] ?? 0)
+    if (this.socket.isAccepted && bytes[0] === FRAME.refusal) return this.socket.refused(bytes[1] ?? 0)
     const frames = decodeFrames(bytes, 'relay')
     if (frames?.[0]?.kind === 'welcome') this.#welcomed(frames[0])
     if (frames) this.#listener.received(frames)
@@ -96,6 +79,6 @@ export class RelaySocket {
   #welcomed(welcome: Extract<TopicFrame, { kind: 'welcome' }>): void {
     this.#skewMs = wallClockMs() - nowMs()
     this.#endTimeWait?.()
-    this.#socket.accepted(TOPIC_PING_MS, welcome.pass)
+    this.socket.accepted(TOPIC_PING_MS, welcome.pass)
   }
 }

@@ -29,11 +29,6 @@ import { RelaySocket } from './relay-socket.ts'
  */
 const WAITING_MAX = 100
 
-interface SharedTopic extends Pick<Topic, 'name' | 'state' | 'size' | 'send'> {
-  /** Ends the subscription if this was its last handle. */
-  release(handle: TopicHandle): Promise<void>
-}
-
 /**
  * Backs the `Topic` that one call of `openTopic` returns. Handles of the same topic share a subscription, but
  * close independently.
@@ -46,7 +41,7 @@ class TopicHandle {
   #hasMissed = false
   #isClosed = false
 
-  constructor(shared: SharedTopic) {
+  constructor(shared: Subscription) {
     const state = () => (this.#isClosed ? 'closed' : shared.state)
     const close = async () => {
       const released = shared.release(this)
@@ -114,7 +109,7 @@ function closedError(name: string): WaypostError {
 /** How long `close` waits for pending messages to be confirmed. */
 const FLUSH_TIMEOUT_MS = 1_000
 
-export class Subscription implements SharedTopic {
+export class Subscription {
   readonly name: string
   readonly schema: TopicOptions<unknown>['schema']
   state: Topic['state'] = 'reconnecting'
@@ -143,8 +138,7 @@ export class Subscription implements SharedTopic {
     this.opened = this.#opening.promise
     this.closed = this.#closing.signal
     this.#codec = new TopicCodec(host, name, cipher, options.schema)
-    const target = { name, tag: cipher.tag }
-    this.relay = new RelaySocket(host, target, {
+    this.relay = new RelaySocket(host, name, cipher.tag, {
       received: (frames) => this.#fromRelay(frames),
       answered: (pingedAtMs) => this.#runner.dispatch({ kind: 'pong', pingedAtMs }),
       lost: () => {
@@ -161,7 +155,7 @@ export class Subscription implements SharedTopic {
       name: `topics/${cipher.tag}/${name}`,
       closed: this.closed,
       dispatch: (input) => this.#runner.dispatch(input),
-      askForGroups: () => this.relay.send([{ kind: 'wantGroups' }]),
+      requestGroups: () => this.relay.send([{ kind: 'wantGroups' }]),
       dropped: host.dropped,
     })
     this.#publisher = new Publisher({
@@ -175,7 +169,7 @@ export class Subscription implements SharedTopic {
       compressFromBytes: () => this.#neighbours.compressFromBytes,
       dispatch: (input) => this.#runner.dispatch(input),
     })
-    this.relay.start()
+    this.relay.socket.start()
   }
 
   /** `error` is undefined if the application closed the topic or the client. */
@@ -204,6 +198,7 @@ export class Subscription implements SharedTopic {
     return this.#publisher.send(message, options)
   }
 
+  /** Ends the subscription if this was its last handle. */
   async release(handle: TopicHandle): Promise<void> {
     this.#handles.delete(handle)
     if (this.#handles.size > 0) return
@@ -252,7 +247,7 @@ export class Subscription implements SharedTopic {
       case 'drop':
         return this.#host.dropped(effect.reason)
       case 'reconnect':
-        return this.relay.reconnect()
+        return this.relay.socket.reconnect()
     }
   }
 

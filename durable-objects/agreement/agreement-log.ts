@@ -53,7 +53,8 @@ interface Attachment extends Omit<Caller, 'pass'> {
   readonly userId: string | undefined
 }
 
-/** The key prefix of bans that have not been forwarded to the room yet. */
+/** The storage prefixes of all decided keys, and of the bans that have not been forwarded to the room yet. */
+const DECIDED = 'entry/'
 const UNSENT = 'unsent/'
 const RETRY_MS = 2_000
 
@@ -98,12 +99,12 @@ export class AgreementLog extends SocketObject<LogSettings> {
       const { pass, ...caller } = JSON.parse(newcomer.headers.get(CALLER_HEADER) ?? '') as Caller
       const attachment = { ...caller, userId: userIdOf(newcomer.lease) }
       if (this.#isBanned(attachment)) return { code: 'not-allowed', retryAfterMs: 0 }
-      this.#makeRoomFor(caller.peer)
+      this.#closeSurplusSockets(caller.peer)
       if (!this.sockets.admits(newcomer.caller)) return BUSY
       if (this.sockets.all.size >= AGREEMENT_SOCKETS_MAX && !log.ledger?.epoch.has(caller.peer)) return BUSY
       this.sockets.add(newcomer, attachment)
       this.#welcome(newcomer.socket, log, pass)
-      if (this.#isOfNetwork) this.#alarm.noLaterThan(Date.now() + this.#listEveryMs)
+      if (this.#isOfNetwork) this.#alarm.noLaterThan(Date.now() + this.#reviewEveryMs)
       return undefined
     })
   }
@@ -122,7 +123,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   /** Called by the Worker when an administrator erases the agreement. */
   erase(): Promise<void> {
     return this.#enqueue(async () => {
-      await this.#notifyRoom(this.#allBans().map(([key]) => [key, false]))
+      await this.#notifyRoom(this.#bansUnder(DECIDED).map(([key]) => [key, false]))
       for (const socket of this.sockets.all.keys()) this.sockets.close(socket, 'edge-busy')
       await deleteEverything(this.ctx.storage)
       this.#alarm.rang()
@@ -133,8 +134,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
   override async alarm(): Promise<void> {
     this.#alarm.rang()
     this.sockets.closeExpired()
-    if (this.#unsentBans().length > 0) await this.#enqueue(() => this.#sendBans())
-    if (this.#isOfNetwork && this.sockets.all.size > 0) await this.#listMembers()
+    if (this.#bansUnder(UNSENT).length > 0) await this.#enqueue(() => this.#sendBans())
+    if (this.#isOfNetwork && this.sockets.all.size > 0) await this.#reviewMembers()
   }
 
   /**
@@ -166,7 +167,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     })
     if (this.#isOfNetwork && this.#log.ledger === undefined) await this.#log.foundNetwork()
     // Rooms are not backed up, so resend all bans in case the edge has been restored.
-    await this.#notifyRoom(this.#allBans()).catch(() => {})
+    await this.#notifyRoom(this.#bansUnder(DECIDED)).catch(() => {})
     return this.#log
   }
 
@@ -187,35 +188,28 @@ export class AgreementLog extends SocketObject<LogSettings> {
     if (isSync(bytes) && this.#outbox.isBusy(socket))
       return this.#outbox.retry(socket, () => this.#enqueue((again) => this.#receive(again, socket, bytes)))
     const number = log.ledger.number
-    const answer = await log.receive(peer, bytes, payer)
-    if (answer === undefined) return this.sockets.close(socket, 'malformed')
-    if (answer.length > 0 && this.sockets.spendOrClose(socket, AGREEMENT_RATE, answer.length))
-      this.#outbox.add(answer, [socket])
+    const reply = await log.receive(peer, bytes, payer)
+    if (reply === undefined) return this.sockets.close(socket, 'malformed')
+    if (reply.length > 0 && this.sockets.spendOrClose(socket, AGREEMENT_RATE, reply.length))
+      this.#outbox.add(reply, [socket])
     if (log.ledger.number > number) await this.#sendBans()
   }
 
   #decided({ key, value }: Vertex): void {
     if (!key.startsWith('ban/')) return
-    this.ctx.storage.kv.put(UNSENT + key, value === true)
+    this.ctx.storage.kv.put(UNSENT + key, { value })
     this.#alarm.noLaterThan(Date.now() + RETRY_MS)
     for (const [socket, each] of this.sockets.all)
       if (this.#isBanned(each)) this.sockets.close(socket, 'not-allowed')
   }
 
-  #allBans(): BanChanges {
-    const entries = [...this.ctx.storage.kv.list<Entry>({ prefix: 'entry/ban/' })]
-    return entries.map(([key, { value }]) => [key.slice('entry/'.length), value === true])
-  }
-
-  #unsentBans(): BanChanges {
-    return [...this.ctx.storage.kv.list<boolean>({ prefix: UNSENT })].map(([key, value]) => [
-      key.slice(UNSENT.length),
-      value,
-    ])
+  #bansUnder(prefix: string): BanChanges {
+    const entries = [...this.ctx.storage.kv.list<Pick<Entry, 'value'>>({ prefix: `${prefix}ban/` })]
+    return entries.map(([key, { value }]) => [key.slice(prefix.length), value === true])
   }
 
   async #sendBans(): Promise<void> {
-    const changes = this.#unsentBans()
+    const changes = this.#bansUnder(UNSENT)
     try {
       await this.#notifyRoom(changes)
       for (const [key] of changes) this.ctx.storage.kv.delete(UNSENT + key)
@@ -230,15 +224,15 @@ export class AgreementLog extends SocketObject<LogSettings> {
       await this.env.ROOMS.getByName(this.#name).callFeature('agreement', changes)
   }
 
-  get #listEveryMs(): number {
+  get #reviewEveryMs(): number {
     return Math.ceil(this.#settings.AGREEMENT_MEMBER_AGE_MS / 12)
   }
 
-  async #listMembers(): Promise<void> {
-    const dueAtMs = this.ctx.storage.kv.get<number>('listAtMs') ?? 0
+  async #reviewMembers(): Promise<void> {
+    const dueAtMs = this.ctx.storage.kv.get<number>('reviewAtMs') ?? 0
     if (Date.now() < dueAtMs) return this.#alarm.noLaterThan(dueAtMs)
-    this.ctx.storage.kv.put('listAtMs', Date.now() + this.#listEveryMs)
-    this.#alarm.noLaterThan(Date.now() + this.#listEveryMs)
+    this.ctx.storage.kv.put('reviewAtMs', Date.now() + this.#reviewEveryMs)
+    this.#alarm.noLaterThan(Date.now() + this.#reviewEveryMs)
     await this.#enqueue(async (log) => {
       this.sockets.sweep()
       const connected = [...this.sockets.all]
@@ -261,7 +255,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     return [peer, userId].some((name) => name !== undefined && this.#log?.ledger?.isBanned(name))
   }
 
-  #makeRoomFor(peer: string): void {
+  #closeSurplusSockets(peer: string): void {
     const own = [...this.sockets.all].filter(([, each]) => each.peer === peer)
     for (const [socket] of own.slice(0, 1 - PEER_SOCKETS_MAX)) this.sockets.close(socket, 'edge-busy')
     this.sockets.sweep()
@@ -273,10 +267,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   }
 
   #broadcast(frame: Uint8Array, to: Peers | undefined): void {
-    const sockets = [...this.sockets.all].filter(([, { peer }]) => to?.has(peer) ?? true)
-    this.#outbox.add(
-      frame,
-      sockets.map(([socket]) => socket),
-    )
+    const sockets = [...this.sockets.all].flatMap(([socket, { peer }]) => (!to || to.has(peer) ? socket : []))
+    this.#outbox.add(frame, sockets)
   }
 }

@@ -4,7 +4,7 @@
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { type PassSecrets, requiredSecret } from '../../protocol/core/admission/keys.ts'
-import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { lazy, withDeadline } from '../../protocol/core/base/promises.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -19,7 +19,7 @@ import {
   relayObjectName,
   type TopicAddress,
 } from '../../protocol/topics/address.ts'
-import { type RelayKeys, relayKeys, TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
+import { relayKeys, TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import {
   PEER_BATCH_MAX,
@@ -30,12 +30,12 @@ import {
 import type { PublisherKey } from '../../protocol/topics/message.ts'
 import { CRASH_CHECK_MS, RELAY_CALL_TIMEOUT_MS, TOPIC_SETTINGS } from '../../protocol/topics/relay/limits.ts'
 import {
+  type NewSubscriber,
   Relay,
   type RelayCall,
   type RelayEffect,
   type RelayInput,
   type Subscriber,
-  type Newcomer as TreeNewcomer,
 } from '../../protocol/topics/relay/machine.ts'
 import { hasDrifted, type StoredTree, type Tally } from '../../protocol/topics/relay/tree.ts'
 import { TOPIC_LISTED_MS, type TopicSummary } from '../../protocol/topics/summary.ts'
@@ -131,7 +131,9 @@ export class TopicRelay extends SocketObject<Settings> {
     return this.env.TOPIC_RELAYS.getByName(name, locationHint && { locationHint }) as unknown as RelayStub
   })
   readonly #calls = new Set<Promise<unknown>>()
-  #keys: RelayKeys | undefined
+  readonly #loadKeys = lazy(async () =>
+    relayKeys(subtle, suite.hash, requiredSecret('PASS_SECRET', this.env.PASS_SECRET), this.#topic),
+  )
   /** Frames are handled strictly in order, even though verification is asynchronous. */
   #handled: Promise<unknown> = Promise.resolve()
   #timer: { readonly atMs: number; readonly id: ReturnType<typeof setTimeout> } | undefined
@@ -170,11 +172,13 @@ export class TopicRelay extends SocketObject<Settings> {
   protected async accept(upgrade: Newcomer): Promise<Answer> {
     const { headers, caller, lease, socket } = upgrade
     const keys = await this.#loadKeys()
-    const newcomer = JSON.parse(decodeURIComponent(headers.get(RELAY_HEADER.newcomer) ?? '')) as TreeNewcomer
+    const joining = JSON.parse(
+      decodeURIComponent(headers.get(RELAY_HEADER.subscriber) ?? ''),
+    ) as NewSubscriber
     const nowMs = Date.now()
     this.#sweep()
     const isAdmitted = this.sockets.admits(caller)
-    const redirect = this.#machine.place(newcomer, nowMs)
+    const redirect = this.#machine.redirectFor(joining, nowMs)
     if (redirect !== undefined) {
       this.#dispatch({ kind: 'wake' })
       return new Response(null, {
@@ -183,14 +187,14 @@ export class TopicRelay extends SocketObject<Settings> {
       })
     }
     if (!isAdmitted) return BUSY
-    const { peer, connectionId, region, pass } = newcomer
+    const { peer, connectionId, region, pass } = joining
     const address = caller.address ?? peer
     const subscriber = { peer, connectionId, region, address, joinedAtMs: nowMs, paidUntilMs: 0 }
     // The lease id starts with the node name, so that the Worker can route renewals to this object.
     this.sockets.add(upgrade, subscriber, { leaseId: `${this.#machine.tree.node}:${connectionId}` })
     const edgeKey = lease === undefined ? new Uint8Array() : keys.edgeKey.publicKey
     sendTo(socket, encodeFrames([{ kind: 'welcome', nowMs, node: this.#machine.tree.node, edgeKey, pass }]))
-    this.#dispatch({ kind: 'join', socket, subscriber, outside: newcomer.redirect?.outside })
+    this.#dispatch({ kind: 'join', socket, subscriber, outside: joining.redirect?.outside })
     return undefined
   }
 
@@ -260,16 +264,6 @@ export class TopicRelay extends SocketObject<Settings> {
     if (publisherKey.expiresAtMs > Date.now() + PUBLISHER_KEY_LIFETIME_MS + RELAYED_AHEAD_MAX_MS)
       return undefined
     return this.#signatures.endorse(publisherKey, edgeKey, lease.user)
-  }
-
-  async #loadKeys(): Promise<RelayKeys> {
-    this.#keys ??= await relayKeys(
-      subtle,
-      suite.hash,
-      requiredSecret('PASS_SECRET', this.env.PASS_SECRET),
-      this.#topic,
-    )
-    return this.#keys
   }
 
   /** Returns the verification that the machine requests, if any. */

@@ -81,11 +81,8 @@ export class Epoch {
    * selected signers commit.
    */
   signaturesFor(phase: Phase): number {
-    return phase === 'offer'
-      ? 1
-      : phase === 'commit'
-        ? Math.min(this.quorum, quorumOf(SIGNERS_MAX))
-        : this.quorum
+    if (phase === 'offer') return 1
+    return phase === 'commit' ? Math.min(this.quorum, quorumOf(SIGNERS_MAX)) : this.quorum
   }
 }
 
@@ -160,16 +157,16 @@ export class Ledger {
 
   /**
    * Adds an open proposal, unless the rules forbid it. If the proposer is over its limit, its oldest proposal
-   * other than `kept` is evicted and returned.
+   * other than `protectedId` is evicted and returned.
    */
-  add(vertex: Vertex, kept?: string): Vertex | undefined {
+  add(vertex: Vertex, protectedId?: string): Vertex | undefined {
     if (this.open.has(vertex.id) || this.objection(vertex) !== undefined) return undefined
     this.open.set(vertex.id, vertex)
     const limit = openProposalsMax(this.epoch.members.length)
     if (this.open.size <= limit) return undefined
     const own = [...this.open.values()].filter(({ proposer }) => proposer === vertex.proposer)
     if (own.length <= limit) return undefined
-    const [oldest = vertex] = own.filter(({ id }) => id !== kept).sort((a, b) => a.timeMs - b.timeMs)
+    const [oldest = vertex] = own.filter(({ id }) => id !== protectedId).sort((a, b) => a.timeMs - b.timeMs)
     this.open.delete(oldest.id)
     return oldest
   }
@@ -193,8 +190,8 @@ export class Ledger {
 
   #isSmallChange(next: readonly string[]): boolean {
     const { members } = this.epoch
-    const stay = next.filter((peer) => this.epoch.has(peer)).length
-    return this.number === 1 || members.length + next.length - 2 * stay <= changesMax(members.length)
+    const remaining = next.filter((peer) => this.epoch.has(peer)).length
+    return this.number === 1 || members.length + next.length - 2 * remaining <= changesMax(members.length)
   }
 }
 

@@ -46,9 +46,9 @@ export function nextMembers(
   }
   if (members.length === 0) return wanted.size < NETWORK_MEMBERS_MIN ? undefined : [...wanted]
   // Remove absent members first, because each of them brings the agreement closer to losing its quorum.
-  const going = members.filter((peer) => !wanted.has(peer)).slice(0, members.length - NETWORK_MEMBERS_MIN)
-  const coming = [...wanted].filter((peer) => !members.includes(peer))
-  const changes = [...going, ...coming].slice(0, changesMax(members.length))
+  const leaving = members.filter((peer) => !wanted.has(peer)).slice(0, members.length - NETWORK_MEMBERS_MIN)
+  const joining = [...wanted].filter((peer) => !members.includes(peer))
+  const changes = [...leaving, ...joining].slice(0, changesMax(members.length))
   if (changes.length === 0) return undefined
   return [...members.filter((peer) => !changes.includes(peer)), ...changes.filter((peer) => wanted.has(peer))]
 }

@@ -42,7 +42,7 @@ export const AGREEMENT_SETTINGS = {
 }
 
 /** A pattern that ends in `*` matches every room with that prefix, except Waypost's reserved rooms. */
-export function mayAgree(patterns: readonly string[], room: string): boolean {
+export function matchesRoom(patterns: readonly string[], room: string): boolean {
   const isPrefix = (each: string) => each.endsWith('*') && room.startsWith(each.slice(0, -1))
   return patterns.includes(room) || (!isReservedName(room) && patterns.some(isPrefix))
 }
@@ -52,7 +52,7 @@ export type RoomLists = Partial<Record<'AGREEMENT_ROOMS' | 'AGREEMENT_PASSWORD_R
 /** Returns the setting that lists the room, or undefined if the room is not allowed to have an agreement. */
 export function settingOfRoom(env: RoomLists, room: string): keyof RoomLists | undefined {
   return (['AGREEMENT_PASSWORD_ROOMS', 'AGREEMENT_ROOMS'] as const).find((name) =>
-    mayAgree(AGREEMENT_SETTINGS[name].read(name, env[name]), room),
+    matchesRoom(AGREEMENT_SETTINGS[name].read(name, env[name]), room),
   )
 }
 

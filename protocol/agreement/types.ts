@@ -65,7 +65,7 @@ export type Message =
   | Status
   | { readonly kind: 'proposal'; readonly vertex: Vertex }
   /** Requests everything from this decision number onwards. */
-  | { readonly kind: 'sync'; readonly number: number; readonly takesCheckpoint?: boolean }
+  | { readonly kind: 'sync'; readonly number: number; readonly takesCheckpoint: boolean }
   /** Ends the edge's response to `sync`, and carries the number of the decision in progress. */
   | { readonly kind: 'head'; readonly number: number; readonly isFull: boolean }
 

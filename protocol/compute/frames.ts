@@ -9,7 +9,7 @@ const perPeer = <Value>(item: t.Codec<Value>) => t.list(item, { max: PEERS_MAX, 
 
 const FRAME = t.union({
   /** Announces this peer to another peer. This is also the first frame of every stream. */
-  hello: { room: text, says: t.oneOf('question', 'answer', 'goodbye'), workers: t.u8 },
+  hello: { room: text, type: t.oneOf('request', 'response', 'goodbye'), workers: t.u8 },
 
   /**
    * `tag` is a hash of the name, length and compression. `base` is the hash of the previous average, or

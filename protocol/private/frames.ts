@@ -2,7 +2,7 @@
 //
 //   cell    1 ‖ tick 4 ‖ middle hop 32, later zeros ‖ box ‖ zeros      18,784 bytes on every link
 //   hello   2 ‖ salt 16                 user to hop, in each tick. The entry hop gets zeros
-//   status  3 ‖ users 2 ‖ digests 64 ‖ hop 32 …      entry hop to user, with the middle hops that it reaches
+//   status  3 ‖ users 2 ‖ count 1 ‖ digests 64 ‖ hop 32 …      entry hop to user, with the middle hops that it reaches
 //   end     4 ‖ tick 4                  entry hop to middle hop, after the cells of a tick
 
 import { concat } from '../core/base/bytes.ts'
@@ -20,8 +20,6 @@ export const DELIVERY_BOX_BYTES = SEAL_BYTES + 1 + PEER_ID_BYTES + PUT_HEADER_BY
 export const MIDDLE_BOX_BYTES = SEAL_BYTES + PEER_ID_BYTES + DELIVERY_BOX_BYTES
 export const CELL_BYTES = 1 + 4 + PEER_ID_BYTES + MIDDLE_BOX_BYTES
 export const MAILBOX_SALT_BYTES = 16
-
-const digest = t.bytes(SIZES.hash)
 
 const FRAME = t.union(
   {
@@ -45,11 +43,7 @@ const FRAME = t.union(
     status: {
       users: t.u16,
       /** Hashes of the entry hop's list of hops for this tick and for the next. */
-      digests: t.mapped(
-        t.record({ now: digest, next: digest }),
-        ({ now, next }) => [now, next] as const,
-        ([now, next]) => ({ now, next }),
-      ),
+      digests: t.list(t.bytes(SIZES.hash), { max: 2, count: t.u8 }),
       middles: t.list(peerIdCodec, { max: LAYER_HOPS_MAX }),
     },
     end: { tick: t.u32 },

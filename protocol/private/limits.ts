@@ -47,8 +47,8 @@ export const TICK_PUTS_MAX = 16
  * A cell is sent at a random moment between these fractions of its tick. The margin at the start allows for encryption, which
  * takes longer for a message than for cover traffic. The margin at the end allows for slow links.
  */
-export const LEAVE_FROM = 0.05
-export const LEAVE_UNTIL = 0.7
+export const SEND_FROM = 0.05
+export const SEND_UNTIL = 0.7
 /**
  * How many slots each delivery hop gets per cycle of the schedule. Further messages via that hop wait for the
  * next cycle.
@@ -63,7 +63,7 @@ export const SILENT_TICKS = 3
 /** A loop is a cell that a user sends to itself. It counts as lost if it has not returned after this long. */
 export const LOOP_TICKS = 4
 /** A user avoids a hop that lost more than 4 of its last 20 loops. */
-export const LOOPS_JUDGED = 20
+export const LOOP_WINDOW = 20
 export const LOOPS_LOST_MAX = 4
 /** How long a user avoids a hop. `lossy` applies if the hop lost cells, and `absent` if it was unresponsive or had too few users. */
 export const AVOID_TICKS = { lossy: 720, absent: 24 } as const

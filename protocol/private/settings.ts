@@ -12,8 +12,8 @@ export const PRIVATE_SETTINGS = {
     'Comma-separated ids of the only peers that may be hops of private routes. If empty, any peer may',
     '',
     'must be a comma-separated list of peer ids',
-    (given) => {
-      const ids = given.split(/[\s,]+/).filter(Boolean)
+    (list) => {
+      const ids = list.split(/[\s,]+/).filter(Boolean)
       return ids.every(isPeerId) ? ids : undefined
     },
   ),

@@ -18,8 +18,8 @@ const NODE = new RegExp(`^(${REGIONS.join('|')})?(\\.[1-6]){0,8}$`)
 
 /** Headers between the Worker and a relay object. */
 export const RELAY_HEADER = {
-  /** Sent with an upgrade request: a `Newcomer` as URL-encoded JSON. */
-  newcomer: 'X-Waypost-Newcomer',
+  /** Sent with an upgrade request: a `NewSubscriber` as URL-encoded JSON. */
+  subscriber: 'X-Waypost-Subscriber',
   /** Sent with a 307 response: a `Redirect` as JSON. */
   redirect: 'X-Waypost-Redirect',
 } as const

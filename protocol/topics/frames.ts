@@ -19,7 +19,7 @@ const copied = <Value extends { readonly bytes: Uint8Array }>(parse: (bytes: Uin
     ({ bytes }) => bytes,
   )
 
-const message = copied(parseMessage)
+export const MESSAGE = copied(parseMessage)
 const ids = t.list(t.hex(ID_BYTES), { max: IDS_MAX })
 const mode = { wantsBodies: t.flag, isRelayPeer: t.flag }
 /** Unknown reasons from later protocol versions are decoded as `not-allowed`. */
@@ -32,9 +32,9 @@ const reason = t.mapped(
 /** Types start at 0xc0, so that they cannot be confused with the core's frames. Append new kinds at the end. */
 const FRAME = t.union(
   {
-    message: { message },
+    message: { message: MESSAGE },
     /** A message that the relay has not accepted, and that each neighbour should therefore forward. */
-    unrelayed: { message },
+    unrelayed: { message: MESSAGE },
     publisherKey: { publisherKey: copied(parsePublisherKey) },
     wantPublisherKey: { session: t.hex(SESSION_ID_BYTES) },
     have: { ids },

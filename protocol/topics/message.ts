@@ -8,10 +8,11 @@
 // The previous message is the client's last reliable one, which lets subscribers detect gaps. All zeros means none.
 
 import { Reader, WireError } from '../core/base/bytes.ts'
-import { fromHex, toHex } from '../core/base/encoding.ts'
+import * as t from '../core/base/codec.ts'
+import { toHex } from '../core/base/encoding.ts'
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { SIZES } from '../core/crypto/suite.ts'
-import { type PeerId, peerIdText } from '../core/identity/peer-id.ts'
+import { peerIdCodec } from '../core/identity/peer-id.ts'
 import { BODY_BYTES_MAX } from './limits.ts'
 
 export const SESSION_ID_BYTES = 8
@@ -25,13 +26,21 @@ const PREVIOUS_AT = ID_BYTES + 1
 const BODY_AT = PREVIOUS_AT + ID_BYTES
 const FLAG = { priority: 3, unreliable: 4, compressed: 8 } as const
 
-export interface PublisherKey {
-  readonly session: string
-  readonly peer: PeerId
-  readonly expiresAtMs: number
-  readonly key: Uint8Array
-  readonly bytes: Uint8Array
-}
+const CLAIM = t.record({
+  session: t.hex(SESSION_ID_BYTES),
+  peer: peerIdCodec,
+  expiresAtMs: t.u64,
+  key: t.bytes(ED25519.publicKey),
+})
+const HEADER = t.record({
+  session: t.hex(SESSION_ID_BYTES),
+  time: t.u32,
+  flags: t.u8,
+  previousId: t.hex(ID_BYTES),
+})
+const NO_ID = '00'.repeat(ID_BYTES)
+
+export type PublisherKey = t.Infer<typeof CLAIM> & { readonly bytes: Uint8Array }
 
 export interface MessageFlags {
   readonly priority: Priority
@@ -49,14 +58,7 @@ export interface TopicMessage extends MessageFlags {
 export function parsePublisherKey(bytes: Uint8Array): PublisherKey {
   if (bytes.length < PUBLISHER_KEY_BYTES) throw new WireError('truncated')
   if (bytes.length > PUBLISHER_KEY_BYTES + 1_024) throw new WireError('trailing')
-  const reader = new Reader(bytes)
-  return {
-    session: toHex(reader.bytes(SESSION_ID_BYTES)),
-    peer: peerIdText(reader.bytes(SIZES.hash)),
-    expiresAtMs: reader.u64(),
-    key: reader.bytes(ED25519.publicKey),
-    bytes,
-  }
+  return { ...CLAIM.read(new Reader(bytes)), bytes }
 }
 
 /** Parses without verifying the signature. Throws a WireError for malformed input. */
@@ -79,18 +81,12 @@ export function parseMessage(bytes: Uint8Array): TopicMessage {
 export function messageHeader(
   session: string,
   timeMs: number,
-  flags: MessageFlags,
-  previousId = '',
+  { priority, isReliable, isCompressed }: MessageFlags,
+  previousId = NO_ID,
 ): Uint8Array {
-  const header = new Uint8Array(BODY_AT)
-  header.set(fromHex(session))
-  new DataView(header.buffer).setUint32(SESSION_ID_BYTES, timeMs % 2 ** 32)
-  header[ID_BYTES] =
-    PRIORITIES.indexOf(flags.priority) |
-    (flags.isReliable ? 0 : FLAG.unreliable) |
-    (flags.isCompressed ? FLAG.compressed : 0)
-  header.set(fromHex(previousId), PREVIOUS_AT)
-  return header
+  const flags =
+    PRIORITIES.indexOf(priority) | (isReliable ? 0 : FLAG.unreliable) | (isCompressed ? FLAG.compressed : 0)
+  return t.encode(HEADER, { session, time: timeMs % 2 ** 32, flags, previousId }, BODY_AT)
 }
 
 /** Returns the id of the reliable message that the same client sent before this one, if there is one. */

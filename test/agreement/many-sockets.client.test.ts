@@ -1,13 +1,18 @@
 // The log sends the largest certificate to more sockets than its memory could hold at once.
 
 import { expect, it, onTestFinished } from 'vitest'
-import { edgeConnection } from '../../client/agreement/open-agreement.ts'
 import type { FeatureSocket } from '../../client/core/edge/feature-socket.ts'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { roomHash, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
-import { encodeMessage, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
+import { EDGE_FRAME, encodeMessage, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { Epoch } from '../../protocol/agreement/ledger.ts'
-import { AGREEMENT_UNREAD_MAX, PEER_SOCKETS_MAX, SIGNERS_MAX } from '../../protocol/agreement/limits.ts'
+import {
+  AGREEMENT_PING_MS,
+  AGREEMENT_UNREAD_MAX,
+  PEER_SOCKETS_MAX,
+  SIGNERS_MAX,
+} from '../../protocol/agreement/limits.ts'
+import { tryDecode } from '../../protocol/core/base/codec.ts'
 import { roomObjectName } from '../../protocol/core/base/names.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -30,11 +35,15 @@ it('sends a certificate of 352 kB to 400 sockets without closing any of them', {
   const open = async () => {
     const host = hostOf(await openClient(edge.url), 'agreement')
     for (let tab = 0; tab < PEER_SOCKETS_MAX; tab++) {
-      const socket = edgeConnection(host, 'hall', '', {
-        received(frame) {
-          if (frame.kind === 'welcome')
-            Object.assign(seen, { edgeKey: frame.edge, welcomes: seen.welcomes + 1 })
-          else for (const { length } of frame.messages) seen.bytes += length
+      const socket = host.createSocket({
+        path: 'v1/agreements/hall',
+        room: 'hall',
+        received(bytes) {
+          const frame = tryDecode(EDGE_FRAME, bytes)
+          if (frame?.kind === 'batch') for (const { length } of frame.messages) seen.bytes += length
+          if (frame?.kind !== 'welcome') return
+          socket.accepted(AGREEMENT_PING_MS, frame.pass)
+          Object.assign(seen, { edgeKey: frame.edge, welcomes: seen.welcomes + 1 })
         },
         lost: () => seen.lost++,
         ended: () => seen.lost++,
@@ -68,7 +77,8 @@ it('sends a certificate of 352 kB to 400 sockets without closing any of them', {
   expect(seen.lost).toBe(0)
 
   // All peers request the certificate again at once, as they would after a restart.
-  for (const socket of sockets) socket.send(encodeMessage({ kind: 'sync', number: 1 }))
+  for (const socket of sockets)
+    socket.send(encodeMessage({ kind: 'sync', number: 1, takesCheckpoint: false }))
   await expect.poll(() => seen.lost > 0 || seen.bytes >= 2 * SOCKETS * certificate.length, SLOWLY).toBe(true)
   expect(seen.lost).toBe(0)
 })

@@ -5,8 +5,8 @@ import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { Proposals } from '../../client/agreement/proposals.ts'
 import { openSuite } from '../../client/core/identity/identity.ts'
-import { checkMessage, encodeProof, signersOf } from '../../protocol/agreement/crypto/signatures.ts'
-import { encodeMessage } from '../../protocol/agreement/crypto/wire.ts'
+import { checkMessage, signersOf } from '../../protocol/agreement/crypto/signatures.ts'
+import { encodeMessage, encodeProof, isSync } from '../../protocol/agreement/crypto/wire.ts'
 import { Epoch, Ledger } from '../../protocol/agreement/ledger.ts'
 import type { Message, Signed } from '../../protocol/agreement/types.ts'
 import { Random } from '../sim/random.ts'
@@ -61,6 +61,7 @@ it('rejects a proof with a flipped bit in the number, the phase, the round or a 
     1,
     ...Array.from({ length: 11 }, (_, at) => header + at),
     header + 11 + vertex.bytes.length,
+    header + 12 + vertex.bytes.length,
   ]
   for (const bit of bytes.flatMap((byte) => [0, 1, 2, 3, 4, 5, 6, 7].map((each) => byte * 8 + each)))
     expect(await verdictOn(withChangedBit(proof, bit), founding.id)).toBe('invalid')
@@ -132,13 +133,14 @@ it('round-trips every kind of message, and never throws for truncated or modifie
     { kind: 'vote', ...COMMIT, vertex: vertex.id, ...(valid.votes[0] as Signed) },
     offer,
     { kind: 'status', number: 1, round: 2, approved: [vertex.id] },
-    { kind: 'sync', number: 3 },
+    { kind: 'sync', number: 3, takesCheckpoint: false },
     { kind: 'sync', number: 3, takesCheckpoint: true },
     { kind: 'head', number: 3, isFull: true },
   ]
   const [ledger, random] = [new Ledger(founding), new Random(1)]
   for (const message of messages) {
     const bytes = encodeMessage(message)
+    expect(isSync(bytes)).toBe(message.kind === 'sync')
     const decoded = await checkMessage(suite, ledger, bytes)
     expect(Buffer.from(encodeMessage(decoded as Message)).equals(bytes)).toBe(true)
     for (let tries = 0; tries < 20; tries++) {

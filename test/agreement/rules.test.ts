@@ -5,7 +5,7 @@ import { Ledger } from '../../protocol/agreement/ledger.ts'
 import { LogMachine, type OfferRecord } from '../../protocol/agreement/log/machine.ts'
 import type { MemberEffect } from '../../protocol/agreement/member/types.ts'
 import { type Applicant, nextMembers } from '../../protocol/agreement/network-members.ts'
-import { mayAgree, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
+import { matchesRoom, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import {
   type Certificate,
   EDGE,
@@ -110,7 +110,7 @@ it('picks long-connected peers as network members, at most one per user and four
 it('matches rooms by the patterns in AGREEMENT_ROOMS, but never reserved rooms by wildcard', () => {
   expect(
     ['vote-1', 'board', 'boards', NETWORK_ROOM, 'waypost/group/1'].map((room) =>
-      mayAgree(['vote-*', 'board', 'w*'], room),
+      matchesRoom(['vote-*', 'board', 'w*'], room),
     ),
   ).toEqual([true, true, false, false, false])
 })

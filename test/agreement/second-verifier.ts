@@ -80,7 +80,7 @@ async function check(proof: Buffer, id: string): Promise<Verified | undefined> {
     const vertex = await parseVertex(counted(2))
     need(header[4] === COMMIT && number > (last?.number ?? 0) && vertex.agreement.equals(agreement))
     const signers = await signersOf(epoch, header.subarray(0, 4))
-    const count = take(1).readUInt8()
+    const count = take(2).readUInt16BE()
     need(count === Math.floor((2 * signers.length) / 3) + 1)
     let previous = ''
     for (let each = 0; each < count; each++) {

@@ -27,13 +27,13 @@ async function attacker(name: string, access: Access) {
   const host = hostOf(await openClient(edge.url, as(access)), 'topics')
   const frames: TopicFrame[] = []
   const state = { losses: 0 }
-  const socket = new RelaySocket(
-    host,
-    { name, tag: '' },
-    { received: (got) => frames.push(...got), lost: () => state.losses++, ended: () => {} },
-  )
-  onTestFinished(() => socket.close())
-  socket.start()
+  const relay = new RelaySocket(host, name, '', {
+    received: (got) => frames.push(...got),
+    lost: () => state.losses++,
+    ended: () => {},
+  })
+  onTestFinished(() => relay.close())
+  relay.socket.start()
   await expect.poll(() => frames[0]?.kind).toBe('welcome')
   const codec = new TopicCodec(host, name, PUBLIC, undefined)
   const signed = await codec.sign(
@@ -42,7 +42,7 @@ async function attacker(name: string, access: Access) {
     512,
     Date.now(),
   )
-  return { socket, frames, state, codec, ...signed }
+  return { relay, frames, state, codec, ...signed }
 }
 
 it('tells subscribers which user published a message, and refuses messages from read-only users', async () => {
@@ -60,8 +60,8 @@ it('tells subscribers which user published a message, and refuses messages from 
 it('rejects an unauthorized publisher key, both at the relay and at subscribers, even if an accomplice submits it', async () => {
   const name = newRoom()
   const { publisherKey, message } = await attacker(name, { readOnly: [name] })
-  const { socket, frames, codec } = await attacker(name, {})
-  socket.send([
+  const { relay, frames, codec } = await attacker(name, {})
+  relay.send([
     { kind: 'publisherKey', publisherKey },
     { kind: 'message', message },
   ])
@@ -73,8 +73,8 @@ it('rejects an unauthorized publisher key, both at the relay and at subscribers,
 it('closes the socket that sent a forged message, and does not forward the message', async () => {
   const name = newRoom()
   const bob = await attacker(name, {})
-  const { socket, state, publisherKey, message } = await attacker(name, {})
-  socket.send([
+  const { relay, state, publisherKey, message } = await attacker(name, {})
+  relay.send([
     { kind: 'publisherKey', publisherKey },
     { kind: 'message', message: parseMessage(message.bytes.with(partsOf(message).header.length, 0)) },
   ])
@@ -83,9 +83,9 @@ it('closes the socket that sent a forged message, and does not forward the messa
 })
 
 it('reconnects as soon as the relay sends a refusal, without waiting for the socket to close', async () => {
-  const { socket, frames, state } = await attacker(newRoom(), {})
+  const { relay, frames, state } = await attacker(newRoom(), {})
   const bytes = encode({ kind: 'refusal', code: 'edge-busy', refusedType: 0, retryAfterMs: 0 })
-  socket.receive(bytes)
+  relay.receive(bytes)
   expect(state.losses).toBe(1)
   await expect.poll(() => frames.filter(({ kind }) => kind === 'welcome').length).toBeGreaterThan(1)
 })
@@ -111,14 +111,15 @@ it('renews the lease at a child relay object, and closes the topic when access e
 it('refuses a tag that would turn an allowed topic into a different one', async () => {
   const host = hostOf(await openClient(edge.url, as({ rooms: ['chat'] })), 'topics')
   const seen: string[] = []
-  const socket = new RelaySocket(
+  const relay = new RelaySocket(
     host,
     // Without validation, this name and tag would address the same object as the public topic `acme/chat`.
-    { name: 'chat', tag: '/acme' },
+    'chat',
+    '/acme',
     { received: ([frame]) => seen.push(`${frame?.kind}`), lost: () => {}, ended: () => seen.push('refused') },
   )
-  onTestFinished(() => socket.close())
-  socket.start()
+  onTestFinished(() => relay.close())
+  relay.socket.start()
   await expect.poll(() => seen[0]).toBeDefined()
   expect(seen).toEqual(['refused'])
 })

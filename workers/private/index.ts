@@ -143,9 +143,9 @@ interface Bindings extends Env {
   readonly MAILBOXES: Namespace<MailboxStub>
 }
 
-const VISIT_BYTES_MAX = 4_096
+const SYNC_BYTES_MAX = 4_096
 const PUT_BYTES = PUT_HEADER_BYTES + PRIVATE_ENVELOPE_BYTES
-const Visit = s.object({
+const SyncRequest = s.object({
   salt: s.described(
     'Identifies the mailbox, together with the id of the caller',
     s.base64urlOf(MAILBOX_SALT_BYTES),
@@ -172,8 +172,8 @@ const privateMailRoutes: Routes = {
     summary: "Open and read the caller's mailbox for private messages",
     access: { right: 'mail' },
     query: { network: s.networkName },
-    body: s.json('Changes to the mailbox, and where to continue reading', Visit),
-    bytesMax: VISIT_BYTES_MAX,
+    body: s.json('Changes to the mailbox, and where to continue reading', SyncRequest),
+    bytesMax: SYNC_BYTES_MAX,
     responses: { 200: s.json('The envelopes after the cursor', Page) },
     errors: { 400: ['malformed'] },
     handler: syncMailbox,
@@ -222,17 +222,17 @@ async function putForUser(c: EdgeContext): Promise<Response> {
 }
 
 async function syncMailbox(c: EdgeContext): Promise<Response> {
-  const visit = c.get('body') as s.TypeOf<typeof Visit>
+  const request = c.get('body') as s.TypeOf<typeof SyncRequest>
   const decoded = (text = '') => fromBase64url(text) ?? new Uint8Array()
-  const [salt, accessKey] = [decoded(visit.salt), decoded(visit.accessKey)]
-  const handled = visit.handled.map(decoded)
+  const [salt, accessKey] = [decoded(request.salt), decoded(request.accessKey)]
+  const handled = request.handled.map(decoded)
   const { hash } = await passCheck(c.env)
   const mailbox = mailboxAt(c, await privateMailboxId(hash, c.get('pass').subject, salt))
-  if (visit.accessKey !== undefined)
+  if (request.accessKey !== undefined)
     await mailbox.setAccess({ keys: [accessKey], strangers: false }, await payerOf(c))
   if (handled.length > 0) await mailbox.deleteEnvelopes(handled)
   const page = await mailbox.page(
-    visit.cursor === undefined ? undefined : decoded(visit.cursor),
+    request.cursor === undefined ? undefined : decoded(request.cursor),
     MAILBOX_PAGE_ENVELOPES_MAX,
     await payerOf(c),
   )

@@ -16,7 +16,7 @@ import {
   type TopicAddress,
 } from '../../protocol/topics/address.ts'
 import { TOPIC_SETTINGS } from '../../protocol/topics/relay/limits.ts'
-import type { Newcomer, Redirect } from '../../protocol/topics/relay/machine.ts'
+import type { NewSubscriber, Redirect } from '../../protocol/topics/relay/machine.ts'
 import { TOPICS_LISTED_MAX } from '../../protocol/topics/summary.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub, Route } from '../core/feature.ts'
 import { regionOf } from '../core/region.ts'
@@ -130,14 +130,16 @@ function subscribe(c: EdgeContext): Promise<Response> {
  * Follows the relay objects' redirects. Each redirect leads one level down, except for at most one from a
  * cached node back to the root.
  */
-async function joinTree(c: EdgeContext, topic: TopicAddress, newcomer: Newcomer): Promise<Response> {
-  const key = relayObjectName(topic, newcomer.region)
+async function joinTree(c: EdgeContext, topic: TopicAddress, subscriber: NewSubscriber): Promise<Response> {
+  const key = relayObjectName(topic, subscriber.region)
   const last = lastNodes.get(key)
   let node = last !== undefined && Date.now() < last.untilMs ? last.node : ROOT
   let redirect: Redirect | undefined
   for (;;) {
-    const about = { [RELAY_HEADER.newcomer]: encodeURIComponent(JSON.stringify({ ...newcomer, redirect })) }
-    const response = await relayOf(c, topic, node).fetch(await socketRequest(c, about))
+    const headers = {
+      [RELAY_HEADER.subscriber]: encodeURIComponent(JSON.stringify({ ...subscriber, redirect })),
+    }
+    const response = await relayOf(c, topic, node).fetch(await socketRequest(c, headers))
     const next = response.headers.get(RELAY_HEADER.redirect)
     if (next === null) {
       if (redirect !== undefined) lastNodes.set(key, { node, untilMs: Date.now() + LAST_NODE_MS })

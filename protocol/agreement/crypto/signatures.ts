@@ -1,7 +1,8 @@
 // Signs and verifies vertices, votes and proofs with ML-DSA. The machines receive only messages that have
 // passed these checks.
 
-import { concat, Reader, utf8, WireError, Writer } from '../../core/base/bytes.ts'
+import { concat, Reader, utf8, Writer } from '../../core/base/bytes.ts'
+import { tryDecode } from '../../core/base/codec.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
 import { type Hash, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { Epoch, type Ledger } from '../ledger.ts'
@@ -9,17 +10,17 @@ import { SIGNERS_MAX } from '../limits.ts'
 import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'
 import {
   type Draft,
-  decodeMessage,
   decodeVertex,
+  encodeBallot,
   encodeDraft,
   idBytes,
-  readCertificate,
-  readVertex,
+  identifyCertificate,
+  identifyMessage,
+  identifyVertex,
+  isSorted,
+  MESSAGE,
+  PROOF,
   SIGNED_BYTES,
-  votedNumber,
-  writeBallot,
-  writeCertificate,
-  writeVertex,
 } from './wire.ts'
 
 export type Crypto = Pick<Suite, 'hash' | 'signatures'>
@@ -63,10 +64,7 @@ function verify({ signatures }: Crypto, signed: Uint8Array, context: Uint8Array,
  * agreement id instead.
  */
 function ballotBytes(agreement: string, epoch: Epoch, ballot: Ballot): Uint8Array {
-  return writeBallot(
-    new Writer().bytes(idBytes(ballot.phase === 'offer' ? agreement : epoch.id)),
-    ballot,
-  ).done()
+  return encodeBallot(ballot.phase === 'offer' ? agreement : epoch.id, ballot)
 }
 
 /** Resolves to the `signature` of a vote. */
@@ -117,10 +115,12 @@ async function areVotes(
   return areSigned(crypto, ballotBytes('', epoch, ballot), votes)
 }
 
+/** The signers must be in ascending order, which ensures that none of them is counted twice. */
 async function hasQuorum(crypto: Crypto, epoch: Epoch, certificate: Certificate): Promise<boolean> {
   const { vertex, votes } = certificate
   return (
     votes.length === epoch.signaturesFor(certificate.phase) &&
+    isSorted(votes.map(({ signer }) => signer)) &&
     areVotes(crypto, epoch, { ...certificate, vertex: vertex.id }, votes)
   )
 }
@@ -150,27 +150,15 @@ export async function checkMessage(
   ledger: Ledger,
   bytes: Uint8Array,
 ): Promise<Message | 'other-number' | 'malformed' | 'forged'> {
-  try {
-    const isOfOtherNumber = (votedNumber(bytes) ?? ledger.number) !== ledger.number
-    if (isOfOtherNumber && !ledger.takesCheckpoint) return 'other-number'
-    const message = await decodeMessage(crypto.hash, bytes)
-    return (await isAuthentic(crypto, ledger, message))
-      ? message
-      : isOfOtherNumber
-        ? 'other-number'
-        : 'forged'
-  } catch (error) {
-    if (error instanceof WireError) return 'malformed'
-    throw error
-  }
-}
-
-/**
- * `anchor` is the vertex that began an epoch. `certificates` cover each later change of members, followed by
- * the decision itself.
- */
-export function encodeProof(anchor: Vertex, certificates: readonly Certificate[]): Uint8Array<ArrayBuffer> {
-  return certificates.reduce(writeCertificate, writeVertex(new Writer(), anchor)).done().slice()
+  const parsed = tryDecode(MESSAGE, bytes)
+  if (parsed === undefined) return 'malformed'
+  // Votes can only be verified against the members of their own decision, and the ledger knows only those of the current one.
+  const hasVotes = parsed.kind === 'vote' || (parsed.kind === 'certificate' && parsed.phase !== 'offer')
+  const isOfOtherNumber = hasVotes && parsed.number !== ledger.number
+  if (isOfOtherNumber && !ledger.takesCheckpoint) return 'other-number'
+  const message = await identifyMessage(crypto.hash, parsed)
+  if (await isAuthentic(crypto, ledger, message)) return message
+  return isOfOtherNumber ? 'other-number' : 'forged'
 }
 
 /**
@@ -182,24 +170,20 @@ export async function checkProof(
   proof: Uint8Array,
   id: string,
 ): Promise<Certificate | undefined> {
-  try {
-    const reader = new Reader(proof)
-    let before = await readVertex(crypto.hash, reader)
-    if (before.id !== id) return undefined
-    const agreement = before.key === 'founding' ? id : before.agreement
-    let last: Certificate | undefined
-    while (reader.remaining > 0) {
-      if (before.key !== 'members' && (before.key !== 'founding' || last !== undefined)) return undefined
-      const next = await readCertificate(crypto.hash, reader)
-      const isNext =
-        next.phase === 'commit' && next.vertex.agreement === agreement && next.number > (last?.number ?? 0)
-      if (!isNext || !(await hasQuorum(crypto, new Epoch(before), next))) return undefined
-      last = next
-      before = next.vertex
-    }
-    return last
-  } catch (error) {
-    if (error instanceof WireError) return undefined
-    throw error
+  const parsed = tryDecode(PROOF, proof)
+  if (parsed === undefined) return undefined
+  let before = await identifyVertex(crypto.hash, parsed.anchor)
+  if (before.id !== id) return undefined
+  const agreement = before.key === 'founding' ? id : before.agreement
+  let last: Certificate | undefined
+  for (const certificate of parsed.certificates) {
+    if (before.key !== 'members' && (before.key !== 'founding' || last !== undefined)) return undefined
+    const next = await identifyCertificate(crypto.hash, certificate)
+    const isNext =
+      next.phase === 'commit' && next.vertex.agreement === agreement && next.number > (last?.number ?? 0)
+    if (!isNext || !(await hasQuorum(crypto, new Epoch(before), next))) return undefined
+    last = next
+    before = next.vertex
   }
+  return last
 }

@@ -1,33 +1,26 @@
-// Encodes and decodes vertices and messages, whose layouts are in README.md. Decoding computes hashes, so it
-// is asynchronous. It does not verify signatures.
+// Encodes and decodes vertices, messages and proofs, whose layouts are in README.md. Nothing here verifies a signature.
+//
+// Decoding has two steps. The codecs parse the bytes synchronously, and reject malformed input. The `identify` functions then add
+// the ids of vertices and signers, which are hashes and can only be computed asynchronously.
 
-import { Reader, utf8, WireError, Writer } from '../../core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../core/base/cbor.ts'
 import * as t from '../../core/base/codec.ts'
 import { fromBase64url, toBase64url } from '../../core/base/encoding.ts'
 import { type Hash, SIZES } from '../../core/crypto/suite.ts'
 import { peerIdOf } from '../../core/identity/keys.ts'
-import type { PeerId } from '../../core/identity/peer-id.ts'
-import { parsePeerId, peerIdCodec, peerIdText } from '../../core/identity/peer-id.ts'
+import { type PeerId, parsePeerId, peerIdCodec, peerIdText } from '../../core/identity/peer-id.ts'
 import { isRuleKey } from '../ledger.ts'
 import { MEMBERS_MAX, RULE_VALUE_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.ts'
 import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'
 
 const VERSION = 1
-const KINDS = ['proposal', 'vote', 'certificate', 'status', 'sync', 'head'] as const
-const PHASES = ['offer', 'prepare', 'commit', 'precommit'] as const
 export const SIGNED_BYTES = SIZES.signaturePublicKey + SIZES.signature
 /** Maximum number of approvals in one status message. It allows for two open proposals from each of 500 members. */
 const APPROVALS_MAX = 1_024
 
 export const idBytes = (id: string): Uint8Array => fromBase64url(id) as Uint8Array
-const readId = (reader: Reader) => toBase64url(reader.bytes(SIZES.hash))
 const PEER_LIST = t.list(peerIdCodec)
 const isList = (key: string) => key === 'members' || key === 'founding'
-
-function expect(condition: boolean): asserts condition {
-  if (!condition) throw new WireError('bad-value')
-}
 
 /** Returns the peers without duplicates, sorted by the bytes of their ids. */
 export function sortPeers(peers: Iterable<string>): string[] {
@@ -40,7 +33,8 @@ function isBefore(a: string, b: string): boolean {
   return (first[at] ?? 0) < (second[at] ?? 0)
 }
 
-const isSorted = (peers: readonly string[]) =>
+/** Returns true if the ids are in ascending order, which also means that none is repeated. */
+export const isSorted = (peers: readonly string[]) =>
   peers.slice(1).every((peer, at) => isBefore(peers[at] as string, peer))
 
 export function encodeValue(key: string, value: unknown): Uint8Array {
@@ -51,13 +45,12 @@ export function encodeValue(key: string, value: unknown): Uint8Array {
 function decodeValue(key: string, bytes: Uint8Array): unknown {
   if (!isList(key)) {
     const values = decodeCbor(bytes)
-    expect(values.length === 1 && (!isRuleKey(key) || bytes.length <= RULE_VALUE_BYTES_MAX))
+    if (values.length !== 1 || (isRuleKey(key) && bytes.length > RULE_VALUE_BYTES_MAX)) t.badValue()
     return isRuleKey(key) ? values[0] : bytes
   }
   const peers = t.decode(PEER_LIST, bytes)
   const members = peers.slice(key === 'founding' ? 1 : 0)
-  expect(members.length > 0 && members.length <= MEMBERS_MAX && isSorted(members))
-  return peers
+  return members.length > 0 && members.length <= MEMBERS_MAX && isSorted(members) ? peers : t.badValue()
 }
 
 /** Returns a new copy of the value, as it was proposed. */
@@ -68,134 +61,99 @@ export function copyOfValue({ key, value }: Vertex): unknown {
 
 export type Draft = Pick<Vertex, 'agreement' | 'timeMs' | 'seen' | 'key' | 'value'>
 
+const ID = t.base64url(SIZES.hash)
+const DRAFT_FIELDS = t.record({
+  agreement: ID,
+  timeMs: t.u64,
+  seen: t.u32,
+  key: t.checked(t.sized(t.text, t.u8), (key) => key !== ''),
+  value: t.sized(t.rest, t.atMost(t.u16, VALUE_BYTES_MAX)),
+})
+const DRAFT = t.prefixed(VERSION, DRAFT_FIELDS)
+const VERTEX = t.mapped(t.sized(t.rest), parseVertex, ({ bytes }) => bytes)
+const SIGNED = { signature: t.bytes(SIGNED_BYTES) }
+const HEADER = { number: t.u32, phase: t.oneOf('offer', 'prepare', 'commit', 'precommit'), round: t.u32 }
+const BALLOT = t.record({ scope: ID, ...HEADER, vertex: ID })
+const CERTIFICATE = t.record({ ...HEADER, vertex: VERTEX, votes: t.list(t.record(SIGNED), { count: t.u16 }) })
+export const PROOF = t.record({ anchor: VERTEX, certificates: t.list(CERTIFICATE) })
+export const MESSAGE = t.union({
+  proposal: { vertex: VERTEX },
+  vote: { ...HEADER, vertex: ID, ...SIGNED },
+  certificate: CERTIFICATE,
+  status: { number: t.u32, round: t.u32, approved: t.list(ID, { max: APPROVALS_MAX }) },
+  sync: { number: t.u32, takesCheckpoint: t.flag },
+  head: { number: t.u32, isFull: t.flag },
+})
+
+/** Checks only the type byte, which is the position of `sync` in `MESSAGE`. */
+export const isSync = (bytes: Uint8Array): boolean => bytes[0] === 4
+
 /** Returns the part of a vertex that its proposer signs. */
-export function encodeDraft({ agreement, timeMs, seen, key, value }: Draft): Uint8Array {
-  const [keyBytes, valueBytes] = [utf8(key), encodeValue(key, value)]
-  const writer = new Writer().u8(VERSION).bytes(idBytes(agreement)).u64(timeMs).u32(seen)
-  return writer.u8(keyBytes.length).bytes(keyBytes).u16(valueBytes.length).bytes(valueBytes).done()
+export function encodeDraft(draft: Draft): Uint8Array {
+  return t.encode(DRAFT, { ...draft, value: encodeValue(draft.key, draft.value) })
 }
 
-export async function decodeVertex(hash: Hash, source: Uint8Array): Promise<Vertex> {
-  const bytes = source.slice()
-  const reader = new Reader(bytes)
-  expect(reader.u8() === VERSION)
-  const [agreement, timeMs, seen] = [readId(reader), reader.u64(), reader.u32()]
-  const key = reader.text(reader.u8())
-  const valueBytes = reader.bytes(reader.u16())
-  expect(key !== '' && valueBytes.length <= VALUE_BYTES_MAX)
-  const value = decodeValue(key, valueBytes)
-  const { signer: proposer } = await readSigned(hash, reader)
-  reader.end()
-  return { id: toBase64url(await hash.sha256(bytes)), agreement, proposer, timeMs, seen, key, value, bytes }
-}
-
-export const writeVertex = (writer: Writer, { bytes }: Vertex): Writer =>
-  writer.u16(bytes.length).bytes(bytes)
-export const readVertex = (hash: Hash, reader: Reader): Promise<Vertex> =>
-  decodeVertex(hash, reader.bytes(reader.u16()))
-
-async function readSigned(hash: Hash, reader: Reader): Promise<Signed> {
-  const signature = reader.bytes(SIGNED_BYTES)
-  return {
-    signer: peerIdText(await peerIdOf(hash, signature.subarray(0, SIZES.signaturePublicKey))),
-    signature,
-  }
-}
-
-function writeHeader(writer: Writer, { phase, number, round }: Omit<Ballot, 'vertex'>): Writer {
-  return writer.u32(number).u8(PHASES.indexOf(phase)).u32(round)
-}
-
-function readHeader(reader: Reader): Omit<Ballot, 'vertex'> {
-  const [number, phase, round] = [reader.u32(), PHASES[reader.u8()], reader.u32()]
-  expect(phase !== undefined)
-  return { number, phase, round }
-}
-
-export const writeBallot = (writer: Writer, ballot: Ballot): Writer =>
-  writeHeader(writer, ballot).bytes(idBytes(ballot.vertex))
-
-export function writeCertificate(writer: Writer, certificate: Certificate): Writer {
-  const votes = [...certificate.votes].sort((a, b) => (isBefore(a.signer, b.signer) ? -1 : 1))
-  writeVertex(writeHeader(writer, certificate), certificate.vertex).u8(Math.min(votes.length, 255))
-  if (votes.length >= 255) writer.u8(votes.length - 255)
-  return votes.reduce((all, { signature }) => all.bytes(signature), writer)
-}
-
-export async function readCertificate(hash: Hash, reader: Reader): Promise<Certificate> {
-  const header = readHeader(reader)
-  const vertex = await readVertex(hash, reader)
-  const first = reader.u8()
-  const length = first < 255 ? first : first + reader.u8()
-  const votes: Signed[] = []
-  while (votes.length < length) votes.push(await readSigned(hash, reader))
-  expect(isSorted(votes.map(({ signer }) => signer)))
-  return { kind: 'certificate', ...header, vertex, votes }
+/** Returns the bytes that a vote signs. `scope` is the id of the epoch or of the agreement. */
+export function encodeBallot(scope: string, ballot: Ballot): Uint8Array {
+  return t.encode(BALLOT, { ...ballot, scope })
 }
 
 export function encodeMessage(message: Message): Uint8Array {
-  const writer = new Writer().u8(KINDS.indexOf(message.kind))
-  switch (message.kind) {
-    case 'proposal':
-      return writeVertex(writer, message.vertex).done()
-    case 'vote':
-      return writeBallot(writer, message).bytes(message.signature).done()
-    case 'certificate':
-      return writeCertificate(writer, message).done()
-    case 'status':
-      writer.u32(message.number).u32(message.round)
-      return message.approved.reduce((all, id) => all.bytes(idBytes(id)), writer).done()
-    case 'sync':
-      writer.u32(message.number)
-      return (message.takesCheckpoint ? writer.u8(1) : writer).done()
-    case 'head':
-      return writer.u32(message.number).u8(Number(message.isFull)).done()
-  }
+  return t.encode(MESSAGE, message.kind === 'certificate' ? withSortedVotes(message) : message)
 }
 
 /**
- * Returns the decision number of a vote, or of a certificate other than an offer. Verifying such a message requires the member
- * list that was in force for that decision.
+ * `anchor` is the vertex that began an epoch. `certificates` cover each later change of members, followed by
+ * the decision itself.
  */
-export function votedNumber(bytes: Uint8Array): number | undefined {
-  const reader = new Reader(bytes)
-  const kind = KINDS[reader.u8()]
-  if (kind !== 'vote' && kind !== 'certificate') return undefined
-  const { number, phase } = readHeader(reader)
-  return kind === 'certificate' && phase === 'offer' ? undefined : number
+export function encodeProof(anchor: Vertex, certificates: readonly Certificate[]): Uint8Array<ArrayBuffer> {
+  return t.encode(PROOF, { anchor, certificates: certificates.map(withSortedVotes) }).slice()
 }
 
-export const isSync = (bytes: Uint8Array): boolean => bytes[0] === KINDS.indexOf('sync')
+function withSortedVotes(certificate: Certificate): Certificate {
+  const votes = certificate.votes.toSorted((a, b) => (isBefore(a.signer, b.signer) ? -1 : 1))
+  return { ...certificate, votes }
+}
 
-/** Throws a WireError if the bytes are not a valid message. */
+/** Parses a copy of the bytes, because a vertex outlives the frame in which it arrived. */
+function parseVertex(source: Uint8Array): Omit<Vertex, 'id' | 'proposer'> {
+  const bytes = source.slice()
+  const draft = t.decode(DRAFT, bytes.subarray(0, -SIGNED_BYTES))
+  return { ...draft, value: decodeValue(draft.key, draft.value), bytes }
+}
+
+/** Rejects with a WireError if the bytes are not a valid vertex. */
+export async function decodeVertex(hash: Hash, bytes: Uint8Array): Promise<Vertex> {
+  return identifyVertex(hash, parseVertex(bytes))
+}
+
+/** Rejects with a WireError if the bytes are not a valid message. */
 export async function decodeMessage(hash: Hash, bytes: Uint8Array): Promise<Message> {
-  const reader = new Reader(bytes)
-  const message = await readMessage(hash, reader)
-  reader.end()
-  return message
+  return identifyMessage(hash, t.decode(MESSAGE, bytes))
 }
 
-async function readMessage(hash: Hash, reader: Reader): Promise<Message> {
-  const kind = KINDS[reader.u8()]
-  switch (kind) {
-    case 'proposal':
-      return { kind, vertex: await readVertex(hash, reader) }
-    case 'vote':
-      return { kind, ...readHeader(reader), vertex: readId(reader), ...(await readSigned(hash, reader)) }
-    case 'certificate':
-      return readCertificate(hash, reader)
-    case 'status': {
-      const [number, round, length] = [reader.u32(), reader.u32(), reader.remaining / SIZES.hash]
-      expect(length <= APPROVALS_MAX)
-      return { kind, number, round, approved: Array.from({ length }, () => readId(reader)) }
-    }
-    case 'sync':
-      return { kind, number: reader.u32(), takesCheckpoint: reader.remaining > 0 && reader.u8() === 1 }
-    case 'head':
-      return { kind, number: reader.u32(), isFull: reader.u8() === 1 }
-    default:
-      throw new WireError('unknown-type')
-  }
+export async function identifyMessage(hash: Hash, message: t.Infer<typeof MESSAGE>): Promise<Message> {
+  if (message.kind === 'proposal') return { ...message, vertex: await identifyVertex(hash, message.vertex) }
+  if (message.kind === 'vote') return { ...message, ...(await identifySigner(hash, message.signature)) }
+  return message.kind === 'certificate' ? identifyCertificate(hash, message) : message
+}
+
+export async function identifyCertificate(
+  hash: Hash,
+  parsed: t.Infer<typeof CERTIFICATE>,
+): Promise<Certificate> {
+  const votes = await Promise.all(parsed.votes.map(({ signature }) => identifySigner(hash, signature)))
+  return { ...parsed, kind: 'certificate', vertex: await identifyVertex(hash, parsed.vertex), votes }
+}
+
+export async function identifyVertex(hash: Hash, parsed: t.Infer<typeof VERTEX>): Promise<Vertex> {
+  const { signer } = await identifySigner(hash, parsed.bytes.subarray(-SIGNED_BYTES))
+  return { ...parsed, id: toBase64url(await hash.sha256(parsed.bytes)), proposer: signer }
+}
+
+async function identifySigner(hash: Hash, signature: Uint8Array): Promise<Signed> {
+  const publicKey = signature.subarray(0, SIZES.signaturePublicKey)
+  return { signer: peerIdText(await peerIdOf(hash, publicKey)), signature }
 }
 
 /** The frames that the edge sends. Refusals are frames of the core, and have a different type byte. */
@@ -207,8 +165,7 @@ export const EDGE_FRAME = t.union(
   },
   { first: 0xa0 },
 )
-export type EdgeFrame = t.Infer<typeof EDGE_FRAME>
-export type Welcome = Extract<EdgeFrame, { kind: 'welcome' }>
+export type Welcome = Extract<t.Infer<typeof EDGE_FRAME>, { kind: 'welcome' }>
 
 export function encodeBatch(messages: readonly Uint8Array[]): Uint8Array {
   return t.encode(EDGE_FRAME, { kind: 'batch', messages })

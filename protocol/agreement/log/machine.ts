@@ -22,7 +22,7 @@ export interface OfferRecord {
   readonly ballot: Ballot
   readonly atMs: number
   /** Earlier offers that failed. If the edge forgot them, it could alternate between them forever. */
-  readonly lost: readonly string[]
+  readonly failed: readonly string[]
 }
 
 export interface LogInput {
@@ -62,11 +62,11 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
    * Offers that failed. Members may have approved these vertices without intending to vote for them, so the edge retries them
    * last or leaves them to a round that a member leads.
    */
-  readonly #lost: Set<string>
+  readonly #failed: Set<string>
 
   constructor(ledger: Ledger, offered: OfferRecord | undefined) {
     this.ledger = ledger
-    this.#lost = new Set(offered?.lost?.filter((id) => ledger.open.has(id)))
+    this.#failed = new Set(offered?.failed?.filter((id) => ledger.open.has(id)))
     this.#offered = offered?.ballot.number === ledger.number ? offered : undefined
   }
 
@@ -111,28 +111,28 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     }
     // The timeout grows only for a vertex that is offered again, so each bogus proposal costs one short
     // timeout.
-    const factor = this.#lost.has(ballot.vertex) ? ballot.round + 1 : 1
+    const factor = this.#failed.has(ballot.vertex) ? ballot.round + 1 : 1
     const timeoutMs = Math.min(LEADER_TIMEOUT_MS * factor, LEADER_TIMEOUT_MAX_MS)
     const isOverdue = round > ballot.round && nowMs - atMs >= timeoutMs
     if (isOverdue) {
-      this.#lost.delete(ballot.vertex)
-      this.#lost.add(ballot.vertex)
+      this.#failed.delete(ballot.vertex)
+      this.#failed.add(ballot.vertex)
     }
-    const next = this.#lost.has(ballot.vertex) ? this.#candidate(isOverdue) : undefined
+    const next = this.#failed.has(ballot.vertex) ? this.#candidate(isOverdue) : undefined
     if (next !== ballot.vertex) this.#makeOffer(ballot.round + 1, next, nowMs)
   }
 
   /** Returns the oldest vertex with enough approvals. Vertices that have already failed come last. */
-  #candidate(mayHaveLost = this.ledger.epoch.isLarge): string | undefined {
+  #candidate(allowsFailed = this.ledger.epoch.isLarge): string | undefined {
     const ids = this.#approvals.candidates(this.ledger).map(({ id }) => id)
-    const fresh = ids.find((id) => !this.#lost.has(id))
-    return fresh ?? (mayHaveLost ? [...this.#lost].find((id) => ids.includes(id)) : undefined)
+    const fresh = ids.find((id) => !this.#failed.has(id))
+    return fresh ?? (allowsFailed ? [...this.#failed].find((id) => ids.includes(id)) : undefined)
   }
 
   #makeOffer(round: number, vertex: string | undefined, atMs: number): void {
     if (vertex === undefined) return
     const ballot = { phase: 'offer', number: this.ledger.number, round, vertex } as const
-    this.#offered = { ballot, atMs, lost: [...this.#lost] }
+    this.#offered = { ballot, atMs, failed: [...this.#failed] }
     this.#tally = new Tally()
     this.#effects.push({ kind: 'storeOffer', record: this.#offered }, { kind: 'vote', ballot })
   }
@@ -157,7 +157,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   }
 
   #decide(certificate: Certificate): void {
-    if (this.#offered !== undefined) this.#lost.add(this.#offered.ballot.vertex)
+    if (this.#offered !== undefined) this.#failed.add(this.#offered.ballot.vertex)
     const closed = this.ledger.append(certificate.vertex)
     this.#effects.push({ kind: 'storeDecision', certificate })
     for (const vertex of [certificate.vertex, ...closed]) this.#delete(vertex)
@@ -168,7 +168,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   }
 
   #delete(vertex: Vertex): void {
-    this.#lost.delete(vertex.id)
+    this.#failed.delete(vertex.id)
     this.#effects.push({ kind: 'deleteProposal', vertex })
   }
 }

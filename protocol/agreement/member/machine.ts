@@ -49,9 +49,9 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    */
   #checkpointEnd = 0
   /** When we last sent a catch-up response to each peer. */
-  readonly #helpedAtMs = new Map<string, number>()
+  readonly #caughtUpAtMs = new Map<string, number>()
   /** For each decision, the earliest time at which we may send it to peers that lack it. */
-  readonly #helpFromMs: number[] = []
+  readonly #shareFromMs: number[] = []
   /** True after the first timeout for the current decision. From then on, members exchange their status directly. */
   #isStalled = false
   #timeouts = 0
@@ -131,7 +131,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#checkpointEnd = ledger.number = message.number
     if (message.number !== ledger.number)
       return message.kind === 'status' || message.kind === 'sync'
-        ? this.#help(from, message.number, nowMs)
+        ? this.#catchUp(from, message.number, nowMs)
         : undefined
     if (isDecision) return this.#decide(from, message, nowMs)
     if (isOffer && mayOpen) this.#open(message.vertex, nowMs)
@@ -174,15 +174,16 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    * Handles a peer that is on a different decision number. If the peer is behind, we send it the missing decisions. If it is
    * ahead, we send our status so that it sends us the ones we lack.
    */
-  #help(peer: string, number: number, nowMs: number): void {
+  #catchUp(peer: string, number: number, nowMs: number): void {
     // Anyone can create non-member identities cheaply, so all non-members share one rate limit.
-    const name = this.ledger.epoch.has(peer) ? peer : 'visitors'
-    const helpedAtMs = this.#helpedAtMs.get(name) ?? -NEVER
-    if (peer === EDGE || nowMs - helpedAtMs < 1_000) return
-    for (const [other, atMs] of this.#helpedAtMs) if (nowMs - atMs >= 1_000) this.#helpedAtMs.delete(other)
-    this.#helpedAtMs.set(name, nowMs)
+    const name = this.ledger.epoch.has(peer) ? peer : 'non-members'
+    const caughtUpAtMs = this.#caughtUpAtMs.get(name) ?? -NEVER
+    if (peer === EDGE || nowMs - caughtUpAtMs < 1_000) return
+    for (const [other, atMs] of this.#caughtUpAtMs)
+      if (nowMs - atMs >= 1_000) this.#caughtUpAtMs.delete(other)
+    this.#caughtUpAtMs.set(name, nowMs)
     if (number > this.ledger.number) this.#sendStatus(peer)
-    else if (nowMs >= (this.#helpFromMs.at(number - this.ledger.number) ?? 0))
+    else if (nowMs >= (this.#shareFromMs.at(number - this.ledger.number) ?? 0))
       this.#sendDecisions(peer, number)
   }
 
@@ -219,7 +220,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#send(MEMBERS, offer)
     const closed = ledger.append(certificate.vertex)
     this.decisions.push(certificate)
-    this.#helpFromMs.push(nowMs + (ledger.epoch.isLarge ? LARGE_GOSSIP_DELAY_MS : 0))
+    this.#shareFromMs.push(nowMs + (ledger.epoch.isLarge ? LARGE_GOSSIP_DELAY_MS : 0))
     this.#edgeOffers = [undefined, offer]
     this.emit({ kind: 'decided', certificate })
     this.approved.delete(certificate.vertex.id)
@@ -253,8 +254,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   #expectProgress(nowMs: number, withinMs = LEADER_TIMEOUT_MS): void {
     // Without the edge, a small agreement switches to direct links immediately.
-    const isFutile = !this.#isConnected && !this.#isStalled && !this.ledger.epoch.isLarge
-    this.#timeoutAtMs = Math.min(this.#timeoutAtMs, nowMs + (isFutile ? 0 : withinMs))
+    const skipsEdge = !this.#isConnected && !this.#isStalled && !this.ledger.epoch.isLarge
+    this.#timeoutAtMs = Math.min(this.#timeoutAtMs, nowMs + (skipsEdge ? 0 : withinMs))
   }
 
   #timeOut(nowMs: number): void {
@@ -333,7 +334,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   /** A tab that does not vote has no status, so it only asks for later decisions. */
   #sendStatus(to: string): void {
     const { number } = this.ledger
-    if (this.#voting === undefined) return to === EDGE ? undefined : this.#send(to, { kind: 'sync', number })
+    if (this.#voting === undefined)
+      return to === EDGE ? undefined : this.#send(to, { kind: 'sync', number, takesCheckpoint: false })
     this.#send(to, { kind: 'status', number, round: this.#voting.wantedRound, approved: [...this.approved] })
   }
 

@@ -18,7 +18,7 @@ export class Ring implements Exchange {
   readonly #context: Context
   readonly #setup: ExchangeSetup
   readonly #members: readonly string[]
-  readonly #place: number
+  readonly #position: number
   readonly #mean: Vector
   #step = 0
 
@@ -26,7 +26,7 @@ export class Ring implements Exchange {
     this.#context = context
     this.#setup = setup
     this.#members = setup.group.members.map(({ peer }) => peer)
-    this.#place = this.#members.indexOf(context.self)
+    this.#position = this.#members.indexOf(context.self)
     this.#mean = scale(setup.values.slice(), 1 / this.#members.length)
     this.#beganMs = context.nowMs
     this.#send()
@@ -37,7 +37,7 @@ export class Ring implements Exchange {
   }
 
   receive(from: string, { step, data }: Frame<'values'>): boolean {
-    if (from !== this.#members.at(this.#place - 1) || step !== this.#step || this.#isDone) return false
+    if (from !== this.#members.at(this.#position - 1) || step !== this.#step || this.#isDone) return false
     const segment = this.#segment(step + 1)
     const values = decodeValues(data, segment.length, false)
     if (values === undefined) return false
@@ -60,7 +60,7 @@ export class Ring implements Exchange {
   }
 
   #send(): void {
-    const next = this.#members[(this.#place + 1) % this.#members.length]!
+    const next = this.#members[(this.#position + 1) % this.#members.length]!
     this.#setup.send(next, this.#step, 1, encodeValues(this.#segment(this.#step).slice(), false))
   }
 
@@ -70,7 +70,7 @@ export class Ring implements Exchange {
    */
   #segment(step: number): Vector {
     const count = this.#members.length
-    const index = (this.#place - step + 2 * count) % count
+    const index = (this.#position - step + 2 * count) % count
     const bound = (i: number) => Math.round((i * this.#mean.length) / count)
     return this.#mean.subarray(bound(index), bound(index + 1))
   }
@@ -98,7 +98,7 @@ export class Butterfly implements Exchange {
   readonly #beganMs: number
   readonly #row: readonly string[]
   /** Our index in the row. */
-  readonly #place: number
+  readonly #position: number
   readonly #bounds: readonly number[]
   readonly #steps: readonly Step[]
   /**
@@ -117,13 +117,13 @@ export class Butterfly implements Exchange {
     const { rows, columns } = gridOf(setup.group.members)
     const names = rows.map((row) => row.map(({ peer }) => peer))
     this.#row = names.find((row) => row.includes(context.self))!
-    this.#place = this.#row.indexOf(context.self)
+    this.#position = this.#row.indexOf(context.self)
     // In a grid, all rows must split the vector identically, so segment sizes cannot depend on one row's
     // uplinks.
     const owners = rows.length === 1 ? rows[0]! : Array.from({ length: columns }, () => ({ uplinkKbps: 0 }))
     this.#bounds = segmentBounds(owners, setup.values.length)
-    const isOwner = this.#place < columns
-    const column = isOwner && rows.length > 1 ? names.map((row) => row[this.#place]!) : []
+    const isOwner = this.#position < columns
+    const column = isOwner && rows.length > 1 ? names.map((row) => row[this.#position]!) : []
     this.#steps = [isOwner ? this.#row : [], column, this.#row.slice(0, columns)].map((senders) => ({
       senders,
       received: new Map(),
@@ -155,7 +155,7 @@ export class Butterfly implements Exchange {
   ): boolean {
     const step = this.#steps[number]
     if (!step?.senders.includes(from) || step.received.has(from)) return false
-    const owner = number === SEGMENTS ? this.#row.indexOf(from) : this.#place
+    const owner = number === SEGMENTS ? this.#row.indexOf(from) : this.#position
     const values = decodeValues(data, this.#bounds[owner + 1]! - this.#bounds[owner]!, this.#setup.compress)
     if (values === undefined) return false
     step.received.set(from, { values, counted })
@@ -191,7 +191,7 @@ export class Butterfly implements Exchange {
     const counted = senders.filter((peer) => received.get(peer)?.counted)
     const parts = counted.map((peer) => received.get(peer)!)
     if (this.#step === PARTS) for (const peer of counted) this.#counted |= 1 << senders.indexOf(peer)
-    const unsent = this.#segmentOf(values, this.#place)
+    const unsent = this.#segmentOf(values, this.#position)
     const vectors = parts.map((part) => part.values)
     const weights = parts.map((part) => (this.#step === PARTS ? 1 : bitCount(part.counted)))
     const mean =
@@ -217,7 +217,7 @@ export class Butterfly implements Exchange {
     for (const [owner, peer] of senders.entries()) {
       const segment = received.get(peer)
       if (segment !== undefined) mean.set(segment.values, this.#bounds[owner])
-      if (compress === false || (segment?.counted ?? 0) & (1 << this.#place)) continue
+      if (compress === false || (segment?.counted ?? 0) & (1 << this.#position)) continue
       const unsent = this.#segmentOf(values, owner)
       const sent = decodeValues(this.#sent[owner]!, unsent.length, compress)
       if (sent !== undefined) add(unsent, sent)

@@ -35,7 +35,7 @@ interface Waiting {
    * The coordinators that we sent `ready` to, ending with the current one. An earlier one may form a group
    * before our `cancel` arrives.
    */
-  readonly asked: string[]
+  readonly contacted: string[]
   /** The coordinators that timed out. This call does not use them again, even if they recover. */
   readonly failed: string[]
   /** Values that arrived before the `group` frame. */
@@ -106,7 +106,7 @@ export class Series {
     const { state, vector } = call
     switch (frame.kind) {
       case 'wait':
-        if (state.kind === 'waiting' && state.asked.at(-1) === from)
+        if (state.kind === 'waiting' && state.contacted.at(-1) === from)
           state.silentAtMs = this.#context.nowMs + COORDINATOR_SILENCE_MS
         return true
       case 'group':
@@ -153,7 +153,7 @@ export class Series {
         this.#context.emit({ kind: 'reject', tag: this.#tag })
       }
     }
-    if (call?.state.kind === 'waiting') this.#askCoordinator(call.state, call.vector.length)
+    if (call?.state.kind === 'waiting') this.#contactCoordinator(call.state, call.vector.length)
   }
 
   #waiting(): Waiting {
@@ -161,7 +161,7 @@ export class Series {
     return {
       kind: 'waiting',
       ticket,
-      asked: [],
+      contacted: [],
       failed: [],
       early: [],
       silentAtMs: Infinity,
@@ -173,9 +173,9 @@ export class Series {
    * Sends `ready` whenever the coordinator changes. The coordinator is the peer whose id is closest to the tag, excluding peers
    * that timed out as coordinators.
    */
-  #askCoordinator(state: Waiting, length: number): void {
+  #contactCoordinator(state: Waiting, length: number): void {
     const { self, peers, skipped, nowMs, linkTo } = this.#context
-    const present = state.asked.at(-1)
+    const present = state.contacted.at(-1)
     const isOverdue = nowMs >= this.wakeAtMs
     if (isOverdue && present !== undefined && present !== self) {
       state.failed.push(present)
@@ -186,7 +186,7 @@ export class Series {
       .reduce((a, b) => (isNearer(this.#tag, a, b) ? a : b), self)
     if (coordinator === present && !isOverdue) return
     if (coordinator !== present) this.#cancel(state)
-    state.asked.push(coordinator)
+    state.contacted.push(coordinator)
     state.silentAtMs = nowMs + COORDINATOR_SILENCE_MS
     state.untilMs = state.silentAtMs + GATHER_MS_MAX + loadMs(length)
     const links = [...peers].map((peer) => ({ peer, ...linkTo(peer) }))
@@ -204,17 +204,17 @@ export class Series {
     })
   }
 
-  #cancel({ asked }: Waiting): void {
-    if (asked.length > 0) this.#send(asked.at(-1)!, { kind: 'cancel', tag: this.#tag })
+  #cancel({ contacted }: Waiting): void {
+    if (contacted.length > 0) this.#send(contacted.at(-1)!, { kind: 'cancel', tag: this.#tag })
   }
 
   #join(call: Call, state: Waiting, from: string, group: Frame<'group'>): boolean {
     const { self, linkTo } = this.#context
     const names = new Set(group.members.map(({ peer }) => peer))
     const [own] = this.#bases
-    if (group.ticket !== state.ticket || !state.asked.includes(from)) return false
+    if (group.ticket !== state.ticket || !state.contacted.includes(from)) return false
     if (!names.has(self) || names.size < group.members.length || (own && group.base === '')) return false
-    if (from !== state.asked.at(-1)) this.#cancel(state)
+    if (from !== state.contacted.at(-1)) this.#cancel(state)
     const { vector } = call
     const contributes = own !== undefined || group.base === ''
     const unsent = contributes ? vector.slice() : new Float32Array(vector.length)

@@ -78,7 +78,7 @@ export class Job implements Machine<JobInput, JobEffect> {
   readonly #open = new Set<Task>()
   #declined: Uint8Array | undefined
   /** The mean time from an assignment to its result. */
-  #usualMs: number | undefined
+  #meanTaskMs: number | undefined
   #busyAtMs: number | undefined
   #isOver = false
   #nowMs = 0
@@ -140,11 +140,11 @@ export class Job implements Machine<JobInput, JobEffect> {
       return this.#exclude(from)
     }
     if (frame.status === 'threw') return this.#threw(task, from, frame.data)
-    this.#usualMs = 0.9 * (this.#usualMs ?? tookMs) + 0.1 * tookMs
+    this.#meanTaskMs = 0.9 * (this.#meanTaskMs ?? tookMs) + 0.1 * tookMs
     // With `copies: 1`, tasks may be nondeterministic, so a second result proves nothing.
     if (this.#config.copies === 1 && task.accepted !== undefined) return
     task.results.set(from, frame.data)
-    this.#judge(task)
+    this.#evaluate(task)
   }
 
   /**
@@ -159,7 +159,7 @@ export class Job implements Machine<JobInput, JobEffect> {
   }
 
   /** Accepts or revokes a result, and distrusts the peers that returned a different one. */
-  #judge(task: Task): void {
+  #evaluate(task: Task): void {
     const { index, results } = task
     const all = [...results]
     const groups = all.map(([, data]) => all.filter(([, other]) => equalBytes(data, other)))
@@ -185,11 +185,11 @@ export class Job implements Machine<JobInput, JobEffect> {
     }
   }
 
-  #distrust(liar: string, index: number): void {
-    this.#exclude(liar)
-    this.#effects.push({ kind: 'distrust', peer: liar, index })
-    const touched = [...this.#begun.values()].filter(({ results }) => results.delete(liar))
-    for (const task of touched) this.#judge(task)
+  #distrust(peer: string, index: number): void {
+    this.#exclude(peer)
+    this.#effects.push({ kind: 'distrust', peer, index })
+    const touched = [...this.#begun.values()].filter(({ results }) => results.delete(peer))
+    for (const task of touched) this.#evaluate(task)
   }
 
   /** Assigns tasks round-robin, so that even a small job is spread across all peers. */
@@ -251,7 +251,7 @@ export class Job implements Machine<JobInput, JobEffect> {
 
   /** Returns a straggler to duplicate: a task whose latest assignment has taken over twice the usual time. */
   #slowest(open: readonly Task[]): Task | undefined {
-    const slowMs = this.#usualMs === undefined ? SUSPECTED_MS : 2 * this.#usualMs
+    const slowMs = this.#meanTaskMs === undefined ? SUSPECTED_MS : 2 * this.#meanTaskMs
     return open.find(
       ({ holders }) => holders.size > 0 && this.#nowMs - Math.max(...holders.values()) > slowMs,
     )

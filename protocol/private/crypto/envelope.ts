@@ -5,30 +5,28 @@
 //   body     kind 1 ‖ id 16 ‖ time 8 ‖ sender's address 1348 ‖ length 2 ‖ data
 //   signed   recipient 32 ‖ body
 
-import { concat, Reader, utf8, Writer } from '../../core/base/bytes.ts'
+import { concat, utf8 } from '../../core/base/bytes.ts'
+import * as t from '../../core/base/codec.ts'
 import { type KemKeyPair, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
 import { type PeerId, parsePeerId } from '../../core/identity/peer-id.ts'
 import { open, seal } from '../../mail/crypto/hpke.ts'
-import { encodeAddress, PRIVATE_ADDRESS_BYTES, type PrivateAddress, tryDecodeAddress } from '../address.ts'
+import { ADDRESS, type PrivateAddress } from '../address.ts'
 import { PRIVATE_ENVELOPE_BYTES, SEAL_BYTES } from '../frames.ts'
 import { PRIVATE_MESSAGE_BYTES_MAX } from '../limits.ts'
 
-const KINDS = ['loop', 'message', 'receipt'] as const
 export const BODY_ID_BYTES = 16
 
-export interface EnvelopeBody {
-  /**
-   * A receipt carries the id of the message that it confirms. A loop is unsigned, because its id is a secret
-   * known only to its sender.
-   */
-  readonly kind: (typeof KINDS)[number]
-  readonly id: Uint8Array
+const BODY = t.record({
+  /** A receipt carries the id of the message that it confirms. A loop is unsigned, because its id is a secret known only to its sender. */
+  kind: t.oneOf('loop', 'message', 'receipt'),
+  id: t.bytes(BODY_ID_BYTES),
   /** The start of the tick in which the envelope was sent. */
-  readonly sentAtMs: number
-  readonly from: PrivateAddress
-  readonly data: Uint8Array
-}
+  sentAtMs: t.u64,
+  from: ADDRESS,
+  data: t.sized(t.rest, t.atMost(t.u16, PRIVATE_MESSAGE_BYTES_MAX)),
+})
+export type EnvelopeBody = t.Infer<typeof BODY>
 
 const CONTEXT = utf8('waypost/1 private envelope')
 const INFO = { info: CONTEXT }
@@ -39,13 +37,12 @@ export async function sealPrivateEnvelope(
   suite: Suite,
   identity: SigningKey,
   to: Pick<PrivateAddress, 'id' | 'prekey'>,
-  { kind, id, sentAtMs, from, data }: EnvelopeBody,
+  content: EnvelopeBody,
 ): Promise<Uint8Array | undefined> {
-  const head = new Writer().u8(KINDS.indexOf(kind)).bytes(id).u64(sentAtMs)
-  const body = head.bytes(encodeAddress(from)).u16(data.length).bytes(data).done()
+  const body = t.encode(BODY, content)
   const plain = new Uint8Array(PRIVATE_ENVELOPE_BYTES - SEAL_BYTES)
   plain.set(body, BODY_AT)
-  if (kind !== 'loop')
+  if (content.kind !== 'loop')
     plain.set(concat([identity.publicKey, await identity.sign(CONTEXT, concat([parsePeerId(to.id), body]))]))
   return seal(suite, to.prekey, plain, INFO)
 }
@@ -68,17 +65,13 @@ export async function openPrivateEnvelope(
 }
 
 async function readBody(suite: Suite, self: PeerId, plain: Uint8Array): Promise<EnvelopeBody | undefined> {
-  const reader = new Reader(plain)
-  const [identity, signature] = [reader.bytes(SIZES.signaturePublicKey), reader.bytes(SIZES.signature)]
-  const [kind, id, sentAtMs] = [KINDS[reader.u8()], reader.bytes(BODY_ID_BYTES).slice(), reader.u64()]
-  const from = tryDecodeAddress(reader.bytes(PRIVATE_ADDRESS_BYTES))
-  const length = reader.u16()
-  if (kind === undefined || from === undefined || length > PRIVATE_MESSAGE_BYTES_MAX) return undefined
-  const body = { kind, id, sentAtMs, from, data: reader.bytes(length).slice() }
-  if (kind === 'loop') return body
-  const signed = concat([parsePeerId(self), plain.subarray(BODY_AT, plain.length - reader.remaining)])
+  const body = t.tryDecode(t.extensible(BODY), plain.subarray(BODY_AT))
+  if (body === undefined || body.kind === 'loop') return body
+  // A body has only one encoding, so encoding it again yields the signed bytes without the padding.
+  const signed = concat([parsePeerId(self), t.encode(BODY, body)])
+  const identity = plain.subarray(0, SIZES.signaturePublicKey)
   const isSigned =
-    (await isKeyOf(suite.hash, parsePeerId(from.id), identity)) &&
-    (await suite.signatures.verify(identity, CONTEXT, signed, signature))
+    (await isKeyOf(suite.hash, parsePeerId(body.from.id), identity)) &&
+    (await suite.signatures.verify(identity, CONTEXT, signed, plain.subarray(identity.length, BODY_AT)))
   return isSigned ? body : undefined
 }

@@ -183,7 +183,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     const middles = this.#ports.nextHops()
     const sendAll = (peers: Iterable<PeerId>, frame: RouteFrame) =>
       [...peers].map((to): HopEffect => ({ kind: 'send', to, frame }))
-    const digests = [this.#ports.listDigest(this.#tick), this.#ports.listDigest(this.#tick + 1)] as const
+    const digests = [this.#ports.listDigest(this.#tick), this.#ports.listDigest(this.#tick + 1)]
     const status = sendAll(this.#users.keys(), { kind: 'status', users: this.users, digests, middles })
     if (contents.length < TICK_USERS_MIN) return [...contents.flatMap(() => drop('too-few-peers')), ...status]
     return [...this.#forward(tick, contents), ...sendAll(middles, { kind: 'end', tick }), ...status]

@@ -9,14 +9,14 @@ import {
   LAYER_HOPS_MAX,
   LAYER_HOPS_MIN,
   LOOP_TICKS,
-  LOOPS_JUDGED,
+  LOOP_WINDOW,
   LOOPS_LOST_MAX,
   USER_QUEUE_MAX,
 } from '../limits.ts'
 
 interface Loop {
   readonly middle: PeerId
-  isBack: boolean
+  hasReturned: boolean
   /** Number of envelopes that the user received while this loop was in transit. Each may delay the loop by one tick. */
   others: number
 }
@@ -27,47 +27,48 @@ interface Loop {
  * that it had sent a message.
  */
 export class Loops {
-  readonly #travelling = new Map<number, Loop>()
+  readonly #inTransit = new Map<number, Loop>()
   #finished: Loop[] = []
 
   sent(tick: number, middle: PeerId): void {
-    this.#travelling.set(tick, { middle, isBack: false, others: 0 })
+    this.#inTransit.set(tick, { middle, hasReturned: false, others: 0 })
   }
 
   /** Records a received envelope. `tick` is set if the envelope is one of our loops. */
   received(tick?: number): void {
-    for (const [sentTick, loop] of this.#travelling) {
-      if (sentTick === tick) loop.isBack = true
+    for (const [sentTick, loop] of this.#inTransit) {
+      if (sentTick === tick) loop.hasReturned = true
       else if (tick === undefined) loop.others++
     }
   }
 
   /** Returns a middle hop that drops cells, or `ends` if cells are lost regardless of the middle hop. */
-  judge(tick: number): PeerId | 'ends' | undefined {
-    for (const [sentTick, loop] of this.#travelling) {
+  evaluate(tick: number): PeerId | 'ends' | undefined {
+    for (const [sentTick, loop] of this.#inTransit) {
       // A full queue also drops loops. Ignore those losses, or a flood could force the user to switch hops.
-      const counts = loop.isBack || loop.others < USER_QUEUE_MAX
-      if (counts && !loop.isBack && tick - sentTick <= LOOP_TICKS + loop.others) break
-      this.#travelling.delete(sentTick)
+      const counts = loop.hasReturned || loop.others < USER_QUEUE_MAX
+      if (counts && !loop.hasReturned && tick - sentTick <= LOOP_TICKS + loop.others) break
+      this.#inTransit.delete(sentTick)
       if (!counts) continue
-      this.#finished = [...this.#finished.slice(1 - LAYER_HOPS_MAX * LOOPS_JUDGED), loop]
-      if (!loop.isBack) return this.#blame(loop.middle)
+      this.#finished = [...this.#finished.slice(1 - LAYER_HOPS_MAX * LOOP_WINDOW), loop]
+      if (!loop.hasReturned) return this.#blame(loop.middle)
     }
     return undefined
   }
 
   /** Called when the entry or delivery hop changes, because earlier loops say nothing about the new route. */
   clear(): void {
-    this.#travelling.clear()
+    this.#inTransit.clear()
     this.#finished = []
   }
 
   /** Assigns blame for a lost loop. A single middle hop must not be able to force the user to switch to another entry hop. */
   #blame(suspect: PeerId): PeerId | 'ends' | undefined {
     const all = this.#finished
-    const lostOf = (loops: readonly Loop[]) => loops.slice(-LOOPS_JUDGED).filter(({ isBack }) => !isBack)
+    const lostOf = (loops: readonly Loop[]) =>
+      loops.slice(-LOOP_WINDOW).filter(({ hasReturned }) => !hasReturned)
     const via = (loops: readonly Loop[], hop: PeerId) => loops.filter(({ middle }) => middle === hop)
-    const lostInARow = all.slice(all.findLastIndex(({ isBack }) => isBack) + 1)
+    const lostInARow = all.slice(all.findLastIndex(({ hasReturned }) => hasReturned) + 1)
     if (new Set(lostInARow.map(({ middle }) => middle)).size >= LAYER_HOPS_MIN) return 'ends'
     const lost = lostOf(all)
     const ofWorst = Math.max(...lost.map(({ middle }) => via(lost, middle).length))
@@ -112,8 +113,8 @@ export class HopChoice {
     const ofFullLayers = hops.filter(({ layer }) => hopsIn(hops, layer).length >= LAYER_HOPS_MIN)
     const added = ofFullLayers.map(({ id }) => id).filter((id) => !this.ranking.includes(id))
     if (added.length === 0) return
-    const kept = this.ranking.filter((id, rank) => rank < RANKING_MAX || ids.includes(id))
-    this.ranking = [...kept, ...shuffled(added, this.#ports.random)]
+    const retained = this.ranking.filter((id, rank) => rank < RANKING_MAX || ids.includes(id))
+    this.ranking = [...retained, ...shuffled(added, this.#ports.random)]
   }
 
   avoid(hop: PeerId, untilTick: number): void {

@@ -11,9 +11,9 @@ import type { EntryStatus } from '../frames.ts'
 import {
   AVOID_TICKS,
   LAYER_HOPS_MIN,
-  LEAVE_FROM,
-  LEAVE_UNTIL,
   POLL_TICKS,
+  SEND_FROM,
+  SEND_UNTIL,
   SILENT_TICKS,
   TICK_ENTRIES_MIN,
   TICK_USERS_MIN,
@@ -43,7 +43,7 @@ export type SenderInput<Item> =
 export interface CellOrder<Item> {
   readonly kind: 'cell'
   readonly tick: number
-  readonly leaveAtMs: number
+  readonly sendAtMs: number
   readonly entry: PeerId
   readonly middle: PeerId
   readonly delivery: PeerId
@@ -67,7 +67,7 @@ interface ChosenHop {
   ageTicks: number
 }
 
-const ENDS = ['entry', 'delivery'] as const
+export const ENDS = ['entry', 'delivery'] as const
 /** The probability per tick that a user abandons an entry hop that cannot forward its cells. */
 const LEAVE_CHANCE = 1 / (2 * POLL_TICKS)
 
@@ -135,7 +135,7 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
     this.#tick = tick
     const hops = this.#ports.hops(tick)
     this.choice.see(hops, tick)
-    this.#judgeLoops()
+    this.#evaluateLoops()
     if (
       this.#status !== undefined &&
       censusOf(hops).isEnough &&
@@ -155,8 +155,8 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
     return cell === undefined ? effects : [...effects, cell]
   }
 
-  #judgeLoops(): void {
-    const lossy = this.#loops.judge(this.#tick)
+  #evaluateLoops(): void {
+    const lossy = this.#loops.evaluate(this.#tick)
     if (lossy === undefined) return
     if (lossy !== 'ends') return this.choice.avoid(lossy, this.#tick + AVOID_TICKS.lossy)
     // Loops do not reveal which end drops cells. We replace the entry hop first and both hops the second time,
@@ -207,8 +207,8 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
    */
   #canMix(hops: readonly Hop[]): boolean {
     const busy = hopsIn(hops, 'entry').filter(({ users }) => users >= TICK_USERS_MIN)
-    const hasCompany = (this.#status?.users ?? 0) >= TICK_USERS_MIN && busy.length >= TICK_ENTRIES_MIN
-    return hasCompany && this.#reached(hops).length >= Math.max(2, hopsIn(hops, 'middle').length / 2)
+    const hasEnoughTraffic = (this.#status?.users ?? 0) >= TICK_USERS_MIN && busy.length >= TICK_ENTRIES_MIN
+    return hasEnoughTraffic && this.#reached(hops).length >= Math.max(2, hopsIn(hops, 'middle').length / 2)
   }
 
   /**
@@ -241,7 +241,7 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
     const entry = this.hopAt('entry')
     const middles = this.#middles(hops)
     const deliveries = idsIn(hops, 'delivery')
-    const isLate = nowMs > (tick + LEAVE_UNTIL) * tickMs
+    const isLate = nowMs > (tick + SEND_UNTIL) * tickMs
     if (isLate || entry === undefined || middles.length === 0 || deliveries.length === 0) return undefined
     const slots = this.#schedule.slots(tick, deliveries)
     const pickMiddle = (other?: PeerId) =>
@@ -254,11 +254,11 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
     this.#schedule.take(delivery)
     const isLoop = attempt === undefined && this.isReady && delivery === this.hopAt('delivery')
     if (isLoop) this.#loops.sent(tick, middle)
-    const leaveAtMs = (tick + LEAVE_FROM + random() * (LEAVE_UNTIL - LEAVE_FROM)) * tickMs
+    const sendAtMs = (tick + SEND_FROM + random() * (SEND_UNTIL - SEND_FROM)) * tickMs
     return {
       kind: 'cell',
       tick,
-      leaveAtMs,
+      sendAtMs,
       entry,
       middle,
       delivery,

@@ -1,6 +1,7 @@
 // Signs and verifies the publisher keys and messages of one topic. Decision 26 says why messages use Ed25519.
 
 import { concat, equalBytes, Reader, utf8, Writer } from '../../core/base/bytes.ts'
+import * as t from '../../core/base/codec.ts'
 import { fromBase64url, fromHex, toHex } from '../../core/base/encoding.ts'
 import type { Subtle, SubtleKey } from '../../core/crypto/subtle-crypto.ts'
 import { type Hash, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
@@ -75,9 +76,7 @@ export async function ed25519Key(subtle: Subtle, seed: Uint8Array): Promise<Ed25
  * passed.
  */
 export function userOf({ bytes }: PublisherKey): string {
-  return new Reader(bytes.subarray(PUBLISHER_KEY_BYTES + ED25519.signature)).text(
-    Math.max(0, bytes.length - PUBLISHER_KEY_BYTES - ED25519.signature),
-  )
+  return t.decode(t.text, bytes.subarray(PUBLISHER_KEY_BYTES + ED25519.signature))
 }
 
 export class TopicSignatures {

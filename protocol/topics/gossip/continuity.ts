@@ -33,7 +33,7 @@ const MISSED_EVERY_MS = 5_000
  * Maximum amount by which an honest publisher's timestamps run ahead. This margin prevents a message sent just before we
  * subscribed from counting as a gap.
  */
-const DATED_AHEAD_MS = 1_000
+const TIMESTAMP_LEAD_MS = 1_000
 
 export class Continuity {
   readonly #emit: Emit
@@ -43,7 +43,7 @@ export class Continuity {
    * The edge time from which we expect every message. Earlier messages predate the subscription, or their loss has already been
    * reported.
    */
-  #owedSinceMs = NEVER
+  #expectedSinceMs = NEVER
   /** Edge time of the latest welcome. */
   #welcomedAtMs = NEVER
   /**
@@ -78,8 +78,8 @@ export class Continuity {
   /** `stepMs` is how far this welcome has moved our estimate of the edge's clock. */
   welcomed(edgeMs: number, stepMs: number, nowMs: number): void {
     this.#welcomedAtMs = edgeMs
-    if (this.#owedSinceMs === NEVER) {
-      this.#owedSinceMs = edgeMs
+    if (this.#expectedSinceMs === NEVER) {
+      this.#expectedSinceMs = edgeMs
       this.#hasMoved = false
       return this.replayed(nowMs)
     }
@@ -89,7 +89,7 @@ export class Continuity {
     this.#relay = 'replaying'
     // The margin allows for reconnecting to a different relay object, which may have received a message
     // earlier than our old one.
-    const sinceMs = Math.floor(Math.max(this.#owedSinceMs, this.#relayedUpToMs - CLOCK_ERROR_MS))
+    const sinceMs = Math.floor(Math.max(this.#expectedSinceMs, this.#relayedUpToMs - CLOCK_ERROR_MS))
     this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'resume', sinceMs }] })
     if (this.#hasMoved) this.lost(nowMs)
     this.#hasMoved = false
@@ -126,7 +126,7 @@ export class Continuity {
    * seen it.
    */
   skipped(id: string, edgeMs: number, nowMs: number): void {
-    if (edgeMs > this.#owedSinceMs + DATED_AHEAD_MS) this.expect(id, nowMs)
+    if (edgeMs > this.#expectedSinceMs + TIMESTAMP_LEAD_MS) this.expect(id, nowMs)
   }
 
   /** Marks a message as missing. A loss is reported unless the message arrives in time. */
@@ -140,7 +140,7 @@ export class Continuity {
   }
 
   lost(nowMs: number): void {
-    if (this.#relay === 'replaying') this.#owedSinceMs = this.#welcomedAtMs
+    if (this.#relay === 'replaying') this.#expectedSinceMs = this.#welcomedAtMs
     this.#reportAtMs = Math.min(this.#reportAtMs, Math.max(nowMs, this.#reportedAtMs + MISSED_EVERY_MS))
   }
 

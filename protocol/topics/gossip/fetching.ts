@@ -13,12 +13,12 @@ import { type Emit, RELAY } from './types.ts'
  * Limits the messages from one source that wait for their publisher key. Excess messages are dropped, which
  * leads to `missed` unless another copy arrives.
  */
-const HELD = { costMax: 2_000, ms: REPLAY_MS, askAgainMs: 5_000 } as const
+const HELD = { costMax: 2_000, ms: REPLAY_MS, retryMs: 5_000 } as const
 
 interface Wanted {
   /** Neighbours that have announced the item and have not been asked yet. */
   readonly sources: string[]
-  askAtMs: number
+  requestAtMs: number
 }
 
 /**
@@ -31,25 +31,25 @@ export class Wants {
   readonly #emit: Emit
   readonly #wanted = new Map<string, Wanted>()
   /** The deadline of each open request, keyed by id and neighbour. Earliest deadline first. */
-  readonly #promises = new Map<string, number>()
+  readonly #deadlines = new Map<string, number>()
 
   constructor(settings: GossipSettings, emit: Emit) {
     this.#settings = settings
     this.#emit = emit
   }
 
-  /** `askAtMs` delays the request, so that a working relay has time to deliver the message first. */
-  announced(id: string, source: string, askAtMs: number): void {
-    const wanted = this.#wanted.get(id) ?? { sources: [], askAtMs }
+  /** `requestAtMs` delays the request, so that a working relay has time to deliver the message first. */
+  announced(id: string, source: string, requestAtMs: number): void {
+    const wanted = this.#wanted.get(id) ?? { sources: [], requestAtMs }
     this.#wanted.set(id, wanted)
     if (!wanted.sources.includes(source)) wanted.sources.push(source)
-    this.wakeAtMs = Math.min(this.wakeAtMs, wanted.askAtMs)
+    this.wakeAtMs = Math.min(this.wakeAtMs, wanted.requestAtMs)
   }
 
-  ask(neighbour: string, ids: readonly string[], nowMs: number): void {
+  request(neighbour: string, ids: readonly string[], nowMs: number): void {
     for (const id of ids)
-      if (!this.#promises.has(`${id} ${neighbour}`))
-        this.#promises.set(`${id} ${neighbour}`, nowMs + this.#settings.promiseMs)
+      if (!this.#deadlines.has(`${id} ${neighbour}`))
+        this.#deadlines.set(`${id} ${neighbour}`, nowMs + this.#settings.promiseMs)
     this.wakeAtMs = Math.min(this.wakeAtMs, nowMs + this.#settings.promiseMs)
     const isSession = (id: string) => id.length < 2 * ID_BYTES
     const publisherKeys = ids
@@ -64,7 +64,7 @@ export class Wants {
 
   /** Returns true if we had requested the item from this neighbour. */
   answered(id: string, neighbour: string): boolean {
-    if (this.#promises.size === 0 || !this.#promises.delete(`${id} ${neighbour}`)) return false
+    if (this.#deadlines.size === 0 || !this.#deadlines.delete(`${id} ${neighbour}`)) return false
     this.#emit({ kind: 'conduct', neighbour, conduct: 'kept' })
     return true
   }
@@ -76,23 +76,23 @@ export class Wants {
   wake(nowMs: number): void {
     if (nowMs < this.wakeAtMs) return
     this.wakeAtMs = NEVER
-    const asked = new Map<string, string[]>()
+    const requests = new Map<string, string[]>()
     for (const [id, wanted] of this.#wanted) {
-      if (wanted.askAtMs <= nowMs) {
+      if (wanted.requestAtMs <= nowMs) {
         const source = wanted.sources.shift()
         if (source === undefined) this.#wanted.delete(id)
-        else asked.get(source)?.push(id) ?? asked.set(source, [id])
-        wanted.askAtMs = nowMs + this.#settings.wantMs
+        else requests.get(source)?.push(id) ?? requests.set(source, [id])
+        wanted.requestAtMs = nowMs + this.#settings.wantMs
       }
-      this.wakeAtMs = Math.min(this.wakeAtMs, wanted.askAtMs)
+      this.wakeAtMs = Math.min(this.wakeAtMs, wanted.requestAtMs)
     }
-    for (const [neighbour, ids] of asked) this.ask(neighbour, ids, nowMs)
-    for (const [key, dueAtMs] of this.#promises) {
+    for (const [neighbour, ids] of requests) this.request(neighbour, ids, nowMs)
+    for (const [key, dueAtMs] of this.#deadlines) {
       if (dueAtMs > nowMs) {
         this.wakeAtMs = Math.min(this.wakeAtMs, dueAtMs)
         break
       }
-      this.#promises.delete(key)
+      this.#deadlines.delete(key)
       this.#emit({ kind: 'conduct', neighbour: key.slice(key.indexOf(' ') + 1), conduct: 'broken' })
     }
   }
@@ -108,7 +108,7 @@ interface Held {
   readonly arrivals: Arrival[]
   readonly sinceMs: number
   /** When we last requested the key from the relay, or received it from the relay. */
-  askedAtMs?: number
+  requestedAtMs?: number
 }
 
 /**
@@ -137,7 +137,7 @@ export class PublisherKeys {
   received(from: string, publisherKey: PublisherKey, nowMs: number): void {
     const known = this.#known.get(publisherKey.session)
     if (known !== undefined && (from !== RELAY || equalBytes(known.bytes, publisherKey.bytes))) return
-    if (from === RELAY) this.#heldFor(publisherKey.session, nowMs).askedAtMs = nowMs
+    if (from === RELAY) this.#heldFor(publisherKey.session, nowMs).requestedAtMs = nowMs
     this.#emit({ kind: 'check', from, publisherKey })
   }
 
@@ -160,15 +160,15 @@ export class PublisherKeys {
     this.#heldCost.set(from, cost)
     held.arrivals.push(arrival)
     if (from !== RELAY) return this.#wants.announced(session, from, nowMs)
-    if (held.askedAtMs !== undefined && nowMs < held.askedAtMs + HELD.askAgainMs) return
-    held.askedAtMs = nowMs
+    if (held.requestedAtMs !== undefined && nowMs < held.requestedAtMs + HELD.retryMs) return
+    held.requestedAtMs = nowMs
     this.#emit({ kind: 'send', to: from, frames: [{ kind: 'wantPublisherKey', session }] })
   }
 
   /** Repeats pending key requests, which were lost with the previous socket. */
-  askRelayAgain(): void {
-    for (const [session, { askedAtMs }] of this.#held)
-      if (askedAtMs !== undefined)
+  repeatRelayRequests(): void {
+    for (const [session, { requestedAtMs }] of this.#held)
+      if (requestedAtMs !== undefined)
         this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'wantPublisherKey', session }] })
   }
 

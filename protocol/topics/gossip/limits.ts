@@ -21,7 +21,7 @@ export interface GossipSettings {
    * How long the relay must deliver without gaps before a subscriber stops asking its neighbours for full
    * messages. Default: 10,000.
    */
-  readonly calmMs: number
+  readonly stableMs: number
   /** How often a subscriber tests its neighbours by requesting a message that it already has. Default: 60,000. */
   readonly probeMs: number
   /**
@@ -46,7 +46,7 @@ export const GOSSIP_DEFAULTS: GossipSettings = {
   wantMs: 300,
   relayTimeoutMs: 1_500,
   echoTimeoutMs: 2_000,
-  calmMs: 10_000,
+  stableMs: 10_000,
   probeMs: 60_000,
   promiseMs: 3_000,
   gapMs: 1_000,

@@ -37,7 +37,7 @@ const ID_COST = 0.1
  * Limits how many messages a subscriber submits to the relay on behalf of its neighbours. The rest are only
  * gossiped.
  */
-const HAND_OVER_RATE: Rate = { perSecond: 6, burst: 36 }
+const SUBMIT_RATE: Rate = { perSecond: 6, burst: 36 }
 /** A probe requests a message of at most `bytesMax` bytes, `afterMs` after we received it. */
 const PROBE = { bytesMax: 4_096, afterMs: 5_000 } as const
 
@@ -73,14 +73,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   #probe: { readonly id: string; readonly atMs: number } | undefined
   #nextProbeAtMs = NEVER
   #wantsBodies = false
-  #calmAtMs = NEVER
+  #stableAtMs = NEVER
   #isRelayPeer = true
   /** The edge's clock minus ours. */
   #offsetMs = 0
   /** The edge's time at the first welcome and at the latest one. */
   #subscribedAtMs = NEVER
   #connectedAtMs = NEVER
-  #handOverPaidUntilMs = FULL
+  #submitPaidUntilMs = FULL
   #effects: GossipEffect[] = []
   readonly #emit = (effect: GossipEffect) => void this.#effects.push(effect)
 
@@ -108,7 +108,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const gapAtMs = this.#gaps.size === 0 ? NEVER : (this.#gaps.values().next().value as number)
     const probeAtMs = this.#probe?.atMs ?? NEVER
     const partsAtMs = Math.min(this.#wants.wakeAtMs, this.#outbox.wakeAtMs, this.#continuity.wakeAtMs)
-    const atMs = Math.min(this.#heartbeatAtMs, this.#calmAtMs, gapAtMs, probeAtMs, partsAtMs)
+    const atMs = Math.min(this.#heartbeatAtMs, this.#stableAtMs, gapAtMs, probeAtMs, partsAtMs)
     return atMs === NEVER ? undefined : atMs
   }
 
@@ -152,7 +152,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'unlinked':
         return void this.#neighbours.delete(input.neighbour)
       case 'relayLost':
-        this.#calmAtMs = NEVER
+        this.#stableAtMs = NEVER
         this.#setMode(true, this.#isRelayPeer)
         this.#continuity.interrupted()
         return this.#outbox.disconnected()
@@ -223,10 +223,10 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (isFirst) {
       this.#subscribedAtMs = edgeMs
       this.#nextProbeAtMs = nowMs + this.#random() * this.#settings.probeMs
-    } else this.#calmAtMs = nowMs + this.#settings.calmMs
+    } else this.#stableAtMs = nowMs + this.#settings.stableMs
     this.#connectedAtMs = edgeMs
     this.#continuity.welcomed(edgeMs, stepMs, nowMs)
-    this.#publisherKeys.askRelayAgain()
+    this.#publisherKeys.repeatRelayRequests()
     this.#outbox.connected()
   }
 
@@ -298,11 +298,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   #announced(from: string, ids: readonly string[], nowMs: number): void {
-    const askAtMs = this.#wantsBodies ? nowMs : nowMs + this.#settings.wantMs
+    const requestAtMs = this.#wantsBodies ? nowMs : nowMs + this.#settings.wantMs
     for (const id of ids) {
       if (this.#store.has(id)) this.#outbox.seenByNeighbour(id)
       else if (this.#isTimely(id, nowMs) && this.#isSinceSubscription(id, nowMs))
-        this.#wants.announced(id, from, askAtMs)
+        this.#wants.announced(id, from, requestAtMs)
     }
   }
 
@@ -365,15 +365,10 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   #submitForNeighbour(publisherKey: PublisherKey, message: TopicMessage, nowMs: number): void {
-    const paid = take(
-      this.#handOverPaidUntilMs,
-      HAND_OVER_RATE,
-      costOf(publisherKey) + costOf(message),
-      nowMs,
-    )
+    const paid = take(this.#submitPaidUntilMs, SUBMIT_RATE, costOf(publisherKey) + costOf(message), nowMs)
     // The publisher already sends critical messages through both the relay and the links.
     if (!paid.ok || !this.#outbox.isConnected || message.priority === 'critical') return
-    this.#handOverPaidUntilMs = paid.paidUntilMs
+    this.#submitPaidUntilMs = paid.paidUntilMs
     this.#send(RELAY, { kind: 'publisherKey', publisherKey }, { kind: 'message', message })
   }
 
@@ -424,17 +419,17 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (this.#probe !== undefined && nowMs >= this.#probe.atMs) {
       for (const [neighbour, { isRelayPeer, linkedAtMs }] of this.#neighbours)
         if (isRelayPeer && linkedAtMs + 2 * PROBE.afterMs < nowMs)
-          this.#wants.ask(neighbour, [this.#probe.id], nowMs)
+          this.#wants.request(neighbour, [this.#probe.id], nowMs)
       this.#probe = undefined
     }
     for (const [id, atMs] of this.#gaps) {
       if (atMs > nowMs) break
       this.#gaps.delete(id)
-      if (this.#outbox.isConnected) this.#calmAtMs = nowMs + this.#settings.calmMs
+      if (this.#outbox.isConnected) this.#stableAtMs = nowMs + this.#settings.stableMs
       this.#setMode(true, this.#isRelayPeer)
     }
-    if (nowMs < this.#calmAtMs) return
-    this.#calmAtMs = NEVER
+    if (nowMs < this.#stableAtMs) return
+    this.#stableAtMs = NEVER
     this.#setMode(false, this.#isRelayPeer)
   }
 

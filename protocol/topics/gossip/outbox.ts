@@ -41,7 +41,7 @@ interface Entry {
   /** When to fall back on the direct links, or to discard the entry. */
   dueAtMs: number
   /** True if all neighbours were sent the message. */
-  isSpread: boolean
+  isFlooded: boolean
   /** True once the application's `send` has been resolved. */
   isSettled: boolean
 }
@@ -58,7 +58,7 @@ export class Outbox {
    * The session whose key we have sent on this socket, and the last session from which the relay accepted a
    * message.
    */
-  #introduced: string | undefined
+  #sessionSentToRelay: string | undefined
   #accepted: string | undefined
   /** When we last answered the relay's request for our publisher key. */
   #answeredAtMs = 0
@@ -68,15 +68,15 @@ export class Outbox {
   }
 
   publish(message: TopicMessage, nowMs: number): void {
-    const flags = { isEchoed: false, isConfirmed: false, isSpread: false, isSettled: false }
+    const flags = { isEchoed: false, isConfirmed: false, isFlooded: false, isSettled: false }
     const entry: Entry = { message, publishedAtMs: nowMs, dueAtMs: NEVER, ...flags }
     this.#entries.set(message.id, entry)
     this.#toRelay([message])
-    if (!this.isConnected || message.priority === 'critical') this.#spread(entry)
+    if (!this.isConnected || message.priority === 'critical') this.#flood(entry)
     // The first message under a new key goes only to the relay, which decides whether we may publish.
     else if (this.size < SMALL_TOPIC_BELOW && message.session === this.#accepted)
       // Earlier messages go first, so that this one does not overtake them.
-      for (const each of this.#entries.values()) if (!each.isEchoed) this.#spread(each, 'message')
+      for (const each of this.#entries.values()) if (!each.isEchoed) this.#flood(each, 'message')
     if (message.isReliable) return this.#schedule(entry, nowMs + this.#ports.settings.relayTimeoutMs)
     this.#settle(entry)
     this.#entries.delete(message.id)
@@ -93,11 +93,11 @@ export class Outbox {
 
   disconnected(): void {
     this.isConnected = false
-    this.#introduced = undefined
+    this.#sessionSentToRelay = undefined
     this.#answeredAtMs = 0
     for (const entry of this.#entries.values()) {
       entry.isConfirmed = false
-      if (!entry.isSettled || !entry.isEchoed) this.#spread(entry)
+      if (!entry.isSettled || !entry.isEchoed) this.#flood(entry)
     }
   }
 
@@ -125,7 +125,7 @@ export class Outbox {
    */
   publisherKeyWanted(nowMs: number): void {
     if (nowMs < this.#answeredAtMs + this.#ports.settings.relayTimeoutMs) return
-    this.#introduced = undefined
+    this.#sessionSentToRelay = undefined
     this.#answeredAtMs = nowMs
     this.#toRelay(this.#unconfirmed())
   }
@@ -150,7 +150,7 @@ export class Outbox {
   #tryLinks(entry: Entry): number {
     const isEchoMissing =
       !entry.isEchoed && [...this.#ports.neighbours.values()].some(({ isRelayPeer }) => isRelayPeer)
-    if (!entry.isConfirmed || isEchoMissing) this.#spread(entry)
+    if (!entry.isConfirmed || isEchoMissing) this.#flood(entry)
     return entry.publishedAtMs + (entry.isConfirmed ? RESENT_MS : RELAYED_AGE_MAX_MS)
   }
 
@@ -159,9 +159,9 @@ export class Outbox {
     const frames: TopicFrame[] = []
     for (const message of messages) {
       const publisherKey =
-        message.session === this.#introduced ? undefined : this.#ports.publisherKeyOf(message.session)
+        message.session === this.#sessionSentToRelay ? undefined : this.#ports.publisherKeyOf(message.session)
       if (publisherKey !== undefined) frames.push({ kind: 'publisherKey', publisherKey })
-      this.#introduced = message.session
+      this.#sessionSentToRelay = message.session
       frames.push({ kind: 'message', message })
     }
     this.#ports.emit({ kind: 'send', to: RELAY, frames })
@@ -180,9 +180,9 @@ export class Outbox {
     return messages
   }
 
-  #spread(entry: Entry, as: 'message' | 'unrelayed' = 'unrelayed'): void {
-    if (entry.isSpread) return
-    entry.isSpread = true
+  #flood(entry: Entry, as: 'message' | 'unrelayed' = 'unrelayed'): void {
+    if (entry.isFlooded) return
+    entry.isFlooded = true
     this.#ports.share(entry.message, as)
   }
 

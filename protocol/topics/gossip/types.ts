@@ -1,6 +1,6 @@
 // The inputs and effects of the gossip machine. Its times are on the host's monotonic clock.
 
-import type { RefusalReason, TopicFrame } from '../frames.ts'
+import type { TopicFrame } from '../frames.ts'
 import type { PublisherKey, TopicMessage } from '../message.ts'
 
 /** Identifies the relay as a source or destination. Neighbours are identified by their connection ids. */
@@ -58,12 +58,7 @@ export type GossipEffect =
   | { readonly kind: 'missed' }
   /** The relay accepted our message. */
   | { readonly kind: 'sent'; readonly id: string }
-  | {
-      readonly kind: 'refused'
-      readonly id: string
-      readonly reason: RefusalReason
-      readonly retryAfterMs: number
-    }
+  | Extract<TopicFrame, { kind: 'refused' }>
   | { readonly kind: 'conduct'; readonly neighbour: string; readonly conduct: Conduct }
   | { readonly kind: 'drop'; readonly reason: string }
   /** Our clock differs from the relay's. Reconnecting synchronizes it. */

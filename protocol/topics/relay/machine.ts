@@ -76,13 +76,13 @@ const FRAME_COST = {
   other: 1,
 } as const
 /**
- * Thresholds for a socket's send buffer. Above `thinned`, low-priority and unreliable messages are skipped.
+ * Thresholds for a socket's send buffer. Above `skipping`, low-priority and unreliable messages are skipped.
  * Above `closed`, the socket is closed with `slow-reader`.
  */
-const UNREAD_BYTES = { thinned: 512 * 1_024, closed: 1_024 * 1_024 } as const
+const UNREAD_BYTES = { skipping: 512 * 1_024, closed: 1_024 * 1_024 } as const
 
 /** A subscriber that the Worker has admitted. */
-export interface Newcomer {
+export interface NewSubscriber {
   readonly peer: string
   readonly connectionId: string
   readonly region: Region | ''
@@ -102,10 +102,7 @@ export interface Redirect {
 }
 
 /** The per-subscriber state, which is stored in the socket's attachment. */
-export interface Subscriber {
-  readonly peer: string
-  readonly connectionId: string
-  readonly region: Region | ''
+export interface Subscriber extends Pick<NewSubscriber, 'peer' | 'connectionId' | 'region'> {
   /** A keyed hash of the subscriber's IP address, or its peer id if per-address limits are off. */
   readonly address: string
   readonly joinedAtMs: number
@@ -138,6 +135,12 @@ export interface RelayCall extends Tally {
   readonly hasLost?: boolean
 }
 
+interface Verification<Socket> {
+  readonly socket: Socket
+  readonly publisherKey: PublisherKey
+  readonly message?: TopicMessage | undefined
+}
+
 export type RelayInput<Socket> =
   | {
       readonly kind: 'join'
@@ -148,12 +151,7 @@ export type RelayInput<Socket> =
   | { readonly kind: 'leave'; readonly socket: Socket; readonly attachment?: Subscriber }
   | { readonly kind: 'frame'; readonly socket: Socket; readonly frame: TopicFrame; readonly maySend: boolean }
   /** The result of a `verify` effect. The host must hold back that socket's later frames until it has dispatched this input. */
-  | {
-      readonly kind: 'verified'
-      readonly socket: Socket
-      readonly publisherKey: PublisherKey
-      readonly message?: TopicMessage | undefined
-    }
+  | ({ readonly kind: 'verified' } & Verification<Socket>)
   | { readonly kind: 'call'; readonly call: RelayCall }
   /** `tally` is undefined if the call failed twice. */
   | {
@@ -170,12 +168,7 @@ export type RelayEffect<Socket> =
    * Verify `message`, or the publisher key if there is no message. Close the socket if the signature is
    * invalid.
    */
-  | {
-      readonly kind: 'verify'
-      readonly socket: Socket
-      readonly publisherKey: PublisherKey
-      readonly message?: TopicMessage
-    }
+  | ({ readonly kind: 'verify' } & Verification<Socket>)
   /** Assign the subscriber to two of the `count` groups, and send it their names. */
   | { readonly kind: 'sendGroups'; readonly socket: Socket; readonly peer: string; readonly count: number }
   | { readonly kind: 'call'; readonly to: string; readonly call: RelayCall }
@@ -252,13 +245,10 @@ class Subscribers<Socket> {
     const sockets = [...this.all.keys()]
     if (this.#slow.size === 0) return this.#emit({ kind: 'write', sockets, frames })
     this.#emit({ kind: 'write', sockets: sockets.filter((socket) => !this.#slow.has(socket)), frames })
-    const needed = frames.filter(
-      (frame) => frame.kind !== 'message' || (frame.message.isReliable && frame.message.priority !== 'low'),
-    )
+    const isSkipped = ({ isReliable, priority }: TopicMessage) => !isReliable || priority === 'low'
+    const needed = frames.filter((frame) => frame.kind !== 'message' || !isSkipped(frame.message))
     if (
-      frames.some(
-        (frame) => frame.kind === 'message' && frame.message.isReliable && frame.message.priority === 'low',
-      )
+      frames.some((frame) => frame.kind === 'message' && frame.message.isReliable && isSkipped(frame.message))
     )
       needed.push({ kind: 'missed' })
     if (needed.length > 0) this.#emit({ kind: 'write', sockets: [...this.#slow], frames: needed })
@@ -267,7 +257,7 @@ class Subscribers<Socket> {
   #check(socket: Socket): void {
     const bytes = this.#unreadBytes(socket)
     if (bytes > UNREAD_BYTES.closed) this.remove(socket, 'slow-reader')
-    else if (bytes > UNREAD_BYTES.thinned && this.all.has(socket)) this.#slow.add(socket)
+    else if (bytes > UNREAD_BYTES.skipping && this.all.has(socket)) this.#slow.add(socket)
     else this.#slow.delete(socket)
   }
 }
@@ -384,7 +374,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * Returns the node to redirect a new subscriber to, or undefined if it may join here. Dispatch `wake` after
    * a redirect.
    */
-  place({ region, redirect }: Pick<Newcomer, 'region' | 'redirect'>, nowMs: number): Redirect | undefined {
+  redirectFor(
+    { region, redirect }: Pick<NewSubscriber, 'region' | 'redirect'>,
+    nowMs: number,
+  ): Redirect | undefined {
     const { tree } = this
     const { TOPIC_SOCKETS_MAX, TOPIC_REGION_MIN } = this.#settings
     const isFull = tree.localSize >= TOPIC_SOCKETS_MAX
@@ -399,7 +392,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       node = tree.regionFor(region, home, isCrowded)
     }
     if (node === region && !tree.regions.includes(region)) this.#evict(region)
-    if (isFull) node ??= tree.childWithRoom()
+    if (isFull) node ??= tree.childWithCapacity()
     if (node === undefined) return undefined
     if (tree.isEmpty(node)) this.#newChildren.add(node)
     tree.expect(node, nowMs)
@@ -431,8 +424,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     if (wasEmpty !== this.tree.isEmpty())
       this.#updateCompleteness(input.kind === 'join' ? input.subscriber.joinedAtMs : nowMs)
     if (this.#queue.length === 0) this.#saveLog(nowMs)
-    const isPassingOn = this.#isActive && this.#queue.length + this.#openCalls > 0
-    this.#isActive = this.subscribers.size > 0 || this.#lossNotices.size > 0 || isPassingOn
+    const isForwarding = this.#isActive && this.#queue.length + this.#openCalls > 0
+    this.#isActive = this.subscribers.size > 0 || this.#lossNotices.size > 0 || isForwarding
     const row = this.tree.changedRow(this.#isActive)
     if (row !== undefined) this.#effects.unshift({ kind: 'store', ...row })
     const effects = this.#effects
@@ -454,8 +447,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       case 'frame':
         return this.#frame(input.socket, input.frame, input.maySend, nowMs)
       case 'verified':
-        if (input.message === undefined) return this.#introduce(input.socket, input.publisherKey)
-        return this.#enqueue(input.message, this.#learn(input.publisherKey), undefined, nowMs)
+        if (input.message === undefined) return this.#acceptKey(input.socket, input.publisherKey)
+        return this.#enqueue(input.message, this.#cacheKey(input.publisherKey), undefined, nowMs)
       case 'call':
         return this.#called(input.call, nowMs)
       case 'reply':
@@ -489,7 +482,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   #restore({ publisherKey, absentPublisherKeys = [], log }: Subscriber): void {
-    for (const each of [publisherKey ?? [], absentPublisherKeys].flat()) this.#learn(each).isAnnounced = true
+    for (const each of [publisherKey ?? [], absentPublisherKeys].flat())
+      this.#cacheKey(each).isAnnounced = true
     if (log !== undefined) this.#log.restore(log)
   }
 
@@ -498,9 +492,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * hibernate, so it skips this step.
    */
   #saveLog(nowMs: number): void {
-    const isKept = this.#logHolder !== undefined && this.subscribers.has(this.#logHolder)
-    if (isKept && !this.#hasLogChanged) return
-    const socket = isKept ? this.#logHolder : this.subscribers.keys().next().value
+    const hasHolder = this.#logHolder !== undefined && this.subscribers.has(this.#logHolder)
+    if (hasHolder && !this.#hasLogChanged) return
+    const socket = hasHolder ? this.#logHolder : this.subscribers.keys().next().value
     if (socket === undefined) return
     const subscriber = this.subscribers.get(socket) as Subscriber
     subscriber.log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
@@ -549,7 +543,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         return this.#publish(socket, subscriber, frame.message, maySend, nowMs)
       case 'publisherKey':
         if (!maySend && frame.publisherKey.peer === subscriber.peer) return
-        if (this.#isVerified(frame.publisherKey)) return this.#introduce(socket, frame.publisherKey)
+        if (this.#isVerified(frame.publisherKey)) return this.#acceptKey(socket, frame.publisherKey)
         return void this.#effects.push({ kind: 'verify', socket, publisherKey: frame.publisherKey })
       case 'wantPublisherKey': {
         const publisherKey = this.#publisherKeys.get(frame.session)?.publisherKey
@@ -609,7 +603,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#effects.push({ kind: 'verify', socket, publisherKey, message })
   }
 
-  #introduce(socket: Socket, publisherKey: PublisherKey): void {
+  #acceptKey(socket: Socket, publisherKey: PublisherKey): void {
     const isAnnounced = this.#publisherKeys.get(publisherKey.session)?.isAnnounced ?? false
     this.#publisherKeys.set(publisherKey.session, { publisherKey, isAnnounced })
     const subscriber = this.subscribers.get(socket)
@@ -624,7 +618,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#effects.push({ kind: 'save', socket, subscriber })
   }
 
-  #learn(publisherKey: PublisherKey): KnownPublisherKey {
+  #cacheKey(publisherKey: PublisherKey): KnownPublisherKey {
     const known = this.#publisherKeys.get(publisherKey.session) ?? { publisherKey, isAnnounced: false }
     this.#publisherKeys.set(publisherKey.session, known)
     return known
@@ -634,7 +628,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.tree.update(call.from, call, nowMs)
     if (call.mustMerge && this.tree.objects === 1) this.#evict()
     const publisherKeys = new Map(
-      call.publisherKeys.map((publisherKey) => [publisherKey.session, this.#learn(publisherKey)]),
+      call.publisherKeys.map((publisherKey) => [publisherKey.session, this.#cacheKey(publisherKey)]),
     )
     if (call.hasLost) this.#lost(call, nowMs)
     for (const message of call.messages) {

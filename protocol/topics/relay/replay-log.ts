@@ -4,9 +4,10 @@
 // The log lives in memory, because a storage write for each message would cost more than relaying it. It is persisted only
 // as a snapshot: a small one on a socket's attachment survives hibernation, and a full one seeds a new child object.
 
-import { Reader, Writer } from '../../core/base/bytes.ts'
+import * as t from '../../core/base/codec.ts'
+import { MESSAGE } from '../frames.ts'
 import { REPLAY_MS } from '../limits.ts'
-import { parseMessage, type TopicMessage } from '../message.ts'
+import type { TopicMessage } from '../message.ts'
 
 /**
  * Maximum size of the replay log, which is enough for ten seconds of small messages at the default rate. A subscriber that
@@ -16,15 +17,12 @@ const REPLAY_MAX = { messages: 1_000, bytes: 512 * 1_024 } as const
 
 export interface LogSnapshot {
   readonly completeSinceMs: number
-  /** For each message: its arrival time (8 bytes), its length (2 bytes) and the message itself. */
+  /** A list of `ENTRY`, oldest first. */
   readonly bytes: Uint8Array
 }
 
-interface Entry {
-  readonly message: TopicMessage
-  readonly atMs: number
-}
-
+const ENTRY = t.record({ atMs: t.u64, message: t.sized(MESSAGE) })
+type Entry = t.Infer<typeof ENTRY>
 const ENTRY_HEADER_BYTES = 10
 
 export class ReplayLog {
@@ -71,28 +69,21 @@ export class ReplayLog {
   snapshot(nowMs: number, bytesMax = Number.POSITIVE_INFINITY): LogSnapshot {
     let { completeSinceMs } = this
     let bytes = 0
-    const kept: Entry[] = []
+    const included: Entry[] = []
     for (const entry of [...this.#entries.values()].reverse()) {
       if (!entry.message.isReliable || entry.atMs < nowMs - REPLAY_MS) continue
       bytes += ENTRY_HEADER_BYTES + entry.message.bytes.length
-      if (bytes <= bytesMax) kept.push(entry)
+      if (bytes <= bytesMax) included.push(entry)
       else completeSinceMs = Math.max(completeSinceMs, entry.atMs + 1)
     }
-    const writer = new Writer()
-    for (const { message, atMs } of kept.reverse())
-      writer.u64(Math.floor(atMs)).u16(message.bytes.length).bytes(message.bytes)
     // The bytes are copied, because serializing a view would include the writer's whole buffer.
-    return { completeSinceMs, bytes: writer.done().slice() }
+    return { completeSinceMs, bytes: t.encode(t.list(ENTRY), included.reverse()).slice() }
   }
 
   /** Adds the messages of a snapshot, which makes the log complete as far back as the snapshot is. */
   restore({ completeSinceMs, bytes }: LogSnapshot): void {
     this.completeSinceMs = Math.min(this.completeSinceMs, completeSinceMs)
-    const reader = new Reader(bytes)
-    while (reader.remaining > 0) {
-      const atMs = reader.u64()
-      const message = parseMessage(reader.bytes(reader.u16()).slice())
+    for (const { message, atMs } of t.decode(t.list(ENTRY), bytes))
       if (!this.has(message.id)) this.add(message, atMs)
-    }
   }
 }

@@ -183,13 +183,13 @@ export class Tree {
   }
 
   /** Returns the first child with spare capacity. Each level is filled before the next, so the tree stays flat. */
-  childWithRoom(): string {
+  childWithCapacity(): string {
     const names = Array.from({ length: BRANCHES_MAX }, (_, i) => `${this.node}.${i + 1}`)
     // Prefer existing children, because a new one cannot replay what a subscriber missed while reconnecting.
     names.sort((a, b) => Number(this.#children.has(b)) - Number(this.#children.has(a)))
     for (let objects = 1; ; objects = objects * BRANCHES_MAX + 1) {
-      const room = objects * Math.floor(this.#socketsMax * CHILD_FILL)
-      const child = names.find((name) => (this.#children.get(name)?.size ?? 0) < room)
+      const capacity = objects * Math.floor(this.#socketsMax * CHILD_FILL)
+      const child = names.find((name) => (this.#children.get(name)?.size ?? 0) < capacity)
       if (child !== undefined) return child
     }
   }

@@ -65,7 +65,7 @@ export class RelayTree {
     let object = this.objectOf(ROOT)
     let redirect: Redirect | undefined
     for (;;) {
-      const next = object.machine.place({ region, redirect }, nowMs)
+      const next = object.machine.redirectFor({ region, redirect }, nowMs)
       if (next === undefined) break
       object.dispatch({ kind: 'wake' })
       redirect = next
