@@ -125,7 +125,7 @@ export async function meet(base: URL) {
     const startedAtMs = performance.now()
     await room.channel('hello').send('hello', { to: bob.id, timeoutMs: TIMEOUT_MS })
     const messageMs = Math.round(performance.now() - startedAtMs)
-    const response = await hostOf(alice, 'doctor').fetch('v1/turn', { withPass: true })
+    const response = await hostOf(alice, 'doctor').edge.fetch('v1/turn', { withPass: true })
     return { messageMs, turn: (await response.json()) as TurnAnswer }
   } catch (error) {
     if ((error as { code?: string }).code === 'quota') throw quotaFailure((error as Error).message)

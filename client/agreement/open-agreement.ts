@@ -69,7 +69,7 @@ export class OpenAgreement {
     this.#host = host
     this.#scope = scope
     this.#options = options
-    this.edge = host.createSocket({
+    this.edge = host.edge.createSocket({
       path: `v1/agreements/${encodeURIComponent(scope.name)}${scope.tag && `?tag=${scope.tag}`}`,
       room: scope.name,
       received: (bytes) => this.#fromEdge(bytes),

@@ -52,7 +52,7 @@ export class Pool {
 
   /** Sets the core's connection limit a little above the pool's, which leaves room for attempts and incoming connections. */
   configured(): void {
-    if (this.#host.links.canConnect) void this.#host.links.limit(this.#machine.linksMax + CONNECTING_MAX)
+    this.#host.extend({ featureLinksMax: this.#machine.linksMax + CONNECTING_MAX })
     this.#runner.dispatch({ kind: 'wake' })
   }
 
@@ -112,7 +112,7 @@ export class Pool {
         return this.#host.links.connect(endpoint)
       case 'close':
         this.#circuits.close(peer)
-        if (this.#host.links.of(endpoint)?.isUsed !== true) this.#host.links.close(endpoint)
+        this.#host.links.close(endpoint)
         return
       case 'announce':
         return void this.#traffic.sendNow(endpoint, { kind: 'held', isHeld: effect.isHeld })

@@ -3,6 +3,7 @@
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import type { DeclineReason } from '../../protocol/core/wire/frame-registry.ts'
+import { Failures } from './base/failures.ts'
 import type { IdentityChoice } from './base/types.ts'
 import { Edges } from './edge/edges.ts'
 import type { Tokens } from './edge/tokens.ts'
@@ -23,6 +24,7 @@ export interface ClientOptions {
 export interface ClientParts extends OpenIdentity, ClientOptions {
   readonly suite: Suite
   readonly edges: Edges
+  readonly failures: Failures
   /** True if the identity is stored on this device. An ephemeral identity lasts only as long as the client. */
   readonly isPersistent: boolean
 }
@@ -39,6 +41,6 @@ export async function openParts(
   const opened = isPersistent
     ? await (await import('./identity/identity-manager.ts')).openPersistentIdentity(choice)
     : await newIdentity(suite)
-  const client = { ...options, ...opened, suite, isPersistent }
+  const client = { ...options, ...opened, suite, isPersistent, failures: new Failures() }
   return { ...client, edges: new Edges(urls, { ...client, nodeSockets }) }
 }

@@ -41,7 +41,7 @@ import {
 } from './channels/messages.ts'
 import type { StreamHandler, Streams } from './channels/stream-router.ts'
 import type { ClientParts } from './client-parts.ts'
-import type { ClientFeatures } from './extensions.ts'
+import { type ClientFeatures, ROUTER_OPTIONS } from './extensions.ts'
 import { Links, type LinksListener } from './link/links.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
 import { ActiveRoom, type RoomOwner } from './room/active-room.ts'
@@ -80,6 +80,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   features: ClientFeatures | undefined
   /** The client's own channels belong to no room, so every message on them needs the `to` option. */
   readonly room = ''
+  readonly extraSendOptions = ROUTER_OPTIONS
   readonly formerRooms = new FormerRooms()
   presenceVersion = 0
   readonly views = new Map<string, RoomView<Fields>>()
@@ -107,7 +108,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     ]
     parts.edges.events.add('moved', () => this.#networkChanged('moved'))
     parts.edges.events.add('online', this.#statusChanged)
-    parts.edges.events.add('trouble', () => void this.loadFeatures()) // A feature may know other edges.
+    parts.edges.events.add('outage', () => void this.loadFeatures()) // A feature may know other edges.
     const close = () => this.#close()
     this.api = {
       id: parts.identity.id,
@@ -135,7 +136,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
 
   /** Opens the features that every client has. If any fail to open, the next call tries again. */
   async loadFeatures(): Promise<ClientFeatures | undefined> {
-    await this.#openFeatures().catch(() => {}) // The calls that need a missing feature report the failure.
+    await this.#openFeatures().catch(this.parts.failures.reporter('opening features'))
     return this.features
   }
 
@@ -381,6 +382,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   async #close(): Promise<void> {
     if (this.#isClosed) return
     this.#isClosed = true
+    this.parts.failures.isClosed = true
     for (const stop of this.#stopWatching) stop()
     clearTimeout(this.#loadTimer)
     this.features?.abort()

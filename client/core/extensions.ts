@@ -2,12 +2,13 @@
 // such as messages to offline peers and `room.addMedia`. A feature supplies them with `host.extend()`.
 
 import type { Share } from '../../protocol/core/base/traffic.ts'
-import type { MailOptions, Room, To, Via } from './api.ts'
+import type { MailOptions, MailReceipt, Room, To, Via } from './api.ts'
 import type { Endpoint, FeatureStatus, PeerId } from './base/types.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
+import type { DirectExtensions } from './webrtc/direct-path.ts'
 
 /** Only one feature of a client may supply each of these. */
-export interface Extensions {
+export interface Extensions extends DirectExtensions {
   /** Takes over the reliable messages of the client's own channels, which otherwise travel only over links. */
   readonly messageRouter?: MessageRouter
   /** Controls when streams may send. This applies to the streams of the application and of all features. */
@@ -18,7 +19,12 @@ export interface Extensions {
   hasRealtimeTraffic?(): boolean
 }
 
+/** Options of `send()` that the core passes on to the message router, which validates them. Without a router, they have no effect. */
+export const ROUTER_OPTIONS: readonly (keyof MailOptions)[] = ['ttlMs']
+
 export interface MessageRouter {
+  /** Called by `host.extend()`, to give the router access to the client's channels. */
+  install(port: RouterPort): void
   /** Number of undelivered messages that no call of `send()` is waiting for. `status().unsent` includes it. */
   readonly unsent: number
   /** Sends a message that is addressed to a peer, and not to one of its endpoints. The application's `send()` settles with the result. */
@@ -27,6 +33,15 @@ export interface MessageRouter {
   receive(message: LinkedMessage, deliver: (handling: Handling) => void): void
   /** The peer has left, so its link will deliver nothing for now. */
   peerLeft(peer: PeerId): void
+}
+
+export interface RouterPort {
+  /** Delivers a message that the router has received by its own means to one of the client's channels. */
+  deliver(from: PeerId, data: Uint8Array, via: Via, handling: Handling): void
+  /** Emits a `receipt` event on the named channel, or on all channels if the name is not known. */
+  emitReceipt(receipt: MailReceipt, channel?: string): void
+  /** Like `host.isBlocked`, but reads the storage, so it also knows the peers that other endpoints of the identity have blocked. */
+  isBlocked(peer: PeerId): Promise<boolean>
 }
 
 export interface RoutedMessage {

@@ -14,7 +14,14 @@ export type { Endpoint, FeatureStatus, WaypostStream } from './base/types.ts'
 export type { EdgeClock } from './edge/edge-clock.ts'
 export type { EdgeRequest } from './edge/edge-fetch.ts'
 export type { FeatureSocket, FeatureSocketOptions } from './edge/feature-socket.ts'
-export type { LinkedMessage, MessageLink, MessageRouter, RoutedMessage, StreamShaper } from './extensions.ts'
+export type {
+  LinkedMessage,
+  MessageLink,
+  MessageRouter,
+  RoutedMessage,
+  RouterPort,
+  StreamShaper,
+} from './extensions.ts'
 export type { EdgeAccess } from './host/edge-directory.ts'
 export { type Entry, type Storage, storageBelow } from './identity/storage.ts'
 export { type Handling, UNACKNOWLEDGED } from './link/peer-link.ts'
@@ -63,8 +70,8 @@ export { within } from './base/within.ts'
 export { Channels } from './channels/channels.ts'
 export { whenHandled } from './channels/messages.ts'
 
-// Cryptography, proof of work, and the URLs of edges.
-export { edgeUrl } from './edge/edge-info.ts'
+// Cryptography, proof of work, and the URLs and error responses of edges.
+export { edgeErrorOf, edgeUrl, readEdgeError } from './edge/edge-info.ts'
 export { solve, solveChallenge } from './edge/proof-of-work.ts'
 export { openSuite } from './identity/identity.ts'
 

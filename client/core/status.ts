@@ -56,6 +56,7 @@ function reportOf({ parts, links, rooms, streams, features, drops }: StatusSourc
       .map((link) => ({ ...link.status, streams: streams?.count(link) ?? 0 })),
     ...features?.status,
     crypto: suite.status,
+    failures: parts.failures.counts,
     drops: drops.all(),
   }
 }

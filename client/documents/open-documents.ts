@@ -100,7 +100,7 @@ export class OpenDocuments {
    * A document's log lives on one edge, so documents always use the first edge, even when rooms fail over.
    */
   get edge(): EdgeAccess {
-    return this.host.edges.named[0] as EdgeAccess
+    return this.host.edges.configured[0] as EdgeAccess
   }
 
   isOpen(name: string): boolean {

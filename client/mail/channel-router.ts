@@ -10,7 +10,9 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { MAIL_TTL_MAX_MS } from '../../protocol/mail/limits.ts'
 import {
+  checkDuration,
   type FeatureHost,
   type Handling,
   type LinkedMessage,
@@ -20,6 +22,7 @@ import {
   nowMs,
   type Receipt,
   type RoutedMessage,
+  type RouterPort,
   setAlarm,
   UNACKNOWLEDGED,
   type Via,
@@ -85,6 +88,7 @@ class ChannelRouter implements MessageRouter {
   /** Why the last attempt to open mail failed. */
   problem: unknown
   readonly #host: FeatureHost
+  #port!: RouterPort
   #mail: MailHandler | undefined
   /**
    * The channel of each mailed message, by message id. Receipts for messages from an earlier run go to all
@@ -100,17 +104,20 @@ class ChannelRouter implements MessageRouter {
     this.#host = host
   }
 
+  install(port: RouterPort): void {
+    this.#port = port
+  }
+
   /** Called by the mail implementation once it has loaded. */
   attach(mail: MailHandler): MessageOutlet {
     this.#mail = mail
-    const { channels } = this.#host
     return {
       deliver: ({ from, data, via }) => {
-        const [handling, handled] = observeHandling(UNACKNOWLEDGED)
-        channels.deliver(from, data, via, handling)
+        const [handling, handled] = observeHandling({ ...UNACKNOWLEDGED, isStored: via === 'mailbox' })
+        this.#port.deliver(from, data, via, handling)
         return handled
       },
-      isBlocked: channels.isBlocked,
+      isBlocked: this.#port.isBlocked,
       report: (receipt) => this.#report(receipt),
     }
   }
@@ -126,11 +133,12 @@ class ChannelRouter implements MessageRouter {
   async send(message: RoutedMessage): Promise<Via> {
     const { to, channel, options } = message
     const { timeoutMs = DEFAULT_TIMEOUT_MS } = options
+    checkDuration('send: ttlMs', options.ttlMs, MAIL_TTL_MAX_MS)
     const id = toBase64url(message.id)
     const sending = this.#send(message, timeoutMs)
     const timeout = Promise.withResolvers<never>()
     const alarm = setAlarm(nowMs() + timeoutMs, () => {
-      const cause = this.#host.edges.problem
+      const cause = this.#host.edge.problem
       const why = cause ? ` (${cause.message})` : ''
       const problem = `neither the peer ${to} nor its mailbox confirmed the message within ${timeoutMs} ms${why}`
       const hint = 'The client keeps trying, so do not send it again. A `receipt` event reports the outcome.'
@@ -179,7 +187,7 @@ class ChannelRouter implements MessageRouter {
   #report(receipt: MailReceipt): void {
     const channel = this.#channels.get(receipt.id)
     if (receipt.state !== 'delivered') this.#channels.delete(receipt.id)
-    this.#host.channels.emitReceipt(receipt, channel)
+    this.#port.emitReceipt(receipt, channel)
   }
 }
 
@@ -192,6 +200,7 @@ function observeHandling(inner: Handling): readonly [Handling, Promise<boolean>]
   const { promise, resolve } = Promise.withResolvers<boolean>()
   let isWithListener = false
   const handling: Handling = {
+    ...inner,
     accept() {
       isWithListener = true
       inner.accept()

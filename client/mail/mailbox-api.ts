@@ -8,6 +8,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { readStream } from '../../protocol/core/base/read-stream.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { isDenial } from '../../protocol/core/wire/frame-registry.ts'
 import {
   encodePutRequest,
   MAIL_REFUSALS,
@@ -17,6 +18,7 @@ import {
 import { MAIL_DEVICES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
 import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
 import type { EdgeAccess, EdgeRequest } from '../core/index.ts'
+import { edgeErrorOf } from '../core/index.ts'
 
 /**
  * Maximum size of an HTTP response. The largest valid one, a prekey bundle, is 11 KiB. A larger response is
@@ -85,7 +87,7 @@ export class MailboxApi {
     const isDone = answer !== undefined && answer.status < 300
     if (isDone && answer.body.id === toBase64url(envelopeId)) return { kind: 'stored' }
     const reason = isDone ? 'unreachable' : refusalOf(answer)
-    return { kind: 'refused', reason, retryAfterMs: retryAfterOf(answer) }
+    return { kind: 'refused', reason, retryAfterMs: edgeErrorOf(answer?.body).retryAfterMs }
   }
 
   /** Fetches a prekey bundle and a challenge, or the challenge alone. Each bundle may use up a one-time prekey. */
@@ -109,9 +111,9 @@ export class MailboxApi {
         challenge,
         proofOfWorkNeeded: answer.body.proofOfWorkNeeded === true,
       }
-    const { code } = errorOf(answer)
+    const { code } = edgeErrorOf(answer?.body)
     const reason = code === 'no-such-mailbox' || code === 'quota' ? code : 'unreachable'
-    return { kind: 'refused', reason, retryAfterMs: retryAfterOf(answer) }
+    return { kind: 'refused', reason, retryAfterMs: edgeErrorOf(answer?.body).retryAfterMs }
   }
 
   /** Returns undefined if the edge does not answer. */
@@ -148,7 +150,7 @@ export class MailboxApi {
     const answer = await this.#request(owner, path, { ...init, method: 'PUT' })
     if (answer === undefined) return `${this.origin} did not answer`
     if (answer.status < 300) return undefined
-    return `${this.origin} answered with status ${answer.status}: ${errorOf(answer).message ?? 'no reason given'}`
+    return `${this.origin} answered with status ${answer.status}: ${edgeErrorOf(answer?.body).message ?? 'no reason given'}`
   }
 
   /** Returns undefined if the edge does not send a valid response. */
@@ -165,8 +167,8 @@ export class MailboxApi {
       // This throws if a captive portal responds with HTML.
       const body = text === '' ? {} : ((JSON.parse(text) ?? {}) as Answer['body'])
       const answer = { status: response.status, body }
-      const { code, message } = errorOf(answer)
-      if (code === 'not-allowed' || code === 'network-denied')
+      const { code, message } = edgeErrorOf(answer?.body)
+      if (isDenial(code) || code === 'network-denied')
         this.#denied(new WaypostError('not-allowed', String(message)))
       return answer
     } catch (error) {
@@ -176,18 +178,9 @@ export class MailboxApi {
   }
 }
 
-function errorOf(answer: Answer | undefined): Answer['body'] {
-  return (answer?.body.error ?? {}) as Answer['body']
-}
-
 function refusalOf(answer: Answer | undefined): MailRefusal | 'unreachable' {
   if (answer === undefined) return 'unreachable'
-  const { code } = errorOf(answer)
+  const { code } = edgeErrorOf(answer?.body)
   if (MAIL_REFUSALS.includes(code as MailRefusal)) return code as MailRefusal
   return answer.status >= 500 || answer.status === 429 ? 'internal' : 'malformed'
-}
-
-function retryAfterOf(answer: Answer | undefined): number {
-  const { retryAfterMs } = errorOf(answer)
-  return typeof retryAfterMs === 'number' && retryAfterMs > 0 ? retryAfterMs : 0
 }

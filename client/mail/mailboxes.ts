@@ -48,10 +48,10 @@ export interface MailServers {
 }
 
 export function serversOf(
-  { working, named }: FeatureHost['edges'],
+  { working, configured }: FeatureHost['edges'],
   apiOf: (edge: EdgeAccess) => MailboxApi,
 ): MailServers {
-  return { apis: working.map(apiOf), areAll: named.every((edge) => working.includes(edge)) }
+  return { apis: working.map(apiOf), areAll: configured.every((edge) => working.includes(edge)) }
 }
 
 interface MailboxConnection {
@@ -151,24 +151,24 @@ export class Mailboxes {
   }
 
   get #current(): Mailbox {
-    const { working, named } = this.#host.edges
-    return this.#at((working[0] ?? named[0]) as EdgeAccess)
+    const { working, configured } = this.#host.edges
+    return this.#at((working[0] ?? configured[0]) as EdgeAccess)
   }
 
   /** An edge that the client discovered gets a mailbox when it is first used, and keeps it afterwards. */
   #addMissing(): void {
-    const { working, named } = this.#host.edges
-    for (const edge of [...named, ...working]) this.#at(edge)
+    const { working, configured } = this.#host.edges
+    for (const edge of [...configured, ...working]) this.#at(edge)
   }
 
   #at(edge: EdgeAccess): Mailbox {
     const known = this.#mailboxes.get(edge)
     if (known !== undefined) return known
-    const { named } = this.#host.edges
+    const { configured } = this.#host.edges
     const denied = (error: WaypostError) =>
       edge === this.#host.edges.working[0] && this.#listener.denied(error)
     const api = new MailboxApi(edge, denied)
-    const published = edge === named[0] ? undefined : this.#publishedAt(edge.url, this.#mailState)
+    const published = edge === configured[0] ? undefined : this.#publishedAt(edge.url, this.#mailState)
     const mailbox: Mailbox = {
       edge,
       api,

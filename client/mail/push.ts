@@ -2,7 +2,7 @@
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { type EdgeAccess, type EdgeRequest, hostOf, type Waypost } from '../core/index.ts'
+import { type EdgeAccess, type EdgeRequest, hostOf, readEdgeError, type Waypost } from '../core/index.ts'
 import { deviceOf } from './index.ts'
 
 /** A new mailbox can take a few seconds to open, so requests to it are retried. */
@@ -84,7 +84,7 @@ async function mailboxOf(waypost: Waypost, caller: string) {
   const host = hostOf(waypost, 'push')
   if (!host.isPersistent) throw new TypeError(`${caller}: only a client with an \`identity\` gets mail`)
   return {
-    edges: host.edges.named,
+    edges: host.edges.configured,
     path: `v1/mailboxes/${host.self.id}/push?device=${await deviceOf(waypost)}`,
   }
 }
@@ -96,8 +96,7 @@ async function request(edge: EdgeAccess, path: string, init?: EdgeRequest): Prom
     })
     if (response.ok) return response
     // A proxy may respond with HTML instead of JSON, in which case the error only names the status.
-    const { code, message = `status ${response.status}` } =
-      (await response.json().catch(() => undefined))?.error ?? {}
+    const { code, message = `status ${response.status}` } = await readEdgeError(response)
     if (code === 'quota') throw new WaypostError(code, message)
     if (code !== 'no-such-mailbox' || tries === OPENING_TRIES) {
       const isFinal = (response.status < 500 && response.status !== 429) || code === 'push-off'

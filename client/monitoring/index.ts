@@ -96,7 +96,7 @@ export function openReports(waypost: Waypost): void {
     ;(timer as { unref?: () => void }).unref?.()
   }
   const schedule = async (periods: number, periodMsMax = Number.POSITIVE_INFINITY) => {
-    const reportEveryMs = await host.edges.reportEveryMs()
+    const reportEveryMs = (await host.edge.info())?.reportEveryMs ?? 0
     if (reportEveryMs === 0 || host.signal.aborted) return
     wait(Math.min(reportEveryMs, periodMsMax) * periods, () => {
       reports.send()

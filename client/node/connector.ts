@@ -48,7 +48,7 @@ export class NodeConnector implements Connector, PathOwner {
       const gateway = typeof portMapping === 'object' ? portMapping.gateway : undefined
       if (portMapping) connector.#mapping = new PortMapping(connector.listener.port, gateway)
     }
-    if (tcp || connector.rtcLibrary) await host.links.connectWith(connector)
+    if (tcp || connector.rtcLibrary) host.extend({ connector })
     return connector
   }
 

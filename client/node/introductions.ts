@@ -151,7 +151,7 @@ export class Introductions {
         dialled.delete(connectionId)
         socket.close()
         circuit.close()
-        if (host.links.of(endpoint)?.isUsed === false) host.links.close(endpoint)
+        host.links.close(endpoint)
       }
       this.#linkSockets.set(connectionId, { socket, isOurs, end })
       if (address !== undefined) dialled.set(connectionId, address)

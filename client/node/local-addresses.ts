@@ -84,7 +84,10 @@ export class PublicHost {
   }
 
   async #ask(): Promise<void> {
-    const response = await this.#host.fetch('v1/address', { isBackground: true, signal: this.#host.signal })
+    const response = await this.#host.edge.fetch('v1/address', {
+      isBackground: true,
+      signal: this.#host.signal,
+    })
     const { address } = await response.json()
     if (typeof address === 'string' && mayDial({ host: address, port: 443 })) this.known = address
   }

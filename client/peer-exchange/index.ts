@@ -4,6 +4,7 @@
 import { lazy } from '../../protocol/core/base/promises.ts'
 import { hostOf, type Waypost } from '../core/index.ts'
 import { extendDht, ownAnnouncement } from '../dht/index.ts'
+import { rankReferredEdges, readReferredEdges } from './referred-edges.ts'
 
 /** Peer exchange is loaded this long after the first peer connects, so that it does not delay the first messages. */
 const LOAD_AFTER_MS = 5_000
@@ -11,6 +12,9 @@ const LOAD_AFTER_MS = 5_000
 export function openPeerExchange(waypost: Waypost): void {
   const host = hostOf(waypost, 'peer-exchange')
   host.requireRight('dht')
+  // If the configured edge is down from the start, the edges from earlier sessions are the only ones that the client can fail over to.
+  if (host.isPersistent)
+    void readReferredEdges(host).then((edges) => host.edges.recommend(rankReferredEdges(edges, host.network)))
   const load = lazy(async () => {
     try {
       const { PeerExchange } = await import('./peer-exchange.ts')
@@ -26,7 +30,7 @@ export function openPeerExchange(waypost: Waypost): void {
   })
   host.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
   host.onMessage((from, bytes) => void load().then((exchange) => exchange.onMessage(from.id, bytes), ignore))
-  host.edges.on('trouble', () => void load().then((exchange) => exchange.askPeers(), ignore))
+  host.edges.on('outage', () => void load().then((exchange) => exchange.askPeers(), ignore))
   extendDht(waypost, { findPeers: async (limit, signal) => (await load()).peers(limit, signal) })
 }
 

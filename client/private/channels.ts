@@ -93,7 +93,7 @@ export class PrivateChannels {
     if (values === undefined) return void this.#context.host.dropped('malformed')
     const sender = { endpoint: recipientOf(from, true), from: { id: from.id }, room: '' }
     const message = { ...sender, values, via, size: data.length, position: undefined }
-    return whenHandled((handling) => this.#channels.receive({ ...message, handling }))
+    return whenHandled((handling) => this.#channels.receive({ ...message, handling }), via === 'mailbox')
   }
 
   /**

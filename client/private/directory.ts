@@ -173,7 +173,7 @@ export async function requestEdge<Answer>(
   body?: object,
 ): Promise<Answer> {
   const sent = body instanceof Uint8Array ? (body as Uint8Array<ArrayBuffer>) : JSON.stringify(body)
-  const response = await host.fetch(`v1/private/${path}`, {
+  const response = await host.edge.fetch(`v1/private/${path}`, {
     signal,
     isBackground: true,
     ...(body && { method: 'POST', body: sent }),

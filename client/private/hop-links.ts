@@ -64,7 +64,7 @@ export class HopLinks {
       if (wanted.includes(hop)) continue
       room.leave()
       this.#rooms.delete(hop)
-      if (endpoint !== undefined && links.of(endpoint)?.isUsed === false) links.close(endpoint)
+      if (endpoint !== undefined) links.close(endpoint)
     }
   }
 

@@ -33,7 +33,7 @@ export class RelaySocket {
 
   constructor(host: FeatureHost, name: string, tag: string, listener: RelayListener) {
     this.#listener = listener
-    this.socket = host.createSocket({
+    this.socket = host.edge.createSocket({
       ...listener,
       path: `v1/topics/${encodeURIComponent(name)}${tag && `?tag=${tag}`}`,
       room: name,

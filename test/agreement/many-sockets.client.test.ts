@@ -35,7 +35,7 @@ it('sends a certificate of 352 kB to 400 sockets without closing any of them', {
   const open = async () => {
     const host = hostOf(await openClient(edge.url), 'agreement')
     for (let tab = 0; tab < PEER_SOCKETS_MAX; tab++) {
-      const socket = host.createSocket({
+      const socket = host.edge.createSocket({
         path: 'v1/agreements/hall',
         room: 'hall',
         received(bytes) {

@@ -1,9 +1,9 @@
 // The client adds its node id and its edges to the application's announcement, if there is room for them.
 
 import { describe, expect, it } from 'vitest'
-import type { Edge } from '../../client/core/edge/edge.ts'
-import { ownEdges } from '../../client/core/host/edge-directory.ts'
+import type { FeatureHost } from '../../client/core/index.ts'
 import { announcementOf } from '../../client/dht/dht.ts'
+import { ownEdges } from '../../client/dht/index.ts'
 import { DHT_ANNOUNCEMENT_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 
@@ -45,9 +45,13 @@ describe("the client's announcement", () => {
 
 describe('edges in an announcement', () => {
   it('include the current edge and the configured ones, except for URLs with a path', () => {
-    const at = (url: string) => ({ url: new URL(url) }) as Edge
-    const named = [at('https://named/'), at('https://x/below/')]
-    expect(ownEdges({ current: at('https://used/'), named })).toEqual(['https://used/', 'https://named/'])
-    expect(ownEdges({ current: at('https://used/below/'), named: [] })).toEqual([])
+    const at = (url: string) => ({ url: new URL(url) })
+    const of = (used: string, ...configured: string[]) =>
+      ownEdges({ edge: at(used), edges: { configured: configured.map(at) } } as unknown as FeatureHost)
+    expect(of('https://used/', 'https://named/', 'https://x/below/')).toEqual([
+      'https://used/',
+      'https://named/',
+    ])
+    expect(of('https://used/below/')).toEqual([])
   })
 })

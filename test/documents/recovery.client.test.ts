@@ -37,7 +37,7 @@ it('a document reports a refusal from token() once, and only retries when it is 
   await expect.poll(() => document.problem).toBe('refused')
   expect(document.error).toMatchObject({ code: 'not-allowed', message: expect.stringContaining('403') })
   await expect(document.members.invite('read')).rejects.toBe(document.error)
-  expect(await codeOf(hostOf(waypost, 'test').fetch('v1/turn', { withPass: true }))).toBe('not-allowed')
+  expect(await codeOf(hostOf(waypost, 'test').edge.fetch('v1/turn', { withPass: true }))).toBe('not-allowed')
   expect(endpoint.requests).toBe(1)
   await document.close()
   endpoint.status = 200

@@ -2,6 +2,7 @@
 // the newest connection takes over the mailbox.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { Failures } from '../../client/core/base/failures.ts'
 import { Edges } from '../../client/core/edge/edges.ts'
 import { type EdgeAccess, edgeDirectory } from '../../client/core/host/edge-directory.ts'
 import { openSuite } from '../../client/core/identity/identity.ts'
@@ -37,10 +38,16 @@ class Owner {
   constructor({ key, id: bytes, text: id, network }: MailOwner) {
     const [session, sessionSecret] = [suite.random(16), suite.random(16)]
     const identity = { id, bytes, key, session, sessionSecret, connectionId: toBase64url(session) }
-    this.edges = new Edges([new URL(edge.url)], { network, identity, suite, storage: memoryStorage() })
+    this.edges = new Edges([new URL(edge.url)], {
+      network,
+      identity,
+      suite,
+      storage: memoryStorage(),
+      failures: new Failures(),
+    })
     const record = (what: string) => void this.events.push(what)
-    const { named } = edgeDirectory(this.edges)
-    this.socket = (named[0] as EdgeAccess).createSocket({
+    const { configured } = edgeDirectory(this.edges)
+    this.socket = (configured[0] as EdgeAccess).createSocket({
       path: `v1/mailboxes/${id}`,
       subprotocols: (pass) => mailSubprotocols(this.client.connecting(), pass),
       received: (bytes) => this.client.receive(bytes),

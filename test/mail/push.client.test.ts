@@ -89,7 +89,9 @@ it('enablePush() refuses other servers, the mailbox of another peer, and a clien
     'add it to PUSH_SERVICES',
   )
   const init = { method: 'PUT', body: JSON.stringify({ endpoint: `${service.url}/mallory` }) }
-  expect((await hostOf(mallory.waypost, 'test').fetch(`v1/mailboxes/${bob.id}/push`, init)).status).toBe(403)
+  expect((await hostOf(mallory.waypost, 'test').edge.fetch(`v1/mailboxes/${bob.id}/push`, init)).status).toBe(
+    403,
+  )
   await expect(enablePush(await openClient(edge.url), registration(''))).rejects.toThrow('`identity`')
 })
 

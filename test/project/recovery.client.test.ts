@@ -83,7 +83,7 @@ it('stops requesting tokens in the background when the edge rejects them, and re
     const calls: number[] = []
     for (const work of [
       () => host.rooms.join(`waypost/test/${token.mock.calls.length}`).wait(),
-      () => host.fetch('v1/turn', { withPass: true, isBackground: true }),
+      () => host.edge.fetch('v1/turn', { withPass: true, isBackground: true }),
       () => syncClosedDocuments(OpenDocuments.of(host)),
     ]) {
       const before = token.mock.calls.length
@@ -99,7 +99,7 @@ it('stops requesting tokens in the background when the edge rejects them, and re
   secret = TOKEN_SECRET
   await waypost.join(newRoom())
   await host.rooms.join('waypost/test/again').wait()
-  expect((await host.fetch('v1/turn', { withPass: true, isBackground: true })).status).toBe(200)
+  expect((await host.edge.fetch('v1/turn', { withPass: true, isBackground: true })).status).toBe(200)
 })
 
 it.each(['websocket', 'http'])(
@@ -128,7 +128,7 @@ it.each(['websocket', 'http'])(
     await notes.members.invite('read')
     console.log(waypost.status().transport)
     await once(process.stdin.resume(), 'end')
-    const pending = [hostOf(waypost, 'test').fetch('v1/bootstrap'), waypost.join(name)]
+    const pending = [hostOf(waypost, 'test').edge.fetch('v1/bootstrap'), waypost.join(name)]
     for (const call of pending) call.catch(() => {})
     await new Promise((resolve) => setTimeout(resolve, 300))
     endpoint.status = 'hangs'

@@ -8,5 +8,5 @@ import { EdgeClock } from '../../client/core/edge/edge-clock.ts'
  * aborted.
  */
 export function deviceClock(closed = AbortSignal.abort()): EdgeClock {
-  return new EdgeClock({ named: [], current: {} as Edge }, closed)
+  return new EdgeClock({ configured: [], current: {} as Edge }, closed)
 }

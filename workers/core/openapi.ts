@@ -31,7 +31,7 @@ const COMMON_ERRORS: Codes = {
 const ADMIN_ERRORS: Codes = { 401: ['admin-missing'], 403: ['admin-wrong'], 501: ['admin-off'] }
 const PASS_ERRORS: Codes = {
   401: ['pass-missing', 'pass-malformed', 'pass-expired', 'pass-forged'],
-  403: ['pass-foreign', 'blacklisted', 'not-allowed'],
+  403: ['pass-foreign', 'blacklisted', 'not-allowed', 'token-expired'],
 }
 const COMPAT_ERRORS: Codes = { 403: ['blacklisted', 'not-allowed'] }
 const NAME_ERRORS: Codes = { 400: ['bad-name'] }

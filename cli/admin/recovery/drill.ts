@@ -108,7 +108,7 @@ class DrillData {
     const { host } = this.#mailboxes[0] as Mailbox
     await inParallel(this.#records.slice(0, RECORDS_READ), async (key) => {
       const read = async () => {
-        const response = await host.fetch(`v1/dht/records/${key}`)
+        const response = await host.edge.fetch(`v1/dht/records/${key}`)
         if (!response.ok && response.status !== 404) return response
         return Response.json(peerIdText(sha256(new Uint8Array(await response.arrayBuffer()))) === key)
       }
@@ -165,7 +165,7 @@ class DrillData {
   }
 
   #request<Answer>(host: FeatureHost, path: string, init: RequestInit): Promise<Answer> {
-    return withRetries(this.#edge, () => host.fetch(path, { ...init, withPass: true }))
+    return withRetries(this.#edge, () => host.edge.fetch(path, { ...init, withPass: true }))
   }
 }
 

@@ -7,6 +7,7 @@ import type { MemberAccess } from '../../../protocol/core/room/client/roster.ts'
 import type { FailureReason } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ByteStream, Contact, RoomState, Via } from '../api.ts'
+import type { FailureCounts } from './failures.ts'
 
 export type { DeclineReason, FailureReason, PeerId }
 
@@ -98,13 +99,8 @@ export interface EdgeStatus {
 }
 
 /** Each feature adds its own status by declaring it here, from its own folder. */
-export interface FeatureStatus {
-  /**
-   * Failures in the background work of features, keyed by feature and activity, each with its latest error. Undefined if nothing has
-   * failed.
-   */
-  readonly failures?: Readonly<Record<string, { readonly count: number; readonly last: string }>>
-}
+// biome-ignore lint/suspicious/noEmptyInterface: features add their fields by declaration merging
+export interface FeatureStatus {}
 
 export interface ClientReport extends FeatureStatus {
   readonly version: string
@@ -120,6 +116,8 @@ export interface ClientReport extends FeatureStatus {
   readonly links: readonly LinkStatus[]
   /** The implementation of each algorithm: the platform's, JavaScript, or both together. */
   readonly crypto: Readonly<Record<Algorithm, Backend>>
+  /** Errors in background work, by activity. Undefined if nothing has failed. */
+  readonly failures: FailureCounts | undefined
   /** How many incoming messages were dropped, by reason. */
   readonly drops: Readonly<Record<string, number>>
 }

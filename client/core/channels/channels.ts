@@ -5,7 +5,7 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
-import { DAY_MS, MIB } from '../../../protocol/core/base/units.ts'
+import { MIB } from '../../../protocol/core/base/units.ts'
 import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/messages.ts'
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
@@ -16,7 +16,6 @@ import type {
   ChannelEvents,
   ChannelOptions,
   Contact,
-  MailOptions,
   MailReceipt,
   Receipt,
   RoomChannel,
@@ -27,7 +26,7 @@ import type {
 } from '../api.ts'
 import { nowMs, setAlarm } from '../base/clock.ts'
 import { FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
-import { checkChoice, checkDuration, checkOptions } from '../base/options.ts'
+import { checkChoice, checkOptions } from '../base/options.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { Handling } from '../link/peer-link.ts'
 import { type ChannelMessage, type ChannelOwner, type ReceivedMessage, reject } from './messages.ts'
@@ -141,8 +140,6 @@ const WAITING_OVERHEAD_BYTES = 512
 
 /** How many streams and files may wait for a channel's first listener. Further ones are refused. */
 const WAITING_STREAMS_MAX = 16
-/** Maximum value of `ttlMs`. No mailbox keeps a message for more than 30 days. */
-const TTL_MAX_MS = 30 * DAY_MS
 const TRANSFER_OPTIONS = ['to', 'timeoutMs', 'signal', 'onProgress']
 
 export function isReservedChannel(name: string): boolean {
@@ -284,7 +281,7 @@ export class Channels<From extends Contact> {
     message: unknown,
     options: SendOptions & { readonly to?: To } = {},
   ): Promise<Receipt> {
-    checkSendOptions('send', options, this.#owner.room === '' ? ['ttlMs'] : [])
+    checkSendOptions('send', options, this.#owner.extraSendOptions)
     this.#owner.checkRight(options.to)
     const id = newMessageId(!(options.to as Partial<Endpoint> | undefined)?.connectionId)
     const bytes = encodeCbor([this.#owner.room, channel, id, message], 'message')
@@ -397,10 +394,9 @@ class NamedChannel<From> {
 
   /** Buffers the message until the first listener is added. */
   #keep(waiting: WaitingMessage<From>): void {
-    const { from, via, size, handling } = waiting.message
+    const { from, size, handling } = waiting.message
     this.#inWindow.delete(waiting)
-    // Mail has its own limits, and a mailed message stays stored until a listener has handled it.
-    if (via === 'mailbox') return
+    if (handling.isStored) return
     const cost = size + WAITING_OVERHEAD_BYTES
     if (!this.#port.hold(from, cost)) return this.#reject(waiting, 'overloaded')
     waiting.cost = cost
@@ -510,9 +506,8 @@ function newMessageId(isForAllEndpoints: boolean): Uint8Array {
   return id
 }
 
-function checkSendOptions(what: string, options: MailOptions, more: readonly string[] = []): void {
+function checkSendOptions(what: string, options: SendOptions, more: readonly string[] = []): void {
   checkOptions(what, options, ['to', 'timeoutMs', 'signal', 'priority', 'reliable', ...more])
-  checkDuration(`${what}: ttlMs`, options.ttlMs, TTL_MAX_MS)
   checkChoice(`${what}: priority`, options.priority ?? 'normal', PRIORITIES)
   const { signal } = options
   if (signal?.aborted) throw new WaypostError('aborted', `${what}: aborted`, { cause: signal.reason })

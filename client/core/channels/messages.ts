@@ -1,7 +1,7 @@
 // The interface between channels and their owner, which is a room or the client, and the messages that pass between the two.
 
-import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { unlessMalformed } from '../../../protocol/core/base/codec.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { isPosition, type Position } from '../../../protocol/core/room/delivery/messages.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
@@ -19,7 +19,9 @@ export interface OwnerSendOptions extends SendOptions {
 export interface ChannelOwner {
   /** The first value of every message: the room's name, or '' for the client's own channels. */
   readonly room: string
-  /** Once this is true, messages are neither delivered nor acknowledged, so mail stays stored for the next run. */
+  /** The options that `send()` accepts in addition to `SendOptions`. */
+  readonly extraSendOptions?: readonly string[]
+  /** Once this is true, messages are neither delivered nor acknowledged, so a transport that stores them still has them after a restart. */
   readonly isClosed?: boolean
   /** Sends to one peer, or to everyone in the room if `to` is missing. Resolves with the route that the message took. */
   send(bytes: Uint8Array, options: OwnerSendOptions, id?: Uint8Array, channel?: string): Promise<Via>
@@ -36,8 +38,10 @@ export interface ChannelOwner {
 }
 
 /** Resolves when the message has been handled or refused. Use this for transports that cannot report the outcome to the sender. */
-export function whenHandled(receive: (handling: Handling) => void): Promise<void> {
-  return new Promise((resolve) => receive({ accept() {}, refuse: () => resolve(), finish: () => resolve() }))
+export function whenHandled(receive: (handling: Handling) => void, isStored = false): Promise<void> {
+  return new Promise((resolve) =>
+    receive({ isStored, accept() {}, refuse: () => resolve(), finish: () => resolve() }),
+  )
 }
 
 export interface ReceivedMessage {
@@ -73,12 +77,7 @@ export function decodeMessage(
 
 /** Returns no values if the bytes are malformed. */
 export function tryDecodeCbor(bytes: Uint8Array): readonly unknown[] {
-  try {
-    return decodeCbor(bytes)
-  } catch (error) {
-    if (error instanceof WireError) return []
-    throw error
-  }
+  return unlessMalformed(() => decodeCbor(bytes)) ?? []
 }
 
 const DROP_REASONS: Readonly<Record<Rejection, DropReason>> = {

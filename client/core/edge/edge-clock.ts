@@ -28,7 +28,7 @@ const CORRECTION_MAX_MS = 48 * HOUR_MS
 const FIRST_ANSWER_MS = 1_000
 
 export class EdgeClock {
-  readonly #edges: Pick<Edges, 'named' | 'current'>
+  readonly #edges: Pick<Edges, 'configured' | 'current'>
   readonly #handlers = new Set<() => void>()
   /** The offset that converts monotonic time to a date. */
   #offsetMs = wallClockMs() - nowMs()
@@ -37,7 +37,7 @@ export class EdgeClock {
   #ready: Promise<void> | undefined
   #setting: Promise<void> | undefined
 
-  constructor(edges: Pick<Edges, 'named' | 'current'>, closed: AbortSignal) {
+  constructor(edges: Pick<Edges, 'configured' | 'current'>, closed: AbortSignal) {
     this.#edges = edges
     const stop = watchClock(() => (this.#ready === undefined ? this.#apply() : void this.synchronize()))
     if (closed.aborted) stop()
@@ -67,17 +67,17 @@ export class EdgeClock {
 
   /** Requests the edge's time. Resolves even if the edge does not respond. */
   synchronize(): Promise<void> {
-    this.#setting ??= this.#ask().then(() => {
+    this.#setting ??= this.#requestTime().then(() => {
       this.#setting = undefined
       this.#apply()
     })
     return this.#setting
   }
 
-  async #ask(): Promise<void> {
-    const { named, current } = this.#edges
-    const edge = named.includes(current) ? current : named[0]
-    // Ignore failures here. The calls that need the edge will report that it is unreachable.
+  async #requestTime(): Promise<void> {
+    const { configured, current } = this.#edges
+    const edge = configured.includes(current) ? current : configured[0]
+    // If the request fails, `edge.problem` records the error, and the last known correction still applies.
     const info = await (edge?.info ? edge.refreshInfo() : edge?.fetchInfo())?.catch(() => undefined)
     if (info?.dateMs !== undefined) this.#skewMs = info.dateMs - wallClockMs()
   }

@@ -1,11 +1,9 @@
-// Fetches and stores information about edges: each edge's own description from GET /v1/bootstrap, and the additional edges that other edges
-// and peers advertise.
+// Reads what an edge says about itself: its description from GET /v1/bootstrap, the other edges that it lists, and its error responses.
 
 import { readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
 import {
   type AttemptInfo,
   type IceServer,
@@ -13,27 +11,12 @@ import {
   parseAttemptInfo,
   parseIceServers,
   parsePathInfo,
-  type ReferredEdge,
 } from '../../../protocol/core/edge/bootstrap.ts'
 import { quotaProblemOfResponse } from '../../../protocol/core/edge/budget/quota.ts'
 import { REGION_LENGTH_MAX } from '../../../protocol/core/edge/regions.ts'
-import {
-  EDGE_REFERRERS_MAX,
-  EDGE_URL_LENGTH_MAX,
-  EDGES_LEARNT_MAX,
-  REFERRED_EDGE_KEPT_MS,
-  REFERRED_EDGES_KEPT_MAX,
-} from '../../../protocol/core/failover/limits.ts'
+import { EDGE_URL_LENGTH_MAX, EDGES_LEARNT_MAX } from '../../../protocol/core/failover/limits.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Storage } from '../identity/storage.ts'
-
-export interface EdgeAddress {
-  readonly url: URL
-  readonly network: string
-  readonly client?: { readonly identity: { readonly connectionId: string }; readonly closed?: AbortSignal }
-  /** Returns the URL of a path, with the network in its query. */
-  address(path: string): URL
-}
+import type { Edge, EdgeClient } from './edge.ts'
 
 export interface EdgeInfo {
   /** True for a closed edge, on which the application decides who is admitted. */
@@ -56,11 +39,8 @@ export interface EdgeInfo {
 const ANSWER_TIMEOUT_MS = 10_000
 
 /** Returns a signal that also aborts when the client closes, so that no request keeps a process alive. */
-export function untilClosed(
-  { client }: EdgeAddress,
-  ...signals: (AbortSignal | null | undefined)[]
-): AbortSignal {
-  return AbortSignal.any([client?.closed, ...signals].filter((signal) => !!signal))
+export function untilClosed({ client }: Edge, ...signals: (AbortSignal | null | undefined)[]): AbortSignal {
+  return AbortSignal.any([client.closed, ...signals].filter((signal) => !!signal))
 }
 
 /** Returns true for HTTP statuses that are worth retrying. */
@@ -71,14 +51,14 @@ export const isTemporaryStatus = (status: number) => status >= 500 || status ===
  * with `not-allowed` or `version-mismatch` if a retry would not help.
  */
 export async function requestEdgeInfo(
-  edge: EdgeAddress,
-  storage: Storage,
+  edge: Edge,
   signal = AbortSignal.timeout(ANSWER_TIMEOUT_MS),
 ): Promise<EdgeInfo> {
-  const { url, network } = edge
+  const { url } = edge
+  const { network, identity, storage, failures } = edge.client
   const address = edge.address('v1/bootstrap')
   // The response includes a ticket for reporting direct connection attempts, which is valid only for this endpoint.
-  if (edge.client) address.searchParams.set('tab', edge.client.identity.connectionId)
+  address.searchParams.set('tab', identity.connectionId)
   let response: Response
   let text: string
   try {
@@ -100,17 +80,18 @@ export async function requestEdgeInfo(
   if (info.others.length > 0)
     await storage
       .commit(new Map([[othersKey(url, network), utf8(JSON.stringify(info.others))]]))
-      .catch(() => {}) // The list is only a cache, and the next response includes it again.
+      .catch(failures.reporter('storing the list of edges'))
   return info
 }
 
 /** Returns the other edges that this edge listed in its last response. */
 export async function readOtherEdges(
   url: URL,
-  { network, storage }: { readonly network: string; readonly storage: Storage },
+  { network, storage, failures }: EdgeClient,
 ): Promise<readonly string[]> {
-  // An unreadable cache counts as empty.
-  const bytes = await storage.get(othersKey(url, network)).catch(() => undefined)
+  const bytes = await storage
+    .get(othersKey(url, network))
+    .catch(failures.reporter('reading the list of edges'))
   return othersIn(parseJson(new TextDecoder().decode(bytes)), url)
 }
 
@@ -124,6 +105,33 @@ export function edgeUrl(text: unknown, isSecure: boolean): string | undefined {
   return protocol === 'https:' || (protocol === 'http:' && !isSecure) ? `${origin}/` : undefined
 }
 
+export interface EdgeError {
+  /** Undefined if the body is not an edge's error response. It may be a captive portal's page, for example. */
+  readonly code: string | undefined
+  readonly message: string | undefined
+  /** 0 if the edge did not specify a delay. */
+  readonly retryAfterMs: number
+}
+
+/** Reads the error from the parsed JSON body of an edge's response. */
+export function edgeErrorOf(body: unknown): EdgeError {
+  const { code, message, retryAfterMs } = (body as { error?: Record<string, unknown> } | null)?.error ?? {}
+  return {
+    code: typeof code === 'string' ? code : undefined,
+    message: typeof message === 'string' ? message : undefined,
+    retryAfterMs: typeof retryAfterMs === 'number' && retryAfterMs > 0 ? retryAfterMs : 0,
+  }
+}
+
+/** Like `edgeErrorOf`, but reads the body from a copy of the response. */
+export async function readEdgeError(response: Response): Promise<EdgeError> {
+  const text = await response
+    .clone()
+    .text()
+    .catch(() => '') // A body that breaks off is treated like any other that holds no error.
+  return edgeErrorOf(parseJson(text))
+}
+
 const othersKey = (url: URL, network: string) => `other edges ${url.href} ${network}`
 
 function parseInfo(body: unknown, { ok, status }: Response, url: URL): EdgeInfo {
@@ -131,7 +139,7 @@ function parseInfo(body: unknown, { ok, status }: Response, url: URL): EdgeInfo 
     (body ?? {}) as Record<string, unknown>
   // A 404 without Waypost's error body must come from some other server.
   if (!ok && (status !== 404 || error)) {
-    const why = (error as { message?: unknown } | undefined)?.message ?? `status ${status}`
+    const why = edgeErrorOf(body).message ?? `status ${status}`
     throw new WaypostError('not-allowed', `${url.origin} refused: ${why}`)
   }
   const { wire } = (version ?? {}) as { wire?: unknown }
@@ -186,63 +194,13 @@ function parseJson(text: string): unknown {
   }
 }
 
-// ---- edges that peers have referred us to (see protocol/peer-exchange/) ----------------------------------------------
-
-const storageKey = (network: string) => `referred edges ${network}`
-
 /**
  * Returns false if the client may contact only edges that the application configured. This matters because an edge sees the client's IP
  * address and its token.
  */
-export function mayUseLearntEdges(client: {
+export function mayUseDiscoveredEdges(client: {
   readonly notDirect?: string | undefined
   readonly tokens?: unknown
 }): boolean {
   return client.notDirect !== 'relay-only' && client.tokens === undefined
-}
-
-/** Skips entries that are damaged or too old. */
-export async function readReferredEdges(
-  store: Pick<Storage, 'get'>,
-  network: string,
-  isSecure: boolean,
-  nowMs: number,
-): Promise<readonly ReferredEdge[]> {
-  // An unreadable cache counts as empty.
-  const bytes = await store.get(storageKey(network)).catch(() => undefined)
-  const stored = parseJson(new TextDecoder().decode(bytes))
-  return (Array.isArray(stored) ? stored : []).slice(0, REFERRED_EDGES_KEPT_MAX).flatMap((one) => {
-    const { url, referrers, referredAtMs } = (one ?? {}) as Record<string, unknown>
-    const read = edgeUrl(url, isSecure)
-    if (read === undefined || !isTexts(referrers) || typeof referredAtMs !== 'number') return []
-    if (nowMs - referredAtMs >= REFERRED_EDGE_KEPT_MS) return []
-    return [{ url: read, referrers: referrers.slice(0, EDGE_REFERRERS_MAX), referredAtMs }]
-  })
-}
-
-/** Ignores storage failures, because the list is only a cache and peers will send it again. */
-export async function storeReferredEdges(
-  store: Pick<Storage, 'commit'>,
-  network: string,
-  edges: readonly ReferredEdge[],
-): Promise<void> {
-  await store.commit(new Map([[storageKey(network), utf8(JSON.stringify(edges))]])).catch(() => {})
-}
-
-/**
- * Ranks edges that several peers recommended above those that only one peer recommended. Otherwise an attacker could invent a URL that
- * sorts first.
- */
-export function rankReferredEdges(edges: readonly ReferredEdge[], network: string): readonly string[] {
-  const ranked = (some: readonly ReferredEdge[]) =>
-    rendezvousOrder(
-      some.map(({ url }) => url),
-      network,
-    )
-  const isOfSeveral = ({ referrers }: ReferredEdge) => referrers.length > 1
-  return [...ranked(edges.filter(isOfSeveral)), ...ranked(edges.filter((edge) => !isOfSeveral(edge)))]
-}
-
-function isTexts(value: unknown): value is string[] {
-  return Array.isArray(value) && value.every((each) => typeof each === 'string')
 }

@@ -1,6 +1,9 @@
 // Performs the effects of a reconnecting socket (protocol/core/reconnecting-socket/): obtains a pass and a token, opens a WebSocket or an
 // HTTP tunnel, renews its lease, and reports its events back to the machine. It also remembers why the last attempt failed, for error
 // messages.
+//
+// The machine decides when to connect, retry and give up. Each attempt passes through this class in the same order: `obtainPass`, then
+// `open`, then `accepted` once the edge has welcomed the socket. `lost` ends an attempt at any of these steps, and `stop` ends the last one.
 
 import { nameOf } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -12,6 +15,7 @@ import type {
 import {
   CLOSE_CODE_BASE,
   CLOSE_RECONNECTING,
+  isDenial,
   REFUSAL,
   RENEW_LEASE,
 } from '../../../protocol/core/wire/frame-registry.ts'
@@ -51,16 +55,14 @@ export class EdgeSocket {
   #admissionError: unknown
   /** Why the edge closed the last socket, if it gave a reason. */
   #closeError: unknown
-  #asking = new AbortController()
+  /** Cancels the request for a pass and a token. Undefined once that request has succeeded. */
+  #admission: AbortController | undefined
   #renewing = new AbortController()
   #socket: WebSocket | TunnelSocket | undefined
+  /** Whether the edge has accepted the current socket, only an earlier one, or none so far. */
+  #accepted: 'current' | 'earlier' | 'none' = 'none'
   /** True until the newest socket receives a message or a close code, and again once the machine has abandoned that socket. */
   #isSilent = false
-  #isAccepted = false
-  #isAdmitting = false
-  #wasAccepted = false
-  /** True if the edge has refused an expired token since it last accepted a socket. */
-  #wasExpired = false
   /** This socket's key in `Edge.rejections`. Undefined for a room or topic that the application opened itself. */
   readonly #work: string | undefined
 
@@ -75,7 +77,7 @@ export class EdgeSocket {
   /** The most likely reason why the socket is not connected. */
   get cause(): unknown {
     const { edge } = this
-    const tokenProblem = this.#isAdmitting ? edge.client.tokens?.problem(this.#options.room) : undefined
+    const tokenProblem = this.#admission && edge.client.tokens?.problem(this.#options.room)
     return this.#admissionError ?? tokenProblem ?? this.#closeError ?? edge.problem
   }
 
@@ -90,19 +92,8 @@ export class EdgeSocket {
     const url = this.edge.address(path)
     url.protocol = url.protocol === 'https:' ? 'wss:' : 'ws:'
     const closed = ({ code, reason }: { code: number; reason: string }) => {
-      // A token can expire on its way to the edge. The refusal is final only if the next token has expired too.
-      if (reason.includes(' has expired') && code === CLOSE_CODE_BASE + REFUSAL['not-allowed']) {
-        this.#wasExpired = !this.#wasExpired
-        if (this.#wasExpired) code = CLOSE_CODE_BASE + REFUSAL['lease-ended']
-      }
       if (code !== CLOSE_CODE_BASE + REFUSAL.blacklisted)
         this.#closeError = closeError(this.edge, code, reason)
-      if (
-        this.#work !== undefined &&
-        code === CLOSE_CODE_BASE + REFUSAL['not-allowed'] &&
-        this.#closeError instanceof WaypostError
-      )
-        this.edge.rejections.set(this.#work, this.#closeError)
       this.#isSilent &&= code === ABNORMAL
       dispatch({ kind: 'socketClosed', socket, code, reason })
     }
@@ -123,12 +114,12 @@ export class EdgeSocket {
       if (typeof data !== 'string')
         return dispatch({ kind: 'socketMessage', socket, bytes: new Uint8Array(data) })
       dispatch({ kind: 'socketText', socket, text: data })
-      if (data.startsWith(RENEW_LEASE) && this.#socket === opened) void this.#keepLease(data, closed)
+      if (data.startsWith(RENEW_LEASE) && this.#socket === opened) void this.#renewLease(data, closed)
     }
     this.#socket.onclose = closed
   }
 
-  async #keepLease(
+  async #renewLease(
     message: string,
     closed: (event: { code: number; reason: string }) => void,
   ): Promise<void> {
@@ -162,16 +153,23 @@ export class EdgeSocket {
     }
   }
 
-  /** Called when the edge has accepted the socket, and when the socket is lost. */
-  changed(isAccepted: boolean): void {
-    const lost = this.#isAccepted ? 'lost' : 'refused'
-    this.#setAccepted(isAccepted)
-    if (isAccepted) this.#wasExpired = false
-    else this.#renewing.abort()
-    if (isAccepted) this.#closeError = this.edge.problem = undefined
-    if (isAccepted && !this.#wasAccepted && this.#work === undefined) this.#options.edges.forgetRefusal()
-    this.#wasAccepted ||= isAccepted
-    this.#options.edges.socketEvent(this.edge, isAccepted ? 'accepted' : lost, this.#isSilent)
+  /** Called when the edge has accepted the socket. */
+  accepted(): void {
+    const { edges } = this.#options
+    const before = this.#accepted
+    this.#accepted = 'current'
+    if (before !== 'current') edges.socketChanged(true)
+    this.#closeError = this.edge.problem = undefined
+    // The edge has admitted the user to something that the application opened, so they may have signed in since an earlier refusal.
+    if (before === 'none' && this.#work === undefined) edges.forgetRefusal()
+    edges.socketEvent(this.edge, 'accepted')
+  }
+
+  /** Called when an attempt has failed, or an accepted socket has broken. */
+  lost(): void {
+    const outcome = this.#accepted === 'current' ? 'lost' : 'refused'
+    this.#disconnected()
+    this.#options.edges.socketEvent(this.edge, outcome, this.#isSilent)
   }
 
   /** Stores a new pass that the edge sent on this socket. */
@@ -180,27 +178,28 @@ export class EdgeSocket {
     this.#options.dispatch({ kind: 'pass', pass, renewAtMs: this.edge.renewAtMs })
   }
 
-  /** Stops the socket from reconnecting. */
-  stop(): void {
-    this.#setAccepted(false)
-    this.#asking.abort()
-    this.#renewing.abort()
+  /** Called when the machine has given up for this reason, or when the owner closes the socket. */
+  stop(reason?: string): void {
+    this.#disconnected()
+    this.#admission?.abort()
+    if (reason === 'not-allowed' && this.#work !== undefined && this.#closeError instanceof WaypostError)
+      this.edge.rejections.set(this.#work, this.#closeError)
   }
 
-  #setAccepted(isAccepted: boolean): void {
-    if (this.#isAccepted === isAccepted) return
-    this.#isAccepted = isAccepted
-    this.#options.edges.socketChanged(isAccepted)
+  #disconnected(): void {
+    this.#renewing.abort()
+    if (this.#accepted !== 'current') return
+    this.#accepted = 'earlier'
+    this.#options.edges.socketChanged(false)
   }
 
   async #obtainPass(): Promise<void> {
     const { edges, edge = edges.current, room, dispatch } = this.#options
-    this.#asking.abort()
-    this.#asking = new AbortController()
-    const { signal } = this.#asking
+    this.#admission?.abort()
+    this.#admission = new AbortController()
+    const { signal } = this.#admission
     this.edge = edge
     this.#isSilent = false
-    this.#isAdmitting = true
     const rejection = edge.rejections.get(this.#work ?? '')
     try {
       await edge.diagnosis
@@ -209,8 +208,7 @@ export class EdgeSocket {
         '',
       )
       if (signal.aborted) return
-      this.#admissionError = undefined
-      this.#isAdmitting = false
+      this.#admission = this.#admissionError = undefined
       dispatch({ kind: 'pass', pass, renewAtMs: edge.renewAtMs })
     } catch (error) {
       if (signal.aborted) return
@@ -238,9 +236,10 @@ export class EdgeSocket {
 }
 
 function closeError({ url }: Edge, code: number, reason: string): WaypostError | undefined {
-  const [, denial] = reason.split('not-allowed ')
-  if (denial !== undefined) return new WaypostError('not-allowed', denial)
   const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
+  // A close reason consists of the refusal's name, optionally followed by a space and an explanation.
+  const explanation = reason.slice(`${refusal} `.length)
+  if (isDenial(refusal) && explanation !== '') return new WaypostError('not-allowed', explanation)
   if (refusal === 'quota') return new WaypostError(refusal, reason.replace(' ', ': '))
   const hint = 'Try again later.'
   return (

@@ -15,6 +15,7 @@ import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import { nowMs } from '../base/clock.ts'
+import type { Failures } from '../base/failures.ts'
 import { loadFailed } from '../base/lazy-code.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { HeldPass, PassStore } from '../identity/pass-store.ts'
@@ -30,6 +31,7 @@ export interface EdgeClient {
   readonly identity: Identity
   readonly suite: Suite
   readonly storage: Storage
+  readonly failures: Failures
   readonly tokens?: Tokens | undefined
   /** Set in Node, where closing a WebSocket on a dead connection needs a workaround. */
   readonly nodeSockets?: typeof import('./node-web-socket.ts') | undefined
@@ -114,10 +116,6 @@ export class Edge {
     else nodeSockets.closeWebSocket(socket, code)
   }
 
-  get network(): string {
-    return this.client.network
-  }
-
   /**
    * Resolves to a pass for this edge. If the client has no pass yet, it uses a signed pass request in its place for a room's socket, and
    * requests a pass over HTTP in all other cases. Rejects with `aborted`, `edge-unreachable` or `not-allowed`.
@@ -154,7 +152,7 @@ export class Edge {
   renewed(pass: string): void {
     // The pass is new, so its lifetime begins now, whatever our clock says.
     this.#hold({ pass, untilMs: Date.now() + PASS_LIFETIME_MS - MARGIN_MS })
-    this.client.passes?.set(this.#name, this.#held)
+    this.#storePass()
   }
 
   /** Called when the edge has refused this pass or pass request. The next request must answer `challenge`. */
@@ -162,7 +160,7 @@ export class Edge {
     this.#challenge = challenge
     if (this.#held?.pass !== pass.split('.')[0]) return
     this.#held = undefined
-    this.client.passes?.set(this.#name, undefined)
+    this.#storePass()
   }
 
   /** Stores a challenge from the edge, which the next request for a pass will answer. */
@@ -181,7 +179,7 @@ export class Edge {
   async refreshInfo(signal?: AbortSignal): Promise<EdgeInfo> {
     const { requestEdgeInfo } = await import('./edge-info.ts').catch(loadFailed)
     try {
-      this.info = await requestEdgeInfo(this, this.client.storage, signal)
+      this.info = await requestEdgeInfo(this, signal)
       this.problem = undefined
       return this.info
     } catch (error) {
@@ -193,6 +191,11 @@ export class Edge {
   /** Records that the server at this URL cannot serve this client, so that no further sockets are opened to it. */
   refuse(error: WaypostError): void {
     this.#refusal = { error, untilMs: nowMs() + REFUSAL_MS }
+  }
+
+  #storePass(): void {
+    const { passes, failures } = this.client
+    passes?.set(this.#name, this.#held).catch(failures.reporter('storing a pass'))
   }
 
   #hold(held: HeldPass): void {

@@ -11,15 +11,15 @@ export interface EdgeEvents {
   /** The client has switched to another edge. */
   moved(): void
   /** An edge has failed, and no other one is known to work. */
-  trouble(): void
+  outage(): void
   /** A socket has opened or closed. `hadFailed` is true if no edge was known to work before this event. */
   online(isOnline: boolean, hadFailed: boolean): void
 }
 
 export class Edges {
   readonly client: EdgeClient
-  /** The edges that the application configured. The client can be reached at each of them. */
-  readonly named: readonly Edge[]
+  /** The edges that the application passed to `connect()`. */
+  readonly configured: readonly Edge[]
   /** The edge in use, at which rooms are joined. */
   current: Edge
   /** Edge URLs recommended by peers, in order of preference. They are used when no other edge responds. */
@@ -27,9 +27,9 @@ export class Edges {
   failover: Failover | undefined
   /** What `status()` shows if peers have recommended other edges, but failover has not been loaded. */
   statusBeforeFailover: readonly EdgeStatus[] | undefined
-  readonly events = new Listeners<EdgeEvents>('edges', ['moved', 'trouble', 'online'])
+  readonly events = new Listeners<EdgeEvents>('edges', ['moved', 'outage', 'online'])
   /** True while no edge is known to work. */
-  isTroubled = false
+  hasOutage = false
   #openSockets = 0
   #loading: Promise<Failover | undefined> | undefined
   readonly #closing = new AbortController()
@@ -38,8 +38,8 @@ export class Edges {
     if (urls.length > EDGES_MAX || new Set(urls.map(({ href }) => href)).size < urls.length)
       throw new RangeError(`connect: there must be at most ${EDGES_MAX} edges, all different`)
     this.client = { ...client, closed: this.#closing.signal }
-    this.named = urls.map((url) => new Edge(url, this.client))
-    this.current = this.named[0] as Edge
+    this.configured = urls.map((url) => new Edge(url, this.client))
+    this.current = this.configured[0] as Edge
     if (urls.length > 1) void this.#load()
   }
 
@@ -48,15 +48,10 @@ export class Edges {
     return this.failover?.status ?? this.statusBeforeFailover
   }
 
-  /** Why requests outside a room are currently failing, if known. This is used to explain timeouts. */
-  get problem(): Error | undefined {
-    return this.client.tokens?.problem() ?? this.current.problem
-  }
-
   /** Allows background work to try again, because the user may have signed in since `token()` or an edge refused it. */
   forgetRefusal(): void {
     this.client.tokens?.forgetRefusal()
-    for (const edge of [this.current, ...this.named]) edge.rejections.clear()
+    for (const edge of [this.current, ...this.configured]) edge.rejections.clear()
   }
 
   /** True while a socket to an edge is open. */
@@ -66,7 +61,7 @@ export class Edges {
 
   socketChanged(isOpen: boolean): void {
     this.#openSockets += isOpen ? 1 : -1
-    this.events.emit('online', this.isOnline, this.isTroubled)
+    this.events.emit('online', this.isOnline, this.hasOutage)
   }
 
   moveTo(edge: Edge): void {
@@ -74,9 +69,9 @@ export class Edges {
     this.events.emit('moved')
   }
 
-  troubled(): void {
-    this.isTroubled = true
-    this.events.emit('trouble')
+  reportOutage(): void {
+    this.hasOutage = true
+    this.events.emit('outage')
   }
 
   /**
@@ -84,21 +79,21 @@ export class Edges {
    * answering pings.
    */
   socketEvent(edge: Edge, outcome: SocketOutcome, isSilent = false): void {
-    if (outcome === 'accepted') this.isTroubled = false
+    if (outcome === 'accepted') this.hasOutage = false
     else
       edge.diagnosis ??= import('./diagnosis.ts')
         .then((code) => code.diagnose(edge, outcome === 'lost', isSilent))
-        .catch(() => {}) // The page is offline and cannot load the code. The next failure imports it again.
+        .catch(this.client.failures.reporter('diagnosing a socket')) // The next failed socket starts a new diagnosis.
         .then(() => {
           edge.diagnosis = undefined
         })
     if (this.failover !== undefined) return this.failover.socketEvent(edge, outcome, isSilent)
     if (outcome === 'accepted') {
-      if (this.client.isPersistent) edge.fetchInfo().catch(() => {}) // Callers that need the info will retry.
+      if (this.client.isPersistent) edge.fetchInfo().catch(() => {}) // `edge.problem` records the error.
       return
     }
     void this.#load().then((failover) => {
-      if (failover === undefined) this.troubled()
+      if (failover === undefined) this.reportOutage()
       else failover.socketEvent(edge, outcome, isSilent)
     })
   }
@@ -113,7 +108,7 @@ export class Edges {
   #load(): Promise<Failover | undefined> {
     this.#loading ??= import('./failover.ts')
       .then(({ openFailover }) => openFailover(this))
-      .catch(() => undefined) // The page is offline and cannot load the code. The next failure imports it again.
+      .catch(this.client.failures.reporter('starting failover')) // The next failed socket tries again.
       .then((failover) => {
         this.#loading = undefined
         if (this.#closing.signal.aborted) failover?.close()

@@ -77,11 +77,12 @@ export class FeatureSocket {
       },
       wantPass: () => options.passWanted?.(),
       interrupted: () => {
-        socket.changed(false)
+        socket.lost()
         options.lost()
       },
       ended: (reason) => {
         const error = this.errorOf(reason)
+        socket.stop(reason)
         this.close()
         options.ended(error, reason)
       },
@@ -137,7 +138,7 @@ export class FeatureSocket {
   accepted(pingMs: number, pass = ''): void {
     if (this.state !== 'connecting') return
     this.#connection.joined(pingMs, nowMs())
-    this.#socket.changed(true)
+    this.#socket.accepted()
     if (pass !== '') this.passRenewed(pass)
   }
 

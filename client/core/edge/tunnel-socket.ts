@@ -9,7 +9,8 @@ import {
   TUNNEL_POST_LENGTH_MAX,
 } from '../../../protocol/core/edge/tunnel/events.ts'
 import { watchPageHide } from '../base/page-events.ts'
-import type { EdgeAddress } from './edge-info.ts'
+import type { Edge } from './edge.ts'
+import { readEdgeError } from './edge-info.ts'
 
 /** Minimum interval between a tunnel's requests, because all clients behind one proxy share a rate limit. */
 const TUNNEL_POST_PERIOD_MS = 50
@@ -27,13 +28,13 @@ export class TunnelSocket {
   binaryType: BinaryType = 'arraybuffer'
   onmessage: ((event: MessageEvent) => void) | null = null
   onclose: ((event: CloseEvent) => void) | null = null
-  readonly #edge: EdgeAddress
+  readonly #edge: Edge
   readonly #ended = new AbortController()
   #key = ''
   #unsent = ''
   #isPosting = false
 
-  constructor(edge: EdgeAddress, url: URL, subprotocols: readonly string[]) {
+  constructor(edge: Edge, url: URL, subprotocols: readonly string[]) {
     this.#edge = edge
     const path = url.pathname.slice(edge.url.pathname.length) + url.search
     // A failed request looks like a broken WebSocket, which does not report a cause either. The owner reconnects, and diagnoses an edge
@@ -97,7 +98,8 @@ export class TunnelSocket {
       // A failed request ends the socket below, and its owner reconnects.
       const response = await this.#request(body, { signal }).catch(() => undefined)
       if (response?.status === 204) this.#unsent = this.#unsent.slice(body.length)
-      else if (response?.status === 429) await sleep(await retryAfterMs(response))
+      else if (response?.status === 429)
+        await sleep(Math.min((await readEdgeError(response)).retryAfterMs || RETRY_MS, RETRY_MS))
       else {
         // This response may arrive before the event that says why the socket closed, so wait for that event.
         if (response?.status === 410) await sleep(RETRY_MS)
@@ -126,9 +128,4 @@ export class TunnelSocket {
     // Like a real WebSocket, emit `close` asynchronously, after the call that caused it has returned.
     queueMicrotask(() => this.onclose?.(event as CloseEvent))
   }
-}
-
-async function retryAfterMs(response: Response): Promise<number> {
-  const body = await response.json().catch(() => undefined) // Without a body, the default delay applies.
-  return Math.min(Number(body?.error?.retryAfterMs) || RETRY_MS, RETRY_MS)
 }

@@ -1,130 +1,115 @@
 // The client's edges as features see them: which edges there are, and how to send requests and open sockets to each.
 
-import type { ReferredEdge } from '../../../protocol/core/edge/bootstrap.ts'
-import { OWN_EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
 import type { On } from '../api.ts'
-import { wallClockMs } from '../base/clock.ts'
 import type { Edge } from '../edge/edge.ts'
 import { type EdgeRequest, fetchFromEdge } from '../edge/edge-fetch.ts'
-import {
-  edgeUrl,
-  mayUseLearntEdges,
-  rankReferredEdges,
-  readReferredEdges,
-  storeReferredEdges,
-} from '../edge/edge-info.ts'
+import { type EdgeInfo, mayUseDiscoveredEdges } from '../edge/edge-info.ts'
 import type { EdgeEvents, Edges } from '../edge/edges.ts'
 import { FeatureSocket, type FeatureSocketOptions } from '../edge/feature-socket.ts'
 
 export interface EdgeAccess {
   readonly url: URL
-  /** Sends a request to the given path on this edge, scoped to this client's network. Rejects if the edge does not respond. */
+  /** The reason why requests to this edge currently fail, if it is known. */
+  readonly problem: Error | undefined
+  /** Resolves to the edge's description of itself, which is cached. Resolves to undefined if the request fails, and `problem` then says why. */
+  info(): Promise<EdgeInfo | undefined>
+  /**
+   * Sends a request to the given path, scoped to this client's network. By default, only writes carry the pass. Rejects if the edge does not
+   * respond.
+   */
   fetch(path: string, init?: EdgeRequest): Promise<Response>
-  /** Like `host.createSocket`, but the socket stays with this edge when the client moves to another. */
+  /**
+   * Returns a WebSocket that reconnects by itself. Call its `start()` to connect, and its `close()` when done.
+   *
+   * @example
+   * const socket = host.edge.createSocket({
+   *   path: `v1/polls/${name}`,
+   *   room: name,
+   *   received: (bytes) => (isWelcome(bytes) ? socket.accepted(PING_MS) : poll.receive(bytes)),
+   *   lost: () => poll.setState('reconnecting'),
+   *   ended: (error) => poll.close(error),
+   * })
+   * socket.start()
+   */
   createSocket(options: FeatureSocketOptions): FeatureSocket
 }
 
 export interface EdgeDirectory {
-  /** The edges that the application configured. The client can be reached at each of them. */
-  readonly named: readonly EdgeAccess[]
+  /** The edges that the application passed to `connect()`. */
+  readonly configured: readonly EdgeAccess[]
   /** The edges that are working, starting with the one in use. */
   readonly working: readonly EdgeAccess[]
-  /** Why requests to the edge in use fail right now, if that is known. */
-  readonly problem: Error | undefined
-  /** A new `trouble` listener is called at once if no edge is known to work. */
+  /** An `outage` listener that is added during an outage is called at once. */
   readonly on: On<EdgeEvents>
-  /** Call this when the application opens something new, because the user may have signed in since `token()` or an edge refused it. */
+  /** Call this when the application opens something new, because the user may have signed in since `token()` or an edge refused them. */
   forgetRefusal(): void
-  /** The URLs of the edges at which other peers can reach this client. */
-  readonly own: readonly string[]
-  /** Resolves to this client's region, as detected by the edge. Empty if unknown. */
-  region(): Promise<string>
-  /** Resolves to the interval at which the edge expects reports, or to 0 if reporting is disabled. */
-  reportEveryMs(): Promise<number>
-  /** True if the edge in use has an https URL. In that case, edges on plain http must be ignored. */
-  readonly isSecure: boolean
-  /** Returns the edges that peers have recommended, including in earlier sessions. */
-  referred(): Promise<readonly ReferredEdge[]>
-  /** Replaces the edges that peers have recommended. They are used when no other edge answers. */
-  learn(edges: readonly ReferredEdge[]): void
+  /**
+   * Sets the edges to try when no other edge responds, in order of preference. Returns false, and does nothing, if this client must not use
+   * the edges of third parties.
+   */
+  recommend(urls: readonly string[]): boolean
 }
 
 export function edgeDirectory(edges: Edges): EdgeDirectory {
-  const { network, storage } = edges.client
-  let storing: Promise<unknown> = Promise.resolve()
   const known = new WeakMap<Edge, EdgeAccess>()
   const accessTo = (edge: Edge): EdgeAccess => {
-    const access = known.get(edge) ?? edgeAccess(edge, edges)
+    const access = known.get(edge) ?? edgeAccess(edges, edge)
     known.set(edge, access)
     return access
   }
-  const isSecure = () => edges.current.url.protocol === 'https:'
-  const info = () => edges.current.fetchInfo().catch(() => undefined) // Callers have defaults, and the next call tries again.
   return {
-    get named() {
-      return edges.named.map(accessTo)
+    get configured() {
+      return edges.configured.map(accessTo)
     },
     get working() {
       return (edges.failover?.working ?? [edges.current]).map(accessTo)
     },
-    get problem() {
-      return edges.problem
-    },
     on: (event, listener) => {
-      if (event === 'trouble' && edges.isTroubled) (listener as EdgeEvents['trouble'])()
+      if (event === 'outage' && edges.hasOutage) (listener as EdgeEvents['outage'])()
       return edges.events.add(event, listener)
     },
     forgetRefusal: () => edges.forgetRefusal(),
-    get own() {
-      return ownEdges(edges)
-    },
-    region: async () => (await info())?.region ?? '',
-    reportEveryMs: async () => (await info())?.reportEveryMs ?? 0,
-    get isSecure() {
-      return isSecure()
-    },
-    referred: () => readReferredEdges(storage, network, isSecure(), wallClockMs()),
-    learn: (referred) => {
-      // Clients of a closed edge ignore recommendations, because a third party's edge would admit users whom the closed edge refuses.
-      if (!mayUseLearntEdges(edges.client) || edges.named.some(({ info }) => info?.isClosed)) return
-      storing = storing.then(() => storeReferredEdges(storage, network, referred))
-      learnEdges(edges, rankReferredEdges(referred, network))
-    },
+    recommend: (urls) => recommend(edges, urls),
   }
 }
 
-/** Sets the edges that peers recommend, in order of preference. */
-export function learnEdges(edges: Edges, urls: readonly string[]): void {
-  edges.referred = urls.filter((url) => edges.named.every((edge) => edge.url.href !== url))
+function recommend(edges: Edges, urls: readonly string[]): boolean {
+  // Clients of a closed edge ignore recommendations, because a third party's edge would admit users whom the closed edge refuses.
+  if (!mayUseDiscoveredEdges(edges.client) || edges.configured.some(({ info }) => info?.isClosed))
+    return false
+  edges.referred = urls.filter((url) => edges.configured.every((edge) => edge.url.href !== url))
   const used = { url: edges.current.url.href, state: 'healthy', inUse: true, learnt: false } as const
   const others = edges.referred.map((url) => ({ url, state: 'untried', inUse: false, learnt: true }) as const)
   edges.statusBeforeFailover = others.length === 0 ? undefined : [used, ...others]
   edges.failover?.learn(urls)
+  return true
 }
 
-function edgeAccess(edge: Edge, edges: Edges): EdgeAccess {
+/** Returns access to the `pinned` edge, or else to whichever edge is in use at the time of each call. */
+export function edgeAccess(edges: Edges, pinned?: Edge): EdgeAccess {
+  const edge = () => pinned ?? edges.current
   return {
-    url: edge.url,
+    get url() {
+      return edge().url
+    },
+    get problem() {
+      return edges.client.tokens?.problem() ?? edge().problem
+    },
+    info: () =>
+      edge()
+        .fetchInfo()
+        .catch(() => undefined),
     fetch: async (path, init) => {
       let isAnswered = false
       try {
-        const response = await fetchFromEdge(edge, path, init)
+        const response = await fetchFromEdge(edge(), path, init)
         isAnswered = response.status < 500
         return response
       } finally {
-        if (!isAnswered && !init?.signal?.aborted) edges.socketEvent(edge, 'refused')
+        // A feature that addresses particular edges relies on `working`, so failover must learn that this one has failed.
+        if (pinned && !isAnswered && !init?.signal?.aborted) edges.socketEvent(pinned, 'refused')
       }
     },
-    createSocket: (options) => new FeatureSocket(edges, edge, options),
+    createSocket: (options) => new FeatureSocket(edges, pinned, options),
   }
-}
-
-/**
- * Returns the edges at which this client is or may be connected. An edge whose URL includes a path is left out, because peers exchange only
- * origins.
- */
-export function ownEdges({ current, named }: Pick<Edges, 'current' | 'named'>): readonly string[] {
-  return [...new Set([current, ...named].map(({ url }) => url.href))]
-    .filter((url) => edgeUrl(url, false) === url)
-    .slice(0, OWN_EDGES_MAX)
 }

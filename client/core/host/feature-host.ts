@@ -1,24 +1,21 @@
 // The interface between the client and its features. A feature gets its host from `hostOf(waypost, 'name')`.
 //
-// Most features need only the members up to `showStatus`: their identity, messages to peers, storage and the edge. The last five members
-// give access to the client's inner workings, and each says which features it is meant for.
+// Most features need only the members up to `showStatus`: their identity, messages to peers, storage and the edge. The last four members
+// give access to the client's inner workings.
 
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { MailReceipt, SendOptions, Via } from '../api.ts'
+import type { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
+import type { SendOptions, Via } from '../api.ts'
 import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
 import type { EdgeClock } from '../edge/edge-clock.ts'
-import type { EdgeRequest } from '../edge/edge-fetch.ts'
-import type { FeatureSocket, FeatureSocketOptions } from '../edge/feature-socket.ts'
 import type { Extensions } from '../extensions.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { Storage } from '../identity/storage.ts'
 import type { Circuit, Forward } from '../link/circuit.ts'
-import type { Handling } from '../link/peer-link.ts'
 import type { ActiveRoom } from '../room/active-room.ts'
 import type { SelectiveRoom, SelectiveRoomOptions } from '../room/selective-room.ts'
-import type { Connector } from '../webrtc/direct-path.ts'
-import type { EdgeDirectory } from './edge-directory.ts'
+import type { EdgeAccess, EdgeDirectory } from './edge-directory.ts'
 import type { RoomAccess } from './room-access.ts'
 
 export interface FeatureHost {
@@ -58,7 +55,7 @@ export interface FeatureHost {
    * Ignores the messages and streams of peers that lack this right on a closed edge. A feature must call this if it offers a service over
    * links that the edge would deny to such peers.
    */
-  requireRight(right: 'mail' | 'dht'): void
+  requireRight(right: keyof typeof DENIED): void
   /** Opens a stream to the same feature on a peer. Throws if the peer is unreachable. */
   openStream(to: Endpoint | PeerId, options?: { readonly share?: Share }): WaypostStream
   onStream(handler: (stream: WaypostStream, from: Endpoint) => void): void
@@ -70,23 +67,8 @@ export interface FeatureHost {
   /** The feature's own storage for this identity and network. All endpoints of the identity share it. */
   readonly storage: Storage
 
-  /** Sends a request to the given path on the edge in use. By default, only writes carry the pass. Rejects if the edge does not answer. */
-  fetch(path: string, init?: EdgeRequest): Promise<Response>
-
-  /**
-   * Returns a WebSocket to the edge in use that reconnects by itself. Call its `start()` to connect, and its `close()` when done.
-   *
-   * @example
-   * const socket = host.createSocket({
-   *   path: `v1/polls/${name}`,
-   *   room: name,
-   *   received: (bytes) => (isWelcome(bytes) ? socket.accepted(PING_MS) : poll.receive(bytes)),
-   *   lost: () => poll.setState('reconnecting'),
-   *   ended: (error) => poll.close(error),
-   * })
-   * socket.start()
-   */
-  createSocket(options: FeatureSocketOptions): FeatureSocket
+  /** The edge in use. When the client fails over to another edge, this object and its sockets follow. */
+  readonly edge: EdgeAccess
 
   /** Counts a message from a peer that the feature has discarded. */
   dropped(reason: string): void
@@ -101,24 +83,13 @@ export interface FeatureHost {
   /** Adds the function's result to `waypost.status()`, under the feature's name. */
   showStatus(read: () => unknown): void
 
-  /** Supplies a part of the core's API. Throws if another feature has supplied the same part. */
+  /** Plugs the feature into extension points of the core. Throws if another feature already uses one of them. */
   extend(extensions: Extensions): void
-  /** For the feature that supplies a `messageRouter`. */
-  readonly channels: ChannelControl
   readonly rooms: RoomControl
   /** For features that use several edges, or decide which the client uses. */
   readonly edges: EdgeDirectory
   /** For features that decide which peers the client connects to. */
   readonly links: LinkControl
-}
-
-export interface ChannelControl {
-  /** Delivers a message for one of the client's own channels that did not arrive over a link. */
-  deliver(from: PeerId, data: Uint8Array, via: Via, handling: Handling): void
-  /** Emits a `receipt` event on the named channel, or on all channels if the name is not known. */
-  emitReceipt(receipt: MailReceipt, channel?: string): void
-  /** Like `host.isBlocked`, but reads the storage, so it also knows the peers that other endpoints of the identity have blocked. */
-  isBlocked(peer: PeerId): Promise<boolean>
 }
 
 export interface RoomControl {
@@ -148,12 +119,8 @@ export interface LinkControl {
   connect(endpoint: Endpoint): void
   /** Lets the application exchange messages with the endpoint, as if they shared a room. */
   reveal(endpoint: Endpoint): void
-  /** Replaces the browser's WebRTC. Call it before the client has any link. */
-  connectWith(connector: Connector): Promise<void>
-  /** Ends the link, unless the application can see the endpoint. */
+  /** Ends the link, unless it is still needed (see `LinkView.isUsed`). */
   close(endpoint: Endpoint): void
-  /** Sets the limit on direct connections. Above it, connections that only features need are declined. */
-  limit(connections: number): Promise<void>
   /** Opens a link through another peer. Returns undefined if the endpoint is blocked, or has a path already. */
   openCircuit(endpoint: Endpoint, forward: Forward): Pick<Circuit, 'receive' | 'close'> | undefined
   readonly activity: LinkActivity

@@ -14,15 +14,13 @@ import { reject } from '../channels/messages.ts'
 import { Streams } from '../channels/stream-router.ts'
 import { clientOf, type WaypostClient } from '../client.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
-import { fetchFromEdge } from '../edge/edge-fetch.ts'
-import { FeatureSocket } from '../edge/feature-socket.ts'
-import type { ClientFeatures, Extensions } from '../extensions.ts'
+import type { ClientFeatures, Extensions, RouterPort } from '../extensions.ts'
 import type { Identity } from '../identity/identity.ts'
 import { storageBelow } from '../identity/storage.ts'
 import type { Handling, PeerLink } from '../link/peer-link.ts'
 import { isStoredAsBlocked } from '../room/blocked-peers.ts'
-import { edgeDirectory } from './edge-directory.ts'
-import type { ChannelControl, FeatureHost, RoomControl } from './feature-host.ts'
+import { edgeAccess, edgeDirectory } from './edge-directory.ts'
+import type { FeatureHost, RoomControl } from './feature-host.ts'
 import { linkControl } from './link-control.ts'
 import { accessOf } from './room-access.ts'
 
@@ -73,7 +71,7 @@ interface Feature {
   readonly peerHandlers: ((endpoint: Endpoint, isConnected: boolean) => void)[]
   readonly messageHandlers: ((from: Endpoint, bytes: Uint8Array) => void)[]
   readStatus: () => unknown
-  right?: 'mail' | 'dht'
+  right?: keyof typeof DENIED
 }
 
 /**
@@ -117,7 +115,6 @@ class FeatureRegistry implements ClientFeatures {
   readonly #memberHandlers: (() => void)[] = []
   readonly #closeHandlers: (() => Promise<unknown>)[] = []
   readonly #closing = new AbortController()
-  #failures: FeatureStatus['failures']
   readonly #clock: EdgeClock
 
   constructor(client: WaypostClient) {
@@ -182,15 +179,13 @@ class FeatureRegistry implements ClientFeatures {
         return client.loadFeatures()
       },
       storage: storageBelow(parts.storage, `${name}/${parts.network}/`),
-      fetch: (path, init) => fetchFromEdge(parts.edges.current, path, init),
-      createSocket: (options) => new FeatureSocket(parts.edges, undefined, options),
+      edge: edgeAccess(parts.edges),
       dropped: client.dropped,
-      reportFailure: (activity) => (error) => this.#countFailure(`${name}: ${activity}`, error),
+      reportFailure: (activity) => parts.failures.reporter(`${name}: ${activity}`),
       showStatus: (read) => {
         feature.readStatus = read
       },
       extend: (extensions) => this.#extend(name, extensions),
-      channels: channelControl(client),
       rooms: roomControl(client, (handler) => void this.#memberHandlers.push(handler)),
       edges: edgeDirectory(parts.edges),
       links: linkControl(client, name, (handler) => void this.#linkHandlers.push(handler)),
@@ -208,12 +203,6 @@ class FeatureRegistry implements ClientFeatures {
     return isAllowed
   }
 
-  #countFailure(activity: string, error: unknown): undefined {
-    if (this.#closing.signal.aborted) return
-    const count = (this.#failures?.[activity]?.count ?? 0) + 1
-    this.#failures = { ...this.#failures, [activity]: { count, last: String(error) } }
-  }
-
   #extend(feature: string, extensions: Extensions): void {
     for (const part of Object.keys(extensions)) {
       const supplier = this.#suppliers.get(part) ?? feature
@@ -222,6 +211,9 @@ class FeatureRegistry implements ClientFeatures {
       this.#suppliers.set(part, feature)
     }
     Object.assign(this.extensions, extensions)
+    const { parts } = this.#client
+    if (extensions.connector && parts.notDirect === 'no-webrtc') parts.notDirect = undefined
+    extensions.messageRouter?.install(routerPort(this.#client))
   }
 
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
@@ -252,8 +244,7 @@ class FeatureRegistry implements ClientFeatures {
 
   get status(): FeatureStatus {
     const entries = [...this.#features].map(([name, { readStatus }]) => [name, readStatus()] as const)
-    const all = [...entries, ['failures', this.#failures] as const]
-    return Object.fromEntries(all.filter(([, status]) => status !== undefined)) as FeatureStatus
+    return Object.fromEntries(entries.filter(([, status]) => status !== undefined))
   }
 
   membersChanged(): void {
@@ -270,7 +261,7 @@ class FeatureRegistry implements ClientFeatures {
   }
 }
 
-function channelControl(client: WaypostClient): ChannelControl {
+function routerPort(client: WaypostClient): RouterPort {
   return {
     deliver: (id, data, via, handling) => client.receiveRouted({ id, connectionId: id }, data, via, handling),
     emitReceipt: (receipt, channel) => client.channels.emitReceipt(receipt, channel),

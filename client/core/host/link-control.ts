@@ -7,7 +7,6 @@ import { Circuit } from '../link/circuit.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { ActiveRoom } from '../room/active-room.ts'
 import { keepingLinks, SelectiveRoom } from '../room/selective-room.ts'
-import type { Connector } from '../webrtc/direct-path.ts'
 import type { LinkControl, LinkView, RoomLinks } from './feature-host.ts'
 
 export function linkControl(
@@ -40,14 +39,9 @@ export function linkControl(
     onChange,
     connect: (endpoint) => find(endpoint)?.connect(),
     reveal: (endpoint) => find(endpoint) && links.reveal(endpoint),
-    connectWith: (connector) => connectWith(client, connector),
     close: (endpoint) => {
       const link = find(endpoint)
-      if (link !== undefined && !link.isVisible) links.end(link)
-    },
-    limit: async (connections) => {
-      const direct = await links.loadDirect()
-      if (direct !== undefined) direct.featureLinksMax = connections
+      if (link !== undefined && !viewOf(link, client).isUsed) links.end(link)
     },
     openCircuit: (endpoint, forward) => {
       // A relay peer can forge signals and drop records, so it must not get between peers that already have a path.
@@ -78,16 +72,10 @@ export function linkControl(
   }
 }
 
-async function connectWith({ parts, links }: WaypostClient, connector: Connector): Promise<void> {
-  if (parts.notDirect === 'no-webrtc') parts.notDirect = undefined
-  const direct = await links.loadDirect()
-  if (direct !== undefined) direct.connector = connector
-}
-
 function viewOf(link: PeerLink, { links, rooms, connections, streams }: WaypostClient): LinkView {
   const { isReachable, isConnecting, roundTripMs, connectionId } = link
   const isInRoom = [...rooms.values()].some(({ connection }) => connection.machine.roster.of(connectionId))
-  const isPersistent = [...connections].some(
+  const isRetained = [...connections].some(
     (each) => keepingLinks.has(each) && each.machine.roster.of(connectionId),
   )
   return {
@@ -96,7 +84,7 @@ function viewOf(link: PeerLink, { links, rooms, connections, streams }: WaypostC
     isConnecting,
     roundTripMs,
     heardAtMs: links.direct?.heardAtMs(link),
-    isUsed: link.isVisible || isInRoom || isPersistent || (streams?.count(link) ?? 0) > 0,
+    isUsed: link.isVisible || isInRoom || isRetained || (streams?.count(link) ?? 0) > 0,
   }
 }
 

@@ -26,9 +26,8 @@ export class PassStore {
     return Date.now() < untilMs ? { pass, untilMs } : undefined
   }
 
-  /** Ignores storage failures, because the next page load can request a new pass from the edge. */
-  set(edge: string, held: HeldPass | undefined): void {
+  set(edge: string, held: HeldPass | undefined): Promise<void> {
     const value = held && utf8(`${held.untilMs} ${held.pass}`)
-    this.#storage.commit(new Map([[`pass ${edge}`, value]])).catch(() => {})
+    return this.#storage.commit(new Map([[`pass ${edge}`, value]]))
   }
 }

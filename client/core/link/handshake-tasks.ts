@@ -3,6 +3,7 @@
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { lazy } from '../../../protocol/core/base/promises.ts'
 import { FULL, take } from '../../../protocol/core/base/token-bucket.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../../protocol/core/identity/keys.ts'
@@ -154,17 +155,14 @@ export class HandshakeTasks {
     const { role } = session
     const layer = new RecordLayer(suite, session)
     const sinceMs = this.#nowMs()
-    let loading: Promise<LaterKeys> | undefined
-    const later = () => {
-      loading ??= import('./later-keys.ts').then(
-        ({ LaterKeys }) => new LaterKeys(suite, layer, session, sinceMs),
-      )
-      return loading
-    }
+    const later = lazy(
+      async () => new (await import('./later-keys.ts')).LaterKeys(suite, layer, session, sinceMs),
+    )
+    const erase = () => eraseSession(session)
     const close = () => {
       layer.close()
-      if (loading === undefined) eraseSession(session)
-      else void loading.then((keys) => keys.close())
+      if (later.promise === undefined) erase()
+      else void later.promise.then((keys) => keys.close(), erase)
     }
     this.#sessions.set(id, { id, role, layer, sinceMs, later, close })
     return { kind: 'established', role, reply }

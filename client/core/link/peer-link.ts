@@ -136,6 +136,8 @@ function rejectionError(cause: Rejection): WaypostError {
 
 /** Reports the outcome of a received message to the transport that delivered it. Only the first outcome counts. */
 export interface Handling {
+  /** True if the transport stores the message until it is finished, and limits that storage itself. The channel then need not buffer it. */
+  readonly isStored?: boolean
   /** The application will get the message, so it can be acknowledged to the sender. */
   accept(): void
   /** The application will not get the message, so the sender's call fails. */

@@ -257,7 +257,7 @@ export class SecureLink {
       if (answer.kind === 'drop') this.#listener.dropped(answer.reason)
       if (answer.kind === 'send') await this.#sendRecord(state, session, answer.type, answer.body)
     }
-    exchange().catch(() => {})
+    exchange().catch(() => this.#listener.dropped('stale'))
   }
 
   /** Sends a control record, in order with the link's data records. */

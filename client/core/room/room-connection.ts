@@ -115,7 +115,7 @@ export class RoomConnection implements Relay {
   }
 
   #entered({ again, greeted }: Extract<RoomClientEffect, { kind: 'entered' }>): void {
-    this.#socket.changed(true)
+    this.#socket.accepted()
     this.#isGreeted = greeted
     this.listener.entered(again)
     this.#forgetHello()
@@ -160,7 +160,7 @@ export class RoomConnection implements Relay {
       case 'entered':
         return this.#entered(effect)
       case 'interrupted':
-        this.#socket.changed(false)
+        this.#socket.lost()
         return this.listener.interrupted()
       case 'arrived':
         return this.listener.arrived(effect.member, effect.hello)
@@ -186,7 +186,7 @@ export class RoomConnection implements Relay {
         return
       case 'ended':
         this.#runner.stop()
-        this.#socket.stop()
+        this.#socket.stop(effect.reason)
         this.#forgetHello()
         return this.listener.ended(effect.reason, this.problem, this.edge)
       default:

@@ -4,6 +4,7 @@ import { FEATURE_LINKS_MAX } from '../../../protocol/core/webrtc/negotiation/lim
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import type { TurnStatus } from '../base/types.ts'
+import type { DirectExtensions } from './direct-path.ts'
 import { IceServers, type IceSource } from './ice-servers.ts'
 import { LocalNetwork } from './local-network.ts'
 import { Negotiation, type NegotiationLink } from './negotiation.ts'
@@ -19,6 +20,7 @@ export interface DirectOptions extends IceSource {
   readonly notDirect: DeclineReason | undefined
   readonly links: ReadonlyMap<string, ConnectableLink>
   readonly blocked: ReadonlySet<string>
+  extensions(): DirectExtensions
 }
 
 export class DirectConnections {
@@ -26,9 +28,6 @@ export class DirectConnections {
   readonly #servers: IceServers
   readonly #network: LocalNetwork
   readonly #negotiations = new WeakMap<ConnectableLink, Negotiation>()
-  /** Limit on direct connections, above which connections that only features need are declined. */
-  featureLinksMax = FEATURE_LINKS_MAX
-  connector = BROWSER_CONNECTOR
 
   constructor(options: DirectOptions) {
     this.#options = options
@@ -44,7 +43,7 @@ export class DirectConnections {
       { polite, declineReason: () => this.#declineReason(link) },
       this.#servers,
       this.#network,
-      this.connector,
+      this.#options.extensions().connector ?? BROWSER_CONNECTOR,
     )
     this.#negotiations.set(link, negotiation)
     return negotiation
@@ -75,13 +74,14 @@ export class DirectConnections {
    * limit, so that features cannot crowd them out.
    */
   #declineReason({ id, isVisible }: ConnectableLink): DeclineReason | undefined {
-    const { notDirect, links, blocked } = this.#options
+    const { notDirect, links, blocked, extensions } = this.#options
+    const { connector = BROWSER_CONNECTOR, featureLinksMax = FEATURE_LINKS_MAX } = extensions()
     if (notDirect !== undefined) return notDirect
     if (blocked.has(id)) return 'too-many'
     const connecting = [...links.values()].filter(
       (other) => other.isConnecting && (other.isVisible || !isVisible),
     )
-    return connecting.length >= (isVisible ? this.connector.connectionsMax : this.featureLinksMax)
+    return connecting.length >= (isVisible ? connector.connectionsMax : featureLinksMax)
       ? 'too-many'
       : undefined
   }

@@ -39,6 +39,14 @@ export interface DirectPathListener {
   skipIfHopeless(): boolean
 }
 
+/** The extension points through which features change how the client connects directly. */
+export interface DirectExtensions {
+  /** Replaces the browser's WebRTC. It must be supplied before the client has any link. */
+  readonly connector?: Connector
+  /** Once the client has this many direct connections, it declines further ones that only features need. */
+  readonly featureLinksMax?: number
+}
+
 /** Creates a client's direct paths. */
 export interface Connector {
   /** Maximum number of direct connections to the application's peers. Further peers are reached through the relay. */

@@ -16,6 +16,7 @@ import { type Alarm, leaseClockMs, setLeaseAlarm } from '../base/clock.ts'
 import { watchNetwork } from '../base/page-events.ts'
 import type { TurnStatus } from '../base/types.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
+import { edgeErrorOf } from '../edge/edge-info.ts'
 import type { Edges } from '../edge/edges.ts'
 
 const TURN_ANSWER_MS = 10_000
@@ -124,7 +125,7 @@ export class IceServers {
   /** Asks the edge for its ICE servers. Called when a link is created, so that they are known by the time it connects directly. */
   async requestEdgeInfo(): Promise<void> {
     const { custom, edges } = this.#source
-    if (custom === undefined) await edges.current.fetchInfo().catch(() => {}) // Joining a room reports an edge that is down.
+    if (custom === undefined) await edges.current.fetchInfo().catch(() => {}) // `edge.problem` records the error.
   }
 
   #awaited(answer: Promise<void>): Promise<void> {
@@ -191,10 +192,9 @@ export class IceServers {
       const response = await fetchFromEdge(this.#source.edges.current, 'v1/turn', request)
       const body = (await response.json()) as Record<string, unknown> | null
       if (response.ok && this.#take(body)) return 'renewed'
-      const { retryAfterMs: requestedMs } = (body?.error ?? {}) as { retryAfterMs?: unknown }
-      if (typeof requestedMs === 'number') retryAfterMs = Math.min(requestedMs, TURN_FAILED_RETRY_MAX_MS)
-    } catch {
-      // Regardless of the cause, the request is retried with backoff below.
+      retryAfterMs = Math.min(edgeErrorOf(body).retryAfterMs, TURN_FAILED_RETRY_MAX_MS)
+    } catch (error) {
+      this.#source.edges.client.failures.reporter('requesting TURN credentials')(error)
     }
     this.#failures++
     const delayMs = backoffMs(

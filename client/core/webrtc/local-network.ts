@@ -158,7 +158,9 @@ export class LocalNetwork {
       opened,
     })
     const request = { method: 'POST', headers: { 'Content-Type': 'application/json' }, body }
-    fetchFromEdge(this.#edges.current, 'v1/attempts', { ...request, isBackground: true }).catch(() => {}) // A lost report affects only the edge's statistics.
+    fetchFromEdge(this.#edges.current, 'v1/attempts', { ...request, isBackground: true }).catch(
+      this.#edges.client.failures.reporter('reporting an attempt'),
+    )
   }
 
   /**
@@ -171,10 +173,11 @@ export class LocalNetwork {
 
   async #probe() {
     const edge = this.#edges.current
+    const { failures } = edge.client
     const isOutdated = this.#maySkip && (this.#hasMoved || this.nat !== undefined)
     const [nat, info] = await Promise.all([
       gather(this.#servers.forLinks()).then(natOf, () => 'unknown' as const),
-      isOutdated ? requestEdgeInfo(edge, edge.client.storage).catch(() => undefined) : edge.info,
+      isOutdated ? requestEdgeInfo(edge).catch(failures.reporter('locating this client')) : edge.info,
     ])
     return { nat, info }
   }

@@ -83,13 +83,16 @@ export interface AccessNeed {
   readonly right: Right
 }
 
+/** The reasons for a denial that a new token may fix. The edge sends them with the code `token-expired`. */
+export const EXPIRED = { token: 'the token has expired', access: 'the access has expired' }
+
 /** Returns the reason why the access does not allow the request, or undefined if it does. */
 export function denialOf(
   access: Access,
   { network, room, right }: AccessNeed,
   nowMs: number,
 ): string | undefined {
-  if (access.expiresAt !== undefined && access.expiresAt.getTime() <= nowMs) return 'the access has expired'
+  if (access.expiresAt !== undefined && access.expiresAt.getTime() <= nowMs) return EXPIRED.access
   if (!matches(access.networks, network)) return 'the user may not use this network'
   if (room !== undefined && !matches(access.rooms, room)) return 'the user may not join this room'
   return matches(access.rights, right) ? undefined : `the user lacks the right '${right}'`

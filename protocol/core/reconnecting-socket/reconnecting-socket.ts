@@ -161,6 +161,8 @@ export class ReconnectingSocket {
    * used up the edge's challenge.
    */
   #passRefusals = 0
+  /** Number of expired tokens that the edge has refused since it last accepted a socket. */
+  #expiredTokens = 0
   /** Until this time, an abandoned connection attempt can still reach the edge and replace our newer socket. */
   #lateAttemptUntilMs = 0
 
@@ -255,6 +257,7 @@ export class ReconnectingSocket {
     this.#pongByMs = NEVER
     this.#giveUpAtMs = NEVER
     this.#passRefusals = 0
+    this.#expiredTokens = 0
   }
 
   wake(nowMs: number): void {
@@ -312,6 +315,8 @@ export class ReconnectingSocket {
     const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
     const isLateAttempt = refusal === 'superseded' && nowMs < this.#lateAttemptUntilMs
     if (FINAL.includes(refusal) && !isLateAttempt) return this.#end(refusal as SocketEnd)
+    // A token can expire on its way to the edge, so we give up only if the next one has expired too.
+    if (refusal === 'token-expired' && ++this.#expiredTokens > 1) return this.#end('not-allowed')
     if (refusal === 'pass-expired' || refusal === 'pass-forged') {
       this.#owner.do({ kind: 'passRefused', pass: this.#pass, challenge: reason.split(' ')[1] })
       // If the edge has accepted us before, it is probably rotating its secret, which takes a while to reach all its

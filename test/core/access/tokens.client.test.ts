@@ -123,7 +123,7 @@ it('createToken rejects a short secret, a misspelt field and oversized claims', 
 
 it('TURN credentials require a token in addition to the pass', async () => {
   const statusFor = async (options = {}) =>
-    (await hostOf(await openClient(edge.url, options), 'test').fetch('v1/turn')).status
+    (await hostOf(await openClient(edge.url, options), 'test').edge.fetch('v1/turn')).status
   expect([await statusFor(), await statusFor(withAccess({}))]).toEqual([403, 200])
 })
 
@@ -133,7 +133,7 @@ it('tokens signed with unknown keys cause at most one key download every five se
   const host = hostOf(await openClient(edge.url, { token }), 'test')
   const [before, startMs] = [downloads, Date.now()]
   const answers = await Promise.all(
-    Array.from({ length: 20 }, () => host.fetch('v1/turn', { withPass: true })),
+    Array.from({ length: 20 }, () => host.edge.fetch('v1/turn', { withPass: true })),
   )
   expect(answers.filter(({ ok }) => ok)).toEqual([])
   expect(downloads - before).toBeLessThanOrEqual(1 + (Date.now() - startMs) / 5_000)
@@ -227,7 +227,7 @@ it('a peer cannot renew another peer’s lease', { tags: ['slow'] }, async () =>
   const waypost = await openClient(edge.url, withAccessFor(5_000))
   const room = await waypost.join('leased')
   const path = `v1/rooms/leased/lease?lease=${hostOf(waypost, 'test').self.connectionId}`
-  const renew = async () => [(await friend.fetch(path, { method: 'POST' })).status, room.state]
+  const renew = async () => [(await friend.edge.fetch(path, { method: 'POST' })).status, room.state]
   await expect.poll(renew, { interval: 500 }).toEqual([204, 'closed'])
 })
 

@@ -3,6 +3,7 @@
 import { createServer, type IncomingMessage, type Server } from 'node:http'
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
 import { nowMs } from '../../../client/core/base/clock.ts'
+import { Failures } from '../../../client/core/base/failures.ts'
 import { Edge } from '../../../client/core/edge/edge.ts'
 import { newIdentity, openSuite } from '../../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
@@ -21,7 +22,14 @@ const { identity } = await newIdentity(suite)
 const keys = await edgeKeys(hash, random(32))
 
 const edgeAt = (url: string, storage = memoryStorage()) =>
-  new Edge(new URL(url), { network: 'demo', identity, suite, storage, passes: new PassStore(storage) })
+  new Edge(new URL(url), {
+    network: 'demo',
+    identity,
+    suite,
+    storage,
+    failures: new Failures(),
+    passes: new PassStore(storage),
+  })
 
 const passOf = (subject: Uint8Array, expiresAtMs = Date.now() + PASS_LIFETIME_MS) =>
   mintPass(hash, keys, 'demo', { subject, capabilities: 1, expiresAtMs })

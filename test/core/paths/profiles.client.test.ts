@@ -11,6 +11,7 @@ function answersOf(notDirect: 'relay-only' | undefined): unknown[] {
   const info = { iceServers: [], paths: { ...DEFAULT_PATH_INFO, site: 'ours' } }
   const edges = { current: { info, fetchInfo: async () => info } } as unknown as Edges
   const direct = new DirectConnections({
+    extensions: () => ({}),
     edges,
     custom: undefined,
     notDirect,

@@ -3,6 +3,7 @@
 
 import { createServer, type Server, type ServerResponse } from 'node:http'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
+import { Failures } from '../../../client/core/base/failures.ts'
 import { Edge, type EdgeClient } from '../../../client/core/edge/edge.ts'
 import type { EdgeInfo } from '../../../client/core/edge/edge-info.ts'
 import type { Edges } from '../../../client/core/edge/edges.ts'
@@ -76,6 +77,7 @@ function servers({ turn = true, own, isKnown = true, paths = DEFAULT_PATH_INFO }
   const url = new URL(`http://127.0.0.1:${port}/`)
   const current = Object.assign(
     new Edge(url, {
+      failures: new Failures(),
       network: 'demo',
       storage: memoryStorage(),
       identity: { connectionId: 'me' },
@@ -85,7 +87,7 @@ function servers({ turn = true, own, isKnown = true, paths = DEFAULT_PATH_INFO }
       pass: () => Promise.resolve('a-pass'),
     },
   )
-  return new IceServers({ edges: { current } as Edges, custom: own })
+  return new IceServers({ edges: { current, client: current.client } as Edges, custom: own })
 }
 
 /** Follows the ICE servers as a connection does, and counts the renewals. */

@@ -70,6 +70,7 @@ const CODES_EVER = {
     21: 'not-allowed',
     22: 'lease-ended',
     23: 'edge-changed',
+    24: 'token-expired',
     30: 'quota',
   },
   left: { 1: 'closed', 2: 'lost', 3: 'vanished', 4: 'expelled', 5: 'revoked' },

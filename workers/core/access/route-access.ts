@@ -5,6 +5,7 @@
 // may do (authorization.ts). Only after that do its rate limit and the blacklist apply, so that a caller whom the application refused
 // cannot cause any write. For a socket, the lease carries the peer's rights to the Durable Object.
 
+import { EXPIRED } from '../../../protocol/core/access/access.ts'
 import { isViewOpen, refuseUnlessAdmin } from '../admin-token.ts'
 import { authenticateRequest, authenticateSocket } from '../admission.ts'
 import { admitPeer, type EdgeContext, type PeerAccess, type Route } from '../feature.ts'
@@ -40,7 +41,10 @@ async function admitCaller(
   if (!('pass' in caller)) return caller
   const { pass, token } = caller
   const lease = await leaseFor(c, pass.subject, token, right, room)
-  if (typeof lease === 'string') return [403, 'not-allowed', lease, { detail: lease }]
+  if (typeof lease === 'string') {
+    const code = Object.values(EXPIRED).includes(lease) ? 'token-expired' : 'not-allowed'
+    return [403, code, lease, { detail: lease }]
+  }
   const retryAfterMs = peerWaitMs(c, pass.subject)
   if (retryAfterMs > 0)
     return [429, 'rate-limited', 'too many requests from this peer; try again later', { retryAfterMs }]

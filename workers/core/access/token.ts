@@ -5,6 +5,7 @@ import { createLocalJWKSet, errors, type JWTVerifyGetKey, jwtVerify } from 'jose
 import {
   type Access,
   accessProblem,
+  EXPIRED,
   TOKEN_AUDIENCE as OWN_AUDIENCE,
 } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -113,7 +114,7 @@ export async function verifyToken(token: string | undefined, settings: Settings)
     return problem === undefined ? (access as Access) : `invalid token: ${problem}`
   } catch (error) {
     if (error instanceof Unavailable) throw error
-    if (error instanceof errors.JWTExpired) return 'the token has expired'
+    if (error instanceof errors.JWTExpired) return EXPIRED.token
     if (error instanceof errors.JWTClaimValidationFailed) return `the token needs a valid \`${error.claim}\``
     return 'invalid token; it must be a JWT, signed with TOKEN_SECRET or a key at TOKEN_JWKS_URL'
   }

@@ -1,0 +1,58 @@
+// Stores the edges that peers have recommended, and offers them to the client's failover as a last resort.
+
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { rendezvousOrder } from '../../protocol/core/base/rendezvous-hash.ts'
+import type { ReferredEdge } from '../../protocol/core/edge/bootstrap.ts'
+import {
+  EDGE_REFERRERS_MAX,
+  REFERRED_EDGE_KEPT_MS,
+  REFERRED_EDGES_KEPT_MAX,
+} from '../../protocol/core/failover/limits.ts'
+import { edgeUrl, type FeatureHost, wallClockMs } from '../core/index.ts'
+
+const STORAGE_KEY = 'referred edges'
+
+/** Normalizes the URL of a recommended edge. Returns undefined if it is invalid, or uses plain http although the edge in use has https. */
+export function referredUrl({ edge }: FeatureHost, text: unknown): string | undefined {
+  return edgeUrl(text, edge.url.protocol === 'https:')
+}
+
+/** Resolves to the stored edges, except for entries that are damaged or too old. */
+export async function readReferredEdges(
+  host: FeatureHost,
+  dateMs = wallClockMs(),
+): Promise<readonly ReferredEdge[]> {
+  const stored: unknown = await host.storage
+    .get(STORAGE_KEY)
+    .then((bytes) => bytes && JSON.parse(new TextDecoder().decode(bytes)))
+    .catch(host.reportFailure('reading recommended edges'))
+  return (Array.isArray(stored) ? stored : []).slice(0, REFERRED_EDGES_KEPT_MAX).flatMap((entry) => {
+    const { url: text, referrers, referredAtMs } = (entry ?? {}) as Record<string, unknown>
+    const url = referredUrl(host, text)
+    const hasReferrers = Array.isArray(referrers) && referrers.every((each) => typeof each === 'string')
+    if (url === undefined || !hasReferrers || typeof referredAtMs !== 'number') return []
+    if (dateMs - referredAtMs >= REFERRED_EDGE_KEPT_MS) return []
+    return [{ url, referrers: referrers.slice(0, EDGE_REFERRERS_MAX), referredAtMs }]
+  })
+}
+
+/** Offers the edges to failover and stores them, unless this client must not use the edges of third parties. */
+export function saveReferredEdges(host: FeatureHost, edges: readonly ReferredEdge[]): void {
+  if (!host.edges.recommend(rankReferredEdges(edges, host.network))) return
+  host.storage
+    .commit(new Map([[STORAGE_KEY, utf8(JSON.stringify(edges))]]))
+    .catch(host.reportFailure('storing recommended edges'))
+}
+
+/**
+ * Ranks edges that several peers recommended above those that only one peer recommended. Otherwise an attacker could invent a URL that
+ * sorts first.
+ */
+export function rankReferredEdges(edges: readonly ReferredEdge[], network: string): readonly string[] {
+  const ranked = (hasSeveral: boolean) =>
+    rendezvousOrder(
+      edges.filter(({ referrers }) => referrers.length > 1 === hasSeveral).map(({ url }) => url),
+      network,
+    )
+  return [...ranked(true), ...ranked(false)]
+}
