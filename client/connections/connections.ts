@@ -1,15 +1,69 @@
 // Wires up the connection pool, bandwidth shaping, circuits and overlays of one client, and routes incoming frames to them.
 
 import { keyOf, type OverlayFrame, tryDecodeFrame } from '../../protocol/connections/frames.ts'
-import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
+import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
+import {
+  CHOICES,
+  type ConnectionSettings,
+  DEFAULTS,
+  NUMBERS,
+  RATES,
+} from '../../protocol/connections/settings.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { type Endpoint, type FeatureHost, nowMs, setAlarm, type To } from '../core/index.ts'
+import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
+import {
+  checkChoice,
+  checkOptions,
+  type Endpoint,
+  type FeatureHost,
+  nowMs,
+  setAlarm,
+  type To,
+} from '../core/index.ts'
 import { Circuits } from './circuits.ts'
 import { Pool } from './pool.ts'
-import { changedSettings } from './settings.ts'
 import { Traffic } from './traffic.ts'
 import type { HeldLink, OverlayStatus } from './types.ts'
+
+// Validates the settings that an application passes to `configure()`.
+
+/** In each pair, the first setting must not exceed the second. */
+const ORDERED = [
+  ['degreeLow', 'degree'],
+  ['degree', 'degreeHigh'],
+  ['linksMin', 'linksMax'],
+  ['serverLinksMin', 'serverLinksMax'],
+  ['suspectMs', 'failMs'],
+] as const
+
+/** Returns the settings with the changes applied. Throws if the result is invalid. */
+export function changedSettings(
+  settings: ConnectionSettings,
+  changes: Partial<ConnectionSettings>,
+): ConnectionSettings {
+  checkOptions('configure', changes, Object.keys(DEFAULTS))
+  const changed = { ...settings, ...changes }
+  for (const [name, value] of Object.entries(changed)) {
+    if (name in CHOICES) checkChoice(`configure: ${name}`, value, CHOICES[name as keyof typeof CHOICES])
+    else if (name in RATES || name in NUMBERS) checkNumber(name, value)
+  }
+  if (!Array.isArray(changed.supernodes) || !changed.supernodes.every(isPeerId))
+    throw new TypeError('configure: supernodes must be an array of peer ids')
+  for (const [low, high] of ORDERED)
+    if (changed[low] > changed[high])
+      throw new RangeError(`configure: ${low} (${changed[low]}) must not exceed ${high} (${changed[high]})`)
+  if (changed.degreeHigh > DEGREE_MAX)
+    throw new RangeError(`configure: degreeHigh must be at most ${DEGREE_MAX}`)
+  return changed
+}
+
+function checkNumber(name: string, value: unknown): void {
+  if (typeof value !== 'number' || Number.isNaN(value))
+    throw new TypeError(`configure: ${name} must be a number`)
+  if (value === 0 && (name === 'superLinks' || name === 'hubLinks')) return
+  if (value <= 0) throw new RangeError(`configure: ${name} must be positive, not ${value}`)
+  if (name in NUMBERS && !Number.isFinite(value)) throw new RangeError(`configure: ${name} must be finite`)
+}
 
 /** Holds one link until it is released, and reconnects whenever it fails. */
 function holdLink({ id, connectionId }: Endpoint, host: FeatureHost, pool: Pool, traffic: Traffic): HeldLink {

@@ -12,7 +12,7 @@ import type {
   TopologyEffect,
   TopologyInput,
 } from '../../protocol/connections/topology/types.ts'
-import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { hash } from '../../protocol/core/base/rendezvous-hash.ts'
 import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import { DATAGRAM_BYTES_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'
 import { type Endpoint, MachineRunner, nowMs } from '../core/index.ts'
@@ -34,6 +34,7 @@ interface Neighbour {
 
 export class ManagedOverlay implements Overlay, JoinedOverlay {
   readonly #name: string
+  /** Identifies the overlay in frames. It only has to distinguish the few overlays of one client, so a weak hash is enough. */
   readonly #number: number
   readonly #listener: OverlayListener
   readonly #connections: Connections
@@ -48,7 +49,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     const { host, settings, pool, circuits, overlays } = connections
     host.signal.throwIfAborted()
     this.#name = name
-    this.#number = numberOf(name)
+    this.#number = hash(name)
     if (overlays.has(this.#number)) throw new RangeError(`joinOverlay: '${name}' has already been joined`)
     overlays.set(this.#number, this)
     this.#listener = listener
@@ -211,9 +212,4 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
         return this.#listener.neighbour(endpoint, effect.isNeighbour)
     }
   }
-}
-
-/** Hashes a name with FNV-1a. The result only distinguishes the few overlays of one client, so it need not resist attacks. */
-function numberOf(name: string): number {
-  return utf8(name).reduce((hash, byte) => Math.imul(hash ^ byte, 0x0100_0193), 0x811c_9dc5) >>> 0
 }

@@ -3,39 +3,7 @@
 import * as t from '../core/base/codec.ts'
 import { type PeerId, peerIdCodec } from '../core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../core/wire/frame-registry.ts'
-import type { Limit } from './bandwidth/machine.ts'
 import { INTRODUCTIONS_MAX } from './limits.ts'
-import type { TopologyMessage } from './topology/types.ts'
-
-/** `relay` and `signal` replace the room frames of the same names. `closed` means that the relay peer cannot reach the other end. */
-export type CircuitKind = 'relay' | 'signal' | 'closed'
-
-export interface CircuitFrame {
-  /** `forward` goes to the relay peer and names the receiver. `forwarded` comes from the relay peer and names the sender. */
-  readonly kind: 'forward' | 'forwarded'
-  readonly as: CircuitKind
-  readonly peer: string
-  readonly bytes: Uint8Array
-}
-
-export type OverlayFrame = { readonly overlay: number } & (
-  | { readonly kind: 'topology'; readonly message: TopologyMessage }
-  | { readonly kind: 'data'; readonly bytes: Uint8Array }
-  /** `previous` is either empty or a copy of the preceding datagram. */
-  | {
-      readonly kind: 'datagram'
-      readonly number: number
-      readonly previous: Uint8Array
-      readonly bytes: Uint8Array
-    }
-)
-
-export type Frame =
-  | { readonly kind: 'probe' }
-  | ({ readonly kind: 'limit' } & Limit)
-  | { readonly kind: 'held'; readonly isHeld: boolean }
-  | CircuitFrame
-  | OverlayFrame
 
 /** Machines identify an endpoint by both its peer id and its connection id, so a false introduction cannot impersonate a known endpoint. */
 export function keyOf({ id, connectionId }: { readonly id: PeerId; readonly connectionId: string }): string {
@@ -52,6 +20,7 @@ const peer = t.mapped(
   keyOf,
   endpointOf,
 )
+/** `relay` and `signal` stand in for the room frames of the same names. `closed` means that the relay peer cannot reach the other end. */
 const circuit = { as: t.oneOf('relay', 'signal', 'closed'), peer, bytes: t.rest }
 /** The largest value means unlimited. Zero is invalid, because it would stall a stream forever. */
 const kbps = t.mapped(
@@ -60,24 +29,35 @@ const kbps = t.mapped(
   (value) => Math.min(t.u32.max, Math.ceil(value)),
 )
 
-const message: t.Codec<TopologyMessage> = t.union({
+const message = t.union({
+  /** Requests to become a neighbour. `isUnderconnected` means that the sender has fewer neighbours than its minimum. */
   graft: { slot: t.oneOf('near', 'random', 'super'), isUnderconnected: t.flag },
   accept: {},
+  /** Refuses a graft, or drops an existing neighbour. */
   prune: {},
-  ask: {},
+  /** Requests an `introduce` message with the receiver's neighbours. It is sent only while the edge is unreachable. */
+  requestPeers: {},
   introduce: { peers: t.list(peer, { max: INTRODUCTIONS_MAX }) },
 })
 
-const frame: t.Codec<Frame> = t.union({
+const frame = t.union({
   probe: {},
   limit: { isLive: t.flag, kbps },
   held: { isHeld: t.flag },
+  /** Sent to the relay peer. `peer` is the final receiver. */
   forward: circuit,
+  /** Sent by the relay peer. `peer` is the original sender. */
   forwarded: circuit,
   topology: { overlay: t.u32, message },
   data: { overlay: t.u32, bytes: t.rest },
+  /** `previous` is either empty or a copy of the preceding datagram. */
   datagram: { overlay: t.u32, number: t.u32, previous: t.sized(t.rest), bytes: t.rest },
 })
+
+export type TopologyMessage = t.Infer<typeof message>
+export type Frame = t.Infer<typeof frame>
+export type CircuitFrame = Extract<Frame, { kind: 'forward' | 'forwarded' }>
+export type OverlayFrame = Extract<Frame, { overlay: number }>
 
 export const encodeFrame = (value: Frame): Uint8Array => t.encode(frame, value)
 

@@ -2,7 +2,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { changedSettings } from '../../client/connections/settings.ts'
+import { changedSettings } from '../../client/connections/connections.ts'
 import { Datagrams } from '../../protocol/connections/datagrams.ts'
 import { encodeFrame, type Frame, keyOf, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import { INTRODUCTIONS_MAX } from '../../protocol/connections/limits.ts'

@@ -1,14 +1,10 @@
 // Simulates an overlay of many topology machines, with links that open instantly. Hostile peers have no machine: they accept every graft,
 // and tests send grafts on their behalf.
 
+import type { TopologyMessage } from '../../protocol/connections/frames.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { Topology } from '../../protocol/connections/topology/machine.ts'
-import type {
-  Member,
-  TopologyEffect,
-  TopologyInput,
-  TopologyMessage,
-} from '../../protocol/connections/topology/types.ts'
+import type { Member, TopologyEffect, TopologyInput } from '../../protocol/connections/topology/types.ts'
 import { distanceKm, placeOf } from '../../protocol/core/room/origin.ts'
 import { Random } from '../sim/random.ts'
 

@@ -2,10 +2,10 @@
 // records that arrive on any path. One session serves all paths, and each path has its own keys.
 
 import { WireError } from '../../../protocol/core/base/bytes.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import { typeOf } from '../../../protocol/core/session/handshake/layout.ts'
-import type { HandshakeDrop } from '../../../protocol/core/session/handshake/session.ts'
 import {
   HELD_RECORDS_BYTES_MAX,
   HELD_RECORDS_MAX,
@@ -22,7 +22,7 @@ import {
 } from '../../../protocol/core/session/key-exchange/machine.ts'
 import type { KeyUpdater, RekeyAnswer } from '../../../protocol/core/session/records/key-update.ts'
 import { RECORD_FRONT_BYTES, type RecordType } from '../../../protocol/core/session/records/layout.ts'
-import type { OpenedRecord, RecordDrop } from '../../../protocol/core/session/records/receiver.ts'
+import type { OpenedRecord } from '../../../protocol/core/session/records/receiver.ts'
 import type { RecordChannel, RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import { type RecordSink, RecordWriter } from '../../../protocol/core/session/records/record-writer.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
@@ -43,7 +43,7 @@ export interface SecureLinkListener {
   /** Called when frames can be sent over this path, which remains true until `pathDown` is called. */
   pathUp(via: PathName): void
   pathDown(via: PathName): void
-  dropped(reason: HandshakeDrop | RecordDrop | 'stale' | 'over-window'): void
+  dropped(reason: DropReason | DropReason | 'stale' | 'over-window'): void
 }
 
 /** Each channel has its own keys and record numbers. A relay path has a single unordered channel, because rooms may drop frames. */

@@ -1,6 +1,7 @@
 // Picks the peers that could become neighbours. Candidates come from the peer's home group and from a second group that it joins
 // temporarily (the visited group). While the edge is unreachable, they come from the introductions of existing neighbours.
 
+import { pickOne } from '../../core/base/random.ts'
 import { distanceKm } from '../../core/room/origin.ts'
 import { Backoff } from '../backoff.ts'
 import { SCORE_ROUND_TRIP_MS } from '../limits.ts'
@@ -33,9 +34,10 @@ export class Candidates {
    */
   pick(slot: Slot, nowMs: number, leaving?: Neighbour): Candidate | undefined {
     if (this.isEdgeOffline) return slot === 'super' ? undefined : this.#introduced(nowMs)
+    const { random } = this.#config
     const from = (group: Group | undefined) => this.#free(group, slot, nowMs, leaving)
     if (this.isNear(slot)) return this.#nearest(this.#preferHubs(from(this.#slots.home)))
-    return this.#any(from(this.visited)) ?? this.#any(from(this.#slots.home))
+    return pickOne(from(this.visited), random) ?? pickOne(from(this.#slots.home), random)
   }
 
   isNear(slot: Slot): boolean {
@@ -75,7 +77,7 @@ export class Candidates {
       const free = (this.introductions.get(through) ?? [])
         .map((peer) => this.introducedBy(through, peer, nowMs) as Member)
         .filter((member) => this.#isFree(member, nowMs))
-      const member = this.#any(free)
+      const member = pickOne(free, this.#config.random)
       if (member !== undefined) return { member, role: 'leaf', through }
     }
     return undefined
@@ -107,10 +109,6 @@ export class Candidates {
   /** Adds up to 1 ms of random noise, so that peers in the same location do not all pick the same member. */
   #nearest(free: readonly Candidate[]): Candidate | undefined {
     return lowest(free, ({ member }) => this.#distanceMs(member) + this.#config.random())
-  }
-
-  #any<Item>(items: readonly Item[]): Item | undefined {
-    return items[Math.floor(this.#config.random() * items.length)]
   }
 
   #distanceMs({ place }: Member): number {

@@ -9,6 +9,7 @@
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
+import type { TopologyMessage } from '../frames.ts'
 import { ANSWER_WAIT_MS, DELIVERY_RATIO_MIN, INTRODUCTIONS_MAX, RETRY_MS } from '../limits.ts'
 import { Candidates } from './candidates.ts'
 import { type Candidate, lowest, Neighbour } from './neighbour.ts'
@@ -22,7 +23,6 @@ import type {
   TopologyConfig,
   TopologyEffect,
   TopologyInput,
-  TopologyMessage,
 } from './types.ts'
 
 /** A peer that has enough neighbours stops sending grafts after this number of refusals, until its next round. */
@@ -213,7 +213,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         return neighbour === undefined ? this.#send(peer, { kind: 'prune' }) : this.#join(neighbour)
       case 'prune':
         return neighbour && this.#pruned(neighbour)
-      case 'ask': {
+      case 'requestPeers': {
         if (neighbour?.state !== 'joined' || !this.#slots.self.isRelayPeer) return
         const others = this.#slots.joined.filter((other) => other !== neighbour && other.member.isRelayPeer)
         const peers = others.slice(-INTRODUCTIONS_MAX).map((other) => other.member.peer)
@@ -284,7 +284,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     if (!this.#candidates.isEdgeOffline || slot === 'super' || this.#nowMs < this.#askAgainAtMs) return
     if (this.#slots.shape === 'complete' && this.#slots.taken.size + 1 >= (this.#size ?? 0)) return
     this.#askAgainAtMs = this.#nowMs + ANSWER_WAIT_MS
-    for (const peer of this.neighbours) this.#send(peer, { kind: 'ask' })
+    for (const peer of this.neighbours) this.#send(peer, { kind: 'requestPeers' })
   }
 
   get #awaitsRoster(): boolean {

@@ -1,6 +1,7 @@
 // Inputs, effects and messages of the topology machine.
 
 import type { Random } from '../../core/base/machine-interface.ts'
+import type { TopologyMessage } from '../frames.ts'
 import type { ConnectionSettings } from '../settings.ts'
 
 export type Shape = 'complete' | 'regular' | 'star' | 'random'
@@ -32,16 +33,6 @@ export interface TopologyConfig {
   /** Returns the latest round-trip time to a neighbour. If omitted, the time measured when the link opened is used. */
   readonly roundTripOf?: (peer: string) => number | undefined
 }
-
-export type TopologyMessage =
-  /** Asks to become a neighbour. `isUnderconnected` means that the sender has fewer than `degreeLow` neighbours. */
-  | { readonly kind: 'graft'; readonly slot: Slot; readonly isUnderconnected: boolean }
-  | { readonly kind: 'accept' }
-  /** Refuses a graft, or drops an existing neighbour. */
-  | { readonly kind: 'prune' }
-  /** Asks a neighbour to introduce its own neighbours. Used while the edge is unreachable. */
-  | { readonly kind: 'ask' }
-  | { readonly kind: 'introduce'; readonly peers: readonly string[] }
 
 export type TopologyInput =
   /** The number of peers in the overlay, including this one. The machine opens no links until it knows the size. */

@@ -15,31 +15,30 @@ export type DropReason =
   | 'not-allowed' // the sender lacks the right to send this
   | 'stranger' // an application message from a peer that only a feature is connected to
 
-  // Handshakes. protocol/core/session/handshake/session.ts explains each reason.
-  | 'not-a-key'
-  | 'wrong-peer'
-  | 'signature'
-  | 'mac'
-
-  // Records. See protocol/core/session/records/receiver.ts.
-  | 'unopened'
-  | 'replayed'
-  | 'closed'
-  | 'epoch'
-  | 'out-of-order'
-
-  // Encrypted broadcasts. See protocol/core/group-encryption/frames.ts.
-  | 'wrong-room'
-  | 'not-a-member'
-  | 'no-key'
-  | 'too-much-held'
-  | 'overloaded'
-  | 'earlier'
-  | 'passed'
-  | 'too-far'
-  | 'key-erased'
-  | 'key-known'
-  | 'unwanted'
+  // Handshakes
+  | 'not-a-key' // an invalid encapsulation key or ciphertext
+  | 'wrong-peer' // a different peer answered
+  | 'signature' // the signature does not match the key and the transcript
+  | 'mac' // a request to add a path has the wrong MAC
+  // Handshakes, records and encrypted broadcasts
+  | 'unopened' // decryption failed, because the message was modified or was encrypted with other keys
+  | 'replayed' // a path number or record was seen before, or the record is too old for the replay window
+  // Records
+  | 'closed' // the path or the link has been closed
+  | 'epoch' // the record's keys are not known yet, or have been erased
+  | 'out-of-order' // not the next record on an ordered channel
+  // Encrypted broadcasts
+  | 'wrong-room' // a key or key request for another room
+  | 'not-a-member' // the sender did not appear in the room's roster in time
+  | 'no-key' // the key did not arrive in time
+  | 'too-much-held' // too many messages are waiting for a key, or for their sender to join
+  | 'overloaded' // frames arrive faster than they can be decrypted
+  | 'earlier' // sent before the point at which our copy of the key chain starts, probably before we joined
+  | 'passed' // this frame or a later one has already been received
+  | 'too-far' // too many preceding broadcasts were lost, or the frame is forged
+  | 'key-erased' // the frame's key has been replaced and erased
+  | 'key-known' // a key that we already have
+  | 'unwanted' // a key request from a former member, or one that arrives while we have no key or too soon after the previous one
 
 export class DropCounts {
   readonly #counts = new Map<string, number>()

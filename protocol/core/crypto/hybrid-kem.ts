@@ -3,37 +3,14 @@
 
 import { concat } from '../base/bytes.ts'
 import { fromBase64url } from '../base/encoding.ts'
-import { combineKem, expandKemSeed, lattice } from './noble.ts'
+import { combineKem, expandKemSeed, type Lattice } from './noble.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import { CryptoError, type Kem, SIZES } from './suite.ts'
 import { rawPublicKey } from './webcrypto.ts'
 
-export { pureKem } from './noble.ts'
-
 const LATTICE_PUBLIC = 1184
 const LATTICE_CIPHERTEXT = 1088
 const CURVE_BYTES = 32
-
-/** ML-KEM-768, implemented by WebCrypto or noble. */
-interface Lattice {
-  keyPair(
-    seed: Uint8Array,
-  ): Promise<{ publicKey: Uint8Array; decapsulate(ct: Uint8Array): Promise<Uint8Array> }>
-  encapsulate(publicKey: Uint8Array): Promise<{ ciphertext: Uint8Array; secret: Uint8Array }>
-}
-
-export function nobleLattice(random: (length: number) => Uint8Array): Lattice {
-  return {
-    keyPair: async (seed) => {
-      const { publicKey, secretKey } = lattice.keyPair(seed)
-      return { publicKey, decapsulate: async (ciphertext) => lattice.decapsulate(ciphertext, secretKey) }
-    },
-    encapsulate: async (publicKey) => {
-      const { cipherText, sharedSecret } = lattice.encapsulate(publicKey, random(32))
-      return { ciphertext: cipherText, secret: sharedSecret }
-    },
-  }
-}
 
 const MLKEM = 'ML-KEM-768'
 

@@ -12,7 +12,6 @@ import { ml_kem768 } from '@noble/post-quantum/ml-kem.js'
 import { concat } from '../base/bytes.ts'
 import {
   type Aead,
-  CryptoError,
   checkSize,
   type Encapsulated,
   type Hash,
@@ -125,16 +124,24 @@ export function combineKem(
   return sha3_256(concat([latticeSecret, curveSecret, curveCiphertext, curvePublicKey, XWING_LABEL]))
 }
 
+/** ML-KEM-768, implemented by WebCrypto or noble. */
+export interface Lattice {
+  keyPair(
+    seed: Uint8Array,
+  ): Promise<{ publicKey: Uint8Array; decapsulate(ct: Uint8Array): Promise<Uint8Array> }>
+  encapsulate(publicKey: Uint8Array): Promise<{ ciphertext: Uint8Array; secret: Uint8Array }>
+}
+
 /** ML-KEM-768 alone, for platforms that have only X25519. */
-export const lattice = {
-  keyPair: (seed: Uint8Array) => ml_kem768.keygen(seed),
-  encapsulate(publicKey: Uint8Array, message: Uint8Array) {
-    try {
-      return ml_kem768.encapsulate(publicKey, message)
-    } catch (error) {
-      throw new CryptoError('not an ML-KEM-768 public key', { cause: error })
-    }
-  },
-  decapsulate: (ciphertext: Uint8Array, secretKey: Uint8Array) =>
-    ml_kem768.decapsulate(ciphertext, secretKey),
+export function nobleLattice(random: (length: number) => Uint8Array): Lattice {
+  return {
+    keyPair: async (seed) => {
+      const { publicKey, secretKey } = ml_kem768.keygen(seed)
+      return { publicKey, decapsulate: async (ciphertext) => ml_kem768.decapsulate(ciphertext, secretKey) }
+    },
+    encapsulate: async (publicKey) => {
+      const { cipherText, sharedSecret } = ml_kem768.encapsulate(publicKey, random(32))
+      return { ciphertext: cipherText, secret: sharedSecret }
+    },
+  }
 }

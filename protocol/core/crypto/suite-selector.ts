@@ -1,7 +1,7 @@
 // Chooses an implementation for each algorithm: the platform's own if there is one, and JavaScript otherwise.
 
-import { mixedKem, nativeLattice, nobleLattice, pureKem } from './hybrid-kem.ts'
-import { pureAead, pureHash, pureSignatures } from './noble.ts'
+import { mixedKem, nativeLattice } from './hybrid-kem.ts'
+import { nobleLattice, pureAead, pureHash, pureKem, pureSignatures } from './noble.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import type { Backend, Kem, Suite } from './suite.ts'
 import { nativeAead, nativeHash, nativeKem, nativeSignatures } from './webcrypto.ts'
@@ -9,8 +9,6 @@ import { nativeAead, nativeHash, nativeKem, nativeSignatures } from './webcrypto
 export interface SuiteOptions {
   readonly subtle: Subtle | undefined
   readonly random: (length: number) => Uint8Array
-  /** The best backend that may be chosen. Tests and benchmarks use it to force a fallback. */
-  readonly prefer?: Backend
 }
 
 interface Chosen<Part> {
@@ -21,16 +19,13 @@ interface Chosen<Part> {
 /** Any 32 bytes are a valid key for each algorithm. */
 const PROBE = /* @__PURE__ */ new Uint8Array(32)
 
-export async function chooseSuite(options: SuiteOptions): Promise<Suite> {
-  const { random, subtle, prefer = 'native' } = options
-  const native = prefer === 'native' ? subtle : undefined
-  const withSubtle = prefer === 'pure' ? undefined : subtle
+export async function chooseSuite({ subtle, random }: SuiteOptions): Promise<Suite> {
   // Probe all algorithms in parallel, because the platform runs them on several threads.
   const [hash, aead, signatures, kem] = await Promise.all([
-    choose(withSubtle, nativeHash, async () => {}, pureHash),
-    choose(native, nativeAead, (aead) => aead.key(PROBE), pureAead),
-    choose(native, nativeSignatures, (signatures) => signatures.signingKey(PROBE), pureSignatures(random)),
-    chooseKem(native, withSubtle, random),
+    choose(subtle, nativeHash, async () => {}, pureHash),
+    choose(subtle, nativeAead, (aead) => aead.key(PROBE), pureAead),
+    choose(subtle, nativeSignatures, (signatures) => signatures.signingKey(PROBE), pureSignatures(random)),
+    chooseKem(subtle, random),
   ])
   return {
     hash: hash.part,
@@ -68,16 +63,12 @@ async function tryPlatform<Part>(
 }
 
 /** Many platforms have X25519 but no ML-KEM, so the two halves of X-Wing may come from different backends. */
-async function chooseKem(
-  native: Subtle | undefined,
-  withSubtle: Subtle | undefined,
-  random: SuiteOptions['random'],
-): Promise<Chosen<Kem>> {
+async function chooseKem(subtle: Subtle | undefined, random: SuiteOptions['random']): Promise<Chosen<Kem>> {
   const makeKey = (kem: Kem) => kem.keyPair(PROBE)
-  const part = await tryPlatform(native, nativeKem, makeKey)
+  const part = await tryPlatform(subtle, nativeKem, makeKey)
   if (part !== undefined) return { part, backend: 'native' }
   const mixed =
-    (await tryPlatform(withSubtle, (subtle) => mixedKem(subtle, nativeLattice(subtle)), makeKey)) ??
-    (await tryPlatform(withSubtle, (subtle) => mixedKem(subtle, nobleLattice(random)), makeKey))
+    (await tryPlatform(subtle, (subtle) => mixedKem(subtle, nativeLattice(subtle)), makeKey)) ??
+    (await tryPlatform(subtle, (subtle) => mixedKem(subtle, nobleLattice(random)), makeKey))
   return mixed === undefined ? { part: pureKem(random), backend: 'pure' } : { part: mixed, backend: 'mixed' }
 }

@@ -7,13 +7,13 @@
 // order.
 
 import { equalBytes, utf8 } from '../base/bytes.ts'
+import type { DropReason } from '../base/drops.ts'
 import { toBase64url } from '../base/encoding.ts'
 import { WaypostError } from '../base/errors.ts'
 import { MIB } from '../base/units.ts'
 import type { Suite } from '../crypto/suite.ts'
 import { wipe } from '../session/handshake/key-schedule.ts'
 import {
-  type BroadcastDrop,
   type BroadcastEffect,
   readFrame,
   readService,
@@ -106,11 +106,10 @@ export class GroupSession {
     const ours = bytes.slice()
     return this.#queue(async () => {
       const message = readService(ours)
-      const tag = serviceTag(ours)
-      const meant = tag !== undefined && equalBytes(tag, this.#context.tag)
+      const isForThisRoom = message !== undefined && equalBytes(message.tag, this.#context.tag)
       wipe(ours)
       if (message === undefined) return [drop(from, 'malformed')]
-      if (!meant) return [drop(from, 'wrong-room')]
+      if (!isForThisRoom) return [drop(from, 'wrong-room')]
       if (from === this.#self) return [drop(from, 'not-a-member')]
       const receiver = this.#receiver(from, nowMs)
       const effects =
@@ -192,6 +191,6 @@ export function roomOfService(bytes: Uint8Array): string | undefined {
   return tag === undefined ? undefined : toBase64url(tag)
 }
 
-function drop(from: string, reason: BroadcastDrop): BroadcastEffect {
+function drop(from: string, reason: DropReason): BroadcastEffect {
   return { kind: 'drop', from, reason }
 }

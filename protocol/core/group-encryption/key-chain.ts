@@ -2,10 +2,11 @@
 // next chain key. A chain key reveals all later keys, but no earlier ones.
 
 import { utf8 } from '../base/bytes.ts'
+import type { DropReason } from '../base/drops.ts'
 import { NO_BYTES } from '../base/units.ts'
 import { type AeadKey, type Hash, SIZES, type Suite } from '../crypto/suite.ts'
 import { expand, wipe } from '../session/handshake/key-schedule.ts'
-import { type BroadcastDrop, KEY_ID_BYTES, type Position, type SealedFrame } from './frames.ts'
+import { KEY_ID_BYTES, type Position, type SealedFrame } from './frames.ts'
 
 /**
  * Maximum number of consecutive lost broadcasts that a receiver can skip. Each costs a hash, which adds up to 8 ms in JavaScript or 40 ms
@@ -102,7 +103,7 @@ export class ReceiverChain {
   }
 
   /** Calls must not overlap. Invalid input returns a drop reason, and never rejects. */
-  async open(aad: Uint8Array, { counter, sealed }: SealedFrame): Promise<Uint8Array | BroadcastDrop> {
+  async open(aad: Uint8Array, { counter, sealed }: SealedFrame): Promise<Uint8Array | DropReason> {
     if (this.#erased) return 'key-erased'
     if (counter < this.#first) return 'earlier'
     if (counter < this.#counter) return 'passed'

@@ -2,13 +2,13 @@
 // requests that key. Every frame results in exactly one `deliver` or `drop` effect within `BROADCAST_HELD_MS`.
 
 import { equalBytes, utf8 } from '../base/bytes.ts'
+import type { DropReason } from '../base/drops.ts'
 import { Queue } from '../base/queue.ts'
 import { MIB } from '../base/units.ts'
 import { DEPARTED_GRACE_MS, LINK_OVERHEAD_BYTES } from '../link/limits.ts'
 import { wipe } from '../session/handshake/key-schedule.ts'
 import {
   associatedData,
-  type BroadcastDrop,
   type BroadcastEffect,
   type Position,
   type SealedFrame,
@@ -148,15 +148,8 @@ export class FrameBuffer {
   /** Removes expired frames, and returns their number. */
   expire(nowMs: number): number {
     let expired = 0
-    for (
-      let first = this.#held.at(0);
-      first !== undefined && first.untilMs <= nowMs;
-      first = this.#held.at(0)
-    ) {
-      this.#held.shift()
-      this.#budget.release(first.frame.sealed.length)
-      expired++
-    }
+    for (; this.wakeAtMs !== undefined && this.wakeAtMs <= nowMs; expired++)
+      this.#budget.release((this.#held.shift() as Held).frame.sealed.length)
     return expired
   }
 
@@ -268,17 +261,13 @@ export class BroadcastReceiver {
     for (let expired = this.#held.expire(nowMs); expired > 0; expired--) effects.push(this.#drop('no-key'))
     const asking = this.#asking
     if (asking !== undefined && asking.atMs <= nowMs) effects.push(...this.#ask(asking, nowMs))
-    if (this.isOver(nowMs)) effects.push(...this.#end())
+    if (this.isOver(nowMs)) effects.push(...this.erase())
     return effects
   }
 
   /** Returns true if the member can be forgotten. */
   isOver(nowMs: number): boolean {
     return this.#presence.is !== 'here' && this.#presence.untilMs <= nowMs
-  }
-
-  erase(): void {
-    this.#end()
   }
 
   #hold(frame: SealedFrame, nowMs: number): Effects {
@@ -302,7 +291,8 @@ export class BroadcastReceiver {
     return [{ kind: 'toMember', member: this.from, bytes }]
   }
 
-  #end(): Effects {
+  /** Erases all keys, and drops the frames and service messages that are still waiting. */
+  erase(): Effects {
     const left = Array.from({ length: this.#held.clear() }, () => this.#drop('no-key'))
     const undelivered = this.#waited()
     for (const { body } of undelivered) wipe(body)
@@ -318,7 +308,7 @@ export class BroadcastReceiver {
     return messages
   }
 
-  #drop(reason: BroadcastDrop): BroadcastEffect {
+  #drop(reason: DropReason): BroadcastEffect {
     return { kind: 'drop', from: this.from, reason }
   }
 }

@@ -191,7 +191,13 @@ export class SendingLane {
    */
   abandon(): Message[] {
     const messages = this.#unsettled()
-    this.#forget()
+    this.#waiting.clear()
+    this.#inFlight.clear()
+    this.#flyingBytes = 0
+    this.#resendMs = RESEND_MIN_MS
+    this.#resendAtMs = undefined
+    this.#recovery = undefined
+    this.#soonestMs = Number.POSITIVE_INFINITY
     return messages
   }
 
@@ -202,19 +208,12 @@ export class SendingLane {
   expire(nowMs: number): Message[] {
     if (nowMs < this.#soonestMs) return []
     const overdue: Message[] = []
-    let soonestMs = Number.POSITIVE_INFINITY
-    const check = (message: Message) => {
-      if (message.expired) return
-      if (message.deadlineMs > nowMs) {
-        soonestMs = Math.min(soonestMs, message.deadlineMs)
-      } else {
-        message.expired = true
-        overdue.push(message)
-      }
+    this.#soonestMs = Number.POSITIVE_INFINITY
+    for (const message of this.#unsettled()) {
+      message.expired = message.deadlineMs <= nowMs
+      if (message.expired) overdue.push(message)
+      else this.#soonestMs = Math.min(this.#soonestMs, message.deadlineMs)
     }
-    for (const { message } of this.#inFlight) check(message)
-    for (const message of this.#waiting) check(message)
-    this.#soonestMs = soonestMs
     if (overdue.length > 0) this.#dropExpired()
     return overdue
   }
@@ -263,16 +262,6 @@ export class SendingLane {
     for (const { message } of this.#inFlight) messages.add(message)
     for (const message of this.#waiting) messages.add(message)
     return [...messages].filter((message) => !message.expired)
-  }
-
-  #forget(): void {
-    this.#waiting.clear()
-    this.#inFlight.clear()
-    this.#flyingBytes = 0
-    this.#resendMs = RESEND_MIN_MS
-    this.#resendAtMs = undefined
-    this.#recovery = undefined
-    this.#soonestMs = Number.POSITIVE_INFINITY
   }
 
   #again(fragment: Fragment, epoch: number, via: PathName, nowMs: number): LinkDataFrame {

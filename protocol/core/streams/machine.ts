@@ -374,17 +374,13 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   /** Handles the link abandoning its messages, which loses all streams. An `over` frame notifies the peer once it is reachable again. */
   #abandoned(): void {
-    this.#forgetUnsettled()
+    this.#unsettled.clear()
+    this.#unsettledBytes = 0
     this.#loseAll()
     const any = this.#nextOfMine > 1 || this.#nextOfPeer > 1 || this.#peer !== undefined
     const [instance, mineBelow, yoursBelow] = [this.#peer ?? 0, this.#nextOfMine, this.#nextOfPeer]
     this.#builder.over = any ? { kind: 'over', instance, mineBelow, yoursBelow } : undefined
     this.#isPeerActive = false
-  }
-
-  #forgetUnsettled(): void {
-    this.#unsettled.clear()
-    this.#unsettledBytes = 0
   }
 
   #loseAll(): void {

@@ -1,26 +1,19 @@
 // A message from a feature to the same feature on another peer. It carries the feature's name, so the core needs no
 // registry of features.
 
-import { concat, utf8 } from '../base/bytes.ts'
+import * as t from '../base/codec.ts'
 import { SERVICE_FEATURE } from './frame-registry.ts'
 
-const NAME_AT = 2
+const MESSAGE = t.prefixed(SERVICE_FEATURE, t.record({ feature: t.sized(t.text, t.u8), bytes: t.rest }))
 
-export interface FeatureMessage {
-  readonly feature: string
-  readonly bytes: Uint8Array
-}
+export type FeatureMessage = t.Infer<typeof MESSAGE>
 
-export function encodeFeatureMessage({ feature, bytes }: FeatureMessage): Uint8Array {
-  const name = utf8(feature)
-  return concat([Uint8Array.of(SERVICE_FEATURE, name.length), name, bytes])
+export function encodeFeatureMessage(message: FeatureMessage): Uint8Array {
+  return t.encode(MESSAGE, message, 2 + message.feature.length + message.bytes.length)
 }
 
 /** Returns undefined if this is not a feature message. The returned bytes are a view of the input. */
 export function tryDecodeFeatureMessage(message: Uint8Array): FeatureMessage | undefined {
-  const [type, nameLength = 0] = message
-  const bytesAt = NAME_AT + nameLength
-  if (type !== SERVICE_FEATURE || message.length < bytesAt) return undefined
-  const feature = new TextDecoder().decode(message.subarray(NAME_AT, bytesAt))
-  return { feature, bytes: message.subarray(bytesAt) }
+  // Other messages are common here, and checking their type first avoids the cost of an exception.
+  return message[0] === SERVICE_FEATURE ? t.tryDecode(MESSAGE, message) : undefined
 }

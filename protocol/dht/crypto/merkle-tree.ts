@@ -1,130 +1,70 @@
-// The Merkle tree over the keys of a provider list, following RFC 6962. Leaves and inner nodes are hashed with different
-// prefixes, so a node cannot be passed off as a leaf. If a level has an odd number of nodes, the last one moves up unchanged.
-// The number of leaves is signed along with the root; together with a leaf's index, it determines the length of the path and
-// the side of each sibling.
+// The Merkle tree that lets one signature cover all keys of a provider list. It follows RFC 6962.
 //
-// SHA-256 runs in JavaScript here, because for two thousand short inputs WebCrypto's promises cost more than the hashing (see
-// README.md).
+// Leaves and inner nodes are hashed with different prefixes, so a node cannot be passed off as a leaf. If a level has an odd number of
+// nodes, the last one moves up unchanged. The verifier must know the number of leaves, because that number and a leaf's index determine
+// the length of the path and the side of each sibling.
+//
+// The hashes use the SHA-256 of the proof-of-work solver. For this many short inputs, noble is more than twice as slow, and WebCrypto's
+// promises cost more than the hashing.
 
-import { sha256Block } from '../../core/admission/proof-of-work-solver.ts'
-import { equalBytes } from '../../core/base/bytes.ts'
+import { type Sha256Block, sha256Block } from '../../core/admission/proof-of-work-solver.ts'
+import { concat, equalBytes } from '../../core/base/bytes.ts'
 
 const HASH_BYTES = 32
-const WORDS = HASH_BYTES / 4
+const BLOCK_BYTES = 64
+const [LEAF, NODE] = [0, 1]
 
-/**
- * Hashes leaves and inner nodes that are given as 32-bit words. The one-byte prefix shifts the input, so each word of a
- * SHA-256 block combines parts of two input words.
- */
-interface TreeHash {
-  leaf(key: Int32Array): Int32Array
-  node(left: Int32Array, right: Int32Array): Int32Array
-}
+// Hashing is synchronous, so all calls can share these buffers.
+const input = new Uint8Array(2 * BLOCK_BYTES)
+const view = new DataView(input.buffer)
+const state = new Int32Array(HASH_BYTES / 4)
+let sha256: Sha256Block | undefined
 
-const LEAF = 0
-const NODE = 1 << 24
-/** The padding of SHA-256: a one bit after the message, and the length in bits in the last word. */
-const END = 0x80 << 16
-const LEAF_BITS = 8 * (1 + HASH_BYTES)
-const NODE_BITS = 8 * (1 + 2 * HASH_BYTES)
-
-function treeHash(): TreeHash {
-  const { initial, w, compress } = sha256Block()
-  /**
-   * Writes `words` into the block at index `at`, preceded by the carried byte `before`. Returns the byte to carry into the
-   * next word.
-   */
-  const put = (at: number, before: number, words: Int32Array): number => {
-    let carried = before
-    for (let i = 0; i < WORDS; i++) {
-      const word = words[i] as number
-      w[at + i] = carried | (word >>> 8)
-      carried = word << 24
-    }
-    return carried
+/** Returns SHA-256(LEAF ‖ left) for a leaf, and SHA-256(NODE ‖ left ‖ right) for an inner node. */
+function hashOf(left: Uint8Array, right?: Uint8Array): Uint8Array {
+  const [length, padded] = right ? [1 + 2 * HASH_BYTES, 2 * BLOCK_BYTES] : [1 + HASH_BYTES, BLOCK_BYTES]
+  input.fill(0)
+  input[0] = right ? NODE : LEAF
+  input.set(left, 1)
+  if (right) input.set(right, 1 + HASH_BYTES)
+  // SHA-256 pads its input with a one bit, then zeros, then the input's length in bits.
+  input[length] = 0x80
+  view.setUint32(padded - 4, 8 * length)
+  sha256 ??= sha256Block()
+  for (let at = 0; at < padded; at += BLOCK_BYTES) {
+    for (let i = 0; i < BLOCK_BYTES / 4; i++) sha256.w[i] = view.getInt32(at + 4 * i)
+    sha256.compress(at === 0 ? sha256.initial : state, state)
   }
-  const end = (at: number, carried: number, bits: number) => {
-    w[at] = carried | END
-    for (let t = at + 1; t < 15; t++) w[t] = 0
-    w[15] = bits
-  }
-  return {
-    leaf: (key) => {
-      const out = new Int32Array(WORDS)
-      end(WORDS, put(0, LEAF, key), LEAF_BITS)
-      compress(initial, out)
-      return out
-    },
-    node: (left, right) => {
-      const out = new Int32Array(WORDS)
-      const carried = put(WORDS, put(0, NODE, left), right)
-      compress(initial, out)
-      end(0, carried, NODE_BITS)
-      compress(out, out)
-      return out
-    },
-  }
-}
-
-let shared: TreeHash | undefined
-
-/**
- * Returns a shared instance, because computing the SHA-256 constants takes longer than checking a path. Sharing is safe since
- * hashing is synchronous.
- */
-function sharedHash(): TreeHash {
-  shared ??= treeHash()
-  return shared
-}
-
-function wordsOf(bytes: Uint8Array): Int32Array {
-  const view = new DataView(bytes.buffer, bytes.byteOffset, HASH_BYTES)
-  const words = new Int32Array(WORDS)
-  for (let t = 0; t < WORDS; t++) words[t] = view.getInt32(4 * t)
-  return words
-}
-
-function writeWords(to: DataView, at: number, words: Int32Array): void {
-  for (let t = 0; t < WORDS; t++) to.setInt32(at + 4 * t, words[t] as number)
-}
-
-function bytesOf(hashes: readonly Int32Array[]): Uint8Array<ArrayBuffer> {
-  const bytes = new Uint8Array(hashes.length * HASH_BYTES)
-  const view = new DataView(bytes.buffer)
-  for (const [i, words] of hashes.entries()) writeWords(view, i * HASH_BYTES, words)
-  return bytes
+  for (let i = 0; i < state.length; i++) view.setInt32(4 * i, state[i] as number)
+  return input.slice(0, HASH_BYTES)
 }
 
 export interface Tree {
   readonly root: Uint8Array
-  /** Returns a copy of the siblings, from the leaf up. */
+  /** Returns the concatenated siblings of a leaf and of its ancestors, from the leaf up. */
   path(index: number): Uint8Array
 }
 
 /** Builds the tree over one or more 32-byte keys. */
 export function treeOf(keys: readonly Uint8Array[]): Tree {
   if (keys.length === 0) throw new RangeError('a tree needs at least one leaf')
-  const hash = sharedHash()
-  const levels = [keys.map((key) => hash.leaf(wordsOf(key)))]
-  for (let level = levels[0] as Int32Array[]; level.length > 1; levels.push(level)) {
-    const above: Int32Array[] = []
+  let level = keys.map((key) => hashOf(key))
+  const levels = [level]
+  while (level.length > 1) {
+    const above: Uint8Array[] = []
     for (let i = 0; i < level.length; i += 2) {
-      const [left, right] = [level[i] as Int32Array, level[i + 1]]
-      above.push(right === undefined ? left : hash.node(left, right))
+      const [left, right] = [level[i] as Uint8Array, level[i + 1]]
+      above.push(right === undefined ? left : hashOf(left, right))
     }
     level = above
+    levels.push(level)
   }
-  const path = (index: number) => {
-    const siblings: Int32Array[] = []
-    for (let height = 0; height < levels.length; height++) {
-      const sibling = levels[height]?.[(index >> height) ^ 1]
-      if (sibling !== undefined) siblings.push(sibling)
-    }
-    return bytesOf(siblings)
-  }
-  return { root: bytesOf(levels.at(-1) ?? []), path }
+  const path = (index: number) =>
+    concat(levels.flatMap((nodes, height) => nodes[(index >> height) ^ 1] ?? []))
+  return { root: level[0] as Uint8Array, path }
 }
 
+/** Returns true if `path` proves that the key is at this index in a tree of `count` keys. */
 export function isInTree(
   { root, count }: { readonly root: Uint8Array; readonly count: number },
   key: Uint8Array,
@@ -132,16 +72,14 @@ export function isInTree(
   path: Uint8Array,
 ): boolean {
   if (key.length !== HASH_BYTES || !Number.isInteger(index) || index < 0 || index >= count) return false
-  const hash = sharedHash()
-  let node = hash.leaf(wordsOf(key))
+  let node = hashOf(key)
   let at = 0
-  for (let place = index, width = count; width > 1; place >>= 1, width = (width + 1) >> 1) {
-    if ((place ^ 1) >= width) continue
+  for (let position = index, width = count; width > 1; position >>= 1, width = (width + 1) >> 1) {
+    if ((position ^ 1) >= width) continue
     const sibling = path.subarray(at, at + HASH_BYTES)
     at += HASH_BYTES
     if (sibling.length < HASH_BYTES) return false
-    const beside = wordsOf(sibling)
-    node = place % 2 === 1 ? hash.node(beside, node) : hash.node(node, beside)
+    node = position % 2 === 1 ? hashOf(sibling, node) : hashOf(node, sibling)
   }
-  return at === path.length && equalBytes(bytesOf([node]), root)
+  return at === path.length && equalBytes(node, root)
 }

@@ -14,8 +14,8 @@ import {
 /** A realistic timestamp. A breaker that iterated over the time since 1970 would never finish. */
 const START = 1_700_000_000_000
 
-function scene(config: Partial<typeof BREAKER> = {}) {
-  const breaker = new CircuitBreaker({ ...BREAKER, ...config })
+function scene(callsMin?: number) {
+  const breaker = new CircuitBreaker(callsMin)
   const scene = {
     breaker,
     nowMs: START,
@@ -30,6 +30,10 @@ function scene(config: Partial<typeof BREAKER> = {}) {
         scene.nowMs += tookMs
         breaker.record(call, outcome, scene.nowMs)
       }
+    },
+    /** Records calls that overlapped and have all just ended, so that none of them has left the window. */
+    ended(outcome: CallOutcome, times = 1, tookMs = 10): void {
+      for (let i = 0; i < times; i++) breaker.recordUntracked(scene.nowMs - tookMs, outcome, scene.nowMs)
     },
     refusal(): number | undefined {
       const verdict: BreakerVerdict = breaker.tryCall(scene.nowMs)
@@ -67,13 +71,13 @@ describe('a closed breaker', () => {
   })
 
   it('opens for calls that succeed too slowly', () => {
-    const one = scene({ windowMs: 60_000 })
-    one.calls('succeeded', 4, BREAKER.slowMs)
+    const one = scene()
+    one.ended('succeeded', 4, BREAKER.slowMs)
     expect(one.breaker.state).toBe('closed')
-    one.calls('succeeded', 1, BREAKER.slowMs)
+    one.ended('succeeded', 1, BREAKER.slowMs)
     expect(one.breaker.state).toBe('open')
-    const fast = scene({ windowMs: 60_000 })
-    fast.calls('succeeded', 50, BREAKER.slowMs - 1)
+    const fast = scene()
+    fast.ended('succeeded', 50, BREAKER.slowMs - 1)
     expect(fast.breaker.state).toBe('closed')
   })
 
@@ -211,7 +215,7 @@ describe('an open breaker', () => {
 
   it('adds jitter to its open period, so that callers probe at different times', () => {
     const openForMs = (random: number) => {
-      const breaker = new CircuitBreaker(BREAKER, () => random)
+      const breaker = new CircuitBreaker(undefined, () => random)
       for (let i = 0; i < 5; i++) breaker.recordUntracked(START, 'failed', START)
       const verdict = breaker.tryCall(START)
       return verdict.pass ? 0 : verdict.retryAfterMs
@@ -222,8 +226,8 @@ describe('an open breaker', () => {
 
 describe('a breaker’s health', () => {
   const healthAfter = (...calls: readonly (readonly [CallOutcome, number, number])[]) => {
-    const one = scene({ windowMs: 600_000, callsMin: 1_000 })
-    for (const [outcome, times, tookMs] of calls) one.calls(outcome, times, tookMs)
+    const one = scene(1_000)
+    for (const [outcome, times, tookMs] of calls) one.ended(outcome, times, tookMs)
     return one.breaker.health(one.nowMs)
   }
 

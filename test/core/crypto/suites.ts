@@ -8,8 +8,18 @@ export const random = (length: number) => crypto.getRandomValues(new Uint8Array(
 
 const platform = crypto.subtle as unknown as Subtle
 
-export function suiteOf(prefer: Backend): Promise<Suite> {
-  return chooseSuite({ subtle: platform, random, prefer })
+/** The algorithms that a platform with a `mixed` backend lacks. */
+const NEWEST = ['ChaCha20-Poly1305', 'MLKEM768-X25519', 'ML-DSA-65']
+
+const importOlderKey: Subtle['importKey'] = (...args) =>
+  NEWEST.includes(args[2] as string)
+    ? Promise.reject(new Error('not supported'))
+    : platform.importKey(...args)
+
+/** Returns the suite that a client chooses on a platform whose best backend is the given one. */
+export function suiteOf(best: Backend): Promise<Suite> {
+  const platforms = { native: platform, mixed: platformWith({ importKey: importOlderKey }), pure: undefined }
+  return chooseSuite({ subtle: platforms[best], random })
 }
 
 export const BACKENDS = ['native', 'mixed', 'pure'] as const
@@ -37,11 +47,15 @@ export const SUITE_PAIRS = SUITE_NAMES.map(
  * nothing newer.
  */
 export async function everySuite(): Promise<Record<SuiteName, Suite>> {
-  const subtle = platformWith({ encapsulateBits: undefined, decapsulateBits: undefined })
+  const subtle = platformWith({
+    importKey: importOlderKey,
+    encapsulateBits: undefined,
+    decapsulateBits: undefined,
+  })
   return {
     native: await suiteOf('native'),
     mixed: await suiteOf('mixed'),
     pure: await suiteOf('pure'),
-    'no lattice': await chooseSuite({ subtle, random, prefer: 'mixed' }),
+    'no lattice': await chooseSuite({ subtle, random }),
   }
 }

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { ml_dsa65 } from '@noble/post-quantum/ml-dsa.js'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { concat } from '../../../protocol/core/base/bytes.ts'
-import { lattice, pureHash } from '../../../protocol/core/crypto/noble.ts'
+import { nobleLattice, pureHash } from '../../../protocol/core/crypto/noble.ts'
 import type { Backend, Suite } from '../../../protocol/core/crypto/suite.ts'
 import { root } from '../../../scripts/paths.ts'
 import { BACKENDS, suiteOf } from './suites.ts'
@@ -57,26 +57,24 @@ describe.skipIf(!present)('public test vectors (skipped if their folder is missi
     expect(signed).toBeGreaterThan(30)
   })
 
-  it('ML-KEM-768 generates keys and decapsulates', () => {
+  it('ML-KEM-768 generates keys and decapsulates', async () => {
+    const { keyPair } = nobleLattice(() => new Uint8Array())
     for (const { test } of cases('mlkem_768_keygen_seed_test')) {
-      expect(lattice.keyPair(hex(test.seed)).publicKey).toEqual(hex(test.ek))
+      expect((await keyPair(hex(test.seed))).publicKey).toEqual(hex(test.ek))
     }
     for (const { test } of cases('mlkem_768_test')) {
-      const decapsulated = () => {
-        const { secretKey } = lattice.keyPair(hex(test.seed))
-        return lattice.decapsulate(hex(test.c), secretKey)
-      }
-      if (test.result === 'valid') expect(decapsulated()).toEqual(hex(test.K))
-      else expect(decapsulated).toThrow()
+      const decapsulated = keyPair(hex(test.seed)).then((pair) => pair.decapsulate(hex(test.c)))
+      if (test.result === 'valid') expect(await decapsulated).toEqual(hex(test.K))
+      else await expect(decapsulated).rejects.toThrow()
     }
   })
 
-  it('ML-KEM-768 encapsulates, and refuses invalid keys', () => {
+  it('ML-KEM-768 encapsulates, and refuses invalid keys', async () => {
     for (const { test } of cases('mlkem_768_encaps_test')) {
-      const encapsulated = () => lattice.encapsulate(hex(test.ek), hex(test.m))
+      const encapsulated = nobleLattice(() => hex(test.m)).encapsulate(hex(test.ek))
       if (test.result === 'valid') {
-        expect(encapsulated()).toMatchObject({ cipherText: hex(test.c), sharedSecret: hex(test.K) })
-      } else expect(encapsulated).toThrow()
+        expect(await encapsulated).toEqual({ ciphertext: hex(test.c), secret: hex(test.K) })
+      } else await expect(encapsulated).rejects.toThrow()
     }
   })
 

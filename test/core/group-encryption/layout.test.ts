@@ -94,7 +94,7 @@ describe('a service message', () => {
     fc.assert(
       fc.property(ids, counters, (id, counter) => {
         const bytes = writeService(tag, kind, { id, counter }, bodies[kind])
-        expect(readService(bytes)).toEqual({ kind, id, counter, body: bodies[kind] })
+        expect(readService(bytes)).toEqual({ kind, tag, id, counter, body: bodies[kind] })
         expect(serviceTag(bytes)).toEqual(tag)
       }),
       { numRuns: 50 },

@@ -2,9 +2,10 @@
 // test delivers them.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { BroadcastDrop, BroadcastEffect } from '../../../protocol/core/group-encryption/frames.ts'
+import type { BroadcastEffect } from '../../../protocol/core/group-encryption/frames.ts'
 import { GroupSession } from '../../../protocol/core/group-encryption/group-session.ts'
 
 export const text = (bytes: Uint8Array) => Buffer.from(bytes).toString()
@@ -20,7 +21,7 @@ export class Member {
   readonly sealed: GroupSession
   /** The delivered messages as text. */
   readonly heard: { readonly from: string; readonly said: string }[] = []
-  readonly drops: BroadcastDrop[] = []
+  readonly drops: DropReason[] = []
   /** The sender that each drop was attributed to. */
   readonly droppedFrom: string[] = []
   /** Sent messages that no test has delivered yet. */

@@ -268,7 +268,7 @@ export function identityOf(suite: Suite, seed: number): Promise<Identity> {
 /** This cryptography uses only promises, so a test knows when it has finished. */
 export function pureSuite(): Promise<Suite> {
   const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
-  return chooseSuite({ subtle: undefined, random, prefer: 'pure' })
+  return chooseSuite({ subtle: undefined, random })
 }
 
 export function expectUndisturbed(...parties: readonly Party[]): void {

@@ -8,6 +8,7 @@
 //
 // The whole state is one small value, so a draw costs one written row. The ledger charges that row to the payer too.
 
+import { DAY_MS } from '../../base/units.ts'
 import {
   DEPLOYMENT_BUDGET,
   KEPT_DAYS_MAX,
@@ -16,8 +17,6 @@ import {
   STORED_RESERVE_BYTES,
   TYPICAL_WRITE,
 } from './limits.ts'
-
-const DAY_MS = 86_400_000
 
 /** A backup does not record when its data expires, so the ledger assumes this lifetime. */
 const RESTORED_DAYS = 30

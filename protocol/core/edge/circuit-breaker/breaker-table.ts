@@ -7,7 +7,6 @@
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Random } from '../../base/machine-interface.ts'
 import {
-  BREAKER,
   type BreakerCall,
   type BreakerState,
   type CallCounts,
@@ -15,12 +14,11 @@ import {
   CircuitBreaker,
   CLASS_CALLS_MIN,
   type Health,
+  OBJECT_CALLS_MIN,
 } from './circuit-breaker.ts'
 
 /** Maximum number of per-object breakers for each class in an isolate, at about 1 KiB each. The oldest breaker is evicted first. */
 const FAILING_OBJECTS_MAX = 512
-
-const CLASS_CONFIG = { ...BREAKER, callsMin: CLASS_CALLS_MIN }
 
 /** Identifies a call in progress. Pass it to `record` when the call ends. */
 export interface ObjectCall {
@@ -43,7 +41,7 @@ export class BreakerTable {
   constructor(random?: Random, objectsMax: number = FAILING_OBJECTS_MAX) {
     this.#random = random
     this.#objects = new BoundedMap(objectsMax)
-    this.#classBreaker = new CircuitBreaker(CLASS_CONFIG, random)
+    this.#classBreaker = new CircuitBreaker(CLASS_CALLS_MIN, random)
   }
 
   tryCall(name: string, nowMs: number): ObjectVerdict {
@@ -88,7 +86,7 @@ export class BreakerTable {
   }
 
   #addBreaker(name: string): CircuitBreaker {
-    const breaker = new CircuitBreaker(BREAKER, this.#random)
+    const breaker = new CircuitBreaker(OBJECT_CALLS_MIN, this.#random)
     this.#objects.set(name, breaker)
     return breaker
   }

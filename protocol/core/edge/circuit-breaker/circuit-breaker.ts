@@ -6,6 +6,7 @@
 //
 // The result of a call counts only if the state has not changed since the call began.
 
+import { backoffMs } from '../../base/backoff.ts'
 import type { Random } from '../../base/machine-interface.ts'
 
 /** The timeout for calls to Durable Objects. A mailbox that reads from a cold disk needs one or two seconds. */
@@ -39,61 +40,10 @@ export interface CallCounts {
   readonly late: number
 }
 
-type Counts = { -readonly [name in keyof CallCounts]: number }
+const NO_CALLS: CallCounts = { calls: 0, failed: 0, bad: 0, late: 0 }
 
-const none = (): Counts => ({ calls: 0, failed: 0, bad: 0, late: 0 })
-
-class CallWindow {
-  readonly #sliceMs: number
-  readonly #slices: Counts[] = Array.from({ length: BREAKER_SLICES }, none)
-  #sum = none()
-  /** The index of the newest slice, counted from the Unix epoch. */
-  #newest = 0
-
-  constructor(windowMs: number) {
-    this.#sliceMs = windowMs / BREAKER_SLICES
-  }
-
-  add(
-    call: { readonly failed: boolean; readonly bad: boolean; readonly late: boolean },
-    nowMs: number,
-  ): void {
-    this.#expire(nowMs)
-    for (const counts of [this.#slices[this.#newest % BREAKER_SLICES] as Counts, this.#sum]) {
-      counts.calls++
-      if (call.failed) counts.failed++
-      if (call.bad) counts.bad++
-      if (call.late) counts.late++
-    }
-  }
-
-  counts(nowMs: number): CallCounts {
-    this.#expire(nowMs)
-    return this.#sum
-  }
-
-  clear(): void {
-    for (const slice of this.#slices) Object.assign(slice, none())
-    this.#sum = none()
-  }
-
-  /** Drops the slices that have left the window. Does nothing if the clock went backwards. */
-  #expire(nowMs: number): void {
-    const newest = Math.floor(nowMs / this.#sliceMs)
-    if (newest - this.#newest >= BREAKER_SLICES) {
-      this.clear()
-      this.#newest = newest
-      return
-    }
-    while (this.#newest < newest) {
-      const slice = this.#slices[++this.#newest % BREAKER_SLICES] as Counts
-      this.#sum.calls -= slice.calls
-      this.#sum.failed -= slice.failed
-      this.#sum.bad -= slice.bad
-      this.#sum.late -= slice.late
-      Object.assign(slice, none())
-    }
-  }
+function sum(a: CallCounts, b: CallCounts): CallCounts {
+  return { calls: a.calls + b.calls, failed: a.failed + b.failed, bad: a.bad + b.bad, late: a.late + b.late }
 }
 
 export const BREAKER_STATES = ['closed', 'half-open', 'open'] as const
@@ -101,39 +51,26 @@ export type BreakerState = (typeof BREAKER_STATES)[number]
 export const HEALTHS = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
 export type Health = (typeof HEALTHS)[number]
 
-export interface BreakerConfig {
-  readonly windowMs: number
-  /** Minimum number of calls in the window before the breaker can open. */
-  readonly callsMin: number
-  /** The share of bad calls at which the breaker opens. */
-  readonly badShare: number
-  /** A call that took this long is bad, even if it succeeded. */
-  readonly slowMs: number
-  /** Calls that take longer than this count as late. */
-  readonly fastMs: number
-  /** How long the breaker stays open the first time. Each failed probe doubles this, up to `openMaxMs`. */
-  readonly openMs: number
-  readonly openMaxMs: number
-  /** How many consecutive successful probes close the breaker. */
-  readonly successes: number
-  /** A probe that has no result after this long counts as failed. */
-  readonly probeMs: number
-}
-
-export const BREAKER: BreakerConfig = {
-  // Long enough to evaluate a dependency that is called only once a second.
+export const BREAKER = {
+  /** How long a call is counted. This is long enough to evaluate a dependency that is called only once a second. */
   windowMs: 10_000,
-  callsMin: OBJECT_CALLS_MIN,
+  /** The fraction of bad calls at which the breaker opens. */
   badShare: 0.5,
-  // Even when 1,000 peers join a room at once, each waits less than this.
+  /** A call that takes this long is bad, even if it succeeds. Even when 1,000 peers join a room at once, each join is faster. */
   slowMs: 5_000,
-  // A round trip across a continent, plus the object's own work.
+  /** A call that takes longer than this counts as late. It allows for a round trip across a continent and for the object's own work. */
   fastMs: 500,
+  /** How long the breaker stays open the first time. Each failed probe doubles this, up to `openMaxMs`. */
   openMs: BREAKER_OPEN_MS,
   openMaxMs: 30_000,
+  /** Number of consecutive successful probes that close the breaker. */
   successes: 2,
+  /** A probe counts as failed if it has no result after this time. */
   probeMs: CALL_TIMEOUT_MS,
-}
+} as const
+
+/** Returns the number of the time slice that contains this moment. */
+const sliceAt = (nowMs: number) => Math.floor(nowMs / (BREAKER.windowMs / BREAKER_SLICES))
 
 /** Identifies a call in progress. Pass it to `record` when the call ends. */
 export interface BreakerCall {
@@ -149,9 +86,10 @@ export type BreakerVerdict =
 export type CallOutcome = 'succeeded' | 'failed' | 'inconclusive'
 
 export class CircuitBreaker {
-  readonly #config: BreakerConfig
+  readonly #callsMin: number
   readonly #random: Random
-  readonly #window: CallWindow
+  /** The counts of the latest time slices that had calls, oldest first. */
+  #slices: { readonly number: number; counts: CallCounts }[] = []
   #state: BreakerState = 'closed'
   #epoch = 0
   #openUntilMs = 0
@@ -160,11 +98,13 @@ export class CircuitBreaker {
   #probe: BreakerCall | undefined
   #successes = 0
 
-  /** `random` adds jitter, so that different isolates do not all probe at the same moment. */
-  constructor(config: BreakerConfig = BREAKER, random: Random = () => 0.5) {
-    this.#config = config
+  /**
+   * @param callsMin Minimum number of calls in the window before the breaker can open.
+   * @param random Adds jitter, so that different isolates do not all probe at the same moment.
+   */
+  constructor(callsMin = OBJECT_CALLS_MIN, random: Random = () => 0.5) {
+    this.#callsMin = callsMin
     this.#random = random
-    this.#window = new CallWindow(config.windowMs)
   }
 
   get state(): BreakerState {
@@ -177,13 +117,13 @@ export class CircuitBreaker {
       if (nowMs < this.#openUntilMs)
         return { pass: false, retryAfterMs: Math.ceil(this.#openUntilMs - nowMs) }
       // Failures from before the breaker opened must not reopen it.
-      this.#window.clear()
+      this.#slices = []
       this.#enter('half-open')
     }
     const call = { beganAtMs: nowMs, epoch: this.#epoch }
     if (this.#state === 'closed') return { pass: true, call }
     if (this.#probe !== undefined)
-      return { pass: false, retryAfterMs: this.#probe.beganAtMs + this.#config.probeMs - nowMs }
+      return { pass: false, retryAfterMs: this.#probe.beganAtMs + BREAKER.probeMs - nowMs }
     this.#probe = call
     return { pass: true, call }
   }
@@ -197,7 +137,7 @@ export class CircuitBreaker {
     if (this.#state === 'closed') {
       if (bad && this.#shouldOpen(nowMs)) this.#open(nowMs)
     } else if (bad) this.#open(nowMs)
-    else if (++this.#successes >= this.#config.successes) this.#close()
+    else if (++this.#successes >= BREAKER.successes) this.#close()
   }
 
   /** Records a call that did not go through `tryCall`. Such a call counts only while the breaker is closed. */
@@ -207,11 +147,12 @@ export class CircuitBreaker {
 
   isBad(call: { readonly beganAtMs: number }, outcome: CallOutcome, nowMs: number): boolean {
     if (outcome === 'inconclusive') return false
-    return outcome === 'failed' || nowMs - call.beganAtMs >= this.#config.slowMs
+    return outcome === 'failed' || nowMs - call.beganAtMs >= BREAKER.slowMs
   }
 
   counts(nowMs: number): CallCounts {
-    return this.#window.counts(nowMs)
+    const recent = this.#slices.filter(({ number }) => number > sliceAt(nowMs) - BREAKER_SLICES)
+    return recent.reduce((total, { counts }) => sum(total, counts), NO_CALLS)
   }
 
   health(nowMs: number): Health {
@@ -221,24 +162,27 @@ export class CircuitBreaker {
   #count(call: BreakerCall, outcome: CallOutcome, nowMs: number): boolean {
     const bad = this.isBad(call, outcome, nowMs)
     const failed = outcome === 'failed'
-    const late = failed || nowMs - call.beganAtMs > this.#config.fastMs
-    this.#window.add({ failed, bad, late }, nowMs)
+    const late = failed || nowMs - call.beganAtMs > BREAKER.fastMs
+    const counts = { calls: 1, failed: Number(failed), bad: Number(bad), late: Number(late) }
+    const newest = this.#slices.at(-1)
+    // If the clock has gone backwards, the call is added to the newest slice.
+    if (newest !== undefined && newest.number >= sliceAt(nowMs)) newest.counts = sum(newest.counts, counts)
+    else this.#slices = [...this.#slices.slice(1 - BREAKER_SLICES), { number: sliceAt(nowMs), counts }]
     return bad
   }
 
   #shouldOpen(nowMs: number): boolean {
-    const { calls, bad } = this.#window.counts(nowMs)
-    return calls >= this.#config.callsMin && bad >= calls * this.#config.badShare
+    const { calls, bad } = this.counts(nowMs)
+    return calls >= this.#callsMin && bad >= calls * BREAKER.badShare
   }
 
   #expireProbe(nowMs: number): void {
     const probe = this.#probe
-    if (probe !== undefined && nowMs - probe.beganAtMs >= this.#config.probeMs) this.#open(nowMs)
+    if (probe !== undefined && nowMs - probe.beganAtMs >= BREAKER.probeMs) this.#open(nowMs)
   }
 
   #open(nowMs: number): void {
-    const { openMs, openMaxMs } = this.#config
-    const lengthMs = Math.min(openMaxMs, openMs * 2 ** this.#openings++)
+    const lengthMs = backoffMs(this.#openings++, BREAKER.openMs, BREAKER.openMaxMs)
     this.#openUntilMs = nowMs + lengthMs * (0.75 + this.#random() / 2)
     this.#enter('open')
   }

@@ -170,13 +170,8 @@ export function memoized<Env, Value>(
 ): (env: Env) => Value {
   let cached: { readonly inputs: readonly unknown[]; readonly value: Value } | undefined
   return (env) => {
-    if (cached === undefined || !isUnchanged(names, env, cached.inputs))
+    if (cached === undefined || names.some((name, at) => env[name] !== cached?.inputs[at]))
       cached = { inputs: names.map((name) => env[name]), value: read(env) }
     return cached.value
   }
-}
-
-function isUnchanged<Env>(names: readonly (keyof Env)[], env: Env, before: readonly unknown[]): boolean {
-  for (let at = 0; at < names.length; at++) if (env[names[at] as keyof Env] !== before[at]) return false
-  return true
 }

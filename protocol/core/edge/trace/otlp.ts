@@ -16,11 +16,6 @@ export interface Span {
   readonly attributes: Readonly<Record<string, string | number>>
 }
 
-interface Attribute {
-  readonly key: string
-  readonly value: { readonly stringValue: string } | { readonly intValue: string }
-}
-
 const UNSET = 0
 const ERROR = 2
 
@@ -31,31 +26,21 @@ export function exportRequest(service: Readonly<Record<string, string>>, spans: 
   return { resourceSpans: [{ resource: { attributes: attributesOf(service) }, scopeSpans }] }
 }
 
-function spanOf({
-  traceId,
-  spanId,
-  parentSpanId,
-  name,
-  kind,
-  beganAtMs,
-  endedAtMs,
-  failed,
-  attributes,
-}: Span) {
+function spanOf(span: Span) {
   return {
-    traceId,
-    spanId,
-    ...(parentSpanId === undefined ? {} : { parentSpanId }),
-    name,
-    kind: SPAN_KIND[kind],
-    startTimeUnixNano: nanoseconds(beganAtMs),
-    endTimeUnixNano: nanoseconds(Math.max(beganAtMs, endedAtMs)),
-    attributes: attributesOf(attributes),
-    status: { code: failed ? ERROR : UNSET },
+    traceId: span.traceId,
+    spanId: span.spanId,
+    ...(span.parentSpanId !== undefined && { parentSpanId: span.parentSpanId }),
+    name: span.name,
+    kind: SPAN_KIND[span.kind],
+    startTimeUnixNano: nanoseconds(span.beganAtMs),
+    endTimeUnixNano: nanoseconds(Math.max(span.beganAtMs, span.endedAtMs)),
+    attributes: attributesOf(span.attributes),
+    status: { code: span.failed ? ERROR : UNSET },
   }
 }
 
-function attributesOf(attributes: Readonly<Record<string, string | number>>): readonly Attribute[] {
+function attributesOf(attributes: Readonly<Record<string, string | number>>) {
   return Object.entries(attributes).map(([key, value]) => ({
     key,
     value: typeof value === 'number' ? { intValue: `${Math.round(value)}` } : { stringValue: value },

@@ -3,8 +3,7 @@
 
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'
 import { KIB, MIB } from '../../base/units.ts'
-
-// Limits of tunnels, which carry a socket over HTTP.
+import { parseJsonFields } from '../compat/json.ts'
 
 /** The maximum length of one event, enough for a 1.5 MiB message in base64url. A longer event closes the tunnel. */
 export const TUNNEL_EVENT_LENGTH_MAX = 2 * MIB
@@ -29,20 +28,12 @@ export function encodeEvent(event: TunnelEvent): string {
 
 /** Returns undefined if the line is malformed. */
 export function decodeEvent(line: string): TunnelEvent | undefined {
-  const { key, message, bytes, code, reason } = fieldsOf(line)
+  const { key, message, bytes, code, reason } = parseJsonFields(line) ?? {}
   if (typeof key === 'string') return { key }
   if (typeof message === 'string') return { message }
   if (typeof code === 'number' && typeof reason === 'string') return { code, reason }
   const decoded = typeof bytes === 'string' ? fromBase64url(bytes) : undefined
   return decoded && { message: decoded }
-}
-
-function fieldsOf(line: string): Readonly<Record<string, unknown>> {
-  try {
-    return JSON.parse(line) ?? {}
-  } catch {
-    return {}
-  }
 }
 
 /** Splits text into lines, however it was chunked. */

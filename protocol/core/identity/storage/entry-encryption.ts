@@ -9,6 +9,7 @@
 // An old entry that is restored to its original place does decrypt, because nothing on the device can detect a rollback. IVs are random, so
 // one key may encrypt 2^32 entries, or ten per second for thirteen years.
 
+import { BoundedMap } from '../../base/bounded-map.ts'
 import { concat, utf8 } from '../../base/bytes.ts'
 import * as t from '../../base/codec.ts'
 import { toBase64url } from '../../base/encoding.ts'
@@ -27,7 +28,7 @@ export interface EntryEncryption {
 const PLACE_BYTES = 16
 /** Larger numbers lose precision in JavaScript, so they are treated as text. */
 const NUMBER = /^(0|[1-9]\d{0,14})$/
-const FOLDERS_REMEMBERED = 1_000
+const CACHED_FOLDERS_MAX = 1_000
 
 export async function entryEncryption(
   { subtle, suite }: StorageCrypto,
@@ -54,10 +55,9 @@ export async function entryEncryption(
     return `1${toBase64url(mac.subarray(0, PLACE_BYTES))}`
   }
   /** Caches the encrypted forms of folder prefixes, because most keys share a few folders. */
-  const folders = new Map<string, Promise<string>>()
+  const folders = new BoundedMap<string, Promise<string>>(CACHED_FOLDERS_MAX)
   const folderOf = (folder: string): Promise<string> => {
     const known = folders.get(folder) ?? placeOf(folder.slice(0, -1)).then((place) => `${place}/`)
-    if (folders.size >= FOLDERS_REMEMBERED) folders.clear()
     folders.set(folder, known)
     return known
   }

@@ -2,29 +2,16 @@
 // why a message was dropped. An invalid message never throws and never changes state, so an attacker cannot abort a
 // handshake by injecting one.
 
+import type { DropReason } from '../../base/drops.ts'
 import type { Hash } from '../../crypto/suite.ts'
 import { linkSecrets, wipe } from './key-schedule.ts'
 
-export const HANDSHAKE_DROPS = [
-  'malformed', // wrong length, magic, type or flags
-  'unexpected', // a valid message, but not the expected one
-  'rate-limited', // the host's rate limit for key encapsulations is exceeded
-  'not-a-key', // an invalid encapsulation key or ciphertext
-  'unopened', // the box failed to decrypt, because the transcript or the keys differ
-  'wrong-peer', // another peer answered
-  'signature', // the signature does not match the key and the transcript
-  'mac', // a join with a wrong MAC
-  'replayed', // a path number that was used before
-] as const
-
-export type HandshakeDrop = (typeof HANDSHAKE_DROPS)[number]
-
 export interface Dropped {
   readonly kind: 'drop'
-  readonly reason: HandshakeDrop
+  readonly reason: DropReason
 }
 
-export function dropped(reason: HandshakeDrop): Dropped {
+export function dropped(reason: DropReason): Dropped {
   return { kind: 'drop', reason }
 }
 

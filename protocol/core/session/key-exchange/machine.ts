@@ -14,10 +14,11 @@
 
 import { backoffMs } from '../../base/backoff.ts'
 import { equalBytes } from '../../base/bytes.ts'
+import type { DropReason } from '../../base/drops.ts'
 import type { Machine } from '../../base/machine-interface.ts'
 import type { PathName } from '../../base/traffic.ts'
 import type { MessageType } from '../handshake/layout.ts'
-import type { HandshakeDrop, Role } from '../handshake/session.ts'
+import type { Role } from '../handshake/session.ts'
 
 /** An unanswered handshake message is resent after this time, with exponential backoff up to the maximum. */
 const HANDSHAKE_RESEND_MS = 1_000
@@ -56,7 +57,7 @@ export type TaskResult =
   /** The handshake has succeeded. For the initiator, `reply` is M3. */
   | { readonly kind: 'established'; readonly role: Role; readonly reply: Uint8Array | undefined }
   | { readonly kind: 'joined'; readonly number: number; readonly reply: Uint8Array | undefined }
-  | { readonly kind: 'drop'; readonly reason: HandshakeDrop }
+  | { readonly kind: 'drop'; readonly reason: DropReason }
   /** The platform's cryptography failed, or all path numbers are used. */
   | { readonly kind: 'impossible' }
 
@@ -103,7 +104,7 @@ export type KeyExchangeEffect =
   | { readonly kind: 'detach'; readonly path: number }
   /** The path is unusable. If it is a direct connection, it must be set up again. */
   | { readonly kind: 'giveUp'; readonly path: number }
-  | { readonly kind: 'drop'; readonly reason: HandshakeDrop }
+  | { readonly kind: 'drop'; readonly reason: DropReason }
 
 interface SessionState {
   /** The id of the task that established the session. */

@@ -18,7 +18,7 @@ import {
   takeSecret,
   wipe,
 } from '../handshake/key-schedule.ts'
-import { other, type Session } from '../handshake/session.ts'
+import { type Dropped, dropped, other, type Session } from '../handshake/session.ts'
 import { REKEY_BYTES, REKEY_MS } from '../key-exchange/limits.ts'
 import type { RecordType } from './layout.ts'
 import type { RecordLayer } from './record-layer.ts'
@@ -31,9 +31,7 @@ export type RekeyAnswer =
   /** A record for the host to encrypt and send. The keys for it are already in place. */
   | { readonly kind: 'send'; readonly type: RecordType; readonly body: Uint8Array }
   | { readonly kind: 'nothing' }
-  | { readonly kind: 'drop'; readonly reason: 'malformed' | 'unexpected' | 'not-a-key' }
-
-const drop = (reason: 'malformed' | 'unexpected' | 'not-a-key') => ({ kind: 'drop', reason }) as const
+  | Dropped
 
 interface Offered {
   readonly secret: SecretKey
@@ -91,7 +89,7 @@ export class KeyUpdater {
     const body = bytes.slice()
     if (type === 'rekeyOffer') return this.#answer(body, nowMs)
     if (type === 'rekeyAnswer') return this.#finish(body, nowMs)
-    if (type !== 'rekeyDone' || body.length > 0) return drop('malformed')
+    if (type !== 'rekeyDone' || body.length > 0) return dropped('malformed')
     if (this.#role === 'initiator') return { kind: 'nothing' }
     return { kind: 'send', type: 'rekeyDone', body }
   }
@@ -103,7 +101,7 @@ export class KeyUpdater {
   }
 
   async #answer(offer: Uint8Array, nowMs: number): Promise<RekeyAnswer> {
-    if (offer.length !== OFFER_BYTES) return drop('malformed')
+    if (offer.length !== OFFER_BYTES) return dropped('malformed')
     const before = this.#answered
     if (before !== undefined && equalBytes(before.offer, offer))
       return { kind: 'send', type: 'rekeyAnswer', body: before.answer }
@@ -114,27 +112,27 @@ export class KeyUpdater {
       this.#layer.settled &&
       generation === this.#generation + 1 &&
       equalBytes(offer.subarray(0, GENERATION_BYTES), u32(generation))
-    if (!awaited()) return drop('unexpected')
+    if (!awaited()) return dropped('unexpected')
     const made = await this.#suite.kem.encapsulate(offer.subarray(GENERATION_BYTES))
-    if (made === undefined) return drop('not-a-key')
+    if (made === undefined) return dropped('not-a-key')
     const answer = concat([u32(generation), made.ciphertext])
     const fresh = await this.#mix(made.sharedSecret, offer, answer)
-    if (!awaited()) return drop('unexpected')
+    if (!awaited()) return dropped('unexpected')
     this.#answered = { offer, answer }
     this.#take(fresh, nowMs, false)
     return { kind: 'send', type: 'rekeyAnswer', body: answer }
   }
 
   async #finish(answer: Uint8Array, nowMs: number): Promise<RekeyAnswer> {
-    if (answer.length !== ANSWER_BYTES) return drop('malformed')
+    if (answer.length !== ANSWER_BYTES) return dropped('malformed')
     const offered = this.#offered
-    if (offered === undefined || !this.#layer.settled) return drop('unexpected')
+    if (offered === undefined || !this.#layer.settled) return dropped('unexpected')
     const head = (bytes: Uint8Array) => bytes.subarray(0, GENERATION_BYTES)
-    if (!equalBytes(head(answer), head(offered.body))) return drop('unexpected')
+    if (!equalBytes(head(answer), head(offered.body))) return dropped('unexpected')
     const sharedSecret = await offered.secret.pair.decapsulate(answer.subarray(GENERATION_BYTES))
-    if (sharedSecret === undefined) return drop('not-a-key')
+    if (sharedSecret === undefined) return dropped('not-a-key')
     const fresh = await this.#mix(sharedSecret, offered.body, answer)
-    if (this.#offered !== offered || this.#layer.closed) return drop('unexpected')
+    if (this.#offered !== offered || this.#layer.closed) return dropped('unexpected')
     wipe(offered.secret.seed)
     this.#offered = undefined
     this.#take(fresh, nowMs, true)

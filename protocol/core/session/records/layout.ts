@@ -1,6 +1,7 @@
 // The layout of a record: `type 1 ‖ epoch 1 ‖ sequence 6 ‖ ciphertext ‖ tag 16`. The eight header bytes are
 // authenticated but not encrypted.
 
+import * as t from '../../base/codec.ts'
 import { SIZES } from '../../crypto/suite.ts'
 import { PAYLOAD_AT } from '../../wire/frame-registry.ts'
 
@@ -19,30 +20,16 @@ export const RECORD = {
 } as const
 export type RecordType = keyof typeof RECORD
 
-export interface Header {
-  readonly type: RecordType
-  readonly epoch: number
-  readonly sequence: number
-}
+const HEADER = t.record({ type: t.code(RECORD), epoch: t.u8, sequence: t.u48 })
+export type Header = t.Infer<typeof HEADER>
 
-export function writeHeader({ type, epoch, sequence }: Header): Uint8Array {
-  const bytes = new Uint8Array(HEADER_BYTES)
-  const view = new DataView(bytes.buffer)
-  view.setUint8(0, RECORD[type])
-  view.setUint8(1, epoch)
-  view.setUint16(2, Math.floor(sequence / 2 ** 32))
-  view.setUint32(4, sequence % 2 ** 32)
-  return bytes
+export function writeHeader(header: Header): Uint8Array {
+  return t.encode(HEADER, header, HEADER_BYTES)
 }
 
 /** Returns undefined if the record is too short, or its type is unknown. */
-export function readHeader(bytes: Uint8Array): Header | undefined {
-  if (bytes.length < OVERHEAD_BYTES) return undefined
-  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
-  const number = view.getUint8(0)
-  const type = (Object.keys(RECORD) as RecordType[]).find((name) => RECORD[name] === number)
-  if (type === undefined) return undefined
-  return { type, epoch: view.getUint8(1), sequence: view.getUint16(2) * 2 ** 32 + view.getUint32(4) }
+export function readHeader(record: Uint8Array): Header | undefined {
+  return record.length < OVERHEAD_BYTES ? undefined : t.tryDecode(HEADER, record.subarray(0, HEADER_BYTES))
 }
 
 /** Builds the nonce as TLS does, by XORing the sequence number into the end of the IV. */

@@ -2,19 +2,9 @@
 // records that are still in flight. No state changes until a record has been authenticated.
 
 import type { Suite } from '../../crypto/suite.ts'
+import { type Dropped, dropped } from '../handshake/session.ts'
 import { EPOCHS_BEHIND_MAX, EpochKeys, STEPS_AHEAD_MAX } from './epoch.ts'
 import { HEADER_BYTES, type Header, nonceOf, type RecordType, readHeader } from './layout.ts'
-
-const RECORD_DROPS = [
-  'malformed', // too short, or of an unknown type
-  'closed', // the path or the link has been closed
-  'epoch', // the record's keys are not known yet, or have been erased
-  'out-of-order', // not the next record on an ordered channel
-  'unopened', // decryption failed, because the record was modified or uses other keys
-  'replayed', // already received, or too old for the replay window
-] as const
-
-export type RecordDrop = (typeof RECORD_DROPS)[number]
 
 /** Old keys are erased after this time, which is longer than a record can be in flight on any path. */
 export const OLD_EPOCH_MS = 30_000
@@ -26,13 +16,6 @@ export interface OpenedRecord {
   /** True for the first record with a new secret. It proves that the peer has the secret, too. */
   readonly renewed: boolean
 }
-
-export interface DroppedRecord {
-  readonly kind: 'drop'
-  readonly reason: RecordDrop
-}
-
-const drop = (reason: RecordDrop): DroppedRecord => ({ kind: 'drop', reason })
 
 interface Old {
   readonly keys: EpochKeys
@@ -78,24 +61,24 @@ export class RecordReceiver {
     ordered: boolean,
     record: Uint8Array,
     nowMs: number,
-  ): Promise<OpenedRecord | DroppedRecord> {
+  ): Promise<OpenedRecord | Dropped> {
     this.sweep(nowMs)
     const header = readHeader(record)
-    if (header === undefined) return drop('malformed')
-    if (ordered && header.sequence !== (this.#next.get(channel) ?? 0)) return drop('out-of-order')
+    if (header === undefined) return dropped('malformed')
+    if (ordered && header.sequence !== (this.#next.get(channel) ?? 0)) return dropped('out-of-order')
     const candidate = await this.#find(header.epoch)
-    if (candidate === undefined) return drop('epoch')
+    if (candidate === undefined) return dropped('epoch')
     const { key, iv } = await candidate.keys.channel(this.#suite, channel)
     const front = record.subarray(0, HEADER_BYTES)
     const body = await key.open(nonceOf(iv, front), front, record.subarray(HEADER_BYTES))
     if (body === undefined) {
       for (const keys of candidate.chain) if (keys !== this.#fresh) keys.erase()
-      return drop('unopened')
+      return dropped('unopened')
     }
     const renewed = candidate.keys.generation > this.#keys.generation
     if (candidate.after === undefined) this.#move(candidate.chain, nowMs)
     else this.#remember(candidate.chain, candidate.after)
-    if (!this.#isNew(channel, ordered, header)) return drop('replayed')
+    if (!this.#isNew(channel, ordered, header)) return dropped('replayed')
     return { kind: 'opened', type: header.type, body, renewed }
   }
 

@@ -3,9 +3,9 @@
 
 import type { Suite } from '../../crypto/suite.ts'
 import { takeSecret, wipe } from '../handshake/key-schedule.ts'
-import type { Session } from '../handshake/session.ts'
+import type { Dropped, Session } from '../handshake/session.ts'
 import type { RecordType } from './layout.ts'
-import { type DroppedRecord, type OpenedRecord, RecordReceiver } from './receiver.ts'
+import { type OpenedRecord, RecordReceiver } from './receiver.ts'
 import { RecordSender } from './sender.ts'
 
 /**
@@ -70,11 +70,11 @@ export class RecordLayer {
   }
 
   /** Decrypts a record. Invalid input results in a drop, never in a rejection. Do not modify `bytes` before the promise resolves. */
-  open(channel: RecordChannel, bytes: Uint8Array, nowMs: number): Promise<OpenedRecord | DroppedRecord> {
+  open(channel: RecordChannel, bytes: Uint8Array, nowMs: number): Promise<OpenedRecord | Dropped> {
     const number = numberOf(channel)
     // Copy a record that is a small part of a large message, so that the message can be garbage-collected.
     const record = bytes.buffer.byteLength > 2 * bytes.length ? bytes.slice() : bytes
-    const opened = this.#opens.then(async (): Promise<OpenedRecord | DroppedRecord> => {
+    const opened = this.#opens.then(async (): Promise<OpenedRecord | Dropped> => {
       if (this.#closed || this.#over.has(channel.path)) return { kind: 'drop', reason: 'closed' }
       const result = await this.#receiving.open(number, channel.ordered, record, nowMs)
       if (result.kind === 'opened') this.#bytes += result.body.length

@@ -15,6 +15,7 @@ import { backoffMs } from '../../base/backoff.ts'
 import type { DropReason } from '../../base/drops.ts'
 import { type Machine, type Random, randomU32 } from '../../base/machine-interface.ts'
 import { FULL, take } from '../../base/token-bucket.ts'
+import { NEVER } from '../../base/units.ts'
 import type { DeclineReason } from '../../wire/frame-registry.ts'
 import type { FrameOf, SignalFrame } from '../../wire/frames.ts'
 import type { SkipReason } from '../paths/profile.ts'
@@ -175,29 +176,8 @@ function newConnection(id: number, deadlineMs: number): Connection {
  * Maximum number of closed connections that are tracked. A peer has fewer than this in flight, because each takes a round trip or a
  * timeout.
  */
-const OVER_MAX = 8
+const CLOSED_IDS_MAX = 8
 const RATE = { perSecond: OFFERS_PER_SECOND, burst: OFFERS_BURST }
-
-class OfferLimit {
-  /** Recently closed connections, which late frames must not reopen. */
-  #over: number[] = []
-  #paidUntilMs = FULL
-
-  isOver(connection: number): boolean {
-    return this.#over.includes(connection)
-  }
-
-  close(connection: number): void {
-    this.#over = [...this.#over.slice(1 - OVER_MAX), connection]
-  }
-
-  /** Returns true if the peer may start another connection now. */
-  admits(nowMs: number): boolean {
-    const paid = take(this.#paidUntilMs, RATE, 1, nowMs)
-    if (paid.ok) this.#paidUntilMs = paid.paidUntilMs
-    return paid.ok
-  }
-}
 
 export class NegotiationMachine implements Machine<NegotiationInput, NegotiationEffect> {
   readonly #config: NegotiationConfig
@@ -205,7 +185,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   #closedState: NegotiationState = { kind: 'idle' }
   #failures = 0
   #openAtMs = Number.NEGATIVE_INFINITY
-  readonly #offers = new OfferLimit()
+  /** The ids of recently closed connections, which late frames must not reopen. */
+  #closedIds: number[] = []
+  /** The token bucket that limits how often the peer may start a connection. */
+  #paidUntilMs = FULL
   #effects: NegotiationEffect[] = []
 
   constructor(config: NegotiationConfig) {
@@ -346,10 +329,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     }
     c.disconnected = true
     const waitMs = state === 'failed' ? 0 : ICE_RESTART_AFTER_MS
-    c.restartAtMs = Math.min(
-      c.restartAtMs ?? Number.POSITIVE_INFINITY,
-      nowMs + waitMs + this.#politeDelayMs(),
-    )
+    c.restartAtMs = Math.min(c.restartAtMs ?? NEVER, nowMs + waitMs + this.#politeDelayMs())
   }
 
   /** The polite peer restarts later than the other, so that offers seldom cross. */
@@ -384,9 +364,13 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     const c = this.#connection
     if (c === undefined) return
     this.#connection = undefined
-    this.#offers.close(c.id)
+    this.#markClosed(c.id)
     if (c.open) this.#emit({ kind: 'lost', connection: c.id })
     this.#emit({ kind: 'destroy', connection: c.id })
+  }
+
+  #markClosed(id: number): void {
+    this.#closedIds = [...this.#closedIds.slice(1 - CLOSED_IDS_MAX), id]
   }
 
   #wake(c: Connection | undefined, nowMs: number): void {
@@ -425,10 +409,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
   #candidate(c: Connection, candidate: string, nowMs: number): void {
     c.candidates.push(candidate)
-    c.candidatesDueAtMs = Math.min(
-      c.candidatesDueAtMs ?? Number.POSITIVE_INFINITY,
-      nowMs + CANDIDATE_GATHER_MS,
-    )
+    c.candidatesDueAtMs = Math.min(c.candidatesDueAtMs ?? NEVER, nowMs + CANDIDATE_GATHER_MS)
   }
 
   /**
@@ -494,7 +475,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 
   #offered(offer: FrameOf<'offer'>, nowMs: number): void {
-    if (this.#offers.isOver(offer.connection)) return this.#stale()
+    if (this.#closedIds.includes(offer.connection)) return this.#stale()
     const c = this.#connection
     if (c?.id === offer.connection) return this.#offeredAgain(c, offer, nowMs)
     // A connection that replaces another one is always accepted.
@@ -503,10 +484,12 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     // Both peers started a connection. The polite one gives up its own.
     const crossed = c !== undefined && !c.met
     if (crossed && !this.#config.polite) {
-      this.#offers.close(offer.connection)
+      this.#markClosed(offer.connection)
       return this.#stale()
     }
-    if (!this.#offers.admits(nowMs)) return this.#emit({ kind: 'drop', reason: 'rate-limited' })
+    const taken = take(this.#paidUntilMs, RATE, 1, nowMs)
+    if (!taken.ok) return this.#emit({ kind: 'drop', reason: 'rate-limited' })
+    this.#paidUntilMs = taken.paidUntilMs
     this.#destroy()
     this.#accept(this.#create(offer.connection, nowMs), offer)
   }

@@ -3,7 +3,6 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { HANDSHAKE_DROPS } from '../../../../protocol/core/session/handshake/session.ts'
 import {
   type KeyExchangeEffect,
   type KeyExchangeInput,
@@ -137,7 +136,7 @@ class Run {
     const result: TaskResult[] = [
       { kind: 'send', bytes: bytes(c) },
       { kind: 'repeat', bytes: bytes(c) },
-      { kind: 'drop', reason: HANDSHAKE_DROPS[c % HANDSHAKE_DROPS.length] as 'mac' },
+      { kind: 'drop', reason: 'mac' },
       { kind: 'impossible' },
     ]
     if (as === 'join' || as === 'accept') result.push({ kind: 'joined', number: 2 + c, reply })
