@@ -185,11 +185,11 @@ export {}
 const declarations = (classes: readonly string[]) => `// The edge as part of your own Worker.
 export { ${classes.join(', ')} } from './objects.js'
 
-import type { Access, AccessQuestion } from '../protocol/core/access/access.js'
+import type { Access, AccessRequest } from '../protocol/core/access/access.js'
 
 export type { Access }
 
-export interface Ask extends AccessQuestion {
+export interface Ask extends AccessRequest {
   /** For its headers and cookies. Do not read its body. */
   readonly request: Request
 }

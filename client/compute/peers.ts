@@ -203,7 +203,7 @@ export class Peers {
     const peer = this.#peers.get(name)
     const link = peer && this.#host.links.of(peer.endpoint)
     const kbps = Math.round(peer?.link?.rateKbps ?? 0)
-    return { isRelayed: link?.heardAtMs === undefined, roundTripMs: link?.roundTripMs ?? 0, kbps }
+    return { isRelayed: link?.receivedAtMs === undefined, roundTripMs: link?.roundTripMs ?? 0, kbps }
   }
 
   /** Delivers the frame, and removes the peer if that fails. Frames on the same stream stay in order. */

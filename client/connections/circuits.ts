@@ -117,7 +117,7 @@ export class Circuits {
   }
 
   #isDirect(peer: string): boolean {
-    return this.#host.links.of(endpointOf(peer))?.heardAtMs !== undefined
+    return this.#host.links.of(endpointOf(peer))?.receivedAtMs !== undefined
   }
 
   /** Closes a circuit when the peers connect directly, or when the peer or its relay peer disconnects. */

@@ -26,13 +26,13 @@ type Traits = Pick<Member, 'isRelayPeer' | 'isReachable' | 'isServer'>
 interface GroupOptions {
   readonly name: string
   /** True for a temporary join, in which we connect to the group's permanent members but are not offered to them as a candidate. */
-  readonly isVisit: boolean
+  readonly isTemporary: boolean
   readonly traits: Traits
   /** Called when the roster or the room's state has changed. */
   changed(): void
 }
 
-const FLAG = { relayPeer: 1, reachable: 2, server: 4, visitor: 8 } as const
+const FLAG = { relayPeer: 1, reachable: 2, server: 4, temporary: 8 } as const
 const JOIN_TIMEOUT_MS = 15_000
 
 /** The room of one group, with its roster in the form that the topology machine needs. */
@@ -40,19 +40,19 @@ class GroupRoom {
   readonly name: string
   state: 'joining' | 'joined' | 'interrupted' | 'closed' = 'joining'
   readonly #host: FeatureHost
-  readonly #isVisit: boolean
+  readonly #isTemporary: boolean
   readonly #room: SelectiveRoom
   /** All members, including this client, keyed by peer. Join times use the edge's clock. */
-  readonly #members = new Map<string, Member & { readonly isVisitor: boolean }>()
+  readonly #members = new Map<string, Member & { readonly isTemporary: boolean }>()
   readonly #changed: () => void
   #traits: Traits
   /** How far this client's clock is ahead of the edge's. */
   #aheadMs: number | undefined
 
-  constructor(host: FeatureHost, { name, isVisit, traits, changed }: GroupOptions) {
+  constructor(host: FeatureHost, { name, isTemporary, traits, changed }: GroupOptions) {
     this.name = name
     this.#host = host
-    this.#isVisit = isVisit
+    this.#isTemporary = isTemporary
     this.#traits = traits
     this.#changed = oncePerMicrotask(changed)
     this.#room = host.links.joinRoom({
@@ -72,7 +72,7 @@ class GroupRoom {
   /** The members for which this is the home group. This can include the local client. */
   get residents(): readonly Member[] {
     return [...this.#members]
-      .filter(([, { isVisitor }]) => !isVisitor)
+      .filter(([, { isTemporary }]) => !isTemporary)
       .map(([peer]) => this.member(peer) as Member)
   }
 
@@ -114,13 +114,13 @@ class GroupRoom {
     const peer = keyOf(isOwn ? self : known)
     this.#members.set(peer, {
       peer,
-      place: origin.place,
+      cell: origin.cell,
       network: origin.network,
       joinedAtMs,
       isRelayPeer: has(FLAG.relayPeer),
       isReachable: has(FLAG.reachable),
       isServer: has(FLAG.server),
-      isVisitor: has(FLAG.visitor),
+      isTemporary: has(FLAG.temporary),
     })
     this.#changed()
     return !isOwn
@@ -132,7 +132,7 @@ class GroupRoom {
       isRelayPeer && FLAG.relayPeer,
       isReachable && FLAG.reachable,
       isServer && FLAG.server,
-      this.#isVisit && FLAG.visitor,
+      this.#isTemporary && FLAG.temporary,
     ]
     return Uint8Array.of(flags.reduce<number>((all, flag) => all | Number(flag), 0))
   }
@@ -143,8 +143,8 @@ export class Groups {
   readonly #settings: ConnectionSettings
   readonly #dispatch: (input: TopologyInput) => void
   #home: GroupRoom | undefined
-  #visit: GroupRoom | undefined
-  #visitName: string | undefined
+  #temporary: GroupRoom | undefined
+  #temporaryName: string | undefined
   #isOffline = false
   #rejoin: Alarm | undefined
 
@@ -163,41 +163,42 @@ export class Groups {
   }
 
   member(peer: string): Member | undefined {
-    return this.#home?.member(peer) ?? this.#visit?.member(peer)
+    return this.#home?.member(peer) ?? this.#temporary?.member(peer)
   }
 
-  set(home: string, visit: string | undefined): void {
-    for (const name of [home, visit ?? home])
+  set(home: string, temporary: string | undefined): void {
+    for (const name of [home, temporary ?? home])
       if (!name.startsWith(GROUP_PREFIX))
         throw new RangeError(`setGroups: '${name}' must begin with '${GROUP_PREFIX}'`)
     if (!this.#host.links.canConnect) return
-    this.#visitName = visit === home ? undefined : visit
+    this.#temporaryName = temporary === home ? undefined : temporary
     if (this.#home?.name === home) return
-    if (this.#visit?.name === home) this.visit(false)
+    if (this.#temporary?.name === home) this.setTemporaryJoin(false)
     this.#joinHome(home)
   }
 
-  visit(isWanted: boolean): void {
-    this.#visit?.leave()
-    this.#visit = undefined
+  setTemporaryJoin(isWanted: boolean): void {
+    this.#temporary?.leave()
+    this.#temporary = undefined
     if (!isWanted) return
-    if (this.#visitName === undefined) return this.#dispatch({ kind: 'group', group: 'visit', members: [] })
+    if (this.#temporaryName === undefined)
+      return this.#dispatch({ kind: 'group', group: 'temporary', members: [] })
     const changed = () => {
-      if (this.#visit === room && room.state !== 'joining')
-        this.#dispatch({ kind: 'group', group: 'visit', members: room.residents })
+      if (this.#temporary === room && room.state !== 'joining')
+        this.#dispatch({ kind: 'group', group: 'temporary', members: room.residents })
     }
     const room = new GroupRoom(this.#host, {
-      name: this.#visitName,
-      isVisit: true,
+      name: this.#temporaryName,
+      isTemporary: true,
       traits: this.traits,
       changed,
     })
-    this.#visit = room
+    this.#temporary = room
   }
 
   connect(endpoint: Endpoint): void {
-    const isVisited = this.#home?.member(keyOf(endpoint)) === undefined
-    ;(isVisited ? this.#visit : this.#home)?.connect(endpoint)
+    const group = this.#home?.member(keyOf(endpoint)) === undefined ? this.#temporary : this.#home
+    group?.connect(endpoint)
   }
 
   /** Publishes this client's traits to the group, for example after it has become a light peer or has learned its NAT type. */
@@ -209,14 +210,19 @@ export class Groups {
     this.#rejoin?.cancel()
     this.#home?.leave()
     this.#home = undefined
-    this.visit(false)
+    this.setTemporaryJoin(false)
   }
 
   #joinHome(name: string): void {
     this.#rejoin?.cancel()
     this.#home?.leave()
     const changed = () => this.#home === room && this.#homeChanged(room)
-    const room: GroupRoom = new GroupRoom(this.#host, { name, isVisit: false, traits: this.traits, changed })
+    const room: GroupRoom = new GroupRoom(this.#host, {
+      name,
+      isTemporary: false,
+      traits: this.traits,
+      changed,
+    })
     this.#home = room
   }
 

@@ -59,7 +59,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       this.#runner.dispatch(input)
     })
     this.#machine = new Topology({
-      self: { peer: keyOf(host.self), place: 0, network: 0, joinedAtMs: nowMs(), ...this.#groups.traits },
+      self: { peer: keyOf(host.self), cell: 0, network: 0, joinedAtMs: nowMs(), ...this.#groups.traits },
       random: Math.random,
       settings,
       roundTripOf: (peer) => host.links.of(endpointOf(peer))?.roundTripMs,
@@ -78,8 +78,8 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     if (host.signal.aborted) this.leave() // The client closed while this code was loading.
   }
 
-  setGroups(home: string, visit?: string): void {
-    if (!this.#left.signal.aborted) this.#groups.set(home, visit)
+  setGroups(home: string, temporary?: string): void {
+    if (!this.#left.signal.aborted) this.#groups.set(home, temporary)
   }
 
   setSize(size: number): void {
@@ -185,7 +185,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   #perform(effect: TopologyEffect): void {
-    if (effect.kind === 'visit') return this.#groups.visit(effect.isWanted)
+    if (effect.kind === 'temporaryJoin') return this.#groups.setTemporaryJoin(effect.isWanted)
     const { traffic, circuits } = this.#connections
     const { peer } = effect
     const endpoint = endpointOf(peer)

@@ -94,12 +94,12 @@ export class Pool {
 
   /** Circuits have no pings and always count as alive. The relay peer monitors both hops, and tells us when one closes. */
   *#reports(): Iterable<LinkReport> {
-    for (const { endpoint, isReachable, isConnecting, isUsed, heardAtMs } of this.#host.links.all) {
+    for (const { endpoint, isReachable, isConnecting, isUsed, receivedAtMs } of this.#host.links.all) {
       const peer = keyOf(endpoint)
       const isCircuit = this.#circuits.relayPeerOf(peer) !== undefined
       if (!isConnecting && !isCircuit) continue
-      const isUp = heardAtMs !== undefined || (isCircuit && isReachable)
-      yield { peer, isUp, isUsed, heardAtMs: heardAtMs ?? nowMs() }
+      const isUp = receivedAtMs !== undefined || (isCircuit && isReachable)
+      yield { peer, isUp, isUsed, receivedAtMs: receivedAtMs ?? nowMs() }
     }
   }
 

@@ -62,7 +62,7 @@ export interface Overlay {
    * Sets the home group, and optionally a second group to join temporarily for links to random peers. Both names must begin with
    * `waypost/group/`.
    */
-  setGroups(home: string, visit?: string): void
+  setGroups(home: string, temporary?: string): void
   /** Sets the number of peers in the overlay, including this one. No links are opened before the first call. */
   setSize(size: number): void
   readonly shape: Shape

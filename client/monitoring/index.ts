@@ -61,7 +61,7 @@ class ClientCounters {
 
   #linkChanged(endpoint: Endpoint): void {
     const link = this.#host.links.of(endpoint)
-    const path = link?.isReachable ? (link.heardAtMs === undefined ? 'relay' : 'direct') : undefined
+    const path = link?.isReachable ? (link.receivedAtMs === undefined ? 'relay' : 'direct') : undefined
     const before = this.#paths.get(endpoint.connectionId)
     if (before?.path === path) return
     if (path === undefined) this.#paths.delete(endpoint.connectionId)

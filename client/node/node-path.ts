@@ -73,7 +73,7 @@ export class NodePath implements DirectPath {
     if (this.#isStarted) return this.giveUp()
     this.#peerSdp = sdp
     this.#start(false, abilitiesIn(sdp), () => {
-      if (this.listener.skipIfHopeless()) return
+      if (this.listener.skipIfUnlikely()) return
       this.#rtc?.accept('offer', sdp)
       this.#describe('answer', round)
       this.#startTcp()

@@ -23,7 +23,7 @@ import { KIB, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
-import { type Given, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
+import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
@@ -43,7 +43,7 @@ const AGREEMENT_FRAME_COST = 16 * KIB
 /** Once an agreement has this many sockets, only members may connect. */
 const AGREEMENT_SOCKETS_MAX = 1_000
 
-interface LogSettings extends Given<typeof AGREEMENT_SETTINGS>, SocketSettings, BookkeeperEnv {
+interface LogSettings extends RawValuesOf<typeof AGREEMENT_SETTINGS>, SocketSettings, BookkeeperEnv {
   readonly ROOMS: {
     getByName(name: string): { callFeature(feature: string, changes: BanChanges): Promise<void> }
   }

@@ -11,7 +11,7 @@ import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
 import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { KEPT_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
+import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
 import { DOCUMENT_HEADERS, parseDocumentFrame, parseRead } from '../../protocol/documents/frames.ts'
 import {
   DOCUMENT_BYTES_MAX,
@@ -160,7 +160,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
   #noteUse(payer: Payer): void {
     const storedAtMs = this.ctx.storage.kv.get<number>(EXPIRY) ?? Number.POSITIVE_INFINITY
     if (payer === undefined || storedAtMs >= Date.now() + this.#idleMs) return this.#postponeExpiry()
-    const paid = this.#budget.tryToPay(payer, { rows: 1, bytes: 0, keptDays: KEPT_DAYS_MAX })
+    const paid = this.#budget.tryToPay(payer, { rows: 1, bytes: 0, retentionDays: RETENTION_DAYS_MAX })
     this.ctx.waitUntil(paid.then((isPaid) => isPaid && this.#postponeExpiry()))
   }
 
@@ -198,7 +198,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
       payer,
       denied: () => this.sockets.leaseOf(socket)?.denied ?? 0,
       send: (frame) => void this.sockets.send(socket, frame),
-      pay: (amount) => this.#budget.pay(payer(), { ...amount, keptDays: KEPT_DAYS_MAX }),
+      pay: (amount) => this.#budget.pay(payer(), { ...amount, retentionDays: RETENTION_DAYS_MAX }),
       release: (bytes) => this.ctx.waitUntil(this.#budget.release(bytes)),
       save: () => this.sockets.save(socket, record),
       close: (refusal) => this.sockets.close(socket, refusal),

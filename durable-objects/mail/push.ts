@@ -1,7 +1,7 @@
 // Web Push for a mailbox: wakes the owner's device when mail arrives while it is offline. The push has no
 // content.
 
-import { type Given, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
+import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { type VapidSubtle, vapidKey } from '../../protocol/mail/crypto/vapid.ts'
 import { isPushService, PUSH_SETTINGS, type Subscription } from '../../protocol/mail/push.ts'
 
@@ -13,7 +13,7 @@ const PUSH_TIMEOUT_MS = 5_000
 /** How long the push service stores a push for a device that is switched off. */
 const PUSH_TTL_S = 7 * 86_400
 
-export type PushSettings = Given<typeof PUSH_SETTINGS>
+export type PushSettings = RawValuesOf<typeof PUSH_SETTINGS>
 
 interface Stored extends Subscription {
   /** No push is sent before this time. */

@@ -9,7 +9,7 @@ import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { NOBODY } from '../../protocol/core/edge/budget/limits.ts'
-import { type Given, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
+import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import {
   parseRelayObjectName,
@@ -102,7 +102,7 @@ class TopicReporter {
   }
 }
 
-interface Settings extends Given<typeof TOPIC_SETTINGS>, PassSecrets, SocketSettings, MetricsEnv {
+interface Settings extends RawValuesOf<typeof TOPIC_SETTINGS>, PassSecrets, SocketSettings, MetricsEnv {
   readonly TOPIC_RELAYS: DurableObjectNamespace
 }
 

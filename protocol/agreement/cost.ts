@@ -2,12 +2,12 @@
 // its whole decision up front, so votes never have to draw on the budget.
 
 import { SIZES } from '../core/crypto/suite.ts'
-import { KEPT_DAYS_MAX } from '../core/edge/budget/limits.ts'
+import { RETENTION_DAYS_MAX } from '../core/edge/budget/limits.ts'
 import type { Cost } from '../core/edge/budget/machine.ts'
 import type { Epoch } from './ledger.ts'
 import type { Message } from './types.ts'
 
-const cost = (rows: number, bytes: number): Cost => ({ rows, bytes, keptDays: KEPT_DAYS_MAX })
+const cost = (rows: number, bytes: number): Cost => ({ rows, bytes, retentionDays: RETENTION_DAYS_MAX })
 
 /** The cost of creating an agreement, which covers the edge's key, the founding record and an entry in the backup catalog. */
 export const NEW_AGREEMENT_COST = cost(8, 24_576)

@@ -35,5 +35,5 @@ export function costOfRequests(requests: readonly ShardRequest[], copies: number
     for (const _ of new Set(request.keys.map(({ key }) => rootOf(key))))
       add(request.head.bytes, ROWS_PER_SHARD)
   }
-  return { rows: rows * copies, bytes: Math.ceil(bytes * DISK_FACTOR) * copies, keptDays: KEPT_DAYS }
+  return { rows: rows * copies, bytes: Math.ceil(bytes * DISK_FACTOR) * copies, retentionDays: KEPT_DAYS }
 }

@@ -3,7 +3,7 @@
 // Replicas cannot conflict, because every region resolves two versions of a record in the same way.
 
 import { isRegion, milesBetween, REGIONS, type Region } from '../core/edge/regions.ts'
-import { type Given, text } from '../core/edge/settings/setting-types.ts'
+import { type RawValuesOf, text } from '../core/edge/settings/setting-types.ts'
 import { type ShardCall, ShardQuery } from './shard-query.ts'
 import type { ShardSite, ShardTreeCache } from './shard-tree.ts'
 import type { ShardAnswer, ShardRequest } from './types.ts'
@@ -22,7 +22,7 @@ export const SITE_SETTINGS = {
   ),
 }
 
-type SiteSettings = Given<typeof SITE_SETTINGS>
+type SiteSettings = RawValuesOf<typeof SITE_SETTINGS>
 
 /** Throws RangeError if the setting is invalid. */
 export function sitesOf({ DHT_REGIONS: raw }: SiteSettings): readonly ShardSite[] {

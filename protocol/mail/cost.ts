@@ -10,7 +10,7 @@ import { MAILBOX_ABANDONED_MS } from './mailbox/limits.ts'
 export const ownerCost = (rows: number, bytes = 0): Cost => ({
   rows,
   bytes,
-  keptDays: MAILBOX_ABANDONED_MS / DAY_MS,
+  retentionDays: MAILBOX_ABANDONED_MS / DAY_MS,
 })
 
 /**
@@ -42,6 +42,6 @@ export function envelopeCost(bytes: number, ttlMs: number, extraRows: number): C
   return {
     rows: (ttlMs < DAY_MS ? 6 : 5) + (bytes < RELEASED_BYTES_MIN ? 0 : 1) + extraRows,
     bytes: bytes + KIB,
-    keptDays: Math.ceil(Math.min(ttlMs, MAIL_TTL_MAX_MS) / DAY_MS),
+    retentionDays: Math.ceil(Math.min(ttlMs, MAIL_TTL_MAX_MS) / DAY_MS),
   }
 }

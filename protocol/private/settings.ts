@@ -1,6 +1,6 @@
 // The edge's settings for private routes. Peers learn them from the hop directory.
 
-import { type Given, integer, text } from '../core/edge/settings/setting-types.ts'
+import { integer, type RawValuesOf, text } from '../core/edge/settings/setting-types.ts'
 import { isPeerId } from '../core/identity/peer-id.ts'
 
 export const PRIVATE_SETTINGS = {
@@ -26,4 +26,4 @@ export const PRIVATE_SETTINGS = {
     },
   ),
 }
-export type PrivateSettings = Given<typeof PRIVATE_SETTINGS>
+export type PrivateSettings = RawValuesOf<typeof PRIVATE_SETTINGS>

@@ -19,7 +19,11 @@ function flood(world: OverlayWorld, hostile: readonly string[], victims: readonl
 function probe(world: OverlayWorld): void {
   for (const [peer, { neighbours }] of world.machines)
     for (const other of neighbours)
-      world.give(peer, { kind: 'conduct', peer: other, conduct: isHostile(other) ? 'broken' : 'kept' })
+      world.give(peer, {
+        kind: 'conduct',
+        peer: other,
+        conduct: isHostile(other) ? 'undelivered' : 'delivered',
+      })
 }
 
 describe('an overlay under a Sybil attack', () => {
@@ -122,7 +126,7 @@ describe('a peer with a misbehaving neighbour', () => {
     const [peer = ''] = world.add(1)
     const [hostile = ''] = world.add(1, undefined, true)
     world.announce()
-    const report = (...conducts: readonly ('kept' | 'broken' | 'forged')[]) => {
+    const report = (...conducts: readonly ('delivered' | 'undelivered' | 'forged')[]) => {
       for (const conduct of conducts) world.give(peer, { kind: 'conduct', peer: hostile, conduct })
     }
     return {
@@ -135,7 +139,7 @@ describe('a peer with a misbehaving neighbour', () => {
 
   it('replaces a neighbour that fails to deliver for 30 s, and refuses it for ten minutes', () => {
     const { world, report, graft, degree } = pair()
-    report('broken', 'broken')
+    report('undelivered', 'undelivered')
     world.run(FAILING_MS_MAX - 1_000)
     expect(degree()).toBe(1)
     world.run(AVOID_MS, graft)
@@ -146,9 +150,9 @@ describe('a peer with a misbehaving neighbour', () => {
 
   it('keeps a neighbour that misses one message, or that delivers at least half', () => {
     const { world, report, degree } = pair()
-    report('broken')
+    report('undelivered')
     world.run(40_000)
-    report('broken', 'kept', 'kept')
+    report('undelivered', 'delivered', 'delivered')
     world.run(MINUTE_MS)
     expect([degree(), world.holds]).toEqual([1, 1])
   })
@@ -164,7 +168,7 @@ describe('a peer with a misbehaving neighbour', () => {
 
 it.each([
   ['forged', MINUTE_MS],
-  ['kept', 1_000],
+  ['delivered', 1_000],
 ] as const)(
   'a neighbour cannot reset its record by pruning and grafting again (last conduct: %s, after %i ms)',
   (conduct, ms) => {

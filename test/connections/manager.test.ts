@@ -22,7 +22,7 @@ class Pool {
       isServer: false,
       links: () =>
         [...this.links.values()].map((link) =>
-          this.silent.has(link.peer) ? link : { ...link, heardAtMs: this.#nowMs },
+          this.silent.has(link.peer) ? link : { ...link, receivedAtMs: this.#nowMs },
         ),
       leastUseful: (_, [oldest]) => oldest,
     })
@@ -41,7 +41,7 @@ class Pool {
   }
 
   open(peer: string, holder?: string, isUsed = false): void {
-    this.links.set(peer, { peer, isUp: true, isUsed, heardAtMs: this.#nowMs })
+    this.links.set(peer, { peer, isUp: true, isUsed, receivedAtMs: this.#nowMs })
     this.give(holder === undefined ? { kind: 'wake' } : { kind: 'hold', holder, peer })
   }
 

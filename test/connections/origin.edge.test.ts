@@ -2,7 +2,7 @@
 
 import { exports } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
-import { isOwnEntry, ORIGIN_BYTES, placeOf, readOrigin } from '../../protocol/core/room/origin.ts'
+import { cellOf, isOwnEntry, ORIGIN_BYTES, readOrigin } from '../../protocol/core/room/origin.ts'
 import { joinOf, newPeer, RoomSocket } from '../support/edge/socket.ts'
 import { offerOf } from '../support/passes.ts'
 
@@ -24,11 +24,7 @@ it('a group shows the location, network and join time of every member', async ()
   const { roster } = await joinFrom(room, BERLIN)
   expect(roster.map(isOwnEntry)).toEqual([true, false, false])
   const [own, berlin, tokyo] = roster.map(({ metadata }) => readOrigin(metadata))
-  expect([own?.place, berlin?.place, tokyo?.place]).toEqual([
-    placeOf(52, 13),
-    placeOf(52, 13),
-    placeOf(36, 139),
-  ])
+  expect([own?.cell, berlin?.cell, tokyo?.cell]).toEqual([cellOf(52, 13), cellOf(52, 13), cellOf(36, 139)])
   expect([own?.network === berlin?.network, own?.network === tokyo?.network]).toEqual([true, false])
   expect(own?.joinedAtSeconds).toBeCloseTo(Date.now() / 1_000, -2)
 })

@@ -13,7 +13,7 @@ declare global {
 export interface Joining {
   readonly edge: string
   readonly home: string
-  readonly visit?: string
+  readonly temporary?: string
   readonly size: number
   readonly settings?: Partial<ConnectionSettings>
 }
@@ -29,7 +29,7 @@ export class OverlayPage {
 
   static async open(browser: TestBrowser, joining: Joining): Promise<OverlayPage> {
     const page = await browser.page()
-    const id = await page.evaluate(async ({ edge, home, visit, size, settings = {} }) => {
+    const id = await page.evaluate(async ({ edge, home, temporary, size, settings = {} }) => {
       const waypost = await sdk.connect(edge)
       await sdk.configure(waypost, settings)
       const log: string[] = []
@@ -39,7 +39,7 @@ export class OverlayPage {
         suspected: ({ id }) => log.push(`suspected ${id}`),
       })
       overlay.setSize(size)
-      overlay.setGroups(`waypost/group/${home}`, visit && `waypost/group/${visit}`)
+      overlay.setGroups(`waypost/group/${home}`, temporary && `waypost/group/${temporary}`)
       globalThis.member = { waypost, overlay, log }
       return waypost.id
     }, joining)

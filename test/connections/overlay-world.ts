@@ -5,10 +5,10 @@ import type { TopologyMessage } from '../../protocol/connections/frames.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'
 import { Topology } from '../../protocol/connections/topology/machine.ts'
 import type { Member, TopologyEffect, TopologyInput } from '../../protocol/connections/topology/types.ts'
-import { distanceKm, placeOf } from '../../protocol/core/room/origin.ts'
+import { cellOf, distanceKm } from '../../protocol/core/room/origin.ts'
 import { Random } from '../sim/random.ts'
 
-export const PLACES = [placeOf(52, 13), placeOf(41, -74), placeOf(36, 140), placeOf(-34, 151)] as const
+export const CELLS = [cellOf(52, 13), cellOf(41, -74), cellOf(36, 140), cellOf(-34, 151)] as const
 const GROUP_SIZE = 100
 
 export class OverlayWorld {
@@ -34,7 +34,7 @@ export class OverlayWorld {
       const network = ++this.#added
       const peer = `${isHostile ? 'hostile' : 'peer'} ${network}`
       const usual = {
-        place: PLACES[network % PLACES.length] as number,
+        cell: CELLS[network % CELLS.length] as number,
         isRelayPeer: true,
         isReachable: true,
         isServer: false,
@@ -114,10 +114,10 @@ export class OverlayWorld {
     const held = this.held.get(from) as Set<string>
     if (effect.kind === 'send') this.send(from, effect.peer, effect.message)
     if (effect.kind === 'release' && !held.delete(effect.peer)) throw new Error('a release without a hold')
-    if (effect.kind === 'visit' && effect.isWanted)
+    if (effect.kind === 'temporaryJoin' && effect.isWanted)
       this.give(from, {
         kind: 'group',
-        group: 'visit',
+        group: 'temporary',
         members: this.#groups[this.#random.below(this.#groups.length)] ?? [],
       })
     if (effect.kind !== 'hold') return
@@ -125,7 +125,7 @@ export class OverlayWorld {
     held.add(effect.peer)
     this.holds++
     const other = this.members.get(effect.peer)
-    const roundTripMs = 30 + distanceKm(this.members.get(from)?.place ?? 0, other?.place ?? 0) / 67
+    const roundTripMs = 30 + distanceKm(this.members.get(from)?.cell ?? 0, other?.cell ?? 0) / 67
     this.give(from, {
       kind: 'link',
       peer: effect.peer,

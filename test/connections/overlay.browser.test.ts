@@ -50,8 +50,8 @@ it('three browsers in an overlay link to each other, exchange messages, and clos
 
 /** Bob belongs to two groups, so he is the only peer that both Alice and Carol know. */
 async function chain(name: string): Promise<readonly [OverlayPage, OverlayPage, OverlayPage]> {
-  const open = (home: string, visit?: string) =>
-    OverlayPage.open(browser, { edge: edge.url, home, size: 20, ...(visit && { visit }) })
+  const open = (home: string, temporary?: string) =>
+    OverlayPage.open(browser, { edge: edge.url, home, size: 20, ...(temporary && { temporary }) })
   const [alice, carol] = await Promise.all([open(`${name}-a`), open(`${name}-c`)])
   for (const { page } of [alice, carol])
     await page.waitForFunction(() => member.waypost.status().online, undefined, { polling: 50 })

@@ -5,7 +5,7 @@ import { DEFAULTS } from '../../protocol/connections/settings.ts'
 import { ShapeChoice } from '../../protocol/connections/topology/machine.ts'
 import { scoreOf } from '../../protocol/connections/topology/neighbour.ts'
 import { SERVER_DEGREE, SUPER_DEGREE_MAX } from '../../protocol/connections/topology/slots.ts'
-import { OverlayWorld, PLACES } from './overlay-world.ts'
+import { CELLS, OverlayWorld } from './overlay-world.ts'
 
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS
@@ -32,7 +32,7 @@ describe('the overlay topology', () => {
     for (const { peer, other } of links) expect(world.machine(other.peer).neighbours).toContain(peer)
     // With random neighbours, only a quarter would be in the same location.
     expect(
-      mean(links.map(({ peer, other }) => Number(other.place === world.members.get(peer)?.place))),
+      mean(links.map(({ peer, other }) => Number(other.cell === world.members.get(peer)?.cell))),
     ).toBeGreaterThan(0.45)
   })
 
@@ -135,10 +135,10 @@ describe('topology maintenance', () => {
 
   it('replaces a distant neighbour after two rounds have found a nearer peer', () => {
     const world = new OverlayWorld({ degree: 2, degreeLow: 1 })
-    const [peer = ''] = world.add(1, () => ({ place: PLACES[0] }))
-    world.add(10, () => ({ place: PLACES[3] }), true)
+    const [peer = ''] = world.add(1, () => ({ cell: CELLS[0] }))
+    world.add(10, () => ({ cell: CELLS[3] }), true)
     world.announce()
-    const [near] = world.add(1, () => ({ place: PLACES[0] }), true)
+    const [near] = world.add(1, () => ({ cell: CELLS[0] }), true)
     world.announce()
     world.run(MINUTE_MS)
     expect(world.machine(peer).neighbours).not.toContain(near)

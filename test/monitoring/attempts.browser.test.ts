@@ -69,7 +69,9 @@ async function meet(chance: number, reports: unknown[] = []): Promise<readonly [
 
 it('attempts: pages skip a kind of attempt that has rarely worked, but still try and report one in twenty', async () => {
   for (let i = 0; i < 24; i++) await reportFailure(i)
-  await expect.poll(async () => (await attemptInfo('10.4.0.1')).hopeless, { timeout: 10_000 }).toHaveLength(1)
+  await expect
+    .poll(async () => (await attemptInfo('10.4.0.1')).rarelyWorking, { timeout: 10_000 })
+    .toHaveLength(1)
 
   for (const { page } of await meet(0.5))
     await expect

@@ -39,7 +39,8 @@ async function attempt(from: Caller, to: Caller, opened = false): Promise<void> 
 }
 
 let askers = 0
-const hopelessFor = async (asn: number) => (await bootstrap(caller(asn, 250, ++askers))).attempts?.hopeless
+const hopelessFor = async (asn: number) =>
+  (await bootstrap(caller(asn, 250, ++askers))).attempts?.rarelyWorking
 
 describe('attempts', () => {
   it('marks a pair as hopeless after failures from many networks (not just one), and clears the mark after successes', async () => {

@@ -29,7 +29,7 @@ afterAll(async () => {
 })
 
 const told = async (peer: PageClient) =>
-  ((await peer.report()).edges ?? []).flatMap(({ url, learnt }) => (learnt ? [url] : []))
+  ((await peer.report()).edges ?? []).flatMap(({ url, discovered }) => (discovered ? [url] : []))
 
 it('learns of another edge over a direct link after its own edge fails', async () => {
   const [alice, bob, carol] = [

@@ -36,7 +36,9 @@ const both = () => [first.url, second.url]
 
 /** Returns the edges that peers recommended. */
 const toldOf = (waypost: Waypost) =>
-  (reportOf(waypost).edges ?? []).flatMap(({ url, learnt, inUse }) => (learnt ? [{ url, inUse }] : []))
+  (reportOf(waypost).edges ?? []).flatMap(({ url, discovered, inUse }) =>
+    discovered ? [{ url, inUse }] : [],
+  )
 
 const uses = (waypost: Waypost, edge: LocalEdge) =>
   expect.poll(() => waypost.status().edge, { timeout: 30_000 }).toBe(`${edge.url}/`)

@@ -26,7 +26,7 @@ export interface Report {
     readonly url: string
     readonly state: string
     readonly inUse: boolean
-    readonly learnt: boolean
+    readonly discovered: boolean
   }[]
   readonly rooms: readonly { readonly name: string; readonly state: string; readonly peers: number }[]
   readonly links: readonly LinkReport[]

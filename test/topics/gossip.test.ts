@@ -121,8 +121,8 @@ it('asks the next neighbour after 300 ms if the first withholds a message, and p
   receive('c', frame)
   wait(3_000)
   expect(of('conduct')).toMatchObject([
-    { neighbour: 'c', conduct: 'kept' },
-    { neighbour: 'a', conduct: 'broken' },
+    { neighbour: 'c', conduct: 'delivered' },
+    { neighbour: 'a', conduct: 'undelivered' },
   ])
 })
 

@@ -1,6 +1,6 @@
 // Routes of Web Push: the edge's public key, and the subscription of a mailbox's owner.
 
-import { type Given, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
+import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { ownerCost } from '../../protocol/mail/cost.ts'
 import { type VapidSubtle, vapidKey } from '../../protocol/mail/crypto/vapid.ts'
 import { isPushService, PUSH_SETTINGS, type Subscription } from '../../protocol/mail/push.ts'
@@ -43,7 +43,7 @@ export const pushRoutes: Routes = {
   },
 }
 
-const settingsOf = (c: EdgeContext) => readSettings(PUSH_SETTINGS, c.env as Given<typeof PUSH_SETTINGS>)
+const settingsOf = (c: EdgeContext) => readSettings(PUSH_SETTINGS, c.env as RawValuesOf<typeof PUSH_SETTINGS>)
 const refuseOff = (c: EdgeContext) =>
   refuse(c, 501, 'push-off', 'push is disabled on this edge; set the secret PUSH_SECRET to enable it')
 

@@ -87,7 +87,7 @@ export const attemptsField = s.optional(
         "A signed statement of the caller's provider, which peers include in their reports",
         s.text(),
       ),
-      hopeless: s.described(
+      rarelyWorking: s.described(
         "Kinds of attempts to skip: the caller's NAT, and the peer's provider and NAT",
         s.list(s.text()),
       ),
@@ -100,7 +100,9 @@ export async function attemptInfo(c: EdgeContext): Promise<{ readonly attempts?:
   const origin = tab === undefined || reportPeriodMs(c.env) === 0 ? undefined : await originOf(c)
   if (tab === undefined || origin === undefined) return {}
   const ticket = await makeTicket(c, origin, tab)
-  return { attempts: { ticket, hopeless: [...(directAttempts.hopeless.get(origin.provider) ?? [])] } }
+  return {
+    attempts: { ticket, rarelyWorking: [...(directAttempts.rarelyWorking.get(origin.provider) ?? [])] },
+  }
 }
 
 async function report(c: EdgeContext): Promise<Response> {

@@ -25,7 +25,7 @@ export const FLUSH_AFTER_MS = 20_000
 const MONITORING = /^\w+:\/\/[^/]+\/(?:network\/|(?:health|metrics)(?:\?|$))/
 
 /** Shared by all requests of this isolate. */
-export const directAttempts = { waiting: [] as Attempt[], hopeless: kindsByProvider([]) }
+export const directAttempts = { waiting: [] as Attempt[], rarelyWorking: kindsByProvider([]) }
 /** When the next report is due, or 0 if there is nothing to report. */
 let flushAtMs = 0
 
@@ -76,7 +76,7 @@ export async function flushMetrics(env: Env, payer?: Payer): Promise<void> {
   const pairs = await metricsService(env)
     .reportIsolate(counts, directAttempts.waiting.splice(0), payer)
     .catch(logFailure('reporting metrics'))
-  directAttempts.hopeless = kindsByProvider(pairs ?? [])
+  directAttempts.rarelyWorking = kindsByProvider(pairs ?? [])
 }
 
 /** Returns the interval at which clients and rooms send reports, or 0 if reporting is disabled. */

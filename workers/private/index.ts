@@ -38,7 +38,7 @@ import type { MailboxStub } from '../mail/index.ts'
 const RECORDS_MAX = 2
 const APPLICATION_BYTES_MAX = 20_000
 /** The cost of rewriting a hop's row. The number of hops is bounded, so their bytes are not charged. */
-const HOP_ENTRY_COST = { rows: 1, bytes: 0, keptDays: 1 }
+const HOP_ENTRY_COST = { rows: 1, bytes: 0, retentionDays: 1 }
 
 const layer = s.oneOf(LAYERS)
 const signedKey = s.described(

@@ -89,13 +89,13 @@ export interface TurnStatus {
 export interface EdgeStatus {
   readonly url: string
   /**
-   * `untried`: not tested yet. `doubted`: a connection failed, and a health check is in progress. `failed`: out of use, but checked
+   * `untried`: not tested yet. `suspect`: a connection failed, and a health check is in progress. `failed`: out of use, but checked
    * periodically. `recovering`: answering again, but not back in use yet.
    */
-  readonly state: 'untried' | 'healthy' | 'doubted' | 'failed' | 'recovering'
+  readonly state: 'untried' | 'healthy' | 'suspect' | 'failed' | 'recovering'
   readonly inUse: boolean
   /** True if the edge was discovered through another edge or a peer, rather than configured by the application. */
-  readonly learnt: boolean
+  readonly discovered: boolean
 }
 
 /** Each feature adds its own status by declaring it here, from its own folder. */

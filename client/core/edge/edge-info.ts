@@ -14,7 +14,7 @@ import {
 } from '../../../protocol/core/edge/bootstrap.ts'
 import { quotaProblemOfResponse } from '../../../protocol/core/edge/budget/quota.ts'
 import { REGION_LENGTH_MAX } from '../../../protocol/core/edge/regions.ts'
-import { EDGE_URL_LENGTH_MAX, EDGES_LEARNT_MAX } from '../../../protocol/core/failover/limits.ts'
+import { DISCOVERED_EDGES_MAX, EDGE_URL_LENGTH_MAX } from '../../../protocol/core/failover/limits.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Edge, EdgeClient } from './edge.ts'
 
@@ -183,7 +183,7 @@ function othersIn(list: unknown, own: URL): string[] {
     ),
   )
   const others = urls.filter((url) => url !== undefined && url !== `${own.origin}/`) as string[]
-  return [...new Set(others)].slice(0, EDGES_LEARNT_MAX)
+  return [...new Set(others)].slice(0, DISCOVERED_EDGES_MAX)
 }
 
 function parseJson(text: string): unknown {

@@ -219,7 +219,7 @@ export class EdgeSocket {
       const isFinal =
         error === rejection ||
         (!isTemporary && (!edges.status || error === edge.client.tokens?.problem(room)))
-      dispatch({ kind: 'noPass', forGood: isFinal })
+      dispatch({ kind: 'noPass', isPermanent: isFinal })
     }
   }
 

@@ -197,7 +197,7 @@ export class FeatureSocket {
       if (pingedAtMs !== undefined) this.#options.answered?.(pingedAtMs)
     }
     if (input.kind !== 'socketMessage') return connection.receive(input, atMs)
-    if (connection.hears(input.socket)) this.#options.received(input.bytes)
+    if (connection.received(input.socket)) this.#options.received(input.bytes)
   }
 }
 

@@ -78,8 +78,10 @@ function recommend(edges: Edges, urls: readonly string[]): boolean {
   if (!mayUseDiscoveredEdges(edges.client) || edges.configured.some(({ info }) => info?.isClosed))
     return false
   edges.referred = urls.filter((url) => edges.configured.every((edge) => edge.url.href !== url))
-  const used = { url: edges.current.url.href, state: 'healthy', inUse: true, learnt: false } as const
-  const others = edges.referred.map((url) => ({ url, state: 'untried', inUse: false, learnt: true }) as const)
+  const used = { url: edges.current.url.href, state: 'healthy', inUse: true, discovered: false } as const
+  const others = edges.referred.map(
+    (url) => ({ url, state: 'untried', inUse: false, discovered: true }) as const,
+  )
   edges.statusBeforeFailover = others.length === 0 ? undefined : [used, ...others]
   edges.failover?.learn(urls)
   return true

@@ -152,7 +152,7 @@ export interface LinkView {
   /** True if a direct connection exists or is being made. */
   readonly isConnecting: boolean
   /** When something last arrived on the direct connection. Undefined unless that connection is open. */
-  readonly heardAtMs: number | undefined
+  readonly receivedAtMs: number | undefined
   readonly roundTripMs: number | undefined
   /** True if the link is needed: the application can see the endpoint, a room depends on the link, or a stream is open. */
   readonly isUsed: boolean

@@ -83,7 +83,7 @@ function viewOf(link: PeerLink, { links, rooms, connections, streams }: WaypostC
     isReachable,
     isConnecting,
     roundTripMs,
-    heardAtMs: links.direct?.heardAtMs(link),
+    receivedAtMs: links.direct?.receivedAtMs(link),
     isUsed: link.isVisible || isInRoom || isRetained || (streams?.count(link) ?? 0) > 0,
   }
 }

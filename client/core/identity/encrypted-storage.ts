@@ -103,7 +103,7 @@ export async function encryptedStorage(
     commit: async (changes) => void (await commit(changes)),
     fence: async (name, onLost) => {
       const fence = {
-        name: await encryption.placeOf(name),
+        name: await encryption.encryptKey(name),
         token: toBase64url(cryptography.suite.random(16)),
       }
       await write(async () => fence, database.raise.bind(database))
@@ -140,7 +140,7 @@ async function readEntry(
   encryption: EntryEncryption,
   key: string,
 ): Promise<Uint8Array | undefined> {
-  const place = await encryption.placeOf(key)
+  const place = await encryption.encryptKey(key)
   const [row] = await database.read(place, after(place), 1)
   const entry = row && (await encryption.open(place, row.bytes))
   return entry && decodeEntry(entry)[1]
@@ -152,9 +152,9 @@ async function readFolder(
   folder: string,
   { after: first, before, limit }: EntryRange = {},
 ): Promise<readonly Entry[]> {
-  const place = await encryption.placeOf(folder)
-  const from = first === undefined ? place : after(await encryption.placeOf(first))
-  const to = before === undefined ? `${place}~` : await encryption.placeOf(before)
+  const place = await encryption.encryptKey(folder)
+  const from = first === undefined ? place : after(await encryption.encryptKey(first))
+  const to = before === undefined ? `${place}~` : await encryption.encryptKey(before)
   const rows = await database.read(from, to, limit)
   const entries = await Promise.all(rows.map(({ place, bytes }) => encryption.open(place, bytes)))
   return entries.flatMap((entry) => (entry === undefined ? [] : [decodeEntry(entry)]))
@@ -164,7 +164,7 @@ async function readFolder(
 async function sealAll(encryption: EntryEncryption, changes: Changes): Promise<Changes> {
   const entries = [...changes].map(([key, value]) => [key, value && encodeEntry(key, value)] as const)
   const sealed = entries.map(async ([key, entry]) => {
-    const place = await encryption.placeOf(key)
+    const place = await encryption.encryptKey(key)
     return [place, entry && (await encryption.seal(place, entry))] as const
   })
   return new Map(await Promise.all(sealed))

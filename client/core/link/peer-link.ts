@@ -367,7 +367,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       roundTripMs: { direct: link.roundTripMs('webrtc'), relay: link.roundTripMs('relay') },
       ...link.directQuality,
       waitingMessages: link.waitingMessages,
-      unacknowledgedBytes: link.flyingBytes,
+      unacknowledgedBytes: link.bytesInFlight,
       isOfFeature: !this.isVisible,
     }
   }
@@ -406,7 +406,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
         for (const room of this.#rooms.keys()) room.dispatch({ kind: 'suspected' })
         return this.#negotiation?.dispatch({ kind: 'silent' })
       case 'directResponsive':
-        return this.#negotiation?.dispatch({ kind: 'heard' })
+        return this.#negotiation?.dispatch({ kind: 'responsive' })
       case 'drop':
         return this.dropped(effect.reason)
     }

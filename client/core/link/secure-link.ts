@@ -318,7 +318,7 @@ export class SecureLink {
   #opened(state: PathState, channel: ChannelName, session: LiveSession, { type, body }: OpenedRecord): void {
     const isFirst = state.receivedOn.size === 0
     state.receivedOn.add(channel)
-    if (isFirst) this.#runner.dispatch({ kind: 'heard', session: session.id, path: state.id })
+    if (isFirst) this.#runner.dispatch({ kind: 'received', session: session.id, path: state.id })
     if (type !== 'data') {
       const copy = body.slice()
       return this.#rekey(state, session, (rekeying) => rekeying.receive(type, copy, this.#time.nowMs()))

@@ -50,8 +50,8 @@ export class DirectConnections {
   }
 
   /** Returns when something last arrived on the link's direct connection. Returns undefined unless that connection is open. */
-  heardAtMs(link: ConnectableLink): number | undefined {
-    return this.#negotiations.get(link)?.health.heardAtMs
+  receivedAtMs(link: ConnectableLink): number | undefined {
+    return this.#negotiations.get(link)?.health.receivedAtMs
   }
 
   /** A client that allows no direct connections can still make calls, but only through a TURN server. */

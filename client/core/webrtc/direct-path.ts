@@ -36,7 +36,7 @@ export interface DirectPathListener {
   /** Called when the connection turns out to use either peer's TURN server. */
   usesTurn(): void
   /** Abandons the attempt if it cannot succeed, and returns true in that case. */
-  skipIfHopeless(): boolean
+  skipIfUnlikely(): boolean
 }
 
 /** The extension points through which features change how the client connects directly. */

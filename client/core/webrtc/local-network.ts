@@ -116,8 +116,8 @@ export class LocalNetwork {
     return { nat, site: info?.paths.site, ticket: nat === 'udp-blocked' ? undefined : info?.attempts?.ticket }
   }
 
-  get hopelessKinds(): readonly string[] {
-    return this.#known?.info?.attempts?.hopeless ?? []
+  get rarelyWorkingKinds(): readonly string[] {
+    return this.#known?.info?.attempts?.rarelyWorking ?? []
   }
 
   /** Measures the NAT, unless there is a recent measurement. Never rejects. */

@@ -85,7 +85,7 @@ export class Negotiation {
       return {
         state: 'open',
         ...(this.#path?.usesTurn && { turnServer: this.#profiles.turnServer ?? 'any' }),
-        ...(this.health.isOutdone && { reason: 'relay-better' }),
+        ...(this.health.isRelayBetter && { reason: 'relay-better' }),
       }
     const off = state.kind === 'idle' ? this.#config.declineReason() : undefined
     return off === undefined ? { state: state.kind } : { state: 'off', reason: off }
@@ -110,7 +110,7 @@ export class Negotiation {
         return this.#link.signal(
           encode({ kind: 'decline', connection: frame.connection, reason: 'no-webrtc' }),
         )
-      if (this.#profiles.skipIfHopeless()) return
+      if (this.#profiles.skipIfUnlikely()) return
     }
     switch (frame?.kind) {
       case 'offer':
@@ -194,7 +194,7 @@ export class Negotiation {
         input: (input) => this.#runner.dispatch(input),
         turnServer: () => this.#profiles.turnServer,
         usesTurn: () => this.#profiles.usesTurn(),
-        skipIfHopeless: () => this.#profiles.skipIfHopeless(),
+        skipIfUnlikely: () => this.#profiles.skipIfUnlikely(),
         received: (path, channel, bytes) => this.#link.secure.receive(path, channel, bytes),
       })
     } catch {

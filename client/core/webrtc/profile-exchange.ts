@@ -79,9 +79,9 @@ export class ProfileExchange {
   }
 
   /** Skips the attempt and notifies the peer if the attempt is expected to fail. Peers that were connected before always try again. */
-  skipIfHopeless(): boolean {
-    const hopeless = this.#listener.leads && !this.#explores ? this.#network.hopelessKinds : []
-    const reason = this.#wasOpen ? undefined : skipReason(this.#network.profile, this.#peer, hopeless)
+  skipIfUnlikely(): boolean {
+    const rarelyWorking = this.#listener.leads && !this.#explores ? this.#network.rarelyWorkingKinds : []
+    const reason = this.#wasOpen ? undefined : skipReason(this.#network.profile, this.#peer, rarelyWorking)
     if (reason === undefined) return false
     void this.#network.measure() // The next attempt must not rely on an old measurement.
     this.#send(reason)
@@ -91,7 +91,7 @@ export class ProfileExchange {
 
   #decide(): void {
     const { leads, connectionId } = this.#listener
-    if (this.#listener.isAttempting()) this.skipIfHopeless()
+    if (this.#listener.isAttempting()) this.skipIfUnlikely()
     if (leads && this.#firstOpened !== undefined)
       this.#network.report(this.#peer, connectionId, this.#firstOpened)
     const { turnScores, turnMs } = this.#peer

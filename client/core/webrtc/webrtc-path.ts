@@ -93,7 +93,7 @@ class WebRtcPath implements DirectPath {
     this.#do(async () => {
       await this.#prepare()
       // The edge's description may have arrived only now, with a reason to skip this attempt.
-      if (this.#over || this.#listener.skipIfHopeless()) return
+      if (this.#over || this.#listener.skipIfUnlikely()) return
       await this.#pc.setRemoteDescription({ type: 'offer', sdp: withCurrentRole(sdp, this.#pc) })
       await this.#pc.setLocalDescription(await this.#pc.createAnswer())
       this.#described('answer', round)

@@ -101,7 +101,7 @@ interface Claim {
 }
 
 /** Each reservation writes three rows: when it is created, when it gets an expiry time, and when it is deleted. */
-const RESERVATION_COST = { rows: 3, bytes: 0, keptDays: 1 }
+const RESERVATION_COST = { rows: 3, bytes: 0, retentionDays: 1 }
 
 export class PeerjsShard extends SocketObject<Bindings> {
   protected readonly className = 'PeerjsShard'

@@ -13,7 +13,7 @@ import { IDLE_DAYS, Y_WEBSOCKET_LIMITS } from '../../../protocol/compat/y-websoc
 import { DAY_MS, KIB, MIB } from '../../../protocol/core/base/units.ts'
 import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
 import { Budget, type Payer } from '../../../protocol/core/edge/budget/budget.ts'
-import { KEPT_DAYS_MAX } from '../../../protocol/core/edge/budget/limits.ts'
+import { RETENTION_DAYS_MAX } from '../../../protocol/core/edge/budget/limits.ts'
 import { type Amount, NOTHING, plus } from '../../../protocol/core/edge/budget/machine.ts'
 import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
@@ -40,8 +40,8 @@ class Expiry {
   }
 
   /** Returns the number of days for which the storage budget should count data that is written now. */
-  keptDays(expires: boolean): number {
-    return (expires && this.#idleDays) || KEPT_DAYS_MAX
+  retentionDays(expires: boolean): number {
+    return (expires && this.#idleDays) || RETENTION_DAYS_MAX
   }
 
   get #idleDays(): number {
@@ -204,8 +204,8 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
   async #write(socket: WebSocket, { payer, expires, updates, hasLiveUpdate }: Waiting): Promise<void> {
     const opening = this.#document.isEmpty ? NEW_DOCUMENT_COST : NOTHING
-    const keptDays = this.#expiry.keptDays(expires)
-    const pay = (amount: Amount) => this.#budget.pay(payer, { ...plus(amount, opening), keptDays })
+    const retentionDays = this.#expiry.retentionDays(expires)
+    const pay = (amount: Amount) => this.#budget.pay(payer, { ...plus(amount, opening), retentionDays })
     const applied = await this.#document.apply(updates, pay)
     if (applied === 'malformed') return this.sockets.close(socket, applied)
     if (applied === 'too-large') return this.sockets.closed(socket, CLOSE_DOCUMENT_FULL, applied)

@@ -93,7 +93,7 @@ class PeerState {
   readonly upload = new Bucket()
   readonly forwarded = new Bucket()
   /** Enforces the rate limit that the peer has requested. */
-  readonly asked = new Bucket()
+  readonly requested = new Bucket()
   limit: (Limit & { readonly untilMs: number }) | undefined
   pacer: Pacer | undefined
   /** When the current batch of messages will be sent. */
@@ -236,8 +236,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   /** Returns false if no limit applies to a stream, which can then bypass this machine. */
   limitsStream(peer: string, share: Request['share'], nowMs: number): boolean {
     const { uploadKbps, peerUploadKbps } = this.#config.settings
-    const askedKbps = this.#limitOf(peer, nowMs)?.kbps ?? UNLIMITED
-    return Math.min(uploadKbps, peerUploadKbps, askedKbps) < UNLIMITED || this.#yields(peer, share, nowMs)
+    const requestedKbps = this.#limitOf(peer, nowMs)?.kbps ?? UNLIMITED
+    return Math.min(uploadKbps, peerUploadKbps, requestedKbps) < UNLIMITED || this.#yields(peer, share, nowMs)
   }
 
   /** The latest throughput of our streams to the peer. Undefined until they have transferred data for a second. */
@@ -343,14 +343,14 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const { uploadKbps, peerUploadKbps, burstMs } = this.#config.settings
     const nowMs = this.#nowMs
     const state = this.#state(peer)
-    const askedKbps = this.#limitOf(peer, nowMs)?.kbps ?? UNLIMITED
+    const requestedKbps = this.#limitOf(peer, nowMs)?.kbps ?? UNLIMITED
     const pacer = this.#yields(peer, share, nowMs) ? this.#pacerOf(peer) : undefined
     if (pacer?.probes(nowMs)) this.#effects.push({ kind: 'probe', peer })
-    const kbps = Math.min(uploadKbps, peerUploadKbps, askedKbps, pacer?.kbps ?? UNLIMITED)
+    const kbps = Math.min(uploadKbps, peerUploadKbps, requestedKbps, pacer?.kbps ?? UNLIMITED)
     const bytes = Math.min(request.bytes, Math.max(CHUNK_BYTES_MIN, Math.floor((kbps * CHUNK_MS) / 8)))
     const atMs = Math.max(
       state.upload.reserve(bytes, peerUploadKbps, burstMs, nowMs),
-      state.asked.reserve(bytes, askedKbps, burstMs, nowMs),
+      state.requested.reserve(bytes, requestedKbps, burstMs, nowMs),
       pacer?.reserve(bytes, nowMs) ?? nowMs,
     )
     this.#delay({ ...request, bytes }, atMs)

@@ -20,7 +20,7 @@ export interface LinkReport {
   readonly peer: string
   readonly isUp: boolean
   /** When we last received something from the peer. */
-  readonly heardAtMs: number
+  readonly receivedAtMs: number
   /** True if the application or a stream is using the link, in which case the manager never closes it. */
   readonly isUsed: boolean
 }
@@ -148,12 +148,12 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   #check(entry: Entry, report: LinkReport | undefined): void {
     const { connectTimeoutMs, suspectMs, failMs } = this.#config.settings
     entry.isUsed = report?.isUsed ?? entry.isUsed
-    const silentMs = report?.isUp === true ? this.#nowMs - report.heardAtMs : NEVER
+    const silentMs = report?.isUp === true ? this.#nowMs - report.receivedAtMs : NEVER
     // A failed link stays open while the application uses it, and keeps being reported as silent. Until the peer responds, we treat it as
     // a new attempt with the connect timeout (invariant 4).
     if (report !== undefined && silentMs < Math.min(failMs, isOpen(entry.state) ? NEVER : suspectMs)) {
       const state = silentMs >= suspectMs ? 'suspected' : 'up'
-      entry.sinceMs = report.heardAtMs
+      entry.sinceMs = report.receivedAtMs
       entry.openedAtMs = Math.min(entry.openedAtMs, this.#nowMs)
       if (state !== entry.state) this.#notify(entry, state)
       entry.state = state

@@ -17,7 +17,7 @@ const KM_PER_MS = 67
 
 export class Candidates {
   readonly backoff = new Backoff()
-  visited: Group | undefined
+  temporary: Group | undefined
   isEdgeOffline = false
   readonly #config: TopologyConfig
   readonly #slots: Slots
@@ -37,7 +37,7 @@ export class Candidates {
     const { random } = this.#config
     const from = (group: Group | undefined) => this.#free(group, slot, nowMs, leaving)
     if (this.isNear(slot)) return this.#nearest(this.#preferHubs(from(this.#slots.home)))
-    return pickOne(from(this.visited), random) ?? pickOne(from(this.#slots.home), random)
+    return pickOne(from(this.temporary), random) ?? pickOne(from(this.#slots.home), random)
   }
 
   isNear(slot: Slot): boolean {
@@ -64,7 +64,7 @@ export class Candidates {
   introducedBy(through: string | undefined, peer: string, nowMs: number): Member | undefined {
     const introducer = through === undefined ? undefined : this.#slots.taken.get(through)
     if (introducer?.state !== 'joined') return undefined
-    const unknown = { place: 0, joinedAtMs: nowMs, isRelayPeer: true, isReachable: false, isServer: false }
+    const unknown = { cell: 0, joinedAtMs: nowMs, isRelayPeer: true, isReachable: false, isServer: false }
     const known = this.#slots.home.members.find((member) => member.peer === peer)
     return known ?? { peer, network: introducer.member.network, ...unknown }
   }
@@ -111,7 +111,7 @@ export class Candidates {
     return lowest(free, ({ member }) => this.#distanceMs(member) + this.#config.random())
   }
 
-  #distanceMs({ place }: Member): number {
-    return distanceKm(this.#slots.self.place, place) / KM_PER_MS
+  #distanceMs({ cell }: Member): number {
+    return distanceKm(this.#slots.self.cell, cell) / KM_PER_MS
   }
 }

@@ -90,9 +90,9 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   /** Refusals and failures since the last round of discovery. */
   #refusals = 0
   /** While the peer has temporarily joined another group, the deadline for that group's roster to arrive. */
-  #visitUntilMs: number | undefined
-  #mayVisit = true
-  #askAgainAtMs = 0
+  #rosterDeadlineMs: number | undefined
+  #mayJoinTemporary = true
+  #nextPeerRequestAtMs = 0
   /** The near neighbour for which the last round found a better peer. */
   #outscored: Neighbour | undefined
   /** The random neighbour that will be pruned once its replacement has joined. */
@@ -120,7 +120,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   get wakeAtMs(): number | undefined {
     let atMs = Math.min(this.#discoverAtMs, this.#shape.wakeAtMs ?? NEVER)
-    if (this.#awaitsRoster) atMs = Math.min(atMs, this.#visitUntilMs ?? NEVER)
+    if (this.#awaitsRoster) atMs = Math.min(atMs, this.#rosterDeadlineMs ?? NEVER)
     for (const neighbour of this.#slots.taken.values()) atMs = Math.min(atMs, this.#deadlineOf(neighbour))
     return atMs === NEVER ? undefined : atMs
   }
@@ -168,9 +168,9 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
   }
 
-  #groupChanged(group: 'home' | 'visit', members: readonly Member[]): void {
+  #groupChanged(group: 'home' | 'temporary', members: readonly Member[]): void {
     if (group === 'home') this.#slots.home = Group.of(members)
-    else this.#candidates.visited = Group.of(members)
+    else this.#candidates.temporary = Group.of(members)
   }
 
   #linkChanged(peer: string, state: 'up' | 'failed', roundTripMs: number | undefined): void {
@@ -179,7 +179,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     if (state === 'failed') return this.#drop(neighbour, 'retry', false)
     neighbour.roundTripMs = roundTripMs ?? neighbour.roundTripMs
     if (neighbour.state !== 'connecting') return
-    neighbour.state = 'asked'
+    neighbour.state = 'grafting'
     neighbour.sinceMs = this.#nowMs
     this.#send(peer, { kind: 'graft', slot: neighbour.slot, isUnderconnected: this.#slots.isUnderconnected })
   }
@@ -187,7 +187,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #recordConduct(peer: string, conduct: Conduct): void {
     const neighbour = this.#slots.taken.get(peer)
     if (neighbour?.state !== 'joined') return
-    if (conduct !== 'forged') return neighbour.recordDelivery(conduct === 'kept', this.#nowMs)
+    if (conduct !== 'forged') return neighbour.recordDelivery(conduct === 'delivered', this.#nowMs)
     if (++neighbour.forged < FORGED_MAX) return
     this.#drop(neighbour, 'avoid')
     this.#settle()
@@ -195,7 +195,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   #deadlineOf({ state, sinceMs, failingSinceMs }: Neighbour): number {
     if (state === 'joined') return (failingSinceMs ?? NEVER) + FAILING_MS_MAX
-    return sinceMs + (state === 'asked' ? ANSWER_WAIT_MS : DISCOVER_MS)
+    return sinceMs + (state === 'grafting' ? ANSWER_WAIT_MS : DISCOVER_MS)
   }
 
   // ---- messages ----------------------------------------------------------------------------------
@@ -257,57 +257,62 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     if (this.#shape.shape === undefined && slots.home.members.length === 0) return
     this.#shape.update(this.#size, slots.home.isStable(this.#nowMs), this.#nowMs)
     slots.shape = this.#shape.shape as Shape
-    for (const slot of SLOTS) while (this.#mayAsk && slots.lacks(slot)) if (!this.#fill(slot)) break
+    for (const slot of SLOTS) while (this.#mayGraft && slots.lacks(slot)) if (!this.#fill(slot)) break
     if (this.#rotating !== undefined) this.#fill('random', this.#rotating)
     if (this.#awaitsRoster) return
     this.#rotating = undefined
-    if (slots.count(({ state }) => state !== 'joined') === 0) this.#endVisit()
+    if (slots.count(({ state }) => state !== 'joined') === 0) this.#leaveTemporary()
   }
 
   /** Each refused graft wastes a WebRTC connection, so a peer that has enough neighbours soon stops trying. */
-  get #mayAsk(): boolean {
+  get #mayGraft(): boolean {
     return this.#refusals < REFUSALS_MAX || this.#slots.isUnderconnected || this.#slots.shape === 'complete'
   }
 
   #fill(slot: Slot, leaving?: Neighbour): boolean {
     if (!this.#candidates.isNear(slot)) {
-      this.#beginVisit()
+      this.#joinTemporary()
       if (this.#awaitsRoster) return false
     }
     const candidate = this.#candidates.pick(slot, this.#nowMs, leaving)
-    if (candidate === undefined) this.#askNeighbours(slot)
+    if (candidate === undefined) this.#requestPeers(slot)
     else this.#hold(candidate, slot, true).replaces = leaving?.member.peer
     return candidate !== undefined
   }
 
-  #askNeighbours(slot: Slot): void {
-    if (!this.#candidates.isEdgeOffline || slot === 'super' || this.#nowMs < this.#askAgainAtMs) return
+  #requestPeers(slot: Slot): void {
+    if (!this.#candidates.isEdgeOffline || slot === 'super' || this.#nowMs < this.#nextPeerRequestAtMs) return
     if (this.#slots.shape === 'complete' && this.#slots.taken.size + 1 >= (this.#size ?? 0)) return
-    this.#askAgainAtMs = this.#nowMs + ANSWER_WAIT_MS
+    this.#nextPeerRequestAtMs = this.#nowMs + ANSWER_WAIT_MS
     for (const peer of this.neighbours) this.#send(peer, { kind: 'requestPeers' })
   }
 
   get #awaitsRoster(): boolean {
-    const { visited, isEdgeOffline } = this.#candidates
-    return visited === undefined && !isEdgeOffline && this.#nowMs < (this.#visitUntilMs ?? 0)
+    const { temporary, isEdgeOffline } = this.#candidates
+    return temporary === undefined && !isEdgeOffline && this.#nowMs < (this.#rosterDeadlineMs ?? 0)
   }
 
   /** A peer temporarily joins another group at most once per round, because each join costs a request to the edge. */
-  #beginVisit(): void {
+  #joinTemporary(): void {
     const isOnlyGroup =
       this.#slots.shape === 'complete' || this.#slots.home.members.length >= (this.#size ?? 0)
-    if (isOnlyGroup || this.#candidates.isEdgeOffline || this.#visitUntilMs !== undefined || !this.#mayVisit)
+    if (
+      isOnlyGroup ||
+      this.#candidates.isEdgeOffline ||
+      this.#rosterDeadlineMs !== undefined ||
+      !this.#mayJoinTemporary
+    )
       return
-    this.#mayVisit = false
-    this.#visitUntilMs = this.#nowMs + ANSWER_WAIT_MS
-    this.#effects.push({ kind: 'visit', isWanted: true })
+    this.#mayJoinTemporary = false
+    this.#rosterDeadlineMs = this.#nowMs + ANSWER_WAIT_MS
+    this.#effects.push({ kind: 'temporaryJoin', isWanted: true })
   }
 
-  #endVisit(): void {
-    if (this.#visitUntilMs === undefined) return
-    this.#visitUntilMs = undefined
-    this.#candidates.visited = undefined
-    this.#effects.push({ kind: 'visit', isWanted: false })
+  #leaveTemporary(): void {
+    if (this.#rosterDeadlineMs === undefined) return
+    this.#rosterDeadlineMs = undefined
+    this.#candidates.temporary = undefined
+    this.#effects.push({ kind: 'temporaryJoin', isWanted: false })
   }
 
   // ---- rounds ------------------------------------------------------------------------------------
@@ -323,7 +328,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #round(): void {
     this.#discoverAtMs = this.#nowMs + DISCOVER_MS
     this.#refusals = 0
-    this.#mayVisit = true
+    this.#mayJoinTemporary = true
     if (this.#nowMs >= this.#optimiseAtMs) {
       this.#optimiseAtMs = this.#nowMs + OPTIMISE_MS
       this.#optimise()

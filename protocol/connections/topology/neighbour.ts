@@ -24,7 +24,7 @@ export class Neighbour {
   readonly slot: Slot
   /** True if we initiated the link, and false if the peer did. */
   readonly isChosen: boolean
-  state: 'connecting' | 'asked' | 'joined' = 'connecting'
+  state: 'connecting' | 'grafting' | 'joined' = 'connecting'
   /** When the current state began. */
   sinceMs: number
   roundTripMs: number | undefined
@@ -79,12 +79,12 @@ export function scoreOf(roundTripMs: number, ageMs: number, deliveryRatio: numbe
 /** Returns the item with the lowest value, or undefined if there is no item. */
 export function lowest<Item>(items: Iterable<Item>, value: (item: Item) => number): Item | undefined {
   let best: Item | undefined
-  let least = Number.POSITIVE_INFINITY
+  let min = Number.POSITIVE_INFINITY
   for (const item of items) {
     const own = value(item)
-    if (own >= least) continue
+    if (own >= min) continue
     best = item
-    least = own
+    min = own
   }
   return best
 }

@@ -107,8 +107,8 @@ export class Slots {
 
   get isUnderconnected(): boolean {
     const { degreeLow, linksMin, serverLinksMin } = this.#settings
-    const least = this.self.isServer ? serverLinksMin : this.self.isRelayPeer ? degreeLow : linksMin
-    return this.count(({ state, member }) => state === 'joined' && member.isRelayPeer) < least
+    const min = this.self.isServer ? serverLinksMin : this.self.isRelayPeer ? degreeLow : linksMin
+    return this.count(({ state, member }) => state === 'joined' && member.isRelayPeer) < min
   }
 
   /** Returns true if the peer should make another link of this kind. */
@@ -161,11 +161,11 @@ export class Slots {
 
   /** Light peers and relay peers have separate quotas, so that neither kind crowds out the other. */
   #hasCapacity(isRelayPeer: boolean): boolean {
-    const most = isRelayPeer ? this.#capacity : this.#total - DEGREE_MAX
+    const max = isRelayPeer ? this.#capacity : this.#total - DEGREE_MAX
     const alike = this.count(({ member }) => member.isRelayPeer === isRelayPeer)
     return this.shape === 'complete'
       ? this.taken.size < this.#capacity
-      : alike < most && this.taken.size < this.#total
+      : alike < max && this.taken.size < this.#total
   }
 
   get #total(): number {

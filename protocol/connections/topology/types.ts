@@ -8,15 +8,15 @@ export type Shape = 'complete' | 'regular' | 'star' | 'random'
 export type Role = 'super' | 'hub' | 'leaf'
 /** The purpose of a link: low latency, random connectivity, or reaching a supernode. */
 export type Slot = 'near' | 'random' | 'super'
-export type Conduct = 'kept' | 'broken' | 'forged'
+export type Conduct = 'delivered' | 'undelivered' | 'forged'
 
 /**
- * An entry in a group's roster. The edge supplies the location (`place`), network and join time (core/room/origin.ts), so peers cannot fake
+ * An entry in a group's roster. The edge supplies the location (`cell`), network and join time (core/room/origin.ts), so peers cannot fake
  * them.
  */
 export interface Member {
   readonly peer: string
-  readonly place: number
+  readonly cell: number
   readonly network: number
   readonly joinedAtMs: number
   /** False for light peers, which do not forward messages for others. */
@@ -39,7 +39,7 @@ export type TopologyInput =
   | { readonly kind: 'size'; readonly size: number }
   | { readonly kind: 'self'; readonly member: Member }
   /** A group's roster, which may include this peer. The machine keeps a reference to the array, so do not modify it. */
-  | { readonly kind: 'group'; readonly group: 'home' | 'visit'; readonly members: readonly Member[] }
+  | { readonly kind: 'group'; readonly group: 'home' | 'temporary'; readonly members: readonly Member[] }
   | {
       readonly kind: 'link'
       readonly peer: string
@@ -65,4 +65,4 @@ export type TopologyEffect =
   | { readonly kind: 'send'; readonly peer: string; readonly message: TopologyMessage }
   | { readonly kind: 'neighbour'; readonly peer: string; readonly isNeighbour: boolean }
   /** Temporarily join another group and dispatch its roster as `group`, or leave that group again. */
-  | { readonly kind: 'visit'; readonly isWanted: boolean }
+  | { readonly kind: 'temporaryJoin'; readonly isWanted: boolean }

@@ -64,10 +64,10 @@ function isObject(value: unknown): value is object {
 /** Explains why a value is not a valid `Access`. Unknown fields are errors, because a misspelt list would allow everything. */
 export function accessProblem(value: unknown): string | undefined {
   if (!isObject(value)) return 'the access must be an object'
-  for (const [name, given] of Object.entries(value)) {
+  for (const [name, raw] of Object.entries(value)) {
     const [expected, isValid] = FIELDS.get(name) ?? []
     if (isValid === undefined) return `unknown field '${name}'; use ${[...FIELDS.keys()].join(', ')}`
-    if (given !== undefined && !isValid(given)) return `${name} must be ${expected}`
+    if (raw !== undefined && !isValid(raw)) return `${name} must be ${expected}`
   }
   if (new TextEncoder().encode(userJson(value)).length <= USER_BYTES_MAX) return undefined
   return `userId and claims must have at most ${USER_BYTES_MAX} bytes as JSON`
@@ -110,7 +110,7 @@ function matches(patterns: readonly string[] | undefined, name: string): boolean
 }
 
 /** The request that the `authorize` hook is asked to allow or deny. */
-export interface AccessQuestion {
+export interface AccessRequest {
   /** The peer's id, which the peer has authenticated with its key. It is empty for clients of other libraries. */
   readonly peer: string
   readonly network: string

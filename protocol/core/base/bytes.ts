@@ -91,8 +91,8 @@ export class Writer {
   #length = 0
 
   /** Takes either an initial capacity or an existing buffer to write into. The writer grows when it runs out of space. */
-  constructor(room: number | Uint8Array<ArrayBuffer> = 64) {
-    this.#bytes = typeof room === 'number' ? new Uint8Array(room) : room
+  constructor(buffer: number | Uint8Array<ArrayBuffer> = 64) {
+    this.#bytes = typeof buffer === 'number' ? new Uint8Array(buffer) : buffer
     this.#view = new DataView(this.#bytes.buffer, this.#bytes.byteOffset, this.#bytes.length)
   }
 

@@ -98,12 +98,12 @@ class Encoder {
     return at
   }
 
-  /** Writes a header that is wide enough for any count up to `most`. */
-  #writeHead(type: number, count: number, most = count): void {
-    const info = most < 24 ? count : most < 2 ** 16 ? 25 : 27
-    const at = this.#reserve(most < 24 ? 1 : most < 2 ** 16 ? 3 : 9)
+  /** Writes a header that is wide enough for any count up to `max`. */
+  #writeHead(type: number, count: number, max = count): void {
+    const info = max < 24 ? count : max < 2 ** 16 ? 25 : 27
+    const at = this.#reserve(max < 24 ? 1 : max < 2 ** 16 ? 3 : 9)
     this.#view.setUint8(at, (type << 5) | info)
-    if (most < 24) return
+    if (max < 24) return
     if (info === 25) return this.#view.setUint16(at + 1, count)
     this.#view.setUint32(at + 1, count / 2 ** 32)
     this.#view.setUint32(at + 5, count)
@@ -111,13 +111,13 @@ class Encoder {
 
   #writeText(text: string): void {
     if (this.#writeShortText(text)) return
-    const most = text.length * 3
+    const max = text.length * 3
     const start = this.#length
-    this.#writeHead(TEXT, 0, most)
-    const at = this.#reserve(most)
+    this.#writeHead(TEXT, 0, max)
+    const at = this.#reserve(max)
     const { written } = encoder.encodeInto(text, this.#bytes.subarray(at))
     this.#length = start
-    this.#writeHead(TEXT, written, most)
+    this.#writeHead(TEXT, written, max)
     this.#length += written
   }
 

@@ -10,7 +10,7 @@ export type Priority = (typeof PRIORITIES)[number]
 export const COST: Readonly<Record<Priority, number>> = { critical: 1, high: 2, normal: 4, low: 8 }
 
 export class PriorityQueue<T extends { readonly priority: Priority }> {
-  readonly #lines: Readonly<Record<Priority, Queue<T>>> = {
+  readonly #queues: Readonly<Record<Priority, Queue<T>>> = {
     critical: new Queue(),
     high: new Queue(),
     normal: new Queue(),
@@ -23,24 +23,25 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
   #next: Priority | undefined
 
   get length(): number {
-    return PRIORITIES.reduce((sum, priority) => sum + this.#lines[priority].length, 0)
+    return PRIORITIES.reduce((sum, priority) => sum + this.#queues[priority].length, 0)
   }
 
   push(item: T): void {
     const { priority } = item
-    if (this.#lines[priority].length === 0) this.#paid[priority] = Math.max(this.#paid[priority], this.#level)
-    this.#lines[priority].push(item)
+    if (this.#queues[priority].length === 0)
+      this.#paid[priority] = Math.max(this.#paid[priority], this.#level)
+    this.#queues[priority].push(item)
   }
 
   first(): T | undefined {
     this.#next ??= this.#cheapest()
-    return this.#next && this.#lines[this.#next].at(0)
+    return this.#next && this.#queues[this.#next].at(0)
   }
 
   shift(): T | undefined {
     const item = this.first()
     if (this.#next === undefined) return undefined
-    this.#lines[this.#next].shift()
+    this.#queues[this.#next].shift()
     this.#level = this.#paid[this.#next]
     this.#paid[this.#next] += COST[this.#next]
     this.#next = undefined
@@ -50,24 +51,24 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
   /** Keeps only the items that pass the test, in their original order. */
   retain(keep: (item: T) => boolean): void {
     const first = this.first()
-    for (const priority of PRIORITIES) this.#lines[priority].retain(keep)
-    if (this.#next !== undefined && this.#lines[this.#next].at(0) !== first) this.#next = undefined
+    for (const priority of PRIORITIES) this.#queues[priority].retain(keep)
+    if (this.#next !== undefined && this.#queues[this.#next].at(0) !== first) this.#next = undefined
   }
 
   clear(): void {
-    for (const priority of PRIORITIES) this.#lines[priority].clear()
+    for (const priority of PRIORITIES) this.#queues[priority].clear()
     this.#next = undefined
   }
 
   /** Iterates from the highest priority to the lowest. */
   *[Symbol.iterator](): Iterator<T> {
-    for (const priority of PRIORITIES) yield* this.#lines[priority]
+    for (const priority of PRIORITIES) yield* this.#queues[priority]
   }
 
   #cheapest(): Priority | undefined {
     let cheapest: Priority | undefined
     for (const priority of PRIORITIES) {
-      if (this.#lines[priority].length === 0) continue
+      if (this.#queues[priority].length === 0) continue
       if (cheapest === undefined || this.#paid[priority] < this.#paid[cheapest]) cheapest = priority
     }
     return cheapest

@@ -24,7 +24,7 @@ export const AUDIENCE_LABEL = /* @__PURE__ */ utf8('waypost/1 audience')
 export const NETWORK_LABEL = /* @__PURE__ */ utf8('waypost/1 network')
 /** This label is combined with the peer id, so that two peers never have the same session. */
 export const SESSION_LABEL = /* @__PURE__ */ utf8('waypost/1 session')
-export const PROOF_OF_WORK_LABEL = /* @__PURE__ */ utf8('waypost/1 stamp')
+export const PROOF_OF_WORK_LABEL = /* @__PURE__ */ utf8('waypost/1 proof of work')
 /** This label is combined with the network and the room, so that each guess at a password tests only one room. */
 export const ROOM_PASSWORD_LABEL = /* @__PURE__ */ utf8('waypost/1 room password')
 /** Derives the signing key of a persistent identity from its root seed. */
@@ -32,6 +32,6 @@ export const IDENTITY_LABEL = /* @__PURE__ */ utf8('waypost/1 identity')
 /** Derives the key behind `FeatureHost.secret`. */
 export const FEATURE_KEY_LABEL = /* @__PURE__ */ utf8('waypost/1 feature key')
 export const IDENTITY_BACKUP_LABEL = /* @__PURE__ */ utf8('waypost/1 identity backup')
-export const PERSISTENT_IDENTITY_LABEL = /* @__PURE__ */ utf8('waypost/1 kept identity')
-export const STORED_PLACES_LABEL = /* @__PURE__ */ utf8('waypost/1 stored places')
+export const PERSISTENT_IDENTITY_LABEL = /* @__PURE__ */ utf8('waypost/1 persistent identity')
+export const STORED_KEYS_LABEL = /* @__PURE__ */ utf8('waypost/1 stored keys')
 export const STORED_VALUES_LABEL = /* @__PURE__ */ utf8('waypost/1 stored values')

@@ -38,7 +38,7 @@ export const DEFAULT_PATH_INFO: PathInfo = { centsMax: PATH_CENTS_MAX, turnCents
 export interface AttemptInfo {
   readonly ticket: string
   /** The kinds of connection attempt that have rarely succeeded for the caller's internet provider. */
-  readonly hopeless: readonly string[]
+  readonly rarelyWorking: readonly string[]
 }
 
 /** One of the operator's own TURN servers. A higher score means nearer to the caller. */
@@ -95,8 +95,8 @@ export function parsePathInfo(value: unknown): PathInfo {
 }
 
 export function parseAttemptInfo(value: unknown): AttemptInfo | undefined {
-  const { ticket, hopeless } = (value ?? {}) as Record<string, unknown>
-  return typeof ticket === 'string' && Array.isArray(hopeless) ? { ticket, hopeless } : undefined
+  const { ticket, rarelyWorking } = (value ?? {}) as Record<string, unknown>
+  return typeof ticket === 'string' && Array.isArray(rarelyWorking) ? { ticket, rarelyWorking } : undefined
 }
 
 function isIceServer(value: unknown): value is IceServer {

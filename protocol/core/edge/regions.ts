@@ -11,7 +11,7 @@ export function isRegion(text: string): text is Region {
 }
 
 /** For each region, the latitude and longitude of a major internet hub. */
-const PLACES: Readonly<Record<Region, readonly [north: number, east: number]>> = {
+const HUBS: Readonly<Record<Region, readonly [north: number, east: number]>> = {
   wnam: [37, -122],
   enam: [39, -77],
   sam: [-23, -46],
@@ -27,7 +27,7 @@ const EARTH_MILES = 3_959
 
 export function milesBetween(one: Region, other: Region | undefined): number {
   if (other === undefined) return 0
-  const [[north, east], [north2, east2]] = [radians(PLACES[one]), radians(PLACES[other])]
+  const [[north, east], [north2, east2]] = [radians(HUBS[one]), radians(HUBS[other])]
   const cosine =
     Math.sin(north) * Math.sin(north2) + Math.cos(north) * Math.cos(north2) * Math.cos(east - east2)
   return EARTH_MILES * Math.acos(Math.min(1, cosine))

@@ -20,7 +20,7 @@ export interface ReportSettings {
 }
 
 /** Throws RangeError if the setting is invalid. */
-export function reportEveryMs({ REPORT_EVERY_MS: given }: ReportSettings): number {
-  const everyMs = REPORT_SETTING.read('REPORT_EVERY_MS', given)
+export function reportEveryMs({ REPORT_EVERY_MS: raw }: ReportSettings): number {
+  const everyMs = REPORT_SETTING.read('REPORT_EVERY_MS', raw)
   return everyMs === 0 ? 0 : Math.max(REPORT_EVERY_MIN_MS, everyMs)
 }

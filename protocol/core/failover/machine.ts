@@ -1,13 +1,13 @@
 // Chooses the edge that a client uses: the first healthy one in the order that the application listed them. Each edge has a circuit
 // breaker, which is closed while the edge responds, opens after three failures, and is half open while the edge is being tested. Edges
-// discovered through other edges or peers ("learnt" edges) are a last resort. See README.md.
+// discovered through other edges or peers ("discovered" edges) are a last resort. See README.md.
 //
 // Invariants
 // 1. Exactly one edge is in use at any time, and `use` always names a different one than before.
 // 2. An edge has at most one test in progress, and the next test has a scheduled time.
 // 3. The client returns to a failed edge only after several successful health checks over a period of time, or immediately if no other edge
 //    responds.
-// 4. A learnt edge that is not in use is tested only while all listed edges have failed, because a test reveals the
+// 4. A discovered edge that is not in use is tested only while all listed edges have failed, because a test reveals the
 //    client's IP address.
 
 import { backoffMs } from '../base/backoff.ts'
@@ -18,7 +18,7 @@ import { EDGE_RETURN_MS } from './limits.ts'
 /** Number of consecutive failures after which an edge counts as failed. One failure could be a lost packet, and two could be a restart. */
 export const EDGE_FAILURES_MAX = 3
 /** The interval between health checks of a suspect edge. A restart takes about three of these intervals. */
-export const EDGE_DOUBT_MS = 400
+export const SUSPECT_CHECK_MS = 400
 /** The bounds of the backoff between health checks of a failed edge. */
 export const EDGE_PAUSE_MIN_MS = 1_000
 export const EDGE_PAUSE_MAX_MS = 20_000
@@ -38,10 +38,10 @@ const EDGE_STEADY_MAX_MS = 600_000
 export const EDGE_RETURN_SPREAD_MS = 10_000
 
 /**
- * An edge is `untried` until we first contact it, and `doubted` while we test it after a failure. A `failed` edge that
+ * An edge is `untried` until we first contact it, and `suspect` while we test it after a failure. A `failed` edge that
  * answers again is `recovering` until it has been stable for long enough.
  */
-export type EdgeState = 'untried' | 'healthy' | 'doubted' | 'failed' | 'recovering'
+export type EdgeState = 'untried' | 'healthy' | 'suspect' | 'failed' | 'recovering'
 
 export type FailoverInput =
   /** The result of `test`. */
@@ -53,10 +53,10 @@ export type FailoverInput =
   /** The device's network has changed, so what we know about the edges may be out of date. */
   | { readonly kind: 'networkChanged' }
   /**
-   * Adds a learnt edge, either at a new index or replacing one that is not in use, or changes the rank of an existing
+   * Adds a discovered edge, either at a new index or replacing one that is not in use, or changes the rank of an existing
    * one. The lowest rank is tried first, and a rank of NEVER is not tried at all.
    */
-  | { readonly kind: 'learnt'; readonly edge: number; readonly rank: number; readonly isNew: boolean }
+  | { readonly kind: 'discovered'; readonly edge: number; readonly rank: number; readonly isNew: boolean }
   | { readonly kind: 'wake' }
 
 export type FailoverEffect =
@@ -65,7 +65,7 @@ export type FailoverEffect =
 
 export interface FailoverConfig {
   /** For each edge, true if the application did not list it. Such edges are used only when no other works. */
-  readonly learnt: readonly boolean[]
+  readonly discovered: readonly boolean[]
   readonly random: Random
   /** An offset derived from the network's name, so that different networks return at different times. */
   readonly phaseMs: number
@@ -74,8 +74,8 @@ export interface FailoverConfig {
 }
 
 interface EdgeHealth {
-  readonly learnt: boolean
-  /** The order of preference. Learnt and listed edges are ranked separately. */
+  readonly discovered: boolean
+  /** The order of preference. Discovered and listed edges are ranked separately. */
   rank: number
   state: EdgeState
   /** True if the edge has answered a test or accepted a socket since this client started. */
@@ -107,8 +107,8 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   #current = 0
   #effects: FailoverEffect[] = []
 
-  constructor({ learnt, random, phaseMs, dateOf = (nowMs) => nowMs }: FailoverConfig) {
-    this.#edges = learnt.map((learnt, rank) => watched(learnt, rank))
+  constructor({ discovered, random, phaseMs, dateOf = (nowMs) => nowMs }: FailoverConfig) {
+    this.#edges = discovered.map((discovered, rank) => untriedEdge(discovered, rank))
     this.#random = random
     this.#phaseMs = phaseMs
     this.#dateOf = dateOf
@@ -125,7 +125,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   /** The edge in use, followed by the other usable ones in order of preference. */
   get order(): readonly number[] {
     const others = this.#edges.flatMap((edge, index) =>
-      index !== this.#current && isUsable(edge) && !edge.learnt ? [index] : [],
+      index !== this.#current && isUsable(edge) && !edge.discovered ? [index] : [],
     )
     return [this.#current, ...others]
   }
@@ -149,7 +149,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       case 'accepted':
         return this.#accepted(this.#at(input.edge))
       case 'lost':
-        return this.#doubt(input.edge, nowMs)
+        return this.#suspect(input.edge, nowMs)
       case 'silent':
         return this.#stoppedAnswering(input.edge, nowMs)
       case 'drained':
@@ -162,30 +162,30 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
           edge.pauses = 0
           edge.testAtMs = nowMs
         }
-        return this.#doubt(this.#current, nowMs)
-      case 'learnt':
-        return this.#learnt(input.edge, input.rank, input.isNew, nowMs)
+        return this.#suspect(this.#current, nowMs)
+      case 'discovered':
+        return this.#discovered(input.edge, input.rank, input.isNew, nowMs)
       case 'wake':
-        return this.#goBack(nowMs)
+        return this.#returnIfDue(nowMs)
     }
   }
 
   #at(edge: number): EdgeHealth {
-    const watched = this.#edges[edge]
-    if (watched === undefined) throw new RangeError(`there is no edge ${edge}`)
-    return watched
+    const health = this.#edges[edge]
+    if (health === undefined) throw new RangeError(`there is no edge ${edge}`)
+    return health
   }
 
   // ---- inputs ---------------------------------------------------------------------------------------------
 
-  #learnt(index: number, rank: number, isNew: boolean, nowMs: number): void {
+  #discovered(index: number, rank: number, isNew: boolean, nowMs: number): void {
     if (!isNew) {
       this.#at(index).rank = rank
       return
     }
     if (index === this.#current || index > this.#edges.length)
-      throw new RangeError(`cannot add a learnt edge at index ${index}`)
-    const edge = watched(true, rank)
+      throw new RangeError(`cannot add a discovered edge at index ${index}`)
+    const edge = untriedEdge(true, rank)
     this.#edges[index] = edge
     if (isUsable(this.#at(this.#current))) return
     // No other edge works, so use this one as soon as it answers.
@@ -233,8 +233,8 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     // One failure is also enough after unanswered pings, provided that another edge shows that our own network works.
     if (this.#edges.some(({ answeredAtMs }) => answeredAtMs >= edge.silentAtMs))
       return this.#fail(edge, nowMs)
-    edge.state = 'doubted'
-    edge.testAtMs = nowMs + EDGE_DOUBT_MS * (0.5 + this.#random() / 2)
+    edge.state = 'suspect'
+    edge.testAtMs = nowMs + SUSPECT_CHECK_MS * (0.5 + this.#random() / 2)
   }
 
   #accepted(edge: EdgeHealth): void {
@@ -242,31 +242,31 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     edge.silences = 0
     edge.silentAtMs = NEVER
     edge.isKnown = true
-    if (edge.state === 'doubted' || edge.state === 'untried') edge.state = 'healthy'
+    if (edge.state === 'suspect' || edge.state === 'untried') edge.state = 'healthy'
   }
 
   /** Many sockets that are refused at once count as one failure. */
   #refused(index: number, nowMs: number): void {
     const edge = this.#at(index)
-    if (edge.state === 'failed' || nowMs - edge.refusedAtMs < EDGE_DOUBT_MS) return
+    if (edge.state === 'failed' || nowMs - edge.refusedAtMs < SUSPECT_CHECK_MS) return
     edge.refusedAtMs = nowMs
     if (++edge.refusals >= EDGE_FAILURES_MAX) return this.#fail(edge, nowMs)
-    this.#doubt(index, nowMs)
+    this.#suspect(index, nowMs)
   }
 
   #stoppedAnswering(index: number, nowMs: number): void {
     const edge = this.#at(index)
     edge.silentAtMs = Math.min(edge.silentAtMs, nowMs)
-    this.#doubt(index, nowMs)
+    this.#suspect(index, nowMs)
     const next = this.#edges[this.#best(index) ?? -1]
     if (next !== undefined && index === this.#current) next.testAtMs = nowMs
   }
 
   /** Tests the edge immediately, along with the next best one, so that we know in time whether that is a usable fallback. */
-  #doubt(index: number, nowMs: number): void {
+  #suspect(index: number, nowMs: number): void {
     const edge = this.#at(index)
     if (edge.state === 'failed') return
-    if (edge.state !== 'recovering') edge.state = 'doubted'
+    if (edge.state !== 'recovering') edge.state = 'suspect'
     edge.testAtMs = Math.min(edge.testAtMs, nowMs)
     if (index !== this.#current) return
     const next = this.#edges[this.#best(index) ?? index]
@@ -294,13 +294,15 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     }
   }
 
-  /** Returns the most preferred usable edge. Learnt edges rank after all listed edges. */
+  /** Returns the most preferred usable edge. Discovered edges rank after all listed edges. */
   #best(except: number): number | undefined {
-    const usable = (learnt: boolean) =>
+    const usable = (discovered: boolean) =>
       this.#edges
         .flatMap((edge, index) => {
-          const mayBe = index !== except && edge.learnt === learnt && edge.rank !== NEVER
-          return mayBe && (isUsable(edge) || edge.state === 'recovering') ? [{ index, rank: edge.rank }] : []
+          const isCandidate = index !== except && edge.discovered === discovered && edge.rank !== NEVER
+          return isCandidate && (isUsable(edge) || edge.state === 'recovering')
+            ? [{ index, rank: edge.rank }]
+            : []
         })
         .sort((one, other) => one.rank - other.rank)[0]?.index
     return usable(false) ?? usable(true)
@@ -308,14 +310,14 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
   #precedes(index: number): boolean {
     const [edge, current] = [this.#at(index), this.#at(this.#current)]
-    return edge.learnt === current.learnt ? edge.rank < current.rank : current.learnt
+    return edge.discovered === current.discovered ? edge.rank < current.rank : current.discovered
   }
 
   #use(index: number, nowMs: number): void {
     const edge = this.#at(index)
     edge.returnAtMs = NEVER
     edge.pauses = 0
-    if (edge.learnt && edge.state === 'untried') edge.testAtMs = nowMs
+    if (edge.discovered && edge.state === 'untried') edge.testAtMs = nowMs
     if (edge.state === 'recovering') {
       edge.state = 'healthy'
       edge.testAtMs = NEVER
@@ -331,7 +333,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     return nowMs - intoMs + EDGE_RETURN_MS + this.#random() * EDGE_RETURN_SPREAD_MS
   }
 
-  #goBack(nowMs: number): void {
+  #returnIfDue(nowMs: number): void {
     for (const [index, edge] of this.#edges.entries()) {
       if (edge.returnAtMs > nowMs) continue
       edge.returnAtMs = NEVER
@@ -341,20 +343,20 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   #testDue(nowMs: number): void {
-    const hasNamed = this.#edges.some(({ learnt, state }) => !learnt && state !== 'failed')
+    const hasListed = this.#edges.some(({ discovered, state }) => !discovered && state !== 'failed')
     for (const [index, edge] of this.#edges.entries()) {
       if (edge.testAtMs > nowMs) continue
       edge.testAtMs = NEVER
-      if (edge.isTesting || (edge.learnt && index !== this.#current && hasNamed)) continue
+      if (edge.isTesting || (edge.discovered && index !== this.#current && hasListed)) continue
       edge.isTesting = true
       this.#effects.push({ kind: 'test', edge: index })
     }
   }
 }
 
-function watched(learnt: boolean, rank: number): EdgeHealth {
+function untriedEdge(discovered: boolean, rank: number): EdgeHealth {
   return {
-    learnt,
+    discovered,
     rank,
     state: 'untried',
     isKnown: false,
@@ -375,5 +377,5 @@ function watched(learnt: boolean, rank: number): EdgeHealth {
 }
 
 function isUsable({ state }: EdgeHealth): boolean {
-  return state === 'healthy' || state === 'doubted' || state === 'untried'
+  return state === 'healthy' || state === 'suspect' || state === 'untried'
 }

@@ -76,7 +76,7 @@ export interface Position {
 const position = {
   id: t.mapped(
     t.bytes(KEY_ID_BYTES),
-    (id) => id.slice(),
+    (id): Uint8Array => id.slice(),
     (id) => id,
   ),
   counter: t.u32,

@@ -175,7 +175,7 @@ export class GroupSession {
 
   async #service(from: string, message: ServiceMessage, nowMs: number): Promise<Effects> {
     if (message.kind === 'key') return this.#receiver(from, nowMs).key(message, nowMs)
-    return [this.#sender.wanted(from, nowMs) ?? drop(from, 'unwanted')]
+    return [this.#sender.respondToKeyRequest(from, nowMs) ?? drop(from, 'unwanted')]
   }
 
   #settled(receiver: BroadcastReceiver, effects: Effects): Effects {

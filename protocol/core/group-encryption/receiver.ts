@@ -34,7 +34,7 @@ export const BROADCAST_HELD_MAX = 128
 /** Maximum number of buffered bytes per room. This is half of what one socket can send in a burst. */
 export const BROADCAST_HELD_BYTES_MAX = 4 * MIB
 /** The minimum interval between key requests to the same sender, because the response can take as long as the original key did. */
-export const BROADCAST_ASK_AGAIN_MS = 10_000
+export const KEY_REQUEST_INTERVAL_MS = 10_000
 /** Messages from a member that has left are accepted for this long, because some may still be in transit on its link. */
 export const BROADCAST_DEPARTED_MS = DEPARTED_GRACE_MS
 
@@ -169,7 +169,7 @@ type Presence =
   | { readonly is: 'early'; readonly untilMs: number; readonly service: ServiceMessage[] }
   | { readonly is: 'gone'; readonly untilMs: number }
 
-interface Asking {
+interface KeyRequest {
   readonly position: Position
   readonly atMs: number
 }
@@ -182,8 +182,8 @@ export class BroadcastReceiver {
   readonly #generations = new Generations()
   readonly #held: FrameBuffer
   #presence: Presence
-  #asking: Asking | undefined
-  #askedAtMs = Number.NEGATIVE_INFINITY
+  #keyRequest: KeyRequest | undefined
+  #requestedAtMs = Number.NEGATIVE_INFINITY
 
   /** The receiver starts out `early`, and holds messages until `arrived` is called. */
   constructor(context: RoomContext, from: string, budget: BufferBudget, nowMs: number) {
@@ -201,7 +201,7 @@ export class BroadcastReceiver {
 
   get wakeAtMs(): number | undefined {
     const { untilMs } = { untilMs: undefined, ...this.#presence }
-    const times = [untilMs, this.#generations.wakeAtMs, this.#held.wakeAtMs, this.#asking?.atMs]
+    const times = [untilMs, this.#generations.wakeAtMs, this.#held.wakeAtMs, this.#keyRequest?.atMs]
     const set = times.filter((time) => time !== undefined)
     return set.length === 0 ? undefined : Math.min(...set)
   }
@@ -236,7 +236,8 @@ export class BroadcastReceiver {
       return [this.#drop(known === undefined ? 'key-erased' : 'key-known')]
     }
     this.#generations.add(new ReceiverChain(this.#context.suite, { id, counter }, body), nowMs)
-    if (this.#asking !== undefined && equalBytes(this.#asking.position.id, id)) this.#asking = undefined
+    if (this.#keyRequest !== undefined && equalBytes(this.#keyRequest.position.id, id))
+      this.#keyRequest = undefined
     const effects: BroadcastEffect[] = []
     for (const frame of this.#held.release(id)) effects.push(...(await this.frame(frame, nowMs)))
     return effects
@@ -247,7 +248,7 @@ export class BroadcastReceiver {
     if (chain === undefined) return this.#hold(frame, nowMs)
     const opened = await chain.open(associatedData(this.#context.tag, this.#id, frame), frame)
     if (typeof opened === 'string') {
-      if (opened === 'too-far') this.#askFor(frame, nowMs)
+      if (opened === 'too-far') this.#scheduleKeyRequest(frame, nowMs)
       return [this.#drop(opened)]
     }
     this.#generations.eraseBefore(chain)
@@ -259,8 +260,9 @@ export class BroadcastReceiver {
     this.#generations.eraseExpired(nowMs)
     const effects: BroadcastEffect[] = []
     for (let expired = this.#held.expire(nowMs); expired > 0; expired--) effects.push(this.#drop('no-key'))
-    const asking = this.#asking
-    if (asking !== undefined && asking.atMs <= nowMs) effects.push(...this.#ask(asking, nowMs))
+    const keyRequest = this.#keyRequest
+    if (keyRequest !== undefined && keyRequest.atMs <= nowMs)
+      effects.push(...this.#requestKey(keyRequest, nowMs))
     if (this.isOver(nowMs)) effects.push(...this.erase())
     return effects
   }
@@ -272,21 +274,21 @@ export class BroadcastReceiver {
 
   #hold(frame: SealedFrame, nowMs: number): Effects {
     if (this.#generations.hasErased(frame.id)) return [this.#drop('key-erased')]
-    this.#askFor(frame, nowMs)
+    this.#scheduleKeyRequest(frame, nowMs)
     return this.#held.hold(frame, nowMs) ? [] : [this.#drop('too-much-held')]
   }
 
   /** Schedules a request for the newest missing key, because the sender only hands out its current one. */
-  #askFor({ id, counter }: Position, nowMs: number): void {
-    const soonest = Math.max(nowMs + BROADCAST_HELD_MS, this.#askedAtMs + BROADCAST_ASK_AGAIN_MS)
-    this.#asking = { position: { id, counter }, atMs: this.#asking?.atMs ?? soonest }
+  #scheduleKeyRequest({ id, counter }: Position, nowMs: number): void {
+    const soonest = Math.max(nowMs + BROADCAST_HELD_MS, this.#requestedAtMs + KEY_REQUEST_INTERVAL_MS)
+    this.#keyRequest = { position: { id, counter }, atMs: this.#keyRequest?.atMs ?? soonest }
   }
 
-  #ask({ position }: Asking, nowMs: number): Effects {
-    this.#asking = undefined
+  #requestKey({ position }: KeyRequest, nowMs: number): Effects {
+    this.#keyRequest = undefined
     const known = this.#generations.chain(position.id)
     if (this.#presence.is !== 'here' || (known !== undefined && !known.lost)) return []
-    this.#askedAtMs = nowMs
+    this.#requestedAtMs = nowMs
     const bytes = writeService(this.#context.tag, 'want', position)
     return [{ kind: 'toMember', member: this.from, bytes }]
   }
@@ -297,7 +299,7 @@ export class BroadcastReceiver {
     const undelivered = this.#waited()
     for (const { body } of undelivered) wipe(body)
     this.#generations.eraseAll()
-    this.#asking = undefined
+    this.#keyRequest = undefined
     return [...left, ...undelivered.map(() => this.#drop('not-a-member'))]
   }
 

@@ -16,7 +16,7 @@ export const BROADCAST_GENERATION_MAX = 2 ** 14
  * Minimum interval between responses to one member's key requests. More frequent requests are dropped as `unwanted`. A member that lost our
  * last response is never refused, because even a new session waits `BROADCAST_HELD_MS` before it sends a request.
  */
-export const BROADCAST_ANSWER_AGAIN_MS = BROADCAST_HELD_MS / 2
+export const KEY_RESPONSE_INTERVAL_MS = BROADCAST_HELD_MS / 2
 
 export interface RoomContext {
   readonly suite: Suite
@@ -61,10 +61,10 @@ export class BroadcastSender {
    * Responds to a key request with our current key and position, even if the member was sent a key before, because it may have lost its
    * state since. Returns undefined if the member must not get a key now.
    */
-  wanted(member: string, nowMs: number): BroadcastEffect | undefined {
+  respondToKeyRequest(member: string, nowMs: number): BroadcastEffect | undefined {
     const answerAtMs = this.#members.get(member)
     if (this.#chain === undefined || answerAtMs === undefined || nowMs < answerAtMs) return undefined
-    this.#members.set(member, nowMs + BROADCAST_ANSWER_AGAIN_MS)
+    this.#members.set(member, nowMs + KEY_RESPONSE_INTERVAL_MS)
     return this.#sendKey(member, this.#chain)
   }
 

@@ -196,13 +196,13 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     return LANES.reduce((sum, lane) => sum + this.#sending[lane].waitingMessages, 0)
   }
 
-  get flyingBytes(): number {
-    return LANES.reduce((sum, lane) => sum + this.#sending[lane].flyingBytes, 0)
+  get bytesInFlight(): number {
+    return LANES.reduce((sum, lane) => sum + this.#sending[lane].bytesInFlight, 0)
   }
 
   /** True if no message is queued or unacknowledged, in which case the host may delete the link. */
   get idle(): boolean {
-    return this.waitingMessages === 0 && this.flyingBytes === 0
+    return this.waitingMessages === 0 && this.bytesInFlight === 0
   }
 
   get wakeAtMs(): number | undefined {
@@ -311,7 +311,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   #frame(path: PathName, bytes: Uint8Array, nowMs: number): void {
     const frame = tryDecode(bytes)
-    if (this.#direct?.heard(path, frame, nowMs)) this.#emit({ kind: 'directResponsive' })
+    if (this.#direct?.received(path, frame, nowMs)) this.#emit({ kind: 'directResponsive' })
     switch (frame?.kind) {
       case 'linkData':
         return this.#data(frame, path)
@@ -365,7 +365,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     if (frame.epoch !== this.#epoch) return this.#emit({ kind: 'drop', reason: 'stale' })
     const sending = this.#sending[frame.lane]
     const { settled, roundTrip, drop } = sending.acknowledge(frame.next, frame.windowBytes, nowMs)
-    if (drop === undefined) this.#direct?.answered(path, nowMs, this.flyingBytes > 0)
+    if (drop === undefined) this.#direct?.answered(path, nowMs, this.bytesInFlight > 0)
     else this.#emit({ kind: 'drop', reason: drop })
     // A round trip on the streams lane mostly measures its own queue, so it is ignored.
     if (roundTrip !== undefined && CHANNEL_OF[frame.lane] === 'control')

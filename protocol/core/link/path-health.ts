@@ -39,7 +39,7 @@ const LOSS_PINGS = 8
 
 export class PathHealth {
   #state: State = { kind: 'down' }
-  #heardAtMs = 0
+  #receivedAtMs = 0
   #pingedAtMs = 0
   #token = 0
   /** When we sent the oldest data or ping that is still unanswered. */
@@ -70,12 +70,12 @@ export class PathHealth {
   }
 
   /** When something last arrived on this path. Undefined while the path is down. */
-  get heardAtMs(): number | undefined {
-    return this.up ? this.#heardAtMs : undefined
+  get receivedAtMs(): number | undefined {
+    return this.up ? this.#receivedAtMs : undefined
   }
 
   /** True if the direct path works, but the relay has performed better. */
-  get isOutdone(): boolean {
+  get isRelayBetter(): boolean {
     return this.#state.kind === 'alive' && this.#choice.path === 'relay'
   }
 
@@ -87,8 +87,8 @@ export class PathHealth {
 
   /** True if streams should stay on the direct path, even though messages may have moved to the relay. */
   keepsStreams(nowMs: number): boolean {
-    const isPatient = nowMs < (this.#unansweredSinceMs ?? nowMs) + STREAMS_SILENCE_MS
-    return this.#everAlive && this.#choice.path === 'webrtc' && isPatient
+    const isWithinTimeout = nowMs < (this.#unansweredSinceMs ?? nowMs) + STREAMS_SILENCE_MS
+    return this.#everAlive && this.#choice.path === 'webrtc' && isWithinTimeout
   }
 
   get roundTripMs(): number | undefined {
@@ -109,7 +109,7 @@ export class PathHealth {
     this.#choice.opened()
     this.#state = { kind: 'silent' }
     this.#pingedAtMs = Number.NEGATIVE_INFINITY
-    this.#heardAtMs = nowMs
+    this.#receivedAtMs = nowMs
     this.#owedSinceMs = undefined
     this.#everAlive = false
     this.#relapses = 0
@@ -126,10 +126,10 @@ export class PathHealth {
   }
 
   /** Records an incoming frame. Returns true if it ended a silence on the direct path. */
-  heard(path: PathName, frame: Frame | undefined, nowMs: number): boolean {
+  received(path: PathName, frame: Frame | undefined, nowMs: number): boolean {
     this.#count(frame, nowMs)
     if (path === 'relay' || this.#state.kind === 'down') return false
-    this.#heardAtMs = nowMs
+    this.#receivedAtMs = nowMs
     if (frame?.kind === 'linkAck' || frame?.kind === 'linkPong') this.#unansweredSinceMs = undefined
     if (this.#state.kind !== 'silent') return false
     const forMs = backoffMs(this.#relapses - 1, PATH_PROVING_MS, PATH_PROVING_MAX_MS)
@@ -228,14 +228,14 @@ export class PathHealth {
    */
   #suspectAtMs(): number {
     if (this.#owedSinceMs === undefined || this.#state.kind === 'silent') return Number.POSITIVE_INFINITY
-    const patienceMs = silentAfterMs(this.#roundTripMs ?? PATH_SILENCE_MS, this.#jitterMs)
-    const silentMs = Math.max(this.#owedSinceMs, this.#heardAtMs) + patienceMs
+    const timeoutMs = silentAfterMs(this.#roundTripMs ?? PATH_SILENCE_MS, this.#jitterMs)
+    const silentMs = Math.max(this.#owedSinceMs, this.#receivedAtMs) + timeoutMs
     return Math.min(silentMs, this.#owedSinceMs + 3 * PATH_SILENCE_MS)
   }
 
   #nextPingMs(): number {
     const { kind } = this.#state
     if (kind === 'silent' || kind === 'proving') return this.#pingedAtMs + PATH_SILENCE_MIN_MS
-    return Math.max(this.#heardAtMs, this.#pingedAtMs) + PATH_PING_MS
+    return Math.max(this.#receivedAtMs, this.#pingedAtMs) + PATH_PING_MS
   }
 }

@@ -96,7 +96,7 @@ export class ReceivingLane {
     if (full || ahead > AHEAD_MAX || this.#rejected.length > AHEAD_MAX)
       return { messages: [], drop: 'over-window' }
     if (frame.fragment.length > FRAGMENT_BYTES_MAX) return { messages: [], drop: 'too-large' }
-    this.#early.set(frame.seq, { ...frame, fragment: alone(frame.fragment) })
+    this.#early.set(frame.seq, { ...frame, fragment: detached(frame.fragment) })
     this.#earlyBytes += costOf(frame.fragment)
     this.unacknowledgedBytes += frame.fragment.length
     const messages: ReceivedMessage[] = []
@@ -173,6 +173,6 @@ function costOf(fragment: Uint8Array): number {
 }
 
 /** Copies a small fragment, because a view would keep the whole WebSocket message in memory. */
-function alone(fragment: Uint8Array): Uint8Array {
+function detached(fragment: Uint8Array): Uint8Array {
   return fragment.buffer.byteLength > 2 * costOf(fragment) ? fragment.slice() : fragment
 }

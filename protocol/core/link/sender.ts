@@ -68,7 +68,7 @@ export class SendingLane {
   readonly #waiting = new PriorityQueue<Message>()
   readonly #inFlight = new Queue<Fragment>()
   #via: PathName | undefined
-  #flyingBytes = 0
+  #bytesInFlight = 0
   #nextSeq = 0
   #windowBytes = LINK_WINDOW_BYTES
   #resendMs = RESEND_MIN_MS
@@ -90,8 +90,8 @@ export class SendingLane {
     return this.#waiting.length
   }
 
-  get flyingBytes(): number {
-    return this.#flyingBytes
+  get bytesInFlight(): number {
+    return this.#bytesInFlight
   }
 
   get resendAtMs(): number | undefined {
@@ -118,7 +118,7 @@ export class SendingLane {
     const message = this.#waiting.first()
     if (message === undefined) return undefined
     const bytes = message.data.subarray(message.cut, message.cut + FRAGMENT_BYTES_MAX)
-    const cost = this.#flyingBytes + bytes.length + (this.#inFlight.length + 1) * LINK_OVERHEAD_BYTES
+    const cost = this.#bytesInFlight + bytes.length + (this.#inFlight.length + 1) * LINK_OVERHEAD_BYTES
     if (this.#inFlight.length > 0 && cost > this.#windowBytes) return undefined
     const first = message.cut === 0
     message.cut += bytes.length
@@ -127,7 +127,7 @@ export class SendingLane {
     const seq = this.#nextSeq++
     const fragment = { seq, first, last, bytes, message, sentAtMs: nowMs, via, repeated: false }
     this.#inFlight.push(fragment)
-    this.#flyingBytes += bytes.length
+    this.#bytesInFlight += bytes.length
     this.#resendAtMs ??= nowMs + this.#timeoutMs
     return this.#frame(fragment, epoch)
   }
@@ -142,7 +142,7 @@ export class SendingLane {
     for (let fragment = this.#inFlight.at(0); fragment !== undefined; fragment = this.#inFlight.at(0)) {
       if (fragment.seq >= next) break
       this.#inFlight.shift()
-      this.#flyingBytes -= fragment.bytes.length
+      this.#bytesInFlight -= fragment.bytes.length
       progress = true
       if (!fragment.repeated) roundTrip = { ms: nowMs - fragment.sentAtMs, via: fragment.via }
       if (fragment.last) settled.push({ message: fragment.message, seq: fragment.seq, via: fragment.via })
@@ -193,7 +193,7 @@ export class SendingLane {
     const messages = this.#unsettled()
     this.#waiting.clear()
     this.#inFlight.clear()
-    this.#flyingBytes = 0
+    this.#bytesInFlight = 0
     this.#resendMs = RESEND_MIN_MS
     this.#resendAtMs = undefined
     this.#recovery = undefined

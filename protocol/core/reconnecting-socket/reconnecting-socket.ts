@@ -57,8 +57,8 @@ export type SocketInput =
   | { readonly kind: 'start' }
   /** The pass for the next socket, and the time at which to renew it. */
   | { readonly kind: 'pass'; readonly pass: string; readonly renewAtMs: number }
-  /** No pass could be obtained. If `forGood` is set, the failure is permanent. */
-  | { readonly kind: 'noPass'; readonly forGood: boolean }
+  /** No pass could be obtained. If `isPermanent` is set, the failure is permanent. */
+  | { readonly kind: 'noPass'; readonly isPermanent: boolean }
   | { readonly kind: 'socketText'; readonly socket: number; readonly text: string }
   | {
       readonly kind: 'socketClosed'
@@ -201,12 +201,12 @@ export class ReconnectingSocket {
         return state === 'admitting' ? this.#connect(input.pass, nowMs) : undefined
       case 'noPass':
         if (state !== 'admitting') return
-        return input.forGood ? this.#end('no-pass') : this.#interrupted(nowMs)
+        return input.isPermanent ? this.#end('no-pass') : this.#interrupted(nowMs)
       case 'preceded':
         this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
         return
       case 'socketText':
-        this.hears(input.socket)
+        this.received(input.socket)
         return
       case 'socketClosed':
         return this.#closed(input.socket, input.code, nowMs, input.reason)
@@ -215,7 +215,7 @@ export class ReconnectingSocket {
         if (state === 'waiting' || input.kind === 'moved') this.#attempts = 0
         // A pass that is still being obtained would be for the edge that we are leaving.
         if (state === 'waiting' || (state === 'admitting' && input.kind === 'moved')) this.#obtainPass()
-        else if (input.kind === 'moved') return this.#matters(this.#socket) ? this.renew(nowMs) : undefined
+        else if (input.kind === 'moved') return this.#isCurrent(this.#socket) ? this.renew(nowMs) : undefined
         return this.#suspected(nowMs)
       case 'suspected':
         return this.#suspected(nowMs)
@@ -223,10 +223,10 @@ export class ReconnectingSocket {
   }
 
   /** Records that something arrived on a socket. Returns false if that socket is obsolete. */
-  hears(socket: number): boolean {
+  received(socket: number): boolean {
     // Any message proves that the socket is alive.
     if (socket === this.#socket) this.#pongByMs = this.#earlyPingAtMs = NEVER
-    return this.#matters(socket)
+    return this.#isCurrent(socket)
   }
 
   /** Records that the owner has sent a message. */
@@ -284,7 +284,7 @@ export class ReconnectingSocket {
 
   /** Stops the machine without calling `ended`. */
   close(): void {
-    if (this.#matters(this.#socket)) this.#closeSocket(true)
+    if (this.#isCurrent(this.#socket)) this.#closeSocket(true)
     this.#state = 'ended'
   }
 
@@ -293,7 +293,7 @@ export class ReconnectingSocket {
     this.#owner.ended(reason)
   }
 
-  #matters(socket: number): boolean {
+  #isCurrent(socket: number): boolean {
     return socket === this.#socket && (this.#state === 'connecting' || this.#state === 'joined')
   }
 
@@ -311,7 +311,7 @@ export class ReconnectingSocket {
   }
 
   #closed(socket: number, code: number, nowMs: number, reason = ''): void {
-    if (!this.#matters(socket)) return
+    if (!this.#isCurrent(socket)) return
     const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
     const isLateAttempt = refusal === 'superseded' && nowMs < this.#lateAttemptUntilMs
     if (FINAL.includes(refusal) && !isLateAttempt) return this.#end(refusal as SocketEnd)

@@ -8,7 +8,7 @@ import type { RosterMember } from '../wire/frames.ts'
 
 export interface Origin {
   /** A grid square about 600 km wide, or 0 if the location is unknown. */
-  readonly place: number
+  readonly cell: number
   /** Three bytes of a keyed hash of the autonomous system (ASN). 0 if unknown. */
   readonly network: number
   /** Seconds since 1970, by the clock of the edge. */
@@ -22,8 +22,8 @@ const SQUARE_DEGREES = 5.4
 const COLUMNS = 67
 const EARTH_RADIUS_KM = 6_371
 
-export function encodeOrigin({ place, network, joinedAtSeconds }: Origin): Uint8Array {
-  const writer = new Writer(ORIGIN_BYTES).u16(place)
+export function encodeOrigin({ cell, network, joinedAtSeconds }: Origin): Uint8Array {
+  const writer = new Writer(ORIGIN_BYTES).u16(cell)
   return writer
     .u8(network >>> 16)
     .u16(network & 0xffff)
@@ -35,7 +35,7 @@ export function encodeOrigin({ place, network, joinedAtSeconds }: Origin): Uint8
 export function readOrigin(metadata: Uint8Array): Origin | undefined {
   if (metadata.length < ORIGIN_BYTES) return undefined
   const from = new Reader(metadata)
-  return { place: from.u16(), network: (from.u8() << 16) | from.u16(), joinedAtSeconds: from.u32() }
+  return { cell: from.u16(), network: (from.u8() << 16) | from.u16(), joinedAtSeconds: from.u32() }
 }
 
 /** A group also sends each member its own origin, in a roster entry with an all-zero session that no endpoint can have. */
@@ -48,7 +48,7 @@ export function isOwnEntry({ session }: Pick<RosterMember, 'session'>): boolean 
 }
 
 /** Returns the grid square that contains the coordinates, or 0 if they are invalid. */
-export function placeOf(latitude: number, longitude: number): number {
+export function cellOf(latitude: number, longitude: number): number {
   if (!(Math.abs(latitude) <= 90 && Math.abs(longitude) <= 180)) return 0
   const row = Math.floor((latitude + 90) / SQUARE_DEGREES)
   return 1 + row * COLUMNS + Math.floor((longitude + 180) / SQUARE_DEGREES)
@@ -65,4 +65,4 @@ export function distanceKm(one: number, other: number): number {
 }
 
 const radians = (degrees: number) => (degrees * Math.PI) / 180
-const latitudeOf = (place: number) => radians((Math.floor((place - 1) / COLUMNS) + 0.5) * SQUARE_DEGREES - 90)
+const latitudeOf = (cell: number) => radians((Math.floor((cell - 1) / COLUMNS) + 0.5) * SQUARE_DEGREES - 90)

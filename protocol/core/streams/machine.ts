@@ -414,10 +414,11 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       this.#unsettledBytes < STREAMS_UNSETTLED_BYTES_MAX
     ) {
       // While the lane is busy, small writes wait so that they can be coalesced.
-      const patient = this.wakeAtMs !== undefined || this.#unsettledBytes >= STREAMS_UNSETTLED_BYTES_MAX / 2
+      const mayCoalesce =
+        this.wakeAtMs !== undefined || this.#unsettledBytes >= STREAMS_UNSETTLED_BYTES_MAX / 2
       // After abandoning all streams, we address messages to any instance of the peer.
       const to = this.#isPeerActive ? (this.#peer ?? 0) : 0
-      const made = this.#builder.next(this.#instance, to, { patient, evenEmpty: this.#helloDue })
+      const made = this.#builder.next(this.#instance, to, { mayCoalesce, evenEmpty: this.#helloDue })
       if (made === undefined) return
       this.#helloDue = false
       const { message, senders, drained, maybeEnded } = made

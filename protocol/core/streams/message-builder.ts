@@ -84,12 +84,16 @@ export class MessageBuilder {
   }
 
   /**
-   * Returns the next message, if there is anything to send. With `patient`, a lone stream that cannot fill a message
+   * Returns the next message, if there is anything to send. With `mayCoalesce`, a lone stream that cannot fill a message
    * waits for more data. With `evenEmpty`, the header is sent even if there are no frames.
    */
-  next(from: number, to: number, how: { patient: boolean; evenEmpty: boolean }): BuiltMessage | undefined {
+  next(
+    from: number,
+    to: number,
+    how: { mayCoalesce: boolean; evenEmpty: boolean },
+  ): BuiltMessage | undefined {
     const head = this.#ring.at(0)
-    const waits = how.patient && this.#mayWait()
+    const waits = how.mayCoalesce && this.#mayWait()
     const isLarge = !waits && head !== undefined && head.pendingBytes > TURN_BYTES / 2
     const writer = new Writer(isLarge ? STREAMS_MESSAGE_BYTES_MAX : SMALL_BYTES)
     const draft: Draft = { writer, senders: [], drained: [], maybeEnded: [] }

@@ -84,8 +84,13 @@ function fitting(frames: readonly Frame[], from: number, bytesMax: number) {
   return { to, bytes }
 }
 
-function join(frames: readonly Frame[], from: number, to: number, room: Uint8Array<ArrayBuffer>): Uint8Array {
-  const writer = new Writer(room)
+function join(
+  frames: readonly Frame[],
+  from: number,
+  to: number,
+  buffer: Uint8Array<ArrayBuffer>,
+): Uint8Array {
+  const writer = new Writer(buffer)
   const isBatch = to - from > 1
   if (isBatch) writer.u8(FRAME.batch)
   for (let i = from; i < to; i++) {

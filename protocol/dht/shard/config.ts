@@ -1,7 +1,7 @@
 // Settings of the DHT's shards, with their defaults.
 
 import { KIB, MIB } from '../../core/base/units.ts'
-import { type Given, integer, type ValuesOf } from '../../core/edge/settings/setting-types.ts'
+import { integer, type RawValuesOf, type ValuesOf } from '../../core/edge/settings/setting-types.ts'
 
 export const SHARD_SETTINGS = {
   // Each split threshold is about a quarter of what one Durable Object can handle under poor conditions.
@@ -46,6 +46,6 @@ export const SHARD_SETTINGS = {
   ),
 }
 
-export type ShardSettings = Given<typeof SHARD_SETTINGS>
+export type ShardSettings = RawValuesOf<typeof SHARD_SETTINGS>
 
 export type ShardConfig = ValuesOf<typeof SHARD_SETTINGS>

@@ -2,7 +2,7 @@
 
 import type { Rate } from '../../core/base/token-bucket.ts'
 import { KIB, MIB } from '../../core/base/units.ts'
-import { type Given, integer, readSettings } from '../../core/edge/settings/setting-types.ts'
+import { integer, type RawValuesOf, readSettings } from '../../core/edge/settings/setting-types.ts'
 import type { SenderKind } from './types.ts'
 
 export interface MailboxRates {
@@ -65,7 +65,7 @@ export const MAILBOX_SETTINGS = {
   ),
 }
 
-export type MailboxSettings = Given<typeof MAILBOX_SETTINGS>
+export type MailboxSettings = RawValuesOf<typeof MAILBOX_SETTINGS>
 
 /** Throws RangeError naming the setting that is invalid. */
 export function mailboxConfig(given: MailboxSettings): MailboxConfig {

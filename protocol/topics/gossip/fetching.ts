@@ -65,7 +65,7 @@ export class Wants {
   /** Returns true if we had requested the item from this neighbour. */
   answered(id: string, neighbour: string): boolean {
     if (this.#deadlines.size === 0 || !this.#deadlines.delete(`${id} ${neighbour}`)) return false
-    this.#emit({ kind: 'conduct', neighbour, conduct: 'kept' })
+    this.#emit({ kind: 'conduct', neighbour, conduct: 'delivered' })
     return true
   }
 
@@ -93,7 +93,7 @@ export class Wants {
         break
       }
       this.#deadlines.delete(key)
-      this.#emit({ kind: 'conduct', neighbour: key.slice(key.indexOf(' ') + 1), conduct: 'broken' })
+      this.#emit({ kind: 'conduct', neighbour: key.slice(key.indexOf(' ') + 1), conduct: 'undelivered' })
     }
   }
 }

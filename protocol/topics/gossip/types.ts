@@ -42,7 +42,7 @@ export type GossipInput =
   | { readonly kind: 'checked'; readonly check: Check; readonly verdict: Verdict; readonly value?: unknown }
   | { readonly kind: 'wake' }
 
-export type Conduct = 'kept' | 'broken' | 'forged'
+export type Conduct = 'delivered' | 'undelivered' | 'forged'
 
 export type GossipEffect =
   | Check

@@ -74,7 +74,7 @@ it('a proof of work consists of the first valid nonce of each puzzle', async () 
   const bytes = await made()
   const challenge = readChallenge(bytes)!
   const { place } = await bidForPass(hash, ORIGIN, NETWORK, key.publicKey)
-  expect(hex(place)).toBe(hex(sha256('waypost/1 stamp', audience, id)))
+  expect(hex(place)).toBe(hex(sha256('waypost/1 proof of work', audience, id)))
   const nonces = Array.from({ length: 16 }, (_, i) => {
     for (let nonce = 0; ; nonce++) {
       if ((sha256(bytes, Uint8Array.of(i), place, u32(nonce))[0] ?? 0) >> 2 === 0) return u32(nonce)
@@ -128,6 +128,6 @@ const GOLDEN = {
   identity: '0784bbb6070f4a7b23e144e48d0531de2712e0564458cad4cc833d9cfb4eb2cd',
   challenge: '6b0187c0010610000708090a505bdfd0f17a38cbef06e4f05de95e65aca0e07a',
   proofOfWork:
-    '0000000c0000000b000000230000001e0000002d000000bd000000370000002a00000046000000080000002e000000600000000c0000001900000077000000b8',
+    '0000000c00000081000000540000000f000000020000002300000025000000b600000042000000040000001c0000000d0000002a00000060000000800000003a',
   pass: 'AVOcvXFs9q1M8P0kmXjKNmlwMqa0MeGBqBozXefReR1CAnCKYfgRRi0AB2sBldBXuSLakgTtA2XDScjyq9es',
 }

@@ -11,7 +11,7 @@ import { type Amount, type Cost, Ledger, NOTHING } from '../../../protocol/core/
 import { quotaError, quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 
 const DAY_MS = 86_400_000
-const WRITE: Cost = { rows: 2, bytes: 1_000, keptDays: 30 }
+const WRITE: Cost = { rows: 2, bytes: 1_000, retentionDays: 30 }
 
 /** Draws until the ledger refuses. Returns the number of grants, and the refusal. */
 function drain(ledger: Ledger, payer: number, cost: Cost, nowMs: number) {
@@ -44,7 +44,7 @@ describe('the ledger', () => {
 
   it('limits total storage, and still has capacity on every day of a year in which ten addresses store as much as they can', () => {
     const ledger = new Ledger(1)
-    const large = { rows: 2, bytes: 500_000, keptDays: 180 }
+    const large = { rows: 2, bytes: 500_000, retentionDays: 180 }
     for (let day = 1; day <= 365; day++) {
       expect(ledger.exhausted(day * DAY_MS), `day ${day}`).toBeUndefined()
       expect(drain(ledger, 0, large, day * DAY_MS).grants).toBeGreaterThan(0)
@@ -56,7 +56,7 @@ describe('the ledger', () => {
 
   it('names stored data as the cause of a reduced budget, and restores the full budget when data is released', () => {
     const ledger = new Ledger(1)
-    const large = { rows: 2, bytes: 100_000, keptDays: 180 }
+    const large = { rows: 2, bytes: 100_000, retentionDays: 180 }
     for (let day = 1; day <= 20; day++)
       for (let payer = 0; payer < 10; payer++) drain(ledger, payer, large, day * DAY_MS)
     expect(ledger.exhausted(20 * DAY_MS)).toContain('stored data')

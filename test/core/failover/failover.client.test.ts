@@ -164,8 +164,8 @@ describe('learned edges', () => {
     await expect
       .poll(() => reportOf(again).edges)
       .toEqual([
-        { url: `${first.url}/`, state: 'failed', inUse: false, learnt: false },
-        { url: `${second.url}/`, state: 'healthy', inUse: true, learnt: true },
+        { url: `${first.url}/`, state: 'failed', inUse: false, discovered: false },
+        { url: `${second.url}/`, state: 'healthy', inUse: true, discovered: true },
       ])
     await again.join(newRoom())
     await again.close()

@@ -22,9 +22,9 @@ class Scene {
   answerMs = 50
   #answers: { readonly edge: number; readonly atMs: number }[] = []
 
-  constructor(learnt: boolean[], seed = 1, phaseMs = 0) {
-    this.machine = new FailoverMachine({ learnt, random: seeded(seed), phaseMs })
-    this.there = learnt.map(() => true)
+  constructor(discovered: boolean[], seed = 1, phaseMs = 0) {
+    this.machine = new FailoverMachine({ discovered, random: seeded(seed), phaseMs })
+    this.there = discovered.map(() => true)
   }
 
   give(input: Parameters<FailoverMachine['receive']>[0]): void {
@@ -177,7 +177,7 @@ describe('the failover machine', () => {
     const scene = new Scene([false]).start()
     const learns = (edge: number, rank: number, isNew = true, isThere = true) => {
       scene.there[edge] = isThere
-      scene.give({ kind: 'learnt', edge, rank, isNew })
+      scene.give({ kind: 'discovered', edge, rank, isNew })
     }
     learns(1, 1_001)
     learns(2, 1_000)

@@ -3,12 +3,12 @@
 import { describe, expect, it } from 'vitest'
 import { NEVER } from '../../../protocol/core/base/units.ts'
 import {
-  EDGE_DOUBT_MS,
   EDGE_FAILURES_MAX,
   EDGE_PAUSE_MIN_MS,
   EDGE_STEADY_MS,
   type FailoverInput,
   FailoverMachine,
+  SUSPECT_CHECK_MS,
 } from '../../../protocol/core/failover/machine.ts'
 
 /** Several edges, of which the first is in use. The clock moves only when a test moves it. */
@@ -16,8 +16,8 @@ class Alone {
   readonly machine: FailoverMachine
   nowMs = 1_000_000
 
-  constructor(learnt: readonly boolean[]) {
-    this.machine = new FailoverMachine({ learnt, random: () => 0.5, phaseMs: 0 })
+  constructor(discovered: readonly boolean[]) {
+    this.machine = new FailoverMachine({ discovered, random: () => 0.5, phaseMs: 0 })
     this.give({ kind: 'accepted', edge: 0 })
   }
 
@@ -54,7 +54,7 @@ describe('at startup', () => {
   })
 
   it('an edge that never answered is replaced after one failure', () => {
-    const machine = new FailoverMachine({ learnt: [false, false, true], random: () => 0.5, phaseMs: 0 })
+    const machine = new FailoverMachine({ discovered: [false, false, true], random: () => 0.5, phaseMs: 0 })
     const give = (input: FailoverInput) =>
       machine.receive(input, 1_000_000).map(({ kind, edge }) => `${kind} ${edge}`)
     expect(give({ kind: 'networkChanged' })).toEqual(['test 0', 'test 1'])
@@ -79,7 +79,7 @@ describe('an edge', () => {
     expect(one.states).toEqual(['healthy', 'healthy', 'untried'])
     // The next edge is known to be healthy, so it is not tested.
     expect(one.give({ kind: 'lost', edge: 0 })).toEqual(['test 0'])
-    expect(one.states).toEqual(['doubted', 'healthy', 'untried'])
+    expect(one.states).toEqual(['suspect', 'healthy', 'untried'])
     expect(one.give({ kind: 'accepted', edge: 0 })).toEqual([])
     expect(one.states[0]).toBe('healthy')
   })
@@ -92,21 +92,21 @@ describe('an edge', () => {
       one.give(kind === 'tested' ? { kind, edge: 0, answered: true } : { kind, edge: 0 })
       one.give({ kind: 'lost', edge: 0 })
       for (let n = 1; n < EDGE_FAILURES_MAX; n++) expect(one.looks(0, false)).not.toContain('use 1')
-      expect(one.states[0]).toBe('doubted')
+      expect(one.states[0]).toBe('suspect')
     }
   })
 
   it('fails after several refused sockets, and an accepted socket resets the count', () => {
     const one = new Alone([false, false])
     const shut = () => {
-      one.nowMs += EDGE_DOUBT_MS
+      one.nowMs += SUSPECT_CHECK_MS
       return one.give({ kind: 'refused', edge: 0 })
     }
     expect(shut()).toEqual(['test 0', 'test 1'])
-    expect(one.states[0]).toBe('doubted')
+    expect(one.states[0]).toBe('suspect')
     // The edge stays suspect even though it answers a test.
     one.give({ kind: 'tested', edge: 0, answered: true })
-    expect(one.states[0]).toBe('doubted')
+    expect(one.states[0]).toBe('suspect')
     shut()
     one.give({ kind: 'accepted', edge: 0 })
     expect([shut(), shut()].flat()).not.toContain('use 1')
@@ -152,13 +152,13 @@ describe('a failed edge', () => {
 describe('when no edge works', () => {
   it('all listed edges are tested, and the first that answers is used', () => {
     const one = new Alone([false, false])
-    one.give({ kind: 'learnt', edge: 2, rank: NEVER, isNew: true })
+    one.give({ kind: 'discovered', edge: 2, rank: NEVER, isNew: true })
     one.give({ kind: 'lost', edge: 0 })
     one.give({ kind: 'tested', edge: 0, answered: true })
     one.give({ kind: 'lost', edge: 0 })
     for (const edge of [1, 0])
       for (let n = 0; n < EDGE_FAILURES_MAX; n++) {
-        one.nowMs += EDGE_DOUBT_MS
+        one.nowMs += SUSPECT_CHECK_MS
         one.give({ kind: 'refused', edge })
       }
     expect(one.states).toEqual(['failed', 'failed', 'untried'])

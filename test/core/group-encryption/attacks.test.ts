@@ -14,7 +14,7 @@ import {
   SenderChain,
 } from '../../../protocol/core/group-encryption/key-chain.ts'
 import { SEALED_HEADER_BYTES } from '../../../protocol/core/group-encryption/limits.ts'
-import { BROADCAST_ANSWER_AGAIN_MS } from '../../../protocol/core/group-encryption/sender.ts'
+import { KEY_RESPONSE_INTERVAL_MS } from '../../../protocol/core/group-encryption/sender.ts'
 import { suiteOf } from '../crypto/suites.ts'
 import { flipped } from '../session/handshake/peer-pair.ts'
 import {
@@ -321,7 +321,7 @@ describe('attacks by members', () => {
     const want = writeService(tag, 'want', { id: frame.slice(1, 9), counter: 0 })
     for (let request = 0; request < 30; request++) {
       await alice.reads(mallory.id, want)
-      await alice.waits(BROADCAST_ANSWER_AGAIN_MS / 10)
+      await alice.waits(KEY_RESPONSE_INTERVAL_MS / 10)
     }
     await alice.reads(bob.id, want)
     expect(alice.service.map(({ to }) => to)).toEqual([mallory.id, mallory.id, mallory.id, bob.id])

@@ -7,7 +7,6 @@ import { BROADCAST_OPENING_BYTES_MAX } from '../../../protocol/core/group-encryp
 import { BROADCAST_STEPS_MAX, ReceiverChain } from '../../../protocol/core/group-encryption/key-chain.ts'
 import { BROADCAST_BYTES_MAX, BROADCAST_HELD_MS } from '../../../protocol/core/group-encryption/limits.ts'
 import {
-  BROADCAST_ASK_AGAIN_MS,
   BROADCAST_DEPARTED_MS,
   BROADCAST_EARLY_MS,
   BROADCAST_HELD_BYTES_MAX,
@@ -15,6 +14,7 @@ import {
   BroadcastReceiver,
   BufferBudget,
   FrameBuffer,
+  KEY_REQUEST_INTERVAL_MS,
 } from '../../../protocol/core/group-encryption/receiver.ts'
 import { suiteOf } from '../crypto/suites.ts'
 import { carry, carryFrames, carryService, company, idOf, leaves, Member } from './members.ts'
@@ -30,7 +30,7 @@ const six = async () => (await company(suite, 6)) as Six
 describe('the buffer budget', () => {
   const id = new Uint8Array(8).fill(1)
   const frame = { id, counter: 0, sealed: new Uint8Array(80) }
-  const key = { kind: 'key', id, counter: 9, body: new Uint8Array(32) } as const
+  const key = { kind: 'key', tag: new Uint8Array(32), id, counter: 9, body: new Uint8Array(32) } as const
 
   it('is released when the key of the buffered frames arrives, or when they expire', () => {
     const budget = new BufferBudget()
@@ -222,7 +222,7 @@ describe('a key request', () => {
     await bob.waits(BROADCAST_HELD_MS)
     await alice.says('2')
     await carryFrames(alice, [bob])
-    await bob.waits(BROADCAST_ASK_AGAIN_MS - 1)
+    await bob.waits(KEY_REQUEST_INTERVAL_MS - 1)
     expect(bob.service.length).toBe(1)
     await bob.waits(1)
     expect(bob.service.length).toBe(2)

@@ -81,7 +81,7 @@ describe('a forged acknowledgement', () => {
     const victim = new Victim()
     victim.sends(10 * MIB)
     victim.hears({ ...ACK, next: 1, windowBytes: 0xffff_ffff })
-    expect(victim.machine.flyingBytes).toBeLessThanOrEqual(LINK_WINDOW_BYTES)
+    expect(victim.machine.bytesInFlight).toBeLessThanOrEqual(LINK_WINDOW_BYTES)
   })
 
   it('does not cause endless resending when it is repeated', () => {

@@ -50,7 +50,7 @@ describe('a message', () => {
     world.opens('relay')
     world.sends(world.a, 'large', { lane: 'streams', bytes: 0.75 * LINK_WINDOW_BYTES })
     world.after(2 * FAIR.delayMs)
-    expect(world.a.machine.flyingBytes).toBeLessThan(LINK_WINDOW_BYTES / 4)
+    expect(world.a.machine.bytesInFlight).toBeLessThan(LINK_WINDOW_BYTES / 4)
   })
 
   it('can be empty', () => {

@@ -207,7 +207,7 @@ export class World {
   #transmit(from: Side, path: PathName, bytes: Uint8Array): void {
     const frame = decode(bytes) as LinkFrame
     from.sent.push(frame)
-    if (from.machine.flyingBytes > 4 * LINK_WINDOW_BYTES)
+    if (from.machine.bytesInFlight > 4 * LINK_WINDOW_BYTES)
       throw new Error('more bytes are in flight than the windows of four lanes allow')
     if (!this.up[path] || !this.passes(from, frame, path)) return
     const { delayMs, jitterMs, loss, repeat } = this.weather[path]

@@ -42,7 +42,7 @@ export function herd({ clients, seed, awayMs, networks }: HerdTerms): HerdOutcom
   const machines = Array.from({ length: clients }, (_, i) => {
     const own = random.fork(i)
     const phaseMs = ((i % networks) * 7_919) % 20_000
-    return new FailoverMachine({ learnt: [false, false], random: () => own.unit(), phaseMs })
+    return new FailoverMachine({ discovered: [false, false], random: () => own.unit(), phaseMs })
   })
   const give = (client: number, input: FailoverInput, nowMs: number) => {
     const machine = machines[client] as FailoverMachine

@@ -99,7 +99,7 @@ export class MailboxClientMachine {
     this.#nowMs = nowMs
     if (this.state === 'ended') return []
     if (input.kind === 'socketMessage') {
-      if (this.#socket.hears(input.socket)) this.#client.receive(input.bytes)
+      if (this.#socket.received(input.socket)) this.#client.receive(input.bytes)
     } else if (input.kind === 'ack') this.#client.ack(input.ids)
     else if (input.kind === 'endOfTurn') this.#client.flush()
     else if (input.kind === 'wake') this.#socket.wake(nowMs)

@@ -26,11 +26,11 @@ describe('the pass of a mailbox client', () => {
   })
 
   it('is requested again after a temporary failure, but not after a permanent one', () => {
-    const scene = awaiting().give({ kind: 'noPass', forGood: false })
+    const scene = awaiting().give({ kind: 'noPass', isPermanent: false })
     expect([scene.told, scene.machine.state]).toEqual([['interrupted'], 'waiting'])
     scene.after(1_000)
     expect(scene.passesWanted).toBe(2)
-    scene.give({ kind: 'noPass', forGood: true })
+    scene.give({ kind: 'noPass', isPermanent: true })
     expect([scene.told, scene.machine.wakeAtMs]).toEqual([['interrupted', 'ended no-pass'], undefined])
   })
 

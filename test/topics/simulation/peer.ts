@@ -5,7 +5,7 @@ import { DEFAULTS } from '../../../protocol/connections/settings.ts'
 import { Topology } from '../../../protocol/connections/topology/machine.ts'
 import type { Member, TopologyEffect, TopologyInput } from '../../../protocol/connections/topology/types.ts'
 import { RECONNECT_BASE_MS, RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
-import { placeOf } from '../../../protocol/core/room/origin.ts'
+import { cellOf } from '../../../protocol/core/room/origin.ts'
 import type { TopicFrame } from '../../../protocol/topics/frames.ts'
 import { GOSSIP_DEFAULTS } from '../../../protocol/topics/gossip/limits.ts'
 import { Gossip } from '../../../protocol/topics/gossip/machine.ts'
@@ -85,10 +85,10 @@ export class SimPeer implements RelayClient {
     this.place = place
     this.traits = traits
     // On the map, a millisecond of round trip is about two thirds of a degree.
-    const square = placeOf(place.y * 0.3, place.x * 0.66)
+    const square = cellOf(place.y * 0.3, place.x * 0.66)
     this.member = {
       peer: this.name,
-      place: square,
+      cell: square,
       network,
       joinedAtMs,
       isRelayPeer: !isPhone,
@@ -212,7 +212,7 @@ export class SimPeer implements RelayClient {
 
   #performTopology(effect: TopologyEffect): void {
     const world = this.#world
-    if (effect.kind === 'visit') return effect.isWanted ? world.visit(this) : undefined
+    if (effect.kind === 'temporaryJoin') return effect.isWanted ? world.visit(this) : undefined
     const { peer } = effect
     const other = world.peers.get(peer) as SimPeer
     const wayMs = oneWayMs(this.place, other.place)

@@ -203,7 +203,7 @@ export class SimTopic implements PeerWorld {
     this.wheel.after(200, () =>
       peer.dispatchTopology({
         kind: 'group',
-        group: 'visit',
+        group: 'temporary',
         members: this.#groups.get(index)?.roster ?? [],
       }),
     )

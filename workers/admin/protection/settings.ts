@@ -1,10 +1,14 @@
 // Parses this feature's settings, and caches them until they change.
 
 import { PROTECTION_SETTINGS } from '../../../protocol/admin/protection/limits.ts'
-import { type Given, memoized, readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
+import {
+  memoized,
+  type RawValuesOf,
+  readSettings,
+} from '../../../protocol/core/edge/settings/setting-types.ts'
 import type { Env } from '../../core/feature.ts'
 
-type GivenProtection = Given<typeof PROTECTION_SETTINGS>
+type GivenProtection = RawValuesOf<typeof PROTECTION_SETTINGS>
 
 const read = memoized(['CONNECTIONS_MAX', 'ADDRESSES', 'ATTACK_SENSITIVITY'], (given: GivenProtection) =>
   readSettings(PROTECTION_SETTINGS, given),

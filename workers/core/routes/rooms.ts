@@ -4,7 +4,7 @@
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
-import { encodeOrigin, GROUP_PREFIX, placeOf } from '../../../protocol/core/room/origin.ts'
+import { cellOf, encodeOrigin, GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import {
   GRANT_HEADER,
   JOIN_HEADER,
@@ -28,7 +28,7 @@ async function withOrigin(c: EdgeContext, join: JoinFrame): Promise<JoinFrame> {
   const mac = typeof asn === 'number' ? await keyedHash(c.env, `ASN ${asn} in ${c.get('network')}`) : []
   const [high = 0, middle = 0, low = 0] = mac
   const origin = encodeOrigin({
-    place: placeOf(Number(latitude), Number(longitude)),
+    cell: cellOf(Number(latitude), Number(longitude)),
     network: (high << 16) | (middle << 8) | low,
     joinedAtSeconds: Math.floor(Date.now() / 1_000),
   })

@@ -22,11 +22,11 @@ import {
   parseOrigins,
 } from '../../../protocol/core/edge/settings/filter-lists.ts'
 import {
-  type Given,
   integer,
   json,
   memoized,
   oneOf,
+  type RawValuesOf,
   readSettings,
   secret,
   text,
@@ -260,7 +260,7 @@ export const SETTINGS = {
   ...ACCESS_SETTINGS,
 }
 
-export type GivenSettings = Given<typeof SETTINGS>
+export type GivenSettings = RawValuesOf<typeof SETTINGS>
 export type Settings = ValuesOf<typeof SETTINGS>
 
 const NAMES = Object.keys(SETTINGS) as (keyof GivenSettings)[]

@@ -48,7 +48,7 @@ const minus = (a: Amount, b: Amount): Amount => ({
  * Pays for the writes of one request or one object.
  *
  * @example
- * await budget.pay(payer, { rows: 2, bytes: value.length, keptDays: 30 })
+ * await budget.pay(payer, { rows: 2, bytes: value.length, retentionDays: 30 })
  * storage.kv.put(key, value)
  */
 export class Budget {
@@ -119,10 +119,10 @@ export class Budget {
   }
 
   /** Allowances expire at the end of their day, so nobody can save them up. */
-  #allowanceOf(payer: number, { keptDays }: Cost): Allowance {
+  #allowanceOf(payer: number, { retentionDays }: Cost): Allowance {
     const day = dayOf(this.#nowMs())
     if (day !== isolate.day) Object.assign(isolate, { day, allowances: new Map() })
-    const key = `${payer}/${keptDays}`
+    const key = `${payer}/${retentionDays}`
     const allowance = isolate.allowances.get(key) ?? { left: NOTHING, spent: NOTHING }
     isolate.allowances.set(key, allowance)
     return allowance

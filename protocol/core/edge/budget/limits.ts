@@ -9,7 +9,7 @@ export const BUDGET_SCALE = text<number>(
   'Multiplier for the [storage budgets](operations.md#budgets). 1 fits the Free plan. Writes beyond a budget fail with `quota`',
   '1',
   'must be a number above 0',
-  (given) => (Number(given) > 0 && Number.isFinite(Number(given)) ? Number(given) : undefined),
+  (raw) => (Number(raw) > 0 && Number.isFinite(Number(raw)) ? Number(raw) : undefined),
 )
 
 /** Daily write budget for all clients together. The rest of the plan's rows is reserved for the edge's internal writes. */
@@ -27,7 +27,7 @@ export const METRICS_ALLOWANCE_ROWS = 1_000
 /** Maximum total of stored bytes that may not have expired yet. The rest of the plan's storage is reserved for SQLite's overhead. */
 export const STORED_BYTES_MAX = 4_000 * MB
 /** Assumed lifetime of data without an expiry, because the ledger is not notified when such data is deleted. */
-export const KEPT_DAYS_MAX = 180
+export const RETENTION_DAYS_MAX = 180
 /** The part of `STORED_BYTES_MAX` that is held in reserve. It is granted slowly enough to last until older data has expired. */
 export const STORED_RESERVE_BYTES = 1_000 * MB
 

@@ -11,8 +11,8 @@
 import { DAY_MS } from '../../base/units.ts'
 import {
   DEPLOYMENT_BUDGET,
-  KEPT_DAYS_MAX,
   PAYER_BUDGET,
+  RETENTION_DAYS_MAX,
   STORED_BYTES_MAX,
   STORED_RESERVE_BYTES,
   TYPICAL_WRITE,
@@ -29,7 +29,7 @@ export interface Amount {
 
 export interface Cost extends Amount {
   /** How long the bytes are expected to stay in storage. */
-  readonly keptDays: number
+  readonly retentionDays: number
 }
 
 export interface LedgerState {
@@ -69,7 +69,7 @@ export class Ledger {
     const advance = this.#exhausted(payer, plus(needed, wanted)) === undefined ? wanted : NOTHING
     const granted = plus(needed, advance)
     const { state } = this
-    const expiresOn = state.day + cost.keptDays + 1
+    const expiresOn = state.day + cost.retentionDays + 1
     state.total = plus(state.total, granted)
     state.payers.set(payer, plus(state.payers.get(payer) ?? NOTHING, granted))
     state.expiring.set(expiresOn, (state.expiring.get(expiresOn) ?? 0) + granted.bytes)
@@ -109,7 +109,7 @@ export class Ledger {
   #exhausted(payer: number | undefined, more: Amount): string | undefined {
     const { total } = this.state
     const roomBytes = STORED_BYTES_MAX - STORED_RESERVE_BYTES - (this.storedBytes - total.bytes) / this.#scale
-    const todayBytes = Math.max(0, roomBytes) + STORED_RESERVE_BYTES / (KEPT_DAYS_MAX + 1)
+    const todayBytes = Math.max(0, roomBytes) + STORED_RESERVE_BYTES / (RETENTION_DAYS_MAX + 1)
     const share = Math.min(1, todayBytes / DEPLOYMENT_BUDGET.bytes)
     const fits = (budget: Amount, used: Amount) =>
       covers({ rows: budget.rows * this.#scale, bytes: budget.bytes * this.#scale * share }, plus(used, more))

@@ -133,7 +133,7 @@ function parseJson(name: string, text: string): unknown {
 export type SettingTable = Readonly<Record<string, Setting<unknown, never>>>
 
 /** The unparsed settings of a table, as they arrive in a Worker's environment. */
-export type Given<Table extends SettingTable> = {
+export type RawValuesOf<Table extends SettingTable> = {
   readonly [Name in keyof Table]?: Exclude<Parameters<Table[Name]['read']>[1], undefined>
 }
 /** The parsed settings of a table. */
@@ -142,7 +142,10 @@ export type ValuesOf<Table extends SettingTable> = {
 }
 
 /** Parses every setting of a table. Throws a RangeError that names the first invalid setting. */
-export function readSettings<Table extends SettingTable>(table: Table, env: Given<Table>): ValuesOf<Table> {
+export function readSettings<Table extends SettingTable>(
+  table: Table,
+  env: RawValuesOf<Table>,
+): ValuesOf<Table> {
   const entries = Object.entries(table).map(([name, { read }]) => [name, read(name, env[name] as never)])
   return Object.fromEntries(entries) as ValuesOf<Table>
 }

@@ -13,19 +13,19 @@ import { BoundedMap } from '../../base/bounded-map.ts'
 import { concat, utf8 } from '../../base/bytes.ts'
 import * as t from '../../base/codec.ts'
 import { toBase64url } from '../../base/encoding.ts'
-import { STORED_PLACES_LABEL, STORED_VALUES_LABEL } from '../../crypto/contexts.ts'
+import { STORED_KEYS_LABEL, STORED_VALUES_LABEL } from '../../crypto/contexts.ts'
 import { SIZES } from '../../crypto/suite.ts'
 import type { StorageCrypto } from './passphrase-encryption.ts'
 
 export interface EntryEncryption {
   /** Returns the encrypted form of a key. For a key that ends in '/', returns the common prefix of all encrypted keys below it. */
-  placeOf(key: string): Promise<string>
-  seal(place: string, entry: Uint8Array): Promise<Uint8Array>
+  encryptKey(key: string): Promise<string>
+  seal(encryptedKey: string, entry: Uint8Array): Promise<Uint8Array>
   /** Decrypts an entry. Returns undefined if the entry was not encrypted for this storage key. */
-  open(place: string, sealed: Uint8Array): Promise<Uint8Array | undefined>
+  open(encryptedKey: string, sealed: Uint8Array): Promise<Uint8Array | undefined>
 }
 
-const PLACE_BYTES = 16
+const PART_BYTES = 16
 /** Larger numbers lose precision in JavaScript, so they are treated as text. */
 const NUMBER = /^(0|[1-9]\d{0,14})$/
 const CACHED_FOLDERS_MAX = 1_000
@@ -41,40 +41,45 @@ export async function entryEncryption(
     bytes.fill(0)
     return key
   }
-  const [places, values] = await Promise.all([
-    importKey(STORED_PLACES_LABEL, { name: 'HMAC', hash: 'SHA-256' }, 'sign'),
+  const [hmacKey, valuesKey] = await Promise.all([
+    importKey(STORED_KEYS_LABEL, { name: 'HMAC', hash: 'SHA-256' }, 'sign'),
     importKey(STORED_VALUES_LABEL, { name: 'AES-GCM' }, 'encrypt', 'decrypt'),
   ])
-  const algorithm = (iv: Uint8Array, place: string) => {
-    return { name: 'AES-GCM', iv, additionalData: utf8(place), tagLength: SIZES.tag * 8 }
+  const algorithm = (iv: Uint8Array, encryptedKey: string) => {
+    return { name: 'AES-GCM', iv, additionalData: utf8(encryptedKey), tagLength: SIZES.tag * 8 }
   }
 
   const partOf = async (path: string, part: string) => {
     if (NUMBER.test(part)) return `0${part.padStart(16, '0')}`
-    const mac = new Uint8Array(await subtle.sign('HMAC', places, utf8(path)))
-    return `1${toBase64url(mac.subarray(0, PLACE_BYTES))}`
+    const mac = new Uint8Array(await subtle.sign('HMAC', hmacKey, utf8(path)))
+    return `1${toBase64url(mac.subarray(0, PART_BYTES))}`
   }
   /** Caches the encrypted forms of folder prefixes, because most keys share a few folders. */
   const folders = new BoundedMap<string, Promise<string>>(CACHED_FOLDERS_MAX)
   const folderOf = (folder: string): Promise<string> => {
-    const known = folders.get(folder) ?? placeOf(folder.slice(0, -1)).then((place) => `${place}/`)
+    const known =
+      folders.get(folder) ?? encryptKey(folder.slice(0, -1)).then((encryptedKey) => `${encryptedKey}/`)
     folders.set(folder, known)
     return known
   }
-  const placeOf = async (key: string): Promise<string> => {
+  const encryptKey = async (key: string): Promise<string> => {
     const cut = key.lastIndexOf('/') + 1
     const folder = cut === 0 ? '' : await folderOf(key.slice(0, cut))
     return cut === key.length ? folder : folder + (await partOf(key, key.slice(cut)))
   }
   return {
-    placeOf,
-    seal: async (place, entry) => {
+    encryptKey,
+    seal: async (encryptedKey, entry) => {
       const iv = random(SIZES.nonce)
-      return concat([iv, new Uint8Array(await subtle.encrypt(algorithm(iv, place), values, entry))])
+      return concat([iv, new Uint8Array(await subtle.encrypt(algorithm(iv, encryptedKey), valuesKey, entry))])
     },
-    open: (place, sealed) =>
+    open: (encryptedKey, sealed) =>
       subtle
-        .decrypt(algorithm(sealed.subarray(0, SIZES.nonce), place), values, sealed.subarray(SIZES.nonce))
+        .decrypt(
+          algorithm(sealed.subarray(0, SIZES.nonce), encryptedKey),
+          valuesKey,
+          sealed.subarray(SIZES.nonce),
+        )
         .then(
           (entry) => new Uint8Array(entry),
           () => undefined,

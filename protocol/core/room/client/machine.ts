@@ -265,7 +265,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   #message(socket: number, bytes: Uint8Array, nowMs: number): void {
-    if (!this.#socket.hears(socket)) return
+    if (!this.#socket.received(socket)) return
     this.#receivedAtMs = nowMs
     const frames = tryFramesOf(bytes)
     if (frames === undefined) return this.#emit({ kind: 'drop', reason: 'malformed' })

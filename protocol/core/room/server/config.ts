@@ -2,7 +2,7 @@
 
 import type { Rate } from '../../base/token-bucket.ts'
 import { KIB } from '../../base/units.ts'
-import { type Given, integer, readSettings } from '../../edge/settings/setting-types.ts'
+import { integer, type RawValuesOf, readSettings } from '../../edge/settings/setting-types.ts'
 import * as limits from './limits.ts'
 
 export interface RoomConfig {
@@ -41,7 +41,7 @@ export const ROOM_SETTINGS = {
   }),
 }
 
-export type RoomSettings = Given<typeof ROOM_SETTINGS>
+export type RoomSettings = RawValuesOf<typeof ROOM_SETTINGS>
 
 /** Throws RangeError naming the setting that is invalid. */
 export function roomConfig(given: RoomSettings): RoomConfig {

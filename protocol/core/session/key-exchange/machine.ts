@@ -75,7 +75,7 @@ export type KeyExchangeInput =
     }
   | { readonly kind: 'result'; readonly task: number; readonly result: TaskResult }
   /** The first record of this session on this path was decrypted. */
-  | { readonly kind: 'heard'; readonly session: number; readonly path: number }
+  | { readonly kind: 'received'; readonly session: number; readonly path: number }
   /** An ordered channel delivered something other than its next record. */
   | { readonly kind: 'broken'; readonly path: number }
   /** The peer has not acknowledged anything for a long time, so it may be unable to decrypt our records. */
@@ -413,8 +413,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
         return this.#message(input)
       case 'result':
         return this.#result(input.task, input.result, nowMs)
-      case 'heard':
-        return this.#heard(input.session, input.path)
+      case 'received':
+        return this.#received(input.session, input.path)
       case 'broken': {
         const path = this.#paths.get(input.path)
         if (path?.attached !== true) return
@@ -509,7 +509,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     this.#feed(task, first)
   }
 
-  #heard(session: number, id: number): void {
+  #received(session: number, id: number): void {
     if (session !== this.#session?.id) return
     if (this.#finished?.task === session) this.#endFinished()
     const path = this.#paths.get(id)

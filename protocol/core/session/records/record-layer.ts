@@ -135,7 +135,7 @@ export class RecordLayer {
 }
 
 function numberOf({ path, lane }: RecordChannel): number {
-  const good = (value: number, most: number) => Number.isInteger(value) && value >= 0 && value <= most
+  const good = (value: number, max: number) => Number.isInteger(value) && value >= 0 && value <= max
   if (!good(path, PATH_MAX) || !good(lane, LANE_MAX))
     throw new RangeError(`path ${path} or lane ${lane} is out of range`)
   return path * 256 + lane

@@ -89,7 +89,7 @@ export type NegotiationInput =
   | { readonly kind: 'channelsClosed'; readonly connection: number }
   /** The link has stopped receiving on the open connection, or has started again. */
   | { readonly kind: 'silent' }
-  | { readonly kind: 'heard' }
+  | { readonly kind: 'responsive' }
   /** The connection uses TURN credentials that have been replaced and will expire. */
   | { readonly kind: 'renewed'; readonly connection: number }
   /** Signals can reach the peer again. Earlier signals may have been lost. */
@@ -243,7 +243,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
           c.restartAtMs ??= nowMs + ICE_RESTART_SILENT_MS + this.#politeDelayMs()
         }
         return
-      case 'heard':
+      case 'responsive':
         if (c?.open) this.#recovered(c)
         return
       case 'reachable':

@@ -98,10 +98,14 @@ export function attemptKind(own: Profile, peer: Profile): string | undefined {
   return `${own.nat} ${Number.parseInt(peer.ticket, 10)} ${peer.nat}`
 }
 
-/** Returns why the attempt should be skipped, if it should. `hopeless` lists the kinds of attempt that have rarely worked. */
-export function skipReason(own: Profile, peer: Profile, hopeless: readonly string[]): SkipReason | undefined {
+/** Returns why the attempt should be skipped, if it should. `rarelyWorking` lists the kinds of attempt that have rarely worked. */
+export function skipReason(
+  own: Profile,
+  peer: Profile,
+  rarelyWorking: readonly string[],
+): SkipReason | undefined {
   if (!areApart(own, peer)) return undefined
   const outlook = outlookOf(own.nat ?? 'unknown', peer.nat ?? 'unknown')
   if (outlook !== 'direct' && outlook !== 'uncertain') return outlook
-  return hopeless.some((kind) => kind === attemptKind(own, peer)) ? 'rarely-works' : undefined
+  return rarelyWorking.some((kind) => kind === attemptKind(own, peer)) ? 'rarely-works' : undefined
 }

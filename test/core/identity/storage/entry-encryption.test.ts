@@ -20,17 +20,17 @@ const utf8 = (text: string) => new TextEncoder().encode(text)
 /** HKDF-Expand for at most 32 bytes is one HMAC. */
 const expanded = (label: string) => createHmac('sha256', KEY).update(label).update(Uint8Array.of(1)).digest()
 const hidden = (path: string) =>
-  `1${createHmac('sha256', expanded('waypost/1 stored places')).update(path).digest().subarray(0, 16).toString('base64url')}`
+  `1${createHmac('sha256', expanded('waypost/1 stored keys')).update(path).digest().subarray(0, 16).toString('base64url')}`
 
 describe('the storage location of a key', () => {
   it('follows the documented layout', async () => {
-    const { placeOf } = await entryEncryption(keeping, KEY)
-    expect(await placeOf('outbox/carol/17')).toBe(
+    const { encryptKey } = await entryEncryption(keeping, KEY)
+    expect(await encryptKey('outbox/carol/17')).toBe(
       `${hidden('outbox')}/${hidden('outbox/carol')}/00000000000000017`,
     )
-    expect(await placeOf('outbox/')).toBe(`${hidden('outbox')}/`)
-    expect(await placeOf('017')).toBe(hidden('017'))
-    expect(await placeOf('')).toBe('')
+    expect(await encryptKey('outbox/')).toBe(`${hidden('outbox')}/`)
+    expect(await encryptKey('017')).toBe(hidden('017'))
+    expect(await encryptKey('')).toBe('')
   })
 
   it('differs for each key, and for each encryption key', async () => {
@@ -40,18 +40,18 @@ describe('the storage location of a key', () => {
       .filter((text) => !text.endsWith('/'))
     await fc.assert(
       fc.asyncProperty(key, key, async (a, b) => {
-        expect((await one.placeOf(a)) === (await one.placeOf(b))).toBe(a === b)
-        if (!/^[\d/]*$/.test(a)) expect(await other.placeOf(a)).not.toBe(await one.placeOf(a))
+        expect((await one.encryptKey(a)) === (await one.encryptKey(b))).toBe(a === b)
+        if (!/^[\d/]*$/.test(a)) expect(await other.encryptKey(a)).not.toBe(await one.encryptKey(a))
       }),
       { numRuns: 100 },
     )
   })
 
   it('preserves the order of numeric keys', async () => {
-    const { placeOf } = await entryEncryption(keeping, KEY)
+    const { encryptKey } = await entryEncryption(keeping, KEY)
     await fc.assert(
       fc.asyncProperty(fc.nat(), fc.nat(), async (a, b) => {
-        expect((await placeOf(`log/${a}`)) < (await placeOf(`log/${b}`))).toBe(a < b)
+        expect((await encryptKey(`log/${a}`)) < (await encryptKey(`log/${b}`))).toBe(a < b)
       }),
       { numRuns: 100 },
     )
@@ -60,8 +60,8 @@ describe('the storage location of a key', () => {
 
 describe('a stored entry', () => {
   it('follows the documented layout', async () => {
-    const { placeOf, seal } = await entryEncryption(keeping, KEY)
-    const place = await placeOf('a')
+    const { encryptKey, seal } = await entryEncryption(keeping, KEY)
+    const place = await encryptKey('a')
     const sealed = await seal(place, encodeEntry('a', utf8('value')))
     const cipher = createDecipheriv(
       'aes-256-gcm',
@@ -76,10 +76,10 @@ describe('a stored entry', () => {
 
   it('decrypts only at its own location, with the right key, and if it is unmodified', async () => {
     const [one, other] = [await entryEncryption(keeping, KEY), await entryEncryption(keeping, OTHER_KEY)]
-    const place = await one.placeOf('a')
+    const place = await one.encryptKey('a')
     const sealed = await one.seal(place, utf8('entry'))
     expect(await one.open(place, sealed)).toEqual(utf8('entry'))
-    expect(await one.open(await one.placeOf('b'), sealed)).toBeUndefined()
+    expect(await one.open(await one.encryptKey('b'), sealed)).toBeUndefined()
     expect(await other.open(place, sealed)).toBeUndefined()
     expect(await one.seal(place, utf8('entry'))).not.toEqual(sealed)
     for (let at = 0; at < sealed.length; at++) {

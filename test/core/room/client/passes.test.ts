@@ -37,18 +37,18 @@ describe('a pass', () => {
   })
 
   it('is requested again after a failure, unless the failure is final', () => {
-    const scene = awaiting().give({ kind: 'noPass', forGood: false })
+    const scene = awaiting().give({ kind: 'noPass', isPermanent: false })
     expect([scene.told, scene.machine.state]).toEqual([['interrupted'], 'waiting'])
     scene.after(1_000)
     expect(scene.passesWanted).toBe(2)
-    scene.give({ kind: 'noPass', forGood: true })
+    scene.give({ kind: 'noPass', isPermanent: true })
     expect(scene.told).toEqual(['interrupted', 'ended no-pass'])
   })
 
   it('is ignored if it arrives late', () => {
     const scene = new Scene().starts().welcomes()
     scene.give({ kind: 'pass', pass: 'another', renewAtMs: NEVER })
-    scene.give({ kind: 'noPass', forGood: true })
+    scene.give({ kind: 'noPass', isPermanent: true })
     expect([scene.opened.length, scene.machine.state]).toEqual([1, 'joined'])
   })
 

@@ -105,7 +105,7 @@ export class Script {
       script.hears(1, 'm3')
       script.established(script.task('answer'), 'responder')
     }
-    script.give({ kind: 'heard', session: script.task(), path: 1 })
+    script.give({ kind: 'received', session: script.task(), path: 1 })
     return script
   }
 }

@@ -63,7 +63,7 @@ describe('dialling', () => {
     expect(script.result(1, { kind: 'repeat', bytes: new TextEncoder().encode('m3') })).toEqual([
       'say m3 on 1',
     ])
-    expect(script.give({ kind: 'heard', session: 1, path: 1 })).toEqual(['end 1'])
+    expect(script.give({ kind: 'received', session: 1, path: 1 })).toEqual(['end 1'])
     expect(script.hears(1, 'm2')).toEqual(['drop unexpected'])
   })
 

@@ -20,8 +20,8 @@ describe('additional paths', () => {
     expect(script.up(2, 'webrtc')).toEqual([])
     expect(script.hears(2, 'join')).toEqual(['accept 2 on 2', 'feed 2 join'])
     expect(script.joined(2, 4, 'accept')).toEqual(['end 2', 'say accept on 2', 'attach 2 as number 4 of 1'])
-    expect(script.give({ kind: 'heard', session: 1, path: 2 })).toEqual(['open 2'])
-    expect(script.give({ kind: 'heard', session: 1, path: 2 })).toEqual([])
+    expect(script.give({ kind: 'received', session: 1, path: 2 })).toEqual(['open 2'])
+    expect(script.give({ kind: 'received', session: 1, path: 2 })).toEqual([])
   })
 
   it('a direct path is abandoned if its join is not accepted', () => {
@@ -74,7 +74,7 @@ describe('additional paths', () => {
     script.hears(1, 'm1')
     expect(script.established(3, 'responder')).toContain('end 2')
     expect(script.joined(2, 4, 'accept')).toEqual([])
-    expect(script.give({ kind: 'heard', session: 3, path: 2 })).toEqual([])
+    expect(script.give({ kind: 'received', session: 3, path: 2 })).toEqual([])
     expect(script.machine.isBusy).toBe(false)
   })
 

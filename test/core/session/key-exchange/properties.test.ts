@@ -63,7 +63,16 @@ class Watch {
 }
 
 interface Step {
-  readonly what: 'wanted' | 'up' | 'down' | 'message' | 'result' | 'heard' | 'broken' | 'unanswered' | 'wait'
+  readonly what:
+    | 'wanted'
+    | 'up'
+    | 'down'
+    | 'message'
+    | 'result'
+    | 'received'
+    | 'broken'
+    | 'unanswered'
+    | 'wait'
   readonly a: number
   readonly b: number
   readonly c: number
@@ -72,7 +81,17 @@ interface Step {
 const step: fc.Arbitrary<Step> = fc.record({
   what: fc.constantFrom(
     ...(['wanted', 'up', 'up', 'down', 'message', 'message', 'message'] as const),
-    ...(['result', 'result', 'result', 'result', 'heard', 'broken', 'unanswered', 'wait', 'wait'] as const),
+    ...([
+      'result',
+      'result',
+      'result',
+      'result',
+      'received',
+      'broken',
+      'unanswered',
+      'wait',
+      'wait',
+    ] as const),
   ),
   a: fc.nat(1_000),
   b: fc.nat(1_000),
@@ -111,11 +130,11 @@ class Run {
         return this.give({ kind: 'message', path, type: TYPES[a % TYPES.length] as 'm1', bytes: bytes(c) })
       case 'result':
         return this.#result(a, b, c)
-      case 'heard': {
+      case 'received': {
         const sessions = [...this.watch.sessions]
         return sessions.length === 0
           ? undefined
-          : this.give({ kind: 'heard', session: sessions[a % sessions.length] as number, path })
+          : this.give({ kind: 'received', session: sessions[a % sessions.length] as number, path })
       }
       case 'broken':
         return this.give({ kind: 'broken', path })

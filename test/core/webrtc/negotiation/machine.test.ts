@@ -190,7 +190,7 @@ describe('an open connection', () => {
       input.kind === 'signal' && input.frame.kind === 'answer' && lost++ === 0 ? [] : receive(input, nowMs)
     pair.changesNetwork(pair.other)
     pair.after(500)
-    pair.give(pair.polite, { kind: 'heard' })
+    pair.give(pair.polite, { kind: 'responsive' })
     pair.after(SIGNAL_RESEND_MS + 1_000)
     expect([pair.bothOpen, lost]).toEqual([true, 2])
   })

@@ -227,7 +227,7 @@ export class Pair {
     const connection = browser.id
     this.give(party, { kind: 'iceState', connection, state: 'connected' })
     if (!browser.opened) this.give(party, { kind: 'channelsOpen', connection })
-    else this.give(party, { kind: 'heard' })
+    else this.give(party, { kind: 'responsive' })
     browser.opened = true
   }
 

@@ -75,8 +75,8 @@ describe('skipping direct attempts', () => {
   })
 
   it('the edge’s statistics apply only to the same provider and NAT types, and never to two cone NATs', () => {
-    const hopeless = ['cone 64501 symmetric', 'cone 64501 cone']
-    const reasonFor = (peer: Profile) => skipReason(at('a', 'cone'), peer, hopeless)
+    const rarelyWorking = ['cone 64501 symmetric', 'cone 64501 cone']
+    const reasonFor = (peer: Profile) => skipReason(at('a', 'cone'), peer, rarelyWorking)
     expect(reasonFor(at('b', 'symmetric', '64501.x'))).toBe('rarely-works')
     expect(reasonFor(at('b', 'symmetric', '64502.x'))).toBeUndefined()
     expect(reasonFor(at('b', 'cone', '64501.x'))).toBeUndefined()

@@ -50,7 +50,7 @@ export class Node {
         [...this.linked.keys()].map((other) => ({
           peer: other.name,
           isUp: true,
-          heardAtMs: nowMs(),
+          receivedAtMs: nowMs(),
           isUsed: this.met.has(other),
         })),
       leastUseful: (_, peers) => this.meeting.leastUseful(peers),
