@@ -166,7 +166,7 @@ describe('join', () => {
     const waypost = await openClient(await withoutRooms())
     const abort = new AbortController()
     const aborted = codeOf(waypost.join('lobby', { timeoutMs: 1_000, signal: abort.signal }))
-    const waiting = codeOf(waypost.join('lobby'))
+    const waiting = codeOf(waypost.join('lobby', { timeoutMs: 1_500 }))
     abort.abort()
     expect(await aborted).toBe('aborted')
     expect(reportOf(waypost).rooms.length).toBe(1)
