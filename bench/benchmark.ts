@@ -85,10 +85,10 @@ export function quantile(values: readonly number[], share: number): number {
 
 export const sleep = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms))
 
-/** Calls `work` for each item, with at most `most` calls at a time. The results are in no particular order. */
+/** Calls `work` for each item, with at most `concurrency` calls at a time. The results are in no particular order. */
 export async function mapConcurrently<Item, Result>(
   items: readonly Item[],
-  most: number,
+  concurrency: number,
   work: (item: Item) => Promise<Result>,
 ): Promise<Result[]> {
   const waiting = items.values()
@@ -96,6 +96,6 @@ export async function mapConcurrently<Item, Result>(
   const next = async () => {
     for (const item of waiting) results.push(await work(item))
   }
-  await Promise.all(Array.from({ length: most }, next))
+  await Promise.all(Array.from({ length: concurrency }, next))
   return results
 }

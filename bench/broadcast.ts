@@ -28,13 +28,13 @@ class Audience {
   readonly #server: Server
   readonly #members: readonly Member[]
   readonly #missing = new Array<number>(ROOM_SIZE).fill(0)
-  #heard = 0
+  #received = 0
   #again = false
 
   constructor(server: Server, members: readonly Member[]) {
     this.#server = server
     this.#members = members
-    for (const member of members) member.onFrame = (frame) => this.#hear(frame)
+    for (const member of members) member.onFrame = (frame) => this.#onFrameReceived(frame)
   }
 
   /** Sends single broadcasts, far enough apart that the room is idle in between. */
@@ -60,10 +60,10 @@ class Audience {
 
   /** Returns the server's CPU seconds for a million deliveries. */
   async #measured(work: () => Promise<void>): Promise<number> {
-    this.#heard = 0
+    this.#received = 0
     const before = cpuSeconds(this.#server.pid)
     await work()
-    return ((cpuSeconds(this.#server.pid) - before) / this.#heard) * 1e6
+    return ((cpuSeconds(this.#server.pid) - before) / this.#received) * 1e6
   }
 
   #broadcast(sender: number): void {
@@ -73,8 +73,8 @@ class Audience {
     this.#members[sender]!.send(encode({ kind: 'broadcast', address: 0, payload }))
   }
 
-  #hear(frame: Uint8Array): void {
-    this.#heard++
+  #onFrameReceived(frame: Uint8Array): void {
+    this.#received++
     const sender = new DataView(frame.buffer, frame.byteOffset).getUint32(5)
     if (--this.#missing[sender]! === 0 && this.#again) this.#broadcast(sender)
   }

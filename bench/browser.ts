@@ -12,24 +12,24 @@ interface Times {
   readonly openChannelMs: number
 }
 
-const NEWCOMERS = 3
+const VISITORS_PER_ROUND = 3
 
 async function ours(host: Page, guest: Page, server: Server, room: string): Promise<Times> {
   const url = `http://127.0.0.1:${server.port}`
   const where = [url, room] as const
   await host.evaluate(async ([url, room]) => void (await (await sdk.connect(url)).join(room)), where)
   return guest.evaluate(async ([url, name]) => {
-    const beganAtMs = performance.now()
+    const startedAtMs = performance.now()
     const waypost = await sdk.connect(url)
     const direct = new Promise<number>((resolve) => {
       waypost.on('status', ({ links }) => {
-        if (links.some(({ via }) => via === 'direct')) resolve(performance.now() - beganAtMs)
+        if (links.some(({ via }) => via === 'direct')) resolve(performance.now() - startedAtMs)
       })
     })
     const room = await waypost.join(name)
     if (room.peers.length === 0) throw new Error('the host is not in the room')
     await room.channel('chat').send('hello')
-    const firstByteMs = performance.now() - beganAtMs
+    const firstByteMs = performance.now() - startedAtMs
     return { firstByteMs, openChannelMs: await direct }
   }, where)
 }
@@ -37,10 +37,10 @@ async function ours(host: Page, guest: Page, server: Server, room: string): Prom
 /** Runs in both pages. The host answers. The newcomer sends the offer, and is timed. */
 async function bareInPage([url, offers]: readonly [string, boolean]): Promise<Times | undefined> {
   const BROADCAST = 0x21
-  const beganAtMs = performance.now()
+  const startedAtMs = performance.now()
   const socket = new WebSocket(url)
   socket.binaryType = 'arraybuffer'
-  const say = (value: unknown) => {
+  const sendSignal = (value: unknown) => {
     const text = new TextEncoder().encode(JSON.stringify(value))
     const frame = new Uint8Array(1 + text.length)
     frame[0] = BROADCAST
@@ -49,30 +49,30 @@ async function bareInPage([url, offers]: readonly [string, boolean]): Promise<Ti
   }
   const pc = new RTCPeerConnection()
   const channel = pc.createDataChannel('bare', { negotiated: true, id: 0 })
-  pc.onicecandidate = ({ candidate }) => candidate && say({ candidate })
+  pc.onicecandidate = ({ candidate }) => candidate && sendSignal({ candidate })
   const answered = new Promise<number>((resolve) => {
     socket.onmessage = async ({ data }: MessageEvent<ArrayBuffer>) => {
-      const said = JSON.parse(new TextDecoder().decode(new Uint8Array(data).subarray(1)))
-      if (said.hello) say({ welcome: true })
-      if (said.welcome) resolve(performance.now() - beganAtMs)
-      if (said.candidate) await pc.addIceCandidate(said.candidate)
-      if (said.sdp) await pc.setRemoteDescription(said)
-      if (said.type === 'offer') {
+      const signal = JSON.parse(new TextDecoder().decode(new Uint8Array(data).subarray(1)))
+      if (signal.hello) sendSignal({ welcome: true })
+      if (signal.welcome) resolve(performance.now() - startedAtMs)
+      if (signal.candidate) await pc.addIceCandidate(signal.candidate)
+      if (signal.sdp) await pc.setRemoteDescription(signal)
+      if (signal.type === 'offer') {
         await pc.setLocalDescription(await pc.createAnswer())
-        say(pc.localDescription)
+        sendSignal(pc.localDescription)
       }
     }
   })
   const opened = new Promise<number>((resolve) => {
-    channel.onopen = () => resolve(performance.now() - beganAtMs)
+    channel.onopen = () => resolve(performance.now() - startedAtMs)
   })
   await new Promise((resolve) => {
     socket.onopen = resolve
   })
   if (!offers) return undefined
-  say({ hello: true })
+  sendSignal({ hello: true })
   await pc.setLocalDescription(await pc.createOffer())
-  say(pc.localDescription)
+  sendSignal(pc.localDescription)
   return { firstByteMs: await answered, openChannelMs: await opened }
 }
 
@@ -89,7 +89,7 @@ export const browserTimes: Benchmark = {
       const browser = await TestBrowser.launch()
       try {
         const meet = { ours, bare }
-        const results = await inTurns(rounds * NEWCOMERS, async (side, index) => {
+        const results = await inTurns(rounds * VISITORS_PER_ROUND, async (side, index) => {
           const [host, guest] = await Promise.all([browser.page(), browser.page()])
           const times = await meet[side](host, guest, servers[side], `browser-${index}`)
           await Promise.all([host.context().close(), guest.context().close()])

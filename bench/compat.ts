@@ -30,7 +30,7 @@ class Pairs {
   readonly server: Server
   readonly #sends: (() => void)[] = []
   #sent = 0
-  #heard = 0
+  #received = 0
 
   constructor(server: Server) {
     this.server = server
@@ -45,7 +45,7 @@ class Pairs {
         {},
       )
       socket.onText = (bytes) => {
-        if (bytes.length > TEXT.length) this.#heard++
+        if (bytes.length > TEXT.length) this.#received++
       }
       if (wire.greeting !== undefined) socket.sendText(wire.greeting(own, group))
       const message = socket.preparedText(wire.message(own, other, group, TEXT))
@@ -59,8 +59,8 @@ class Pairs {
 
   /** Throws if messages were lost, because a server would then look cheap. */
   async settle(): Promise<void> {
-    for (let tries = 0; this.#heard < this.#sent; tries++) {
-      if (tries === 200) throw new Error(`only ${this.#heard} of ${this.#sent} messages arrived`)
+    for (let tries = 0; this.#received < this.#sent; tries++) {
+      if (tries === 200) throw new Error(`only ${this.#received} of ${this.#sent} messages arrived`)
       await sleep(100)
     }
     await sleep(100)
@@ -108,7 +108,7 @@ function compat(wire: CompatWire, others: Readonly<Record<string, () => Promise<
   }
 }
 
-const edge = (options?: EdgeOptions) => () => LocalEdge.start({ ...options, heard: () => {} })
+const edge = (options?: EdgeOptions) => () => LocalEdge.start({ ...options, onLog: () => {} })
 
 const bare = (CLASS: string, vars = {}) =>
   edge({ entry: 'bench/bare/compat.ts', classes: [CLASS], vars: { CLASS, ...vars } })

@@ -25,7 +25,7 @@ declare global {
 }
 
 /** Runs in each page. */
-function prepare([place, count, length]: readonly [number, number, number]): void {
+function prepare([index, count, length]: readonly [number, number, number]): void {
   const end = () => {
     const pc = new RTCPeerConnection()
     const channel = pc.createDataChannel('ring', { negotiated: true, id: 0 })
@@ -50,7 +50,7 @@ function prepare([place, count, length]: readonly [number, number, number]): voi
     const mean = new Float32Array(length)
     for (let i = 0; i < length; i++) mean[i] = vector[i]! / count
     const segment = (step: number) =>
-      mean.subarray(((place - step + 2 * count) % count) * size).subarray(0, size)
+      mean.subarray(((index - step + 2 * count) % count) * size).subarray(0, size)
     for (let step = 0; step < 2 * (count - 1); step++) {
       for (let at = 0; at < size; at += 16_000)
         bareRing.next.channel.send(segment(step).subarray(at, at + 16_000))
@@ -94,12 +94,12 @@ async function average(pages: readonly Page[], compress: 'bare' | 'int8' | 'top'
     for (let i = 0; i < vector.length; i++) vector[i] = Math.random() - 0.5
     globalThis.channelBytes = 0
   })
-  const beganMs = performance.now()
+  const startedMs = performance.now()
   await inAll(
     async (compress) =>
       void (await (compress === 'bare' ? bareAverage() : computing.compute.average(vector, { compress }))),
   )
-  const ms = performance.now() - beganMs
+  const ms = performance.now() - startedMs
   const sizes = await inAll((compress) => compress === 'bare' || computing.rounds.at(-1)?.peers === 8)
   if (sizes.includes(false)) throw new Error('the pages did not form one group')
   const bytes = await inAll(() => channelBytes)
@@ -107,14 +107,14 @@ async function average(pages: readonly Page[], compress: 'bare' | 'int8' | 'top'
 }
 
 async function averages(pages: readonly Page[], rounds: number): Promise<Row[]> {
-  const ways = ['bare', ...GOALS.map(({ compress }) => compress)] as const
-  const results = new Map(ways.map((way) => [way, [] as Awaited<ReturnType<typeof average>>[]]))
+  const variants = ['bare', ...GOALS.map(({ compress }) => compress)] as const
+  const results = new Map(variants.map((variant) => [variant, [] as Awaited<ReturnType<typeof average>>[]]))
   // The first round opens the streams, and establishes the baseline that `top` needs.
   for (let round = 0; round <= rounds; round++)
-    for (const way of ways) results.get(way)!.push(await average(pages, way))
-  const samples = (way: (typeof ways)[number], metric: 'ms' | 'megabytes') => ({
+    for (const variant of variants) results.get(variant)!.push(await average(pages, variant))
+  const samples = (variant: (typeof variants)[number], metric: 'ms' | 'megabytes') => ({
     ours: results
-      .get(way)!
+      .get(variant)!
       .slice(1)
       .map((result) => result[metric]),
     bare: results
@@ -131,9 +131,9 @@ async function averages(pages: readonly Page[], rounds: number): Promise<Row[]> 
 async function tasks([page]: readonly Page[]): Promise<Row> {
   const map = (count: number) =>
     page!.evaluate(async (count) => {
-      const beganMs = performance.now()
+      const startedMs = performance.now()
       await computing.compute.map(Array(count).fill([1, 50]), 'square', { copies: 1 })
-      return performance.now() - beganMs
+      return performance.now() - startedMs
     }, count)
   await map(4 * PAGES) // Starts the workers.
   return row('compute/map', 'ms', { ours: [await map(1_000)], bare: [(1_000 * 50) / PAGES] }, 1.15)

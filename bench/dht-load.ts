@@ -48,17 +48,17 @@ export async function openTable(server: Server): Promise<Table> {
 const recordOf = (value: Uint8Array) => encodeValue({ code: SHA2_256, ttlSeconds: TTL_S, value })
 
 const noise = new Uint8Array(VALUE_BYTES).map(() => Math.random() * 256)
-let made = 0
+let created = 0
 
 export function newEntries(count: number): Entry[] {
   return Array.from({ length: count }, () => {
     const value = noise.slice()
-    new DataView(value.buffer).setUint32(0, made++)
+    new DataView(value.buffer).setUint32(0, created++)
     return { key: new Uint8Array(createHash('sha256').update(value).digest()), value }
   })
 }
 
-function inLots<Item>(items: readonly Item[], size: number): Item[][] {
+function inBatches<Item>(items: readonly Item[], size: number): Item[][] {
   return Array.from({ length: Math.ceil(items.length / size) }, (_, i) =>
     items.slice(i * size, (i + 1) * size),
   )
@@ -81,7 +81,7 @@ class OurTable implements Table {
     return entries.map(
       ({ key }) =>
         () =>
-          this.#http.ask('GET', pathOf(key), {}),
+          this.#http.request('GET', pathOf(key), {}),
     )
   }
 
@@ -89,7 +89,7 @@ class OurTable implements Table {
     return entries.map(
       ({ key, value }) =>
         () =>
-          this.#http.ask('PUT', pathOf(key), this.#headers, value),
+          this.#http.request('PUT', pathOf(key), this.#headers, value),
     )
   }
 
@@ -97,28 +97,28 @@ class OurTable implements Table {
   fill(entries: readonly Entry[]): Act[] {
     const byRoot = Map.groupBy(entries, ({ key }) => rootOf(key))
     return [...byRoot].flatMap(([root, existing]) =>
-      inLots(existing, FILL_VALUES).map((lot) => async () => {
-        const records = lot.map(({ key, value }) => [key, recordOf(value)] as const)
+      inBatches(existing, FILL_VALUES).map((batch) => async () => {
+        const records = batch.map(({ key, value }) => [key, recordOf(value)] as const)
         const name = encodeURIComponent(shardObjectName('default', root))
         const path = `/?of=SHARDS&name=${name}&bytes=${records[0]?.[1].length}`
-        await this.#probes.ask('POST', path, {}, concat(records.flat()))
+        await this.#probes.request('POST', path, {}, concat(records.flat()))
       }),
     )
   }
 
   async provides(keys: readonly Uint8Array[]): Promise<Act> {
-    const terms = { ttlSeconds: TTL_S, region: 'weur', createdMs: Date.now() }
-    const body = await signProvided(this.#peer, keys, terms)
-    return () => this.#http.ask('POST', '/v1/dht/providers', this.#headers, body)
+    const options = { ttlSeconds: TTL_S, region: 'weur', createdMs: Date.now() }
+    const body = await signProvided(this.#peer, keys, options)
+    return () => this.#http.request('POST', '/v1/dht/providers', this.#headers, body)
   }
 
   async reached(): Promise<number> {
-    const asked = ROOTS.map(async (root) => {
+    const counts = ROOTS.map(async (root) => {
       const name = encodeURIComponent(shardObjectName('default', root))
-      const { body } = await this.#probes.ask('GET', `/?of=SHARDS&name=${name}`, {})
+      const { body } = await this.#probes.request('GET', `/?of=SHARDS&name=${name}`, {})
       return (JSON.parse(body.toString()) as { readonly requests: number }).requests
     })
-    return (await Promise.all(asked)).reduce((sum, each) => sum + each, 0)
+    return (await Promise.all(counts)).reduce((sum, each) => sum + each, 0)
   }
 }
 
@@ -136,7 +136,7 @@ class BareTable implements Table {
     return entries.map(
       ({ key }) =>
         () =>
-          this.#ask('GET', `/${hex(key)}`),
+          this.#request('GET', `/${hex(key)}`),
     )
   }
 
@@ -144,31 +144,31 @@ class BareTable implements Table {
     return entries.map(
       ({ key, value }) =>
         () =>
-          this.#ask('PUT', `/${hex(key)}`, {}, value),
+          this.#request('PUT', `/${hex(key)}`, {}, value),
     )
   }
 
   fill(entries: readonly Entry[]): Act[] {
-    return inLots(entries, FILL_VALUES).map((lot) => () => this.#putAll(lot))
+    return inBatches(entries, FILL_VALUES).map((batch) => () => this.#putAll(batch))
   }
 
   async provides(keys: readonly Uint8Array[]): Promise<Act> {
-    const lot = keys.map((key) => ({ key, value: noise.subarray(0, 256) }))
-    return () => this.#putAll(lot)
+    const batch = keys.map((key) => ({ key, value: noise.subarray(0, 256) }))
+    return () => this.#putAll(batch)
   }
 
   async reached(): Promise<number> {
     return this.#reached
   }
 
-  #putAll(lot: readonly Entry[]): Promise<unknown> {
-    const headers = { 'value-bytes': String(lot[0]?.value.length) }
-    return this.#ask('POST', '', headers, concat(lot.flatMap(({ key, value }) => [key, value])))
+  #putAll(batch: readonly Entry[]): Promise<unknown> {
+    const headers = { 'value-bytes': String(batch[0]?.value.length) }
+    return this.#request('POST', '', headers, concat(batch.flatMap(({ key, value }) => [key, value])))
   }
 
-  #ask(method: string, rest: string, headers = {}, body?: Uint8Array): Promise<unknown> {
+  #request(method: string, rest: string, headers = {}, body?: Uint8Array): Promise<unknown> {
     this.#reached++
-    return this.#http.ask(method, `/v1/dht/records${rest}`, headers, body)
+    return this.#http.request(method, `/v1/dht/records${rest}`, headers, body)
   }
 }
 

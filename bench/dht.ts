@@ -41,10 +41,10 @@ async function perMillion(
   server: Server,
   operations: number,
   acts: readonly Act[],
-  most: number,
+  concurrency: number,
 ): Promise<number> {
   const before = cpuSeconds(server.pid)
-  await mapConcurrently(acts, most, (act) => act())
+  await mapConcurrently(acts, concurrency, (act) => act())
   await sleep(SETTLE_MS)
   return ((cpuSeconds(server.pid) - before) / operations) * 1e6
 }
@@ -112,9 +112,9 @@ const provide: Benchmark = {
           acts.push(await tables[side].provides(keys))
         }
         const timed = acts.map((act) => async () => {
-          const begunAtMs = performance.now()
+          const startedAtMs = performance.now()
           await act()
-          wallMs[side].push(performance.now() - begunAtMs)
+          wallMs[side].push(performance.now() - startedAtMs)
         })
         return (await perMillion(servers[side], calls, timed, 1)) / 1_000
       }

@@ -130,12 +130,12 @@ async function byLibrary<Name extends Library, Result>(
 function rowsOf<Other extends Library>(
   name: string,
   unit: string,
-  figuresOf: (library: NoInfer<Other> | 'waypost') => readonly number[],
+  samplesOf: (library: NoInfer<Other> | 'waypost') => readonly number[],
   goals: Record<Other, number | null>,
 ): Row[] {
-  const ours = figuresOf('waypost')
+  const ours = samplesOf('waypost')
   return Object.entries<number | null>(goals).map(([library, goal]) =>
-    row(`documents/${name}/${library}`, unit, { ours, bare: figuresOf(library as Other) }, goal),
+    row(`documents/${name}/${library}`, unit, { ours, bare: samplesOf(library as Other) }, goal),
   )
 }
 

@@ -14,9 +14,9 @@ import { GOSSIP_DEFAULTS } from '../protocol/topics/gossip/limits.ts'
 import { Gossip } from '../protocol/topics/gossip/machine.ts'
 import { type GossipInput, RELAY } from '../protocol/topics/gossip/types.ts'
 import { timeOf } from '../protocol/topics/message.ts'
-import { oneWayMs, type Place, placed } from '../test/sim/latency.ts'
+import { oneWayMs, type Position, randomPosition } from '../test/sim/latency.ts'
 import { Random } from '../test/sim/random.ts'
-import { promisesKept } from '../test/sim/simulator.ts'
+import { flushPromises } from '../test/sim/simulator.ts'
 import { TimeWheel, WheelAlarm } from '../test/topics/simulation/time-wheel.ts'
 import { toyMessage, toyPeer, toyPublisherKey } from '../test/topics/toy-messages.ts'
 import { quantile, sleep } from './benchmark.ts'
@@ -29,13 +29,13 @@ const TOPIC = 'news'
 /** A graph made of three random cycles, so that each node has about six neighbours. */
 class Graph {
   readonly neighbours: Set<number>[]
-  readonly #places: Place[]
+  readonly #positions: Position[]
 
   constructor(size: number, random: Random) {
-    this.#places = Array.from({ length: size }, () => placed(random))
-    this.neighbours = this.#places.map(() => new Set())
+    this.#positions = Array.from({ length: size }, () => randomPosition(random))
+    this.neighbours = this.#positions.map(() => new Set())
     for (let cycle = 0; cycle < 3; cycle++) {
-      const order = this.#places.map((_, node) => [random.unit(), node] as const).sort(([a], [b]) => a - b)
+      const order = this.#positions.map((_, node) => [random.unit(), node] as const).sort(([a], [b]) => a - b)
       for (const [at, [, a]] of order.entries()) {
         const [, b] = order[(at + 1) % size] as (typeof order)[0]
         this.neighbours[a]?.add(b)
@@ -45,7 +45,7 @@ class Graph {
   }
 
   delayMs(a: number, b: number): number {
-    return oneWayMs(this.#places[a] as Place, this.#places[b] as Place)
+    return oneWayMs(this.#positions[a] as Position, this.#positions[b] as Position)
   }
 }
 
@@ -167,7 +167,7 @@ async function theirs(graph: Graph): Promise<Outcome> {
     await nodes[i % PUBLISHERS]?.services.pubsub.publish(TOPIC, body)
     for (let ms = 0; ms < 1_000; ms++) {
       wheel.runDue()
-      while (unhandled > 0) await promisesKept()
+      while (unhandled > 0) await flushPromises()
       wheel.run(1)
     }
     for (const { services } of nodes) await (services.pubsub as unknown as Internals).heartbeat()

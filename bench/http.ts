@@ -17,14 +17,14 @@ export class Http {
   }
 
   /** Rejects if the status is not 2xx. */
-  ask(
+  request(
     method: string,
     path: string,
     headers: Readonly<Record<string, string>>,
     body: Uint8Array = new Uint8Array(),
   ): Promise<Answer> {
     return new Promise((resolve, reject) => {
-      const asked = request({
+      const outgoing = request({
         agent: this.#agent,
         host: '127.0.0.1',
         port: this.#port,
@@ -32,8 +32,8 @@ export class Http {
         path,
         headers: { ...headers, 'Content-Length': String(body.length) },
       })
-      asked.once('error', reject)
-      asked.once('response', (response) => {
+      outgoing.once('error', reject)
+      outgoing.once('response', (response) => {
         const chunks: Buffer[] = []
         response.on('data', (chunk: Buffer) => chunks.push(chunk))
         response.once('error', reject)
@@ -44,7 +44,7 @@ export class Http {
           else reject(new Error(`${method} ${path}: ${status} ${answer.body.toString()}`))
         })
       })
-      asked.end(body)
+      outgoing.end(body)
     })
   }
 }

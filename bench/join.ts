@@ -12,7 +12,7 @@ const ABREAST = 8
 const ROOMS_PER_SECOND_OF_ROUND = 200
 const SETTLE_MS = 300
 
-let made = 0
+let created = 0
 
 async function open(server: Server, rooms: readonly string[]): Promise<Member[]> {
   return mapConcurrently(rooms, ABREAST, (room) => enter(server, room, 0))
@@ -27,7 +27,7 @@ async function fill(server: Server, rooms: readonly string[]): Promise<Member[]>
   return joined.flat()
 }
 
-const names = (count: number) => Array.from({ length: count }, () => `join-${made++}`)
+const names = (count: number) => Array.from({ length: count }, () => `join-${created++}`)
 
 /** Returns the server's CPU seconds for a million joins. */
 async function measured(server: Server, work: () => Promise<Member[]>): Promise<number> {

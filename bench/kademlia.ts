@@ -58,7 +58,7 @@ class Textbook implements Baseline {
     holders: ReadonlySet<number>,
     done: (result: TextbookResult) => void,
   ): void {
-    const beganAtMs = this.#world.nowMs
+    const startedAtMs = this.#world.nowMs
     const candidates = this.#knownTo(origin, key).map((peer): Candidate => ({ peer, hops: 1, state: 'new' }))
     const known = new Set([origin, ...candidates.map(({ peer }) => peer)])
     let inFlight = 0
@@ -67,7 +67,7 @@ class Textbook implements Baseline {
     const ends = (found: boolean, hops: number) => {
       if (over) return
       over = true
-      done({ found, ms: this.#world.nowMs - beganAtMs, hops, requests })
+      done({ found, ms: this.#world.nowMs - startedAtMs, hops, requests })
     }
     const learns = (peers: readonly number[], hops: number) => {
       for (const peer of peers) {

@@ -1,9 +1,9 @@
 // The cost of choosing a server by rendezvous hashing, compared with a random choice. Also simulates how evenly
-// 30,000 clients spread over relays that they choose by score, with test/core/load-balancing/.
+// 30,000 clients spread over relays that they choose by score, with load-balancing/clients.ts.
 
 import { rendezvousOrder } from '../protocol/core/base/rendezvous-hash.ts'
-import { Crowd } from '../test/core/load-balancing/clients.ts'
 import { type Benchmark, type Effort, inTurns, QUICK, type Row, row } from './benchmark.ts'
+import { Crowd } from './load-balancing/clients.ts'
 
 const SIZES = [3, 30, 300] as const
 /** Choices between two reads of the clock, so that these reads cost almost nothing. */

@@ -43,11 +43,11 @@ export async function openMailbox(server: Server): Promise<LoadedMailbox> {
 }
 
 const noise = newEnvelope(ENVELOPE_BYTES)
-let made = 0
+let created = 0
 
 export function envelope(): Uint8Array {
   const bytes = noise.slice()
-  new DataView(bytes.buffer).setUint32(0, made++)
+  new DataView(bytes.buffer).setUint32(0, created++)
   return bytes
 }
 
@@ -68,14 +68,14 @@ class OurMailbox implements LoadedMailbox {
     const owner = await newOwner()
     const mailbox = new OurMailbox(server, owner, await passFor(owner.id))
     const rules = { keys: [toBase64url(owner.accessKey)], strangers: false }
-    await mailbox.#ask('PUT', '/access', Buffer.from(JSON.stringify(rules)), 'application/json')
+    await mailbox.#request('PUT', '/access', Buffer.from(JSON.stringify(rules)), 'application/json')
     return mailbox
   }
 
   puts(count: number): Put[] {
     return Array.from({ length: count }, () => {
-      const body = encodePutRequest(this.#request(envelope()))
-      return async () => void (await this.#ask('POST', '/messages', body))
+      const body = encodePutRequest(this.#putOf(envelope()))
+      return async () => void (await this.#request('POST', '/messages', body))
     })
   }
 
@@ -83,12 +83,12 @@ class OurMailbox implements LoadedMailbox {
    * Returns a message as a contact of the owner sends it. Its MAC comes from Node's synchronous hash, because
    * thousands are made at once.
    */
-  #request(bytes: Uint8Array): PutRequest {
+  #putOf(bytes: Uint8Array): PutRequest {
     const { id, accessKey } = this.#owner
     const day = dayOf(Date.now())
     const hash = createHash('sha256').update(bytes).digest()
-    const said = concat([ACCESS, id, new Writer(4).u32(day).done(), hash])
-    const mac = new Uint8Array(createHmac('sha256', accessKey).update(said).digest().subarray(0, 16))
+    const signed = concat([ACCESS, id, new Writer(4).u32(day).done(), hash])
+    const mac = new Uint8Array(createHmac('sha256', accessKey).update(signed).digest().subarray(0, 16))
     return { priority: 'critical', ttlS: TTL_S, proof: { kind: 'access', day, mac }, envelope: bytes }
   }
 
@@ -122,10 +122,10 @@ class OurMailbox implements LoadedMailbox {
     return `/v1/mailboxes/${this.#owner.text}`
   }
 
-  #ask(method: string, rest: string, body?: Uint8Array, type = 'application/octet-stream') {
+  #request(method: string, rest: string, body?: Uint8Array, type = 'application/octet-stream') {
     const who = method === 'POST' ? undefined : { Authorization: `Bearer ${this.#pass}` }
     const what = body && { 'Content-Type': type }
-    return this.#http.ask(method, this.#path + rest, { ...who, ...what }, body)
+    return this.#http.request(method, this.#path + rest, { ...who, ...what }, body)
   }
 }
 
@@ -142,17 +142,17 @@ class BareMailbox implements LoadedMailbox {
   puts(count: number): Put[] {
     return Array.from({ length: count }, () => {
       const bytes = envelope()
-      return async () => void (await this.#http.ask('POST', this.#path, {}, bytes))
+      return async () => void (await this.#http.request('POST', this.#path, {}, bytes))
     })
   }
 
   /** Always uses requests, because the bare mailbox does not push messages. */
   async drain(count: number): Promise<void> {
     for (let taken = 0; taken < count; taken += BATCH) {
-      const { headers, body } = await this.#http.ask('GET', this.#path, { limit: String(BATCH) })
+      const { headers, body } = await this.#http.request('GET', this.#path, { limit: String(BATCH) })
       if (body.length !== ENVELOPE_BYTES * Math.min(BATCH, count - taken))
         throw new Error('envelopes are missing')
-      await this.#http.ask('DELETE', this.#path, { 'up-to': String(headers.last) })
+      await this.#http.request('DELETE', this.#path, { 'up-to': String(headers.last) })
     }
   }
 }

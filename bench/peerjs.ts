@@ -29,7 +29,7 @@ interface Times {
   readonly openMs: number
 }
 
-const NEWCOMERS = 3
+const VISITORS_PER_ROUND = 3
 /** The round trip to the servers. There is no delay between the pages. */
 const FAR_ROUND_TRIP_MS = 40
 const SCRIPT = join(root, 'node_modules', 'peerjs', 'dist', 'peerjs.min.js')
@@ -40,7 +40,9 @@ async function ours(host: Page, guest: Page, port: number, room: string): Promis
     const waypost = await sdk.connect(url)
     // Sends a message in each room: from a client that has just connected, from one that connected earlier, and from one with a persistent
     // identity.
-    const rooms = await Promise.all([name, `${name} later`, `${name} kept`].map((each) => waypost.join(each)))
+    const rooms = await Promise.all(
+      [name, `${name} later`, `${name} returning`].map((each) => waypost.join(each)),
+    )
     globalThis.receivedAtMs = new Promise((resolve) => {
       const times: number[] = []
       for (const room of rooms)
@@ -52,11 +54,11 @@ async function ours(host: Page, guest: Page, port: number, room: string): Promis
   }, where)
   const times = await guest.evaluate(async ([url, name]) => {
     const now = () => performance.timeOrigin + performance.now()
-    const beganAtMs = now()
+    const startedAtMs = now()
     const waypost = await sdk.connect(url)
     const open = new Promise<number>((resolve) => {
       waypost.on('status', ({ links }) => {
-        if (links.some(({ via }) => via === 'direct')) resolve(now() - beganAtMs)
+        if (links.some(({ via }) => via === 'direct')) resolve(now() - startedAtMs)
       })
     })
     const say = async (of: typeof waypost, name: string) => {
@@ -74,15 +76,15 @@ async function ours(host: Page, guest: Page, port: number, room: string): Promis
     const before = await sdk.connect(url, { identity: 'guest' })
     await before.join(`${name} before`)
     await before.close()
-    const keptAtMs = now()
-    await say(await sdk.connect(url, { identity: 'guest' }), `${name} kept`)
-    return { beganAtMs, joinAtMs, keptAtMs, openMs }
+    const returnedAtMs = now()
+    await say(await sdk.connect(url, { identity: 'guest' }), `${name} returning`)
+    return { startedAtMs, joinAtMs, returnedAtMs, openMs }
   }, where)
   const [first = 0, second = 0, third = 0] = await host.evaluate(() => receivedAtMs)
   return {
-    receivedMs: first - times.beganAtMs,
+    receivedMs: first - times.startedAtMs,
     joinedMs: second - times.joinAtMs,
-    returningMs: third - times.keptAtMs,
+    returningMs: third - times.returnedAtMs,
     openMs: times.openMs,
   }
 }
@@ -100,19 +102,19 @@ async function theirs(host: Page, guest: Page, port: number, name: string): Prom
     })
     await new Promise((resolve) => peer.on('open', resolve))
   }, where)
-  const { beganAtMs, openMs } = await guest.evaluate(async ([port, name]) => {
+  const { startedAtMs, openMs } = await guest.evaluate(async ([port, name]) => {
     const options = { host: '127.0.0.1', port, path: '/', secure: false, config: { iceServers: [] } }
-    const beganMs = performance.now()
+    const startedMs = performance.now()
     const peer = new Peer(options)
     await new Promise((resolve) => peer.on('open', resolve))
     const connection = peer.connect(name)
     await new Promise<void>((resolve) => connection.on('open', resolve))
-    const openMs = performance.now() - beganMs
+    const openMs = performance.now() - startedMs
     connection.send('hello')
-    return { beganAtMs: performance.timeOrigin + beganMs, openMs }
+    return { startedAtMs: performance.timeOrigin + startedMs, openMs }
   }, where)
   const [first = 0] = await host.evaluate(() => receivedAtMs)
-  return { joinedMs: 0, returningMs: 0, openMs, receivedMs: first - beganAtMs }
+  return { joinedMs: 0, returningMs: 0, openMs, receivedMs: first - startedAtMs }
 }
 
 async function withPeerServer<Result>(work: (port: number) => Promise<Result>): Promise<Result> {
@@ -130,12 +132,12 @@ async function withPeerServer<Result>(work: (port: number) => Promise<Result>): 
   }
 }
 
-async function measure(port: number, peerPort: number, newcomers: number): Promise<Record<Side, Times[]>> {
+async function measure(port: number, peerPort: number, visitors: number): Promise<Record<Side, Times[]>> {
   const browser = await TestBrowser.launch({ asPublished: true })
   try {
-    return await inTurns(newcomers, async (side, index) => {
+    return await inTurns(visitors, async (side, index) => {
       const [host, guest] = await Promise.all([browser.page(), browser.page()])
-      const name = `newcomer-${index}`
+      const name = `visitor-${index}`
       const times = await (side === 'ours'
         ? ours(host, guest, port, name)
         : theirs(host, guest, peerPort, name))
@@ -148,11 +150,11 @@ async function measure(port: number, peerPort: number, newcomers: number): Promi
 }
 
 /** Repeats the measurement with added latency to the servers. */
-async function measureFar(port: number, peerPort: number, newcomers: number): Promise<Record<Side, Times[]>> {
+async function measureFar(port: number, peerPort: number, visitors: number): Promise<Record<Side, Times[]>> {
   const proxies = await Promise.all([port, peerPort].map((each) => delayProxy(each, FAR_ROUND_TRIP_MS)))
   try {
     const [ours, theirs] = proxies.map((proxy) => proxy.port) as [number, number]
-    return await measure(ours, theirs, newcomers)
+    return await measure(ours, theirs, visitors)
   } finally {
     for (const proxy of proxies) proxy.close()
   }
@@ -164,8 +166,8 @@ export const besidePeerjs: Benchmark = {
     const server = await serve('ours')
     try {
       const [near, far] = await withPeerServer(async (peerPort) => [
-        await measure(server.port, peerPort, rounds * NEWCOMERS),
-        await measureFar(server.port, peerPort, rounds * NEWCOMERS),
+        await measure(server.port, peerPort, rounds * VISITORS_PER_ROUND),
+        await measureFar(server.port, peerPort, rounds * VISITORS_PER_ROUND),
       ])
       type Pick = (times: Times) => number
       const beside = ({ ours, bare }: Record<Side, Times[]>, pick: Pick, theirs: Pick) => ({
@@ -173,18 +175,18 @@ export const besidePeerjs: Benchmark = {
         bare: bare.map(theirs),
       })
       const open: Pick = ({ openMs }) => openMs
-      const heard: Pick = ({ receivedMs }) => receivedMs
+      const received: Pick = ({ receivedMs }) => receivedMs
       const joined: Pick = ({ joinedMs }) => joinedMs
-      const kept: Pick = ({ returningMs }) => returningMs
+      const returning: Pick = ({ returningMs }) => returningMs
       return [
-        row('peerjs/first-byte', 'ms', beside(near, heard, open), 1),
+        row('peerjs/first-byte', 'ms', beside(near, received, open), 1),
         row('peerjs/first-byte-from-join', 'ms', beside(near, joined, open), 0.5),
-        row('peerjs/first-byte-kept-identity', 'ms', beside(near, kept, open), 1),
-        row('peerjs/first-byte-of-both', 'ms', beside(near, heard, heard)),
+        row('peerjs/first-byte-persistent-identity', 'ms', beside(near, returning, open), 1),
+        row('peerjs/first-byte-of-both', 'ms', beside(near, received, received)),
         row('peerjs/open-channel', 'ms', beside(near, open, open)),
-        row('peerjs/far/first-byte', 'ms', beside(far, heard, open), 0.75),
+        row('peerjs/far/first-byte', 'ms', beside(far, received, open), 0.75),
         row('peerjs/far/first-byte-from-join', 'ms', beside(far, joined, open), 0.5),
-        row('peerjs/far/first-byte-kept-identity', 'ms', beside(far, kept, open), 1),
+        row('peerjs/far/first-byte-persistent-identity', 'ms', beside(far, returning, open), 1),
         row('peerjs/far/open-channel', 'ms', beside(far, open, open)),
       ]
     } finally {

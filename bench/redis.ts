@@ -40,8 +40,8 @@ export class Redis {
     await new Promise<void>((resolve, reject) => {
       child.once('error', reject)
       child.once('exit', (code) => reject(new Error(`redis-server ended with ${code}`)))
-      child.stdout?.on('data', (said: Buffer) => {
-        if (said.includes('ready to accept connections')) resolve()
+      child.stdout?.on('data', (output: Buffer) => {
+        if (output.includes('ready to accept connections')) resolve()
       })
     })
     for (let i = 0; i < connections; i++) redis.#connections.push(await connected(path))
@@ -57,15 +57,15 @@ export class Redis {
       return async () => {
         const connection = idle.pop()
         if (connection === undefined) throw new RangeError('more puts at a time than connections')
-        const answer = await asked(connection, command)
-        if (!answer.startsWith(':')) throw new Error(`Redis said ${answer}`)
+        const answer = await sendCommand(connection, command)
+        if (!answer.startsWith(':')) throw new Error(`Redis replied ${answer}`)
         idle.push(connection)
       }
     })
   }
 
   async empty(): Promise<void> {
-    await asked(this.#connections[0]!, Buffer.from('*2\r\n$3\r\nDEL\r\n$7\r\nmailbox\r\n'))
+    await sendCommand(this.#connections[0]!, Buffer.from('*2\r\n$3\r\nDEL\r\n$7\r\nmailbox\r\n'))
   }
 
   stop(): void {
@@ -81,7 +81,7 @@ function connected(path: string): Promise<Socket> {
 }
 
 /** Sends a command. Each answer is so short that it arrives in one piece. */
-function asked(socket: Socket, command: Uint8Array): Promise<string> {
+function sendCommand(socket: Socket, command: Uint8Array): Promise<string> {
   return new Promise((resolve) => {
     socket.once('data', (answer: Buffer) => resolve(answer.toString()))
     socket.write(command)

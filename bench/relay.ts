@@ -77,7 +77,7 @@ class RelayMessage {
 class Traffic {
   readonly server: Server
   readonly rooms: readonly (readonly Member[])[]
-  heard = 0
+  received = 0
   latenciesMs: number[] = []
   readonly #messages = new Map<string, RelayMessage>()
   #running = false
@@ -87,7 +87,7 @@ class Traffic {
   constructor(server: Server, rooms: readonly (readonly Member[])[]) {
     this.server = server
     this.rooms = rooms
-    for (const member of rooms.flat()) member.onFrame = (frame) => this.#hear(frame)
+    for (const member of rooms.flat()) member.onFrame = (frame) => this.#onFrameReceived(frame)
   }
 
   /** Sends frames at random moments, on average at this rate, from random members to others in their room. */
@@ -124,13 +124,13 @@ class Traffic {
   }
 
   async measured(work: () => Promise<void>): Promise<Measurement> {
-    this.heard = 0
+    this.received = 0
     this.latenciesMs = []
     const before = cpuSeconds(this.server.pid)
     await work()
     const spent = cpuSeconds(this.server.pid) - before
     return {
-      cpuPerMillion: (spent / this.heard) * 1e6,
+      cpuPerMillion: (spent / this.received) * 1e6,
       p50Ms: quantile(this.latenciesMs, 0.5),
       p99Ms: quantile(this.latenciesMs, 0.99),
     }
@@ -149,9 +149,9 @@ class Traffic {
     message.send()
   }
 
-  #hear(frame: Uint8Array): void {
+  #onFrameReceived(frame: Uint8Array): void {
     const view = new DataView(frame.buffer, frame.byteOffset + PAYLOAD_AT)
-    this.heard++
+    this.received++
     this.latenciesMs.push(performance.now() - view.getFloat64(0, true))
     this.#arrived(view.getUint32(SENDER_AT))
   }

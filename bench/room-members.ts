@@ -58,7 +58,7 @@ export class Member {
     return new Promise((resolve, reject) => {
       socket.onClose = () => reject(new Error('closed before the welcome'))
       socket.onMessage = (message) => {
-        for (const frame of framesOf(message)) member.#hear(frame, () => resolve(member))
+        for (const frame of framesOf(message)) member.#onFrameReceived(frame, () => resolve(member))
       }
       socket.start()
     })
@@ -68,7 +68,7 @@ export class Member {
     this.#socket.destroy()
   }
 
-  #hear(frame: Uint8Array, welcomed: () => void): void {
+  #onFrameReceived(frame: Uint8Array, welcomed: () => void): void {
     this.#readBytes += frame.length
     if (this.#readBytes >= READ_REPORT_BYTES) {
       this.send(encode({ kind: 'drained', bytes: this.#readBytes }))

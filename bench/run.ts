@@ -55,9 +55,9 @@ if (wanted.length === 0) {
 
 const rows: Row[] = []
 for (const benchmark of wanted) {
-  const begunAtMs = performance.now()
+  const startedAtMs = performance.now()
   rows.push(...(await benchmark.run(options.quick ? QUICK : FULL)))
-  process.stderr.write(`${benchmark.name}: ${((performance.now() - begunAtMs) / 1_000).toFixed(0)} s\n`)
+  process.stderr.write(`${benchmark.name}: ${((performance.now() - startedAtMs) / 1_000).toFixed(0)} s\n`)
 }
 process.stdout.write(options.json ? `${JSON.stringify(rows)}\n` : table(rows))
 // Sockets of stopped servers must not keep this process alive.

@@ -179,12 +179,12 @@ const probe :Workerd.Worker = (
 export async function portOf(child: ChildProcess, socket = 'http'): Promise<number> {
   const control = child.stdio[3]
   if (!control || !('on' in control)) throw new Error('workerd has no control pipe')
-  const told = new RegExp(`"socket":"${socket}","port":(\\d+)`)
+  const portPattern = new RegExp(`"socket":"${socket}","port":(\\d+)`)
   return new Promise((resolve, reject) => {
-    let said = ''
+    let output = ''
     control.on('data', (chunk: Buffer) => {
-      said += chunk.toString()
-      const port = told.exec(said)?.[1]
+      output += chunk.toString()
+      const port = portPattern.exec(output)?.[1]
       if (port !== undefined) resolve(Number(port))
     })
     child.once('error', reject)

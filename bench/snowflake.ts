@@ -24,14 +24,14 @@ function snowflakeAcceptsTwo(random: Random, dropsAnswers: boolean): boolean {
   }))
   for (let poll = 0; poll < POLLS; poll++)
     for (const member of honest.filter(({ successes }) => successes < TO_ACCEPT)) {
-      const asked = random.sample(member.partners, SAMPLE)
-      const first = asked.filter((id) => honest[id - HOSTILE]?.prefersFirst ?? member.isTarget).length
-      const [heard, second] = [dropsAnswers && !member.isTarget ? 0 : first, SAMPLE - first]
-      if ((member.prefersFirst ? second : heard) >= TO_PREFER) {
+      const sampled = random.sample(member.partners, SAMPLE)
+      const first = sampled.filter((id) => honest[id - HOSTILE]?.prefersFirst ?? member.isTarget).length
+      const [received, second] = [dropsAnswers && !member.isTarget ? 0 : first, SAMPLE - first]
+      if ((member.prefersFirst ? second : received) >= TO_PREFER) {
         member.prefersFirst = !member.prefersFirst
         member.successes = 0
       }
-      member.successes = (member.prefersFirst ? heard : second) >= TO_SUCCEED ? member.successes + 1 : 0
+      member.successes = (member.prefersFirst ? received : second) >= TO_SUCCEED ? member.successes + 1 : 0
     }
   const accepted = honest.filter(({ successes }) => successes === TO_ACCEPT)
   return new Set(accepted.map(({ prefersFirst }) => prefersFirst)).size === 2

@@ -6,9 +6,9 @@ import { TestBrowser } from '../test/support/browser.ts'
 import { type Benchmark, inTurns, row, type Side } from './benchmark.ts'
 import { type Server, withServers } from './server.ts'
 
-type Way = 'direct' | 'relay'
+type Path = 'direct' | 'relay'
 
-const BYTES: Readonly<Record<Way, number>> = { direct: 60_000_000, relay: 40_000_000 }
+const BYTES: Readonly<Record<Path, number>> = { direct: 60_000_000, relay: 40_000_000 }
 const QUICK_ROUND_MS = 1_000
 
 declare global {
@@ -16,17 +16,17 @@ declare global {
   var arrived: Promise<number>
 }
 
-async function ours(from: Page, to: Page, { port }: Server, way: Way, room: string, bytes: number) {
-  const where = [`http://127.0.0.1:${port}`, room, way === 'relay', bytes] as const
+async function ours(from: Page, to: Page, { port }: Server, path: Path, room: string, bytes: number) {
+  const where = [`http://127.0.0.1:${port}`, room, path === 'relay', bytes] as const
   await to.evaluate(async ([url, name, relayOnly, bytes]) => {
     const room = await (await sdk.connect(url, { relayOnly })).join(name)
     globalThis.arrived = new Promise((resolve) => {
       room.channel('bytes').on('stream', async ({ readable }) => {
-        let [left, beganMs] = [bytes, 0]
+        let [left, startedMs] = [bytes, 0]
         for await (const chunk of readable as unknown as AsyncIterable<Uint8Array>) {
-          beganMs ||= performance.now()
+          startedMs ||= performance.now()
           left -= chunk.length
-          if (left <= 0) resolve(performance.now() - beganMs)
+          if (left <= 0) resolve(performance.now() - startedMs)
         }
       })
     })
@@ -50,48 +50,53 @@ async function ours(from: Page, to: Page, { port }: Server, way: Way, room: stri
 }
 
 /** Runs in both pages. They signal through the bare object. Then a data channel or the sockets carry the bytes. */
-async function bareInPage([url, sends, way, bytes]: readonly [string, boolean, Way, number]): Promise<void> {
+async function bareInPage([url, sends, path, bytes]: readonly [
+  string,
+  boolean,
+  Path,
+  number,
+]): Promise<void> {
   const BROADCAST = 0x21
   const HIGH_BYTES = 1_048_576
   const chunk = new Uint8Array(65_500)
   const socket = new WebSocket(url)
   socket.binaryType = 'arraybuffer'
-  const say = (value: unknown) => {
+  const sendSignal = (value: unknown) => {
     const text = new TextEncoder().encode(JSON.stringify(value))
     const frame = new Uint8Array(1 + text.length)
     frame[0] = BROADCAST
     frame.set(text, 1)
     socket.send(frame)
   }
-  let [left, beganMs] = [bytes, 0]
+  let [left, startedMs] = [bytes, 0]
   let done: (ms: number) => void = () => {}
   if (!sends) globalThis.arrived = new Promise((resolve) => (done = resolve))
   const count = (length: number) => {
-    beganMs ||= performance.now()
+    startedMs ||= performance.now()
     left -= length
-    if (left <= 0) done(performance.now() - beganMs)
+    if (left <= 0) done(performance.now() - startedMs)
   }
   const pc = new RTCPeerConnection()
   const channel = pc.createDataChannel('bare', { negotiated: true, id: 0 })
   channel.binaryType = 'arraybuffer'
   channel.onmessage = ({ data }: MessageEvent<ArrayBuffer>) => count(data.byteLength)
-  pc.onicecandidate = ({ candidate }) => candidate && say({ candidate })
+  pc.onicecandidate = ({ candidate }) => candidate && sendSignal({ candidate })
   socket.onmessage = async ({ data }: MessageEvent<ArrayBuffer>) => {
     if (data.byteLength > 60_000) return count(data.byteLength)
-    const said = JSON.parse(new TextDecoder().decode(new Uint8Array(data).subarray(1)))
-    if (said.candidate) await pc.addIceCandidate(said.candidate)
-    if (said.sdp) await pc.setRemoteDescription(said)
-    if (said.type !== 'offer') return
+    const signal = JSON.parse(new TextDecoder().decode(new Uint8Array(data).subarray(1)))
+    if (signal.candidate) await pc.addIceCandidate(signal.candidate)
+    if (signal.sdp) await pc.setRemoteDescription(signal)
+    if (signal.type !== 'offer') return
     await pc.setLocalDescription(await pc.createAnswer())
-    say(pc.localDescription)
+    sendSignal(pc.localDescription)
   }
   await new Promise((resolve) => {
     socket.onopen = resolve
   })
   if (!sends) return
-  if (way === 'direct') {
+  if (path === 'direct') {
     await pc.setLocalDescription(await pc.createOffer())
-    say(pc.localDescription)
+    sendSignal(pc.localDescription)
     await new Promise((resolve) => {
       channel.onopen = resolve
     })
@@ -99,7 +104,7 @@ async function bareInPage([url, sends, way, bytes]: readonly [string, boolean, W
   }
   chunk[0] = BROADCAST
   for (let sent = 0; sent < bytes; sent += chunk.length) {
-    if (way === 'direct') {
+    if (path === 'direct') {
       channel.send(chunk)
       if (channel.bufferedAmount < HIGH_BYTES) continue
       await new Promise((resolve) => {
@@ -112,10 +117,10 @@ async function bareInPage([url, sends, way, bytes]: readonly [string, boolean, W
   }
 }
 
-async function bare(from: Page, to: Page, { port }: Server, way: Way, room: string, bytes: number) {
+async function bare(from: Page, to: Page, { port }: Server, path: Path, room: string, bytes: number) {
   const url = `ws://127.0.0.1:${port}/${room}`
-  await to.evaluate(bareInPage, [`${url}?slot=0`, false, way, bytes] as const)
-  await from.evaluate(bareInPage, [`${url}?slot=1`, true, way, bytes] as const)
+  await to.evaluate(bareInPage, [`${url}?slot=0`, false, path, bytes] as const)
+  await from.evaluate(bareInPage, [`${url}?slot=1`, true, path, bytes] as const)
   return to.evaluate(() => arrived)
 }
 
@@ -137,13 +142,13 @@ async function encryptedInPage([url, sends, bytes]: readonly [string, boolean, n
     socket.onopen = resolve
   })
   if (!sends) {
-    let [left, beganMs] = [bytes, 0]
+    let [left, startedMs] = [bytes, 0]
     globalThis.arrived = new Promise((resolve) => {
       socket.onmessage = async ({ data }: MessageEvent<ArrayBuffer>) => {
         const { byteLength } = await subtle.decrypt(cipher, key, new Uint8Array(data, 1))
-        beganMs ||= performance.now()
+        startedMs ||= performance.now()
         left -= byteLength
-        if (left <= 0) resolve(performance.now() - beganMs)
+        if (left <= 0) resolve(performance.now() - startedMs)
       }
     })
     return
@@ -158,7 +163,7 @@ async function encryptedInPage([url, sends, bytes]: readonly [string, boolean, n
   }
 }
 
-async function encrypted(from: Page, to: Page, { port }: Server, _way: Way, room: string, bytes: number) {
+async function encrypted(from: Page, to: Page, { port }: Server, _path: Path, room: string, bytes: number) {
   const url = `ws://127.0.0.1:${port}/${room}`
   await to.evaluate(encryptedInPage, [`${url}?slot=0`, false, bytes] as const)
   await from.evaluate(encryptedInPage, [`${url}?slot=1`, true, bytes] as const)
@@ -166,20 +171,20 @@ async function encrypted(from: Page, to: Page, { port }: Server, _way: Way, room
 }
 
 /** Compares `flow`, which uses the server of `host`, with the bare platform. */
-function stream(name: string, way: Way, flow: typeof ours, host: Side, goal: number | null): Benchmark {
+function stream(name: string, path: Path, flow: typeof ours, host: Side, goal: number | null): Benchmark {
   return {
     name,
     run: ({ rounds, roundMs }) =>
       withServers(async (servers) => {
         const browser = await TestBrowser.launch()
-        const bytes = roundMs > QUICK_ROUND_MS ? BYTES[way] : BYTES[way] / 10
+        const bytes = roundMs > QUICK_ROUND_MS ? BYTES[path] : BYTES[path] / 10
         try {
           const results = await inTurns(rounds, async (side, index) => {
             const [from, to] = await Promise.all([browser.page(), browser.page()])
             const room = `stream-${side}-${index}`
             const ms = await (side === 'ours'
-              ? flow(from, to, servers[host], way, room, bytes)
-              : bare(from, to, servers.bare, way, room, bytes))
+              ? flow(from, to, servers[host], path, room, bytes)
+              : bare(from, to, servers.bare, path, room, bytes))
             await Promise.all([from.context().close(), to.context().close()])
             return (ms * 10_000_000) / bytes
           })

@@ -61,9 +61,9 @@ async function audience(server: Server, size: number): Promise<() => Promise<num
   const [publisher, ...others] = sockets as [Socket, ...Socket[]]
   const { publisherKey, sign } = await makePublisherKey()
   let missing = 0
-  let allHeard = () => {}
+  let onAllReceived = () => {}
   for (const socket of others)
-    socket.onMessage = ({ length }) => length >= FRAME_BYTES && --missing === 0 && allHeard()
+    socket.onMessage = ({ length }) => length >= FRAME_BYTES && --missing === 0 && onAllReceived()
   return async () => {
     const flags = { priority: 'normal', isReliable: true, isCompressed: false } as const
     const costs: number[] = []
@@ -82,7 +82,7 @@ async function audience(server: Server, size: number): Promise<() => Promise<num
         server.side === 'ours' ? encodeFrames(frames) : new Uint8Array(FRAME_BYTES).fill(FRAME.broadcast),
       )
       await new Promise<void>((resolve) => {
-        allHeard = resolve
+        onAllReceived = resolve
       })
       await sleep(SETTLE_MS)
       // The first message may have to wake the object.

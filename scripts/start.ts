@@ -103,21 +103,21 @@ function startWrangler(port: number): ChildProcess {
 
 /** Buffers the Worker's output during startup, to explain a failed start, and prints it directly afterwards. */
 class Output {
-  #kept = ''
+  #buffered = ''
   #live = false
 
   take(chunk: Buffer): void {
     if (this.#live) process.stdout.write(chunk)
-    else this.#kept += chunk.toString()
+    else this.#buffered += chunk.toString()
   }
 
   goLive(): void {
     this.#live = true
-    this.#kept = ''
+    this.#buffered = ''
   }
 
-  kept(): string {
-    return this.#kept
+  buffered(): string {
+    return this.#buffered
   }
 }
 
@@ -202,7 +202,7 @@ async function announceWhenHealthy(): Promise<void> {
     }
     if (performance.now() > deadlineMs) {
       process.stderr.write(
-        `${output.kept()}\nWaypost did not answer ${address}/health within ${START_MS_MAX / 1000} s\n`,
+        `${output.buffered()}\nWaypost did not answer ${address}/health within ${START_MS_MAX / 1000} s\n`,
       )
       failed = true
       stop()
@@ -218,7 +218,7 @@ const code = await exited
 // wrangler has ended. Kill the processes that it left behind.
 signalGroup(child, 'SIGKILL')
 if (!stopping) {
-  process.stderr.write(`${output.kept()}\nThe local edge ended unexpectedly (exit code ${code})\n`)
+  process.stderr.write(`${output.buffered()}\nThe local edge ended unexpectedly (exit code ${code})\n`)
   failed = true
 }
 process.exit(failed ? 1 : 0)

@@ -44,9 +44,9 @@ function quickTests(): readonly string[] {
   const code = changed.map((path) => path.split('/')).filter(([, , file]) => file !== undefined)
   const features = new Set(code.map(([, feature]) => feature))
   return globSync('test/**/*.test.ts', { cwd: root }).filter((path) => {
-    const [, place] = /\.(\w+)\.test\.ts$/.exec(path) ?? []
-    if (place === undefined) return true
-    return (place === 'edge' || place === 'client') && features.has(path.split(/[\\/]/)[1])
+    const [, suffix] = /\.(\w+)\.test\.ts$/.exec(path) ?? []
+    if (suffix === undefined) return true
+    return (suffix === 'edge' || suffix === 'client') && features.has(path.split(/[\\/]/)[1])
   })
 }
 

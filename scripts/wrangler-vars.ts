@@ -30,4 +30,4 @@ export function invalidSettings(vars: Readonly<Record<string, unknown>>): readon
 }
 
 /** Returns the optional features that the setting FEATURES lists. */
-export const enabledFeatures = (given: string | undefined) => FEATURES.read('FEATURES', given)
+export const enabledFeatures = (value: string | undefined) => FEATURES.read('FEATURES', value)

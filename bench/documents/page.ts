@@ -17,7 +17,7 @@ interface Opened {
  * The other libraries store nothing on the device, so for them this document lasts as long as the page is
  * open.
  */
-const kept = new Y.Doc()
+const ydoc = new Y.Doc()
 let waypost: Promise<import('../../client/index.ts').Waypost> | undefined
 
 const LIBRARIES: Record<string, () => Promise<Opened>> = {
@@ -29,24 +29,24 @@ const LIBRARIES: Record<string, () => Promise<Opened>> = {
   },
   async 'y-websocket'() {
     const { WebsocketProvider } = await import('y-websocket')
-    const provider = new WebsocketProvider(url, name, kept)
-    return { doc: kept, close: () => provider.destroy() }
+    const provider = new WebsocketProvider(url, name, ydoc)
+    return { doc: ydoc, close: () => provider.destroy() }
   },
   async hocuspocus() {
     const { HocuspocusProvider } = await import('@hocuspocus/provider')
-    const provider = new HocuspocusProvider({ url, name, document: kept })
-    return { doc: kept, close: () => provider.destroy() }
+    const provider = new HocuspocusProvider({ url, name, document: ydoc })
+    return { doc: ydoc, close: () => provider.destroy() }
   },
   async bare() {
-    const socket = new WebSocket(`${url}/${name}?slot=${kept.clientID % 1_000}`)
+    const socket = new WebSocket(`${url}/${name}?slot=${ydoc.clientID % 1_000}`)
     socket.binaryType = 'arraybuffer'
-    socket.onmessage = ({ data }) => Y.applyUpdate(kept, new Uint8Array(data, 1), socket)
-    kept.on(
+    socket.onmessage = ({ data }) => Y.applyUpdate(ydoc, new Uint8Array(data, 1), socket)
+    ydoc.on(
       'update',
       (update, from) => from === socket || socket.send(Uint8Array.from([BROADCAST, ...update])),
     )
     await new Promise((resolve) => socket.addEventListener('open', resolve))
-    return { doc: kept, close: () => socket.close() }
+    return { doc: ydoc, close: () => socket.close() }
   },
 }
 

@@ -20,11 +20,11 @@ export class Recorder {
   }
 
   /** Copies the bytes, because the protocol erases its secrets, and an erased key may be invalid. */
-  #record<Arguments extends readonly unknown[], Result>(real: (...given: Arguments) => Result) {
-    return (...given: Arguments): Result => {
-      const kept = given.map((value) => (value instanceof Uint8Array ? value.slice() : value))
-      this.#calls.push(() => real(...(kept as unknown as Arguments)))
-      return real(...given)
+  #record<Arguments extends readonly unknown[], Result>(real: (...args: Arguments) => Result) {
+    return (...args: Arguments): Result => {
+      const copies = args.map((value) => (value instanceof Uint8Array ? value.slice() : value))
+      this.#calls.push(() => real(...(copies as unknown as Arguments)))
+      return real(...args)
     }
   }
 
@@ -56,7 +56,7 @@ export class Recorder {
   #recordingAll<Key extends AeadKey | KemKeyPair | SigningKey>(key: Key): Key {
     const entries = Object.entries(key).map(([name, value]) => [
       name,
-      typeof value === 'function' ? this.#record(value as (...given: unknown[]) => unknown) : value,
+      typeof value === 'function' ? this.#record(value as (...args: unknown[]) => unknown) : value,
     ])
     return Object.fromEntries(entries) as Key
   }

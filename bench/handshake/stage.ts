@@ -27,13 +27,13 @@ export async function prepare(name: SuiteName): Promise<Suite['status']> {
 /** Returns the duration in milliseconds. */
 export async function time(name: SuiteName, stage: Timed, times: number): Promise<number> {
   const operation = OPERATIONS.find((operation) => stage === `bare ${operation}`)
-  const beganAtMs = performance.now()
+  const startedAtMs = performance.now()
   if (operation === undefined) await works.get(name)!.run(stage as Stage, times)
   else {
     const calls = bare.get(operation)!
     for (let i = 0; i < times; i++) for (const call of calls) await call()
   }
-  return performance.now() - beganAtMs
+  return performance.now() - startedAtMs
 }
 
 async function writeDown(suite: Suite): Promise<void> {

@@ -3,6 +3,7 @@
 import { Bandwidth, type BandwidthInput } from '../../protocol/connections/bandwidth/machine.ts'
 import { DEFAULTS } from '../../protocol/connections/settings.ts'
 import { Random } from '../sim/random.ts'
+import { START_TIME_MS, World } from '../sim/simulator.ts'
 
 export interface Bottleneck {
   /** The capacity of the link that is available to the streams at a given time, in kbit/s. */
@@ -19,16 +20,18 @@ const RUN_MS = 60_000
 export function sendThrough({ kbps, roundTripMs, noiseMs, peers = 1 }: Bottleneck) {
   const random = new Random('bottleneck')
   const machine = new Bandwidth({ settings: DEFAULTS, isLive: () => true, roundTripOf: () => roundTripMs })
-  const later = new Map<number, BandwidthInput[]>()
-  const at = (ms: number, input: BandwidthInput) => later.set(ms, [...(later.get(ms) ?? []), input])
+  const world = new World('bottleneck')
+  const due: BandwidthInput[] = []
+  const at = (ms: number, input: BandwidthInput) => world.at(START_TIME_MS + ms, () => due.push(input))
   const write = (ticket: number) =>
     ({ kind: 'stream', ticket, peer: `${ticket}`, bytes: 65_536, share: 'bulk', priority: 'normal' }) as const
   for (let peer = 0; peer < peers; peer++) at(0, write(peer))
   const queuesMs: number[] = []
   let [queuedBits, usedBits, possibleBits] = [0, 0, 0]
-  for (let nowMs = 0; nowMs < RUN_MS; nowMs++) {
-    const inputs = later.get(nowMs) ?? []
-    later.delete(nowMs)
+  // The link drains continuously, so the simulation advances one millisecond at a time.
+  for (world.runs(0); world.passedMs < RUN_MS; world.runs(1)) {
+    const nowMs = world.passedMs
+    const inputs = due.splice(0)
     if ((machine.wakeAtMs ?? RUN_MS) <= nowMs) inputs.push({ kind: 'wake' })
     const queueMs = queuedBits / kbps(nowMs)
     for (const effect of inputs.flatMap((input) => machine.receive(input, nowMs))) {

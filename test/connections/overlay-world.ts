@@ -1,5 +1,8 @@
 // Simulates an overlay of many topology machines, with links that open instantly. Hostile peers have no machine: they accept every graft,
 // and tests send grafts on their behalf.
+//
+// This does not use test/sim/simulator.ts, because there are no future events to queue. Messages arrive instantly, and the machines that
+// are due wake together once a second.
 
 import type { TopologyMessage } from '../../protocol/connections/frames.ts'
 import { type ConnectionSettings, DEFAULTS } from '../../protocol/connections/settings.ts'

@@ -3,14 +3,14 @@
 import { spawnSync } from 'node:child_process'
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { balanceReport } from '../../bench/load-balancing/report.ts'
+import { simulateRouting } from '../../bench/routing/simulation.ts'
 import { root } from '../../scripts/paths.ts'
 import { clientSchedules, clientTrace } from '../sim/clients/schedules.ts'
 import { playSchedules } from '../sim/play-schedules.ts'
 import type { LongRun, LongRunResult, LongRuns } from '../support/long-run.ts'
 import { playOutages } from './failover/outages.ts'
 import { floodAsAProgram } from './flood/program.ts'
-import { balanceReport } from './load-balancing/report.ts'
-import { simulateRouting } from './paths/routing.ts'
 
 function vitest(args: readonly string[], variables: Record<string, number>): LongRunResult {
   const { status } = spawnSync('vitest', ['run', ...args], {
@@ -43,7 +43,7 @@ export const runs: LongRuns = {
   /** Prints a full trace of the whole-client schedule with the given seed. */
   'client-trace': clientTrace,
   /** Random schedules of encrypted links in one room and in several rooms, and of streams. */
-  links: { size: 10_000, run: (count, options) => playSchedules('town', count, options) },
+  links: { size: 10_000, run: (count, options) => playSchedules('links', count, options) },
   rooms: { size: 10_000, run: (count, options) => playSchedules('rooms', count, options) },
   streams: { size: 10_000, run: (count, options) => playSchedules('streams', count, options) },
   /** Runs the property tests of all machines N times, with a different seed each time. */

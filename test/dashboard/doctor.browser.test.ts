@@ -143,7 +143,7 @@ describe('doctor', () => {
     expect([state, text]).toEqual(['bad', expect.stringContaining('no connection can be direct')])
     expect(await ids(page)).not.toContain('udp')
     expect(await finding(page, 'socket')).toMatchObject({ state: 'ok' })
-    expect(stun[0]?.asked).toBe(0)
+    expect(stun[0]?.requests).toBe(0)
   })
 
   it('reports blocked WebSockets, a wrong clock and missing storage', async () => {

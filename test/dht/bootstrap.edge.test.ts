@@ -5,10 +5,10 @@ import { DhtShard } from '../../durable-objects/dht/dht-shard.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { BOOTSTRAP_PEERS_AGE_MS } from '../../protocol/dht/limits.ts'
 import { diverse } from '../../workers/dht/peer-sample.ts'
-import { ask } from '../support/edge/request.ts'
+import { fetchEdge } from '../support/edge/request.ts'
 import { announces, newPeer, putRecord } from './http.edge.ts'
 
-const bootstrap = async (query = '') => (await ask(`/v1/bootstrap${query}`)).body
+const bootstrap = async (query = '') => (await fetchEdge(`/v1/bootstrap${query}`)).body
 
 describe('bootstrap', () => {
   it('returns announced peers if the request asks for them', async () => {

@@ -4,7 +4,10 @@ import { expect, it } from 'vitest'
 import { killShards } from './kills.ts'
 
 // This takes ten seconds, or several times as long on a busy machine.
-it('loses no data when the edge is killed while shards split', { timeout: 240_000 }, async () => {
+it('loses no data when the edge is killed while shards split', {
+  tags: ['slow'],
+  timeout: 240_000,
+}, async () => {
   const seed = Math.floor(Math.random() * 2 ** 31)
   const { faults, counts } = await killShards({ kills: 3, seed })
   process.stdout.write(`shards (seed ${seed}): ${JSON.stringify(counts)}\n`)

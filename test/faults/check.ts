@@ -120,17 +120,17 @@ function* lostBroadcast(timeline: Timeline) {
       if (timeline.endOf(member) !== undefined && timeline.endMsOf(member) < untilMs) continue
       const sightings = timeline.sightings(member, call.client)
       const before = sightings.findLast(({ atMs, event }) => atMs <= call.atMs && event !== 'missed')
-      const wasTold = sightings.some(
+      const wasNotified = sightings.some(
         ({ event, atMs }) =>
           (event === 'missed' || event === 'leave') && atMs >= call.atMs && atMs <= untilMs,
       )
       // A `missed` event without a peer covers only senders that the member did not know at the time.
-      const wasToldOfVisitor =
+      const wasNotifiedOfVisitor =
         before === undefined &&
         timeline
           .all('missed-visitor')
           .some(({ client, atMs }) => client === member && atMs >= call.atMs && atMs <= untilMs)
-      if (!wasTold && !wasToldOfVisitor && before?.event !== 'leave')
+      if (!wasNotified && !wasNotifiedOfVisitor && before?.event !== 'leave')
         yield `${timeline.describe(call)} never reached ${member}`
     }
 }

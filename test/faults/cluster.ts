@@ -70,11 +70,11 @@ export class Cluster implements AsyncDisposable {
     { edges = 1, vars = {}, evictionsPerSecond = 0 }: ClusterOptions = {},
   ): Promise<Cluster> {
     const cluster = new Cluster(name, seed, vars)
-    const heard = (text: string) => appendFileSync(join(cluster.folder, 'edge.log'), text)
+    const onLog = (text: string) => appendFileSync(join(cluster.folder, 'edge.log'), text)
     for (let count = 0; count < edges; count++) {
       // Separate deployments do not accept each other's passes.
       const own = count === 0 ? {} : { PASS_SECRET: `${count}`.repeat(42).concat('A') }
-      const options = { vars: { ...cluster.#vars, ...own }, entry: 'test/faults/worker.edge.ts', heard }
+      const options = { vars: { ...cluster.#vars, ...own }, entry: 'test/faults/worker.edge.ts', onLog }
       const cloud = { evictionsPerSecond, seed, plan: 'paid' } as const
       cluster.edges.push(await LocalEdge.start({ ...options, ...(evictionsPerSecond > 0 && { cloud }) }))
     }

@@ -306,7 +306,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     await Promise.all([cutFor(3_000, bob), sleep(500).then(() => ada.topic.send('short'))])
     await until('the message is replayed', () => bob.received.includes('short'))
     await Promise.all([cutFor(15_000, bob), sleep(500).then(() => ada.topic.send('long'))])
-    await until('Bob has the message, or is told', () => bob.received.length > 1)
+    await until('Bob has the message, or is notified', () => bob.received.length > 1)
     assert.match(bob.received.join(), /^short,(long|missed)/)
   },
 
@@ -322,7 +322,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     bob.proxy.goSilent()
     await sleep(6_000)
     bob.proxy.recover()
-    await until('Bob has the message, or is told', () =>
+    await until('Bob has the message, or is notified', () =>
       bob.received.some((each) => each === 'first' || each === 'missed'),
     )
   },
@@ -342,7 +342,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     await sleep(3_000)
     if ((await outcomeOf(ada.topic.send('offline', { timeoutMs: 8_000 }))) !== 'resolved') return
     for (const { proxy } of all) proxy.recover()
-    await until('all have the message, or are told', () =>
+    await until('all have the message, or are notified', () =>
       others.every(({ received }) => received.length > 1),
     )
   },

@@ -9,7 +9,7 @@ import { HEAD_BYTES } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { MAILBOX_FREE_DRAWS, MAILBOX_SOURCE_DRAWS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
-import { ask, ORIGIN } from '../support/edge/request.ts'
+import { fetchEdge, ORIGIN } from '../support/edge/request.ts'
 import { allows, publishes } from './http.edge.ts'
 import { mailboxObject } from './mailbox-objects.edge.ts'
 import { KIB, type MailOwner, newEnvelope, newOwner, publicationOf, workProof } from './participants.ts'
@@ -21,7 +21,7 @@ const bytesIn = (text: unknown) => fromBase64url(text as string) as Uint8Array
 const fixedOwner = (seed: number) => newOwner('default', new Uint8Array(32).fill(seed))
 
 async function proven(owner: MailOwner, envelope: Uint8Array) {
-  const { body } = await ask(`${pathOf(owner, '/prekeys')}&challenge=only`)
+  const { body } = await fetchEdge(`${pathOf(owner, '/prekeys')}&challenge=only`)
   const proof = await workProof(owner.id, bytesIn(body.challenge), envelope, {
     origin: ORIGIN,
     network: owner.network,
@@ -36,7 +36,7 @@ async function newProofOfWork(owner: MailOwner, content = new Uint8Array()): Pro
 }
 
 async function getsOneTime(owner: MailOwner, headers: HeadersInit, proofOfWork = ''): Promise<boolean> {
-  const { body } = await ask(pathOf(owner, '/prekeys') + proofOfWork, { headers })
+  const { body } = await fetchEdge(pathOf(owner, '/prekeys') + proofOfWork, { headers })
   return bytesIn(body.bundle).length > HEAD_BYTES
 }
 
@@ -46,7 +46,8 @@ it('one address can fill only its share of a mailbox, even across hibernation, s
     await allows(owner)
     const send = async (host: number) => {
       const body = encodePutRequest(await proven(owner, newEnvelope(16 * KIB)))
-      return (await ask(pathOf(owner, '/messages'), { method: 'POST', headers: from(host), body })).status
+      return (await fetchEdge(pathOf(owner, '/messages'), { method: 'POST', headers: from(host), body }))
+        .status
     }
     for (let n = 0; n < 16; n++) await send(100)
     await evictDurableObject(mailboxObject(owner.id))

@@ -9,7 +9,7 @@ import {
 } from '../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { Metrics } from '../support/edge/metrics.ts'
-import { ask } from '../support/edge/request.ts'
+import { fetchEdge } from '../support/edge/request.ts'
 import { allows, asOwner } from './http.edge.ts'
 import { mailboxObject } from './mailbox-objects.edge.ts'
 import { newOwner } from './participants.ts'
@@ -38,11 +38,11 @@ describe('the circuit breaker for mailboxes', () => {
     expect(body.error.retryAfterMs).toBeGreaterThan(0)
     expect(Number(headers.get('Retry-After'))).toBe(Math.ceil((body.error.retryAfterMs ?? 0) / 1_000))
     for (let i = 0; i < 30; i++) expect((await reads(good)).status).toBe(200)
-    const figures = await Metrics.read()
-    expect(figures.value('waypost_failing_objects', { class: 'RelayMailbox', state: 'open' })).toBe(1)
-    expect(figures.value('waypost_breaker_state', { class: 'RelayMailbox', state: 'closed' })).toBe(1)
+    const metrics = await Metrics.read()
+    expect(metrics.value('waypost_failing_objects', { class: 'RelayMailbox', state: 'open' })).toBe(1)
+    expect(metrics.value('waypost_breaker_state', { class: 'RelayMailbox', state: 'closed' })).toBe(1)
     const calls = (outcome: string) =>
-      figures.value('waypost_object_calls_total', { class: 'RelayMailbox', outcome })
+      metrics.value('waypost_object_calls_total', { class: 'RelayMailbox', outcome })
     expect([calls('failed'), calls('open-object'), calls('open-class')]).toEqual([OBJECT_CALLS_MIN, 1, 0])
     await runInDurableObject(mailboxObject(bad.id), (_, { storage }) =>
       storage.sql.exec('ALTER TABLE lost RENAME TO envelopes'),
@@ -98,10 +98,10 @@ describe('load shedding', () => {
       const reading = Array.from({ length: 30 }, () => reads(owner))
       const shed = await Promise.race(reading)
       expect([shed.status, shed.body.error]).toMatchObject([503, { code: 'overloaded', retryAfterMs: 5_000 }])
-      expect((await ask('/v1/bootstrap')).body.error.code).toBe('overloaded')
+      expect((await fetchEdge('/v1/bootstrap')).body.error.code).toBe('overloaded')
       // Writes have their own share, and critical requests have no limit.
-      expect((await ask('/v1/passes', { method: 'POST' })).body.error.code).not.toBe('overloaded')
-      for (let i = 0; i < 20; i++) expect((await ask('/health')).status).toBe(200)
+      expect((await fetchEdge('/v1/passes', { method: 'POST' })).body.error.code).not.toBe('overloaded')
+      for (let i = 0; i < 20; i++) expect((await fetchEdge('/health')).status).toBe(200)
       release()
       const ends = (await Promise.all(reading)).map(({ status }) => status)
       expect(ends.filter((status) => status === 200).length).toBeGreaterThanOrEqual(7)
@@ -114,6 +114,6 @@ describe('load shedding', () => {
     expect(grown('low')).toBeGreaterThanOrEqual(16)
     expect([grown('critical'), grown('high'), grown('normal')]).toEqual([0, 0, 0])
     expect(after.value('waypost_http_requests_in_flight')).toBe(1)
-    expect((await ask('/v1/bootstrap')).status).toBe(200)
+    expect((await fetchEdge('/v1/bootstrap')).status).toBe(200)
   })
 })

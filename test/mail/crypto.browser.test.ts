@@ -16,7 +16,10 @@ afterAll(async () => {
   await browser?.close()
 })
 
-it('all cryptography backends in Chromium are compatible with each other', { timeout: 240_000 }, async () => {
+it('all cryptography backends in Chromium are compatible with each other', {
+  tags: ['slow'],
+  timeout: 240_000,
+}, async () => {
   const script = await pageScript(
     'mailCryptography',
     `export { differential } from './test/core/crypto/differential.ts'

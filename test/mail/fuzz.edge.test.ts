@@ -9,7 +9,7 @@ import { encodeMail, encodePutRequest, MAIL_FRAME, type MailFrame } from '../../
 import { MAILBOX_FRAME_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { Random } from '../sim/random.ts'
 import { mutatedFrame } from '../support/edge/mutated-frame.ts'
-import { ask } from '../support/edge/request.ts'
+import { fetchEdge } from '../support/edge/request.ts'
 import { passFor } from '../support/passes.ts'
 import { allows, asOwner, OCTETS, post, put } from './http.edge.ts'
 import { contactPut, idOf, newEnvelope, newOwner } from './participants.ts'
@@ -89,17 +89,21 @@ describe('a mailbox that receives random requests', () => {
       )
       const { status, body: answered } = await random.pick([
         () => post(owner, body),
-        () => ask(`${pathOf(owner, '/messages')}&cursor=${envelopes()}&limit=${envelopes()}`, { headers }),
         () =>
-          ask(pathOf(owner, `/messages/${envelopes() || 'x'},${envelopes()}`), { method: 'DELETE', headers }),
-        () => ask(pathOf(owner, '/prekeys'), { method: 'PUT', headers, body }),
+          fetchEdge(`${pathOf(owner, '/messages')}&cursor=${envelopes()}&limit=${envelopes()}`, { headers }),
         () =>
-          ask(pathOf(owner, '/access'), {
+          fetchEdge(pathOf(owner, `/messages/${envelopes() || 'x'},${envelopes()}`), {
+            method: 'DELETE',
+            headers,
+          }),
+        () => fetchEdge(pathOf(owner, '/prekeys'), { method: 'PUT', headers, body }),
+        () =>
+          fetchEdge(pathOf(owner, '/access'), {
             method: 'PUT',
             headers: { ...headers, 'Content-Type': 'application/json' },
             body,
           }),
-        () => ask(`/v1/mailboxes/${encodeURIComponent(envelopes() || 'x')}/messages`, { headers }),
+        () => fetchEdge(`/v1/mailboxes/${encodeURIComponent(envelopes() || 'x')}/messages`, { headers }),
       ])()
       // Some changed requests are still valid.
       if (status < 300) continue

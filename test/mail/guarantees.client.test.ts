@@ -84,7 +84,9 @@ describe('mail and links', () => {
     },
   )
 
-  it("a message to a peer's new tab does not overtake a message that is queued on the link to its crashed tab", async () => {
+  it("a message to a peer's new tab does not overtake a message that is queued on the link to its crashed tab", {
+    tags: ['slow'],
+  }, async () => {
     const [alice, identity] = [await open(), anIdentity()]
     const crashed = await openMailPeer(realEdge.url, identity)
     await hasMailbox(crashed)

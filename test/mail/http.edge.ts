@@ -2,7 +2,7 @@
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { encodePutRequest, type PutRequest } from '../../protocol/mail/frames.ts'
-import { type Answered, ask } from '../support/edge/request.ts'
+import { type Answered, fetchEdge } from '../support/edge/request.ts'
 import { passFor, type TestPass } from '../support/passes.ts'
 import type { MailOwner } from './participants.ts'
 import { pathOf } from './socket.edge.ts'
@@ -10,7 +10,7 @@ import { pathOf } from './socket.edge.ts'
 export const OCTETS = { 'Content-Type': 'application/octet-stream' }
 
 export function post(owner: Pick<MailOwner, 'text' | 'network'>, body: Uint8Array): Promise<Answered> {
-  return ask(pathOf(owner, '/messages'), { method: 'POST', headers: OCTETS, body })
+  return fetchEdge(pathOf(owner, '/messages'), { method: 'POST', headers: OCTETS, body })
 }
 
 export function put(owner: Pick<MailOwner, 'text' | 'network'>, request: PutRequest): Promise<Answered> {
@@ -26,7 +26,7 @@ export async function asOwner(
   const text = await passFor(owner.id, { network: owner.network, ...pass })
   const [path, query] = rest.split('?')
   const whole = pathOf(owner, path) + (query === undefined ? '' : `&${query}`)
-  return ask(whole, { ...init, headers: { Authorization: `Bearer ${text}`, ...init.headers } })
+  return fetchEdge(whole, { ...init, headers: { Authorization: `Bearer ${text}`, ...init.headers } })
 }
 
 export function allows(owner: MailOwner, keys = [owner.accessKey], strangers = true): Promise<Answered> {

@@ -8,6 +8,7 @@ import { killPeople } from './kills.ts'
 const timeout = 240_000
 
 it('mail survives kills of clients and of the edge, and arrives in order and once', {
+  tags: ['slow'],
   timeout,
 }, async () => {
   const seed = Math.floor(Math.random() * 2 ** 31)

@@ -8,7 +8,7 @@ import { HEAD_BYTES, ONE_TIME_BYTES } from '../../protocol/mail/crypto/prekey-pu
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { MAILBOX_FREE_DRAWS } from '../../protocol/mail/mailbox/limits.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
-import { ask, ORIGIN } from '../support/edge/request.ts'
+import { fetchEdge, ORIGIN } from '../support/edge/request.ts'
 import { passFor } from '../support/passes.ts'
 import { allows, asOwner, OCTETS, post, publishes, put } from './http.edge.ts'
 import { onDisk } from './mailbox-objects.edge.ts'
@@ -95,7 +95,7 @@ describe('a mailbox over HTTP', () => {
   it('requires an unknown sender to present a proof of work for this mailbox and envelope', async () => {
     await deployedWith({ PROOF_OF_WORK_BITS: '4' }, async () => {
       const [owner, other] = [await openOwner(), await openOwner()]
-      const { body } = await ask(pathOf(owner, '/prekeys'))
+      const { body } = await fetchEdge(pathOf(owner, '/prekeys'))
       expect(body).toEqual({
         bundle: null,
         challenge: expect.any(String),
@@ -137,7 +137,7 @@ describe('a mailbox that gets an unauthorized request', () => {
     const nobody = await newOwner()
     const { status, body } = await put(nobody, await contactPut(nobody))
     expect([status, body.error.code]).toEqual([404, 'no-such-mailbox'])
-    expect((await ask(pathOf(nobody, '/prekeys'))).body.error.code).toBe('no-such-mailbox')
+    expect((await fetchEdge(pathOf(nobody, '/prekeys'))).body.error.code).toBe('no-such-mailbox')
     expect((await asOwner(nobody, '/messages')).body.messages).toEqual([])
     const untouched = await onDisk((await newOwner()).id)
     expect(await onDisk(nobody.id)).toEqual(untouched)
@@ -168,7 +168,7 @@ describe('a mailbox that gets an unauthorized request', () => {
     for (const [authorization, wanted, code] of passes) {
       for (const [method, rest] of requests) {
         const headers: HeadersInit = authorization === undefined ? {} : { Authorization: authorization }
-        const { status, body } = await ask(pathOf(owner, rest), { method, headers })
+        const { status, body } = await fetchEdge(pathOf(owner, rest), { method, headers })
         expect([method, rest, status, body.error.code]).toEqual([method, rest, wanted, code])
       }
     }
@@ -243,7 +243,7 @@ describe('the mailbox API', () => {
       ['PUT', `${at}/messages`, pass, null, 405, 'method-not-allowed'],
     ]
     for (const [method, path, headers, body, wanted, code] of cases) {
-      const answered = await ask(path, { method, headers, body })
+      const answered = await fetchEdge(path, { method, headers, body })
       const said = [method, path, answered.status, answered.body.error.code]
       expect(said).toEqual([method, path, wanted, code])
       expect(JSON.stringify(answered.body)).not.toMatch(/\bat .*\.(?:ts|js)/)
@@ -272,7 +272,7 @@ describe('prekeys over HTTP', () => {
     const owner = await newOwner()
     const publication = await publicationOf(owner, 3)
     expect((await publishes(owner, publication)).body).toEqual({ oneTime: 3 })
-    const draw = async () => bytesIn((await ask(pathOf(owner, '/prekeys'))).body.bundle)
+    const draw = async () => bytesIn((await fetchEdge(pathOf(owner, '/prekeys'))).body.bundle)
     const first = await draw()
     expect((await publishes(owner, publication)).body).toEqual({ oneTime: 2 })
     const bundles = [first, await draw(), await draw(), await draw()]
@@ -290,13 +290,13 @@ describe('prekeys over HTTP', () => {
     await publishes(owner, await publicationOf(owner, 3))
     const next = await publicationOf(owner, 2)
     expect((await publishes(owner, next)).body).toEqual({ oneTime: 2 })
-    const { body } = await ask(pathOf(owner, '/prekeys'))
+    const { body } = await fetchEdge(pathOf(owner, '/prekeys'))
     expect(bytesIn(body.bundle).subarray(0, HEAD_BYTES)).toEqual(next.subarray(0, HEAD_BYTES))
   })
 
   it('are not used up by a request for the challenge alone', async () => {
     const owner = await newOwner()
-    const only = () => ask(pathOf(owner, '/prekeys').concat('&challenge=only'))
+    const only = () => fetchEdge(pathOf(owner, '/prekeys').concat('&challenge=only'))
     expect((await only()).status).toBe(404)
     const publication = await publicationOf(owner, 2)
     await publishes(owner, publication)
@@ -308,14 +308,14 @@ describe('prekeys over HTTP', () => {
     const at = { origin: ORIGIN, network: owner.network }
     const proof = await workProof(owner.id, challenge, envelope, at)
     expect((await put(owner, { priority: 'normal', ttlS: 60, proof, envelope })).status).toBe(201)
-    const other = await ask(pathOf(owner, '/prekeys').concat('&challenge=all'))
+    const other = await fetchEdge(pathOf(owner, '/prekeys').concat('&challenge=all'))
     expect([other.status, other.body.error.code]).toEqual([400, 'malformed'])
   })
 
   it('are not used up by a client that requests them repeatedly', async () => {
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, 64))
-    const asked = Array.from({ length: MAILBOX_FREE_DRAWS + 8 }, () => ask(pathOf(owner, '/prekeys')))
+    const asked = Array.from({ length: MAILBOX_FREE_DRAWS + 8 }, () => fetchEdge(pathOf(owner, '/prekeys')))
     const lengths = (await Promise.all(asked)).map(({ body }) => bytesIn(body.bundle).length)
     const drawn = lengths.filter((length) => length > HEAD_BYTES).length
     expect(drawn).toBe(MAILBOX_FREE_DRAWS)
@@ -339,6 +339,6 @@ describe('prekeys over HTTP', () => {
       const answered = await publishes(owner, body)
       expect([answered.status, answered.body.error.code]).toEqual([wanted, code])
     }
-    expect((await ask(pathOf(owner, '/prekeys'))).status).toBe(404)
+    expect((await fetchEdge(pathOf(owner, '/prekeys'))).status).toBe(404)
   })
 })

@@ -82,11 +82,11 @@ export async function killAgainAndAgain({ kills, cutsPerKill, seed, print }: Kil
         print?.(`${kill} kills: ${JSON.stringify(ledger.counts)}, ${ledger.faults.length} faults`)
     }
     await traffic.rest()
-    const figures = await statsOf(edge.url)
+    const metrics = await statsOf(edge.url)
     ledger.run++
     await edge.kill()
     const left = look()
-    for (const fault of faultsOf(figures, ledger, left.size)) ledger.fault(fault)
+    for (const fault of faultsOf(metrics, ledger, left.size)) ledger.fault(fault)
     // A put whose connection broke may be stored late, after its envelope was resent and acknowledged. The ledger tracks these cases.
     for (const id of left.keys())
       if (ledger.envelopes.get(id)?.taken !== true)
@@ -107,9 +107,9 @@ interface Stats {
 async function statsOf(url: string): Promise<Stats> {
   const untilMs = performance.now() + STATS_MS_MAX
   for (let before = ''; ; await sleep(3 * CROWDED.REPORT_EVERY_MS)) {
-    const figures = (await (await fetch(`${url}/network/queue/stats`)).json()) as Stats
-    if (JSON.stringify(figures.total) === before || performance.now() > untilMs) return figures
-    before = JSON.stringify(figures.total)
+    const metrics = (await (await fetch(`${url}/network/queue/stats`)).json()) as Stats
+    if (JSON.stringify(metrics.total) === before || performance.now() > untilMs) return metrics
+    before = JSON.stringify(metrics.total)
   }
 }
 

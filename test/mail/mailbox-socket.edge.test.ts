@@ -9,7 +9,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
-import { ask } from '../support/edge/request.ts'
+import { fetchEdge } from '../support/edge/request.ts'
 import { passFor } from '../support/passes.ts'
 import { allows, asOwner, publishes, put } from './http.edge.ts'
 import { letEnd, mailboxObject, onDisk } from './mailbox-objects.edge.ts'
@@ -131,7 +131,7 @@ describe('a mailbox owner', () => {
     const { pass } = await ownerSocket.next('pass')
     expect(readPass(pass)?.subject).toEqual(owner.id)
     const headers = { Authorization: `Bearer ${pass}` }
-    expect((await ask(pathOf(owner, '/messages'), { headers })).status).toBe(200)
+    expect((await fetchEdge(pathOf(owner, '/messages'), { headers })).status).toBe(200)
   })
 
   it('is notified when few prekeys are left', async () => {
@@ -139,8 +139,8 @@ describe('a mailbox owner', () => {
     await publishes(owner, await publicationOf(owner, MAILBOX_PREKEYS_LOW + 2))
     const ownerSocket = await MailSocket.owner(owner)
     expect((await ownerSocket.next('ready')).oneTimeLeft).toBe(MAILBOX_PREKEYS_LOW + 2)
-    await ask(pathOf(owner, '/prekeys'))
-    await ask(pathOf(owner, '/prekeys'))
+    await fetchEdge(pathOf(owner, '/prekeys'))
+    await fetchEdge(pathOf(owner, '/prekeys'))
     expect(await ownerSocket.next('prekeysLeft')).toEqual({ kind: 'prekeysLeft', left: MAILBOX_PREKEYS_LOW })
     expect(ownerSocket.of('prekeysLeft').length).toBe(1)
   })

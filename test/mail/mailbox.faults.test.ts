@@ -23,6 +23,8 @@ it('a mailbox loses no envelopes when its edge is killed', { timeout }, () =>
   survives({ kills: 6, cutsPerKill: 0 }),
 )
 
-it('a mailbox loses no envelopes when connections break in the middle of frames', { timeout }, () =>
-  survives({ kills: 1, cutsPerKill: 8 }),
+it(
+  'a mailbox loses no envelopes when connections break in the middle of frames',
+  { tags: ['slow'], timeout },
+  () => survives({ kills: 1, cutsPerKill: 8 }),
 )

@@ -6,7 +6,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { service } from '../monitoring/network.edge.ts'
-import { ask } from '../support/edge/request.ts'
+import { fetchEdge } from '../support/edge/request.ts'
 import { meterOf } from '../support/edge/row-meter.ts'
 import { seeded } from '../support/seeded-random.ts'
 import { allows, asOwner, put } from './http.edge.ts'
@@ -14,7 +14,7 @@ import { letEnd, mailboxObject, metricsObject } from './mailbox-objects.edge.ts'
 import { contactPut, idOf, type MailOwner, newOwner } from './participants.ts'
 import { MailSocket } from './socket.edge.ts'
 
-const stats = async (network: string) => (await ask(`/network/queue/stats?network=${network}`)).body
+const stats = async (network: string) => (await fetchEdge(`/network/queue/stats?network=${network}`)).body
 
 const mailboxOf = ({ id, network }: MailOwner) => mailboxObject(id, network)
 
@@ -44,7 +44,7 @@ describe('GET /network/queue/stats', () => {
       storage.sql.exec("SELECT name FROM sqlite_master WHERE name = 'sources'").toArray(),
     )
     expect(tables).toEqual([])
-    expect((await ask('/network/queue/stats?network=%20')).status).toBe(400)
+    expect((await fetchEdge('/network/queue/stats?network=%20')).status).toBe(400)
   })
 
   it('adds up the accepted, refused, waiting and acknowledged envelopes of all mailboxes', async () => {

@@ -4,7 +4,7 @@
 import { evictDurableObject, runDurableObjectAlarm } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { ask } from '../support/edge/request.ts'
+import { fetchEdge } from '../support/edge/request.ts'
 import { meterOf } from '../support/edge/row-meter.ts'
 import { allows, asOwner, publishes, put } from './http.edge.ts'
 import { mailboxObject, onDisk } from './mailbox-objects.edge.ts'
@@ -66,7 +66,7 @@ describe('mailbox rows: envelopes', () => {
       const counting = async (work: () => Promise<unknown>) => {
         const rows = await meter(owner)
         await work()
-        if (looks) expect((await ask('/network/queue/stats')).status).toBe(200)
+        if (looks) expect((await fetchEdge('/network/queue/stats')).status).toBe(200)
         const { statements, alarms } = await rows()
         written += statements + alarms
         await evictDurableObject(mailbox)

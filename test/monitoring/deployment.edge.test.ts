@@ -5,17 +5,17 @@ import { afterEach, expect, it, vi } from 'vitest'
 import { DAY_MS, HOUR_MS } from '../../protocol/core/base/units.ts'
 import { enters } from '../core/admission/gate-requests.edge.ts'
 import { ADMIN, administered } from '../support/edge/admin.ts'
-import { ask } from '../support/edge/request.ts'
+import { fetchEdge } from '../support/edge/request.ts'
 import { metricsObject, service } from './network.edge.ts'
 
 afterEach(() => void vi.useRealTimers())
 
 it('GET /network/metrics: requires the admin token, and matches its OpenAPI description', () =>
   administered(async () => {
-    expect((await ask('/network/metrics')).status).toBe(401)
-    expect((await ask('/network/metrics?range=week', { headers: ADMIN })).status).toBe(400)
+    expect((await fetchEdge('/network/metrics')).status).toBe(401)
+    expect((await fetchEdge('/network/metrics?range=week', { headers: ADMIN })).status).toBe(400)
     await (await enters('lobby', {})).welcomed()
-    const { body } = await ask('/network/metrics?range=day', { headers: ADMIN })
+    const { body } = await fetchEdge('/network/metrics?range=day', { headers: ADMIN })
     expect(body.refusals).toContainEqual({ name: 'admin-missing', count: 1 })
     expect(body.regions).toMatchObject([{ region: 'unknown', requests: 3, errors: 0 }])
   }))

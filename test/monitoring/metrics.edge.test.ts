@@ -7,7 +7,7 @@ import { askShard } from '../dht/shard-objects.edge.ts'
 import { allows, put } from '../mail/http.edge.ts'
 import { contactPut, newOwner } from '../mail/participants.ts'
 import { Metrics } from '../support/edge/metrics.ts'
-import { ask } from '../support/edge/request.ts'
+import { fetchEdge } from '../support/edge/request.ts'
 import { service, tell } from './network.edge.ts'
 import { summaryOf } from './summaries.ts'
 
@@ -22,16 +22,16 @@ describe('GET /metrics', () => {
     await allows(owner)
     await put(owner, await contactPut(owner, { priority: 'high' }))
     await expect.poll(async () => (await service.status('figures')).queues.total.depth).toBe(1)
-    const figures = await Metrics.read('?network=figures&network=silence')
-    expect(figures.value('waypost_network_mailboxes', { network: 'figures' })).toBe(1)
-    expect(figures.value('waypost_network_messages', { network: 'figures', priority: 'high' })).toBe(1)
-    expect(figures.value('waypost_network_messages', { network: 'silence' })).toBe(0)
-    expect(figures.value('waypost_network_peers', { network: 'silence' })).toBe(0)
-    expect(figures.value('waypost_network_health', { network: 'silence', status: 'unknown' })).toBe(1)
+    const metrics = await Metrics.read('?network=figures&network=silence')
+    expect(metrics.value('waypost_network_mailboxes', { network: 'figures' })).toBe(1)
+    expect(metrics.value('waypost_network_messages', { network: 'figures', priority: 'high' })).toBe(1)
+    expect(metrics.value('waypost_network_messages', { network: 'silence' })).toBe(0)
+    expect(metrics.value('waypost_network_peers', { network: 'silence' })).toBe(0)
+    expect(metrics.value('waypost_network_health', { network: 'silence', status: 'unknown' })).toBe(1)
     const many = Array.from({ length: 9 }, (_, i) => `network=n${i}`).join('&')
     await deployedWith({ NETWORK_VIEW: 'open' }, async () => {
-      expect((await ask(`/metrics?${many}`)).status).toBe(400)
-      expect((await ask('/metrics?network=%22')).status).toBe(400)
+      expect((await fetchEdge(`/metrics?${many}`)).status).toBe(400)
+      expect((await fetchEdge('/metrics?network=%22')).status).toBe(400)
     })
   })
 
@@ -45,8 +45,8 @@ describe('GET /metrics', () => {
     const calls = (of: Metrics) =>
       of.value('waypost_object_calls_total', { class: 'Bookkeeper', outcome: 'succeeded' })
     const before = calls(await Metrics.read())
-    const figures = await Metrics.read(`?network=${network}`)
-    const value = (name: string, more = {}) => figures.value(`waypost_network_${name}`, { network, ...more })
+    const metrics = await Metrics.read(`?network=${network}`)
+    const value = (name: string, more = {}) => metrics.value(`waypost_network_${name}`, { network, ...more })
     expect([value('peers'), value('rooms')]).toEqual([3, 2])
     expect([value('links', { path: 'direct' }), value('links', { path: 'relay' })]).toEqual([1, 0])
     expect([value('dht_shards', { state: 'whole' }), value('dht_shards', { state: 'split' })]).toEqual([1, 0])

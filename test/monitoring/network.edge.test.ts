@@ -6,7 +6,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { encodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { roomObject } from '../core/signaling-room/rooms.edge.ts'
-import { ask } from '../support/edge/request.ts'
+import { fetchEdge } from '../support/edge/request.ts'
 import { meterOf } from '../support/edge/row-meter.ts'
 import { joinOf, newPeer, RoomSocket } from '../support/edge/socket.ts'
 import { offerOf } from '../support/passes.ts'
@@ -65,16 +65,16 @@ describe('a network with reports', () => {
       expect(shown.peers.map(({ id }) => id).sort()).toEqual([peerIdText(one), peerIdText(other)].sort())
       expect(shown.rooms).toMatchObject([{ id: 0, name: 'lobby', members: 2 }])
       expect(shown.links).toEqual([{ a: 0, b: 1, path: 'direct', rttMs: 40 }])
-      const peer = await ask(`/network/peer/${peerIdText(one)}?network=${network}`, asAdmin)
+      const peer = await fetchEdge(`/network/peer/${peerIdText(one)}?network=${network}`, asAdmin)
       expect(peer.body).toMatchObject({
         id: peerIdText(one),
         rooms: [{ name: 'lobby' }],
         links: [{ peer: peerIdText(other), path: 'direct', rttMs: 40, oneSided: false }],
         blacklisted: null,
       })
-      expect((await ask(`/network/peer/${peerIdText(newPeer())}?network=${network}`, asAdmin)).status).toBe(
-        404,
-      )
+      expect(
+        (await fetchEdge(`/network/peer/${peerIdText(newPeer())}?network=${network}`, asAdmin)).status,
+      ).toBe(404)
     })
   })
 
@@ -86,7 +86,7 @@ describe('a network with reports', () => {
         say()
         await a.settled()
         expect(await health(network)).toMatchObject({ status: 'unknown', peers: 0, rooms: 0, history: [] })
-        expect((await ask(`/v1/bootstrap?network=${network}`)).body.reportEveryMs).toBe(0)
+        expect((await fetchEdge(`/v1/bootstrap?network=${network}`)).body.reportEveryMs).toBe(0)
       },
       { REPORT_EVERY_MS: 0 },
     )
@@ -262,6 +262,6 @@ describe('a hostile member', () => {
 
 it('GET /v1/bootstrap: returns the reporting interval', async () => {
   await watched(async () => {
-    expect((await ask('/v1/bootstrap')).body.reportEveryMs).toBe(EVERY_MS)
+    expect((await fetchEdge('/v1/bootstrap')).body.reportEveryMs).toBe(EVERY_MS)
   })
 })

@@ -7,7 +7,7 @@ import { encodeFeatureMessage } from '../../protocol/core/wire/feature-message.t
 import { type ClientReport, encodeReport } from '../../protocol/monitoring/client-report.ts'
 import { linkMetrics } from '../../protocol/monitoring/room-monitor.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
-import { ask } from '../support/edge/request.ts'
+import { fetchEdge } from '../support/edge/request.ts'
 import type { RoomSocket } from '../support/edge/socket.ts'
 import type { summaryOf } from './summaries.ts'
 
@@ -51,7 +51,7 @@ export const linkTo = (address: number, direct: boolean, roundTripMs?: number) =
 type Body = Record<string, unknown>
 
 export async function health(network: string): Promise<Body> {
-  return (await ask(`/network/health?network=${network}`)).body as unknown as Body
+  return (await fetchEdge(`/network/health?network=${network}`)).body as unknown as Body
 }
 
 export interface ShownTopology {
@@ -74,5 +74,6 @@ export interface ShownTopology {
 }
 
 export async function topology(network: string, query = '', init: RequestInit = {}): Promise<ShownTopology> {
-  return (await ask(`/network/topology?network=${network}${query}`, init)).body as unknown as ShownTopology
+  return (await fetchEdge(`/network/topology?network=${network}${query}`, init))
+    .body as unknown as ShownTopology
 }

@@ -19,7 +19,7 @@ let webhook: Webhook
 beforeAll(async () => {
   ;[browser, webhook] = await Promise.all([TestBrowser.launch(), Webhook.start()])
   const vars = { ADMIN_TOKEN, ALERT_URL: webhook.url, DASHBOARD: JSON.stringify(await packedDashboard([])) }
-  edge = await LocalEdge.start({ entry: 'test/monitoring/planted-fault.edge.ts', vars, heard: () => {} })
+  edge = await LocalEdge.start({ entry: 'test/monitoring/planted-fault.edge.ts', vars, onLog: () => {} })
 })
 afterAll(async () => {
   webhook?.stop()

@@ -8,7 +8,7 @@ import { WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
 import { TOPOLOGY_LINKS_MAX } from '../../protocol/monitoring/topology.ts'
 import { askWith } from '../core/signaling-room/rooms.edge.ts'
 import { fetchDescribed } from '../support/edge/openapi-response.ts'
-import { ask, ORIGIN } from '../support/edge/request.ts'
+import { fetchEdge, ORIGIN } from '../support/edge/request.ts'
 import { ADMIN_TOKEN, asAdmin, health, tell, topology, watched } from './network.edge.ts'
 import { idOf, summaryOf, type TestLink } from './summaries.ts'
 
@@ -39,11 +39,11 @@ describe('without the admin token', () => {
       const { peers, rooms, links } = await topology(network, '', asAdmin)
       expect([peers.length, rooms[0]?.name, links.length]).toEqual([2, 'our secret room', 1])
       const path = `/network/peer/${peerIdText(idOf(1))}?network=${network}`
-      expect((await ask(path)).body.error.code).toBe('admin-missing')
-      expect((await ask(path, asAdmin)).status).toBe(200)
+      expect((await fetchEdge(path)).body.error.code).toBe('admin-missing')
+      expect((await fetchEdge(path, asAdmin)).status).toBe(200)
       const wrong = { headers: { Authorization: `Bearer ${'B'.repeat(43)}` } }
       for (const each of [path, `/network/topology?network=${network}`, `/network/events?network=${network}`])
-        expect((await ask(each, wrong)).body.error.code).toBe('admin-wrong')
+        expect((await fetchEdge(each, wrong)).body.error.code).toBe('admin-wrong')
     })
   })
 
@@ -55,7 +55,7 @@ describe('without the admin token', () => {
           peers: [{ id: peerIdText(idOf(1)) }],
           rooms: [{ name: 'lobby' }],
         })
-        expect((await ask(`/network/peer/${peerIdText(idOf(1))}?network=open`)).status).toBe(200)
+        expect((await fetchEdge(`/network/peer/${peerIdText(idOf(1))}?network=open`)).status).toBe(200)
       },
       { NETWORK_VIEW: 'open' },
     )
@@ -101,7 +101,7 @@ describe('a large network', () => {
   })
 
   it.each(['0', '2001', '1.5', 'all', ''])('rejects a limit of %s', async (limit) => {
-    expect((await ask(`/network/topology?limit=${limit}`)).status).toBe(400)
+    expect((await fetchEdge(`/network/topology?limit=${limit}`)).status).toBe(400)
   })
 })
 
@@ -182,7 +182,7 @@ describe('GET /network/events', () => {
         await tell(network, more)
         expect(await events.next('peer-joined')).toEqual({ id: peerIdText(idOf(2)), region: 'apac' })
         expect(await events.next('refusals')).toEqual({ flooding: 3 })
-        await ask('/network/blacklist', {
+        await fetchEdge('/network/blacklist', {
           method: 'POST',
           headers: { ...asAdmin.headers, 'Content-Type': 'application/json' },
           body: JSON.stringify({ network, id: peerIdText(idOf(2)), reason: 'admin' }),
@@ -264,6 +264,6 @@ it('rejects anything but the exact admin token', async () => {
   await watched(async () => {
     const path = `/network/peer/${peerIdText(idOf(1))}`
     for (const token of [ADMIN_TOKEN.slice(1), `${ADMIN_TOKEN}A`, ''])
-      expect((await ask(path, { headers: { Authorization: `Bearer ${token}` } })).status).not.toBe(200)
+      expect((await fetchEdge(path, { headers: { Authorization: `Bearer ${token}` } })).status).not.toBe(200)
   })
 })

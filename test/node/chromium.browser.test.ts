@@ -26,7 +26,7 @@ it.each(['Node', 'the page'])('connects Node and Chromium over WebRTC when %s jo
   const chat = (await node.join(name)).channel('chat')
   await areDirect('webrtc', node)
   await expect.poll(async () => (await chat.send('hello')).via).toBe('direct')
-  await page.hears('hello')
+  await page.receives('hello')
   const onAddresses = new Promise((resolve) => chat.on('message', resolve))
   await page.sends('hello back')
   expect(await onAddresses).toBe('hello back')

@@ -10,7 +10,7 @@ import { encodePutRequest } from '../../protocol/mail/frames.ts'
 import { HOP_RECORD_BYTES } from '../../protocol/private/crypto/hop-record.ts'
 import { privateMailboxId, storedId } from '../../protocol/private/crypto/mailbox-id.ts'
 import type { HopList } from '../../protocol/private/directory.ts'
-import { ask } from '../support/edge/request.ts'
+import { fetchEdge } from '../support/edge/request.ts'
 import { newPeer } from '../support/edge/socket.ts'
 import { hash, passFor } from '../support/passes.ts'
 
@@ -20,7 +20,7 @@ const directoryOf = (network: string) =>
 
 async function post(network: string, path: string, peer: Uint8Array, body: object, asn?: number) {
   const address = asn === undefined ? {} : { 'CF-Connecting-IP': '203.0.113.7' }
-  return ask(`/v1/private/${path}?network=${network}`, {
+  return fetchEdge(`/v1/private/${path}?network=${network}`, {
     method: 'POST',
     headers: { Authorization: `Bearer ${await passFor(peer, { network })}`, ...address },
     body: body instanceof Uint8Array ? body : JSON.stringify(body),
@@ -29,7 +29,7 @@ async function post(network: string, path: string, peer: Uint8Array, body: objec
 }
 
 const list = async (network: string, since = 0) =>
-  (await ask(`/v1/private/hops?network=${network}&since=${since}`)).body as unknown as HopList
+  (await fetchEdge(`/v1/private/hops?network=${network}&since=${since}`)).body as unknown as HopList
 
 it('fills the layers evenly, and lists at most 24 hops', async () => {
   const layers: unknown[] = []
@@ -94,8 +94,8 @@ it('gives everyone the same list during a round, even if a hop changes its key a
 })
 
 it('refuses callers without a pass, and invalid bodies', async () => {
-  expect((await ask('/v1/private/hops', { method: 'POST', body: '{}' })).status).toBe(401)
-  expect((await ask('/network/private')).status).toBeGreaterThan(400)
+  expect((await fetchEdge('/v1/private/hops', { method: 'POST', body: '{}' })).status).toBe(401)
+  expect((await fetchEdge('/network/private')).status).toBeGreaterThan(400)
   const invalid = [{ users: -1 }, { users: 251 }, { records: [] }, { records: ['AAAA'] }, { layer: 'exit' }]
   for (const change of invalid)
     expect((await post('bad', 'hops', newPeer(), { ...APPLICATION, ...change })).status).toBe(400)

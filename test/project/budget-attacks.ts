@@ -146,7 +146,7 @@ export async function openSocket(url: string, path: string): Promise<WebSocket> 
   return socket
 }
 
-const visit = (kind: 'rooms' | 'topics', act?: (socket: WebSocket) => void) => async (url: string) => {
+const connectOnce = (kind: 'rooms' | 'topics', act?: (socket: WebSocket) => void) => async (url: string) => {
   const socket = await openSocket(url, `/v1/${kind}/${crypto.randomUUID()}`)
   act?.(socket)
   socket.close()
@@ -155,9 +155,9 @@ const visit = (kind: 'rooms' | 'topics', act?: (socket: WebSocket) => void) => a
 
 /** Actions that an address can still perform after its budget is exhausted. None of them is refused with `quota`. */
 export const NUISANCES = {
-  'joining rooms': visit('rooms'),
-  'subscribing to topics': visit('topics'),
-  'getting banned': visit('rooms', (socket) => {
+  'joining rooms': connectOnce('rooms'),
+  'subscribing to topics': connectOnce('topics'),
+  'getting banned': connectOnce('rooms', (socket) => {
     for (let sent = 0; sent < 60; sent++) socket.send(Uint8Array.of(0xee))
   }),
   'refused requests': async (url) => {

@@ -24,11 +24,11 @@ async function openSocket(edge: TestEdge) {
       socket.addEventListener(type, resolve as () => void, { once: true }),
     )
   await next('open')
-  const ask = async (text: string) => {
+  const roundTrip = async (text: string) => {
     socket.send(text)
     return (await next('message')).data
   }
-  return { socket, ask }
+  return { socket, roundTrip }
 }
 
 it('assigns addresses to clients, and spreads their requests over short-lived isolates', async () => {
@@ -49,8 +49,8 @@ it('meters calls, messages, pings, rows, stored bytes, alarms and awake time', a
   await get(edge, 'write')
   await edge.resetMeters()
   await get(edge, 'write')
-  const { ask } = await openSocket(edge)
-  for (const text of ['ping', 'x'.repeat(200), 'ping', 'x'.repeat(70_000), 'ping']) await ask(text)
+  const { roundTrip } = await openSocket(edge)
+  for (const text of ['ping', 'x'.repeat(200), 'ping', 'x'.repeat(70_000), 'ping']) await roundTrip(text)
   await get(edge, 'remind')
   await get(edge, 'linger')
   await edge.advance(DAY_MS)
@@ -78,28 +78,28 @@ it('reports the sequential calls of a request, excluding parallel and background
 
 it('keeps sockets open across evictions and deploys, and resets an object that stays busy', async () => {
   await using edge = await startFixture({ vars: { WORD: 'old' } })
-  const { socket, ask } = await openSocket(edge)
-  expect([await ask('a'), await ask('a')]).toEqual(['old 1', 'old 2'])
+  const { socket, roundTrip } = await openSocket(edge)
+  expect([await roundTrip('a'), await roundTrip('a')]).toEqual(['old 1', 'old 2'])
   expect(await edge.evict('Notes')).toBe(1)
-  expect(await ask('a')).toBe('old 1')
+  expect(await roundTrip('a')).toBe('old 1')
   await edge.deploy({ vars: { WORD: 'new' } })
-  expect(await ask('a')).toBe('new 1')
+  expect(await roundTrip('a')).toBe('new 1')
   await edge.advance(11_000)
-  expect(await ask('a')).toBe('new 1')
+  expect(await roundTrip('a')).toBe('new 1')
 
   await get(edge, 'linger')
   await edge.deploy({ vars: { WORD: 'newest' }, deferred: true })
-  expect(await ask('a')).toBe('new 2')
+  expect(await roundTrip('a')).toBe('new 2')
   await edge.advance(300_000)
   await expect.poll(() => socket.readyState).toBe(WebSocket.CLOSED)
 })
 
 it('evicts objects at random', async () => {
   await using edge = await startFixture({ cloud: { evictionsPerSecond: 10 } })
-  const { ask } = await openSocket(edge)
+  const { roundTrip } = await openSocket(edge)
   await expect
     .poll(() =>
-      ask('a')
+      roundTrip('a')
         .then(edge.meters)
         .then(({ wakeUps }) => wakeUps),
     )
@@ -133,11 +133,11 @@ it('runs the real edge, where room members can still exchange messages after a d
   await using edge = await startCloudEdge()
   const ada = await (await openClient(edge.url)).join('lobby')
   const bob = await (await openClient(edge.url)).join('lobby')
-  const heard: unknown[] = []
-  bob.channel('chat').on('message', (text) => heard.push(text))
+  const received: unknown[] = []
+  bob.channel('chat').on('message', (text) => received.push(text))
   await expect.poll(() => ada.peers.length).toBe(1)
   await edge.deploy({ deferred: true })
   await ada.channel('chat').send('hello')
-  await expect.poll(() => heard).toEqual(['hello'])
+  await expect.poll(() => received).toEqual(['hello'])
   expect((await edge.meters()).by.calls['SignalingRoom.fetch']).toBe(2)
 })

@@ -73,8 +73,8 @@ it.each([
 ] as const)('natKind() recognizes %s from the responses of two STUN servers', async (kind, mappings) => {
   const started = await Promise.all(mappings.map((mapping) => StunServer.start(mapping)))
   try {
-    const asked = await Promise.all(started.map(({ url }) => stunServers(url)))
-    expect(await natKind(asked.flat(), 300)).toBe(kind)
+    const addresses = await Promise.all(started.map(({ url }) => stunServers(url)))
+    expect(await natKind(addresses.flat(), 300)).toBe(kind)
   } finally {
     await Promise.all(started.map((server) => server.stop()))
   }

@@ -39,9 +39,9 @@ it.each([
     for (const waypost of [victim, senders.dht, senders.mail]) await join(waypost, name)
 
     for (const [feature, right] of Object.entries(RIGHT_OF_FEATURE)) {
-      const heard = new Set<string>()
-      hostOf(victim, feature).onMessage((from) => heard.add(`message of ${from.id}`))
-      hostOf(victim, feature).onStream((_, from) => heard.add(`stream of ${from.id}`))
+      const received = new Set<string>()
+      hostOf(victim, feature).onMessage((from) => received.add(`message of ${from.id}`))
+      hostOf(victim, feature).onStream((_, from) => received.add(`stream of ${from.id}`))
       for (const sender of [senders[right === 'dht' ? 'mail' : 'dht'], senders[right]]) {
         const host = hostOf(sender, feature)
         await host.send(hostOf(victim, feature).self.id, Uint8Array.of(255), { mayHandshake: true })
@@ -52,8 +52,8 @@ it.each([
           .catch(() => {})
       }
       const { id } = senders[right]
-      await expect.poll(() => heard.has(`stream of ${id}`)).toBe(true)
-      expect([feature, ...heard]).toEqual([feature, `message of ${id}`, `stream of ${id}`])
+      await expect.poll(() => received.has(`stream of ${id}`)).toBe(true)
+      expect([feature, ...received]).toEqual([feature, `message of ${id}`, `stream of ${id}`])
     }
   },
 )

@@ -16,10 +16,10 @@ const written = new Set(
 
 it('lists exactly the existing metrics in docs/operations.md', () => {
   expect(written.size).toBeGreaterThan(15)
-  const said = namesIn(read('docs/operations.md'))
-  expect([...written].filter((name) => !said.has(name))).toEqual([])
-  const strange = [...said].filter((name) => !written.has(name) && name !== 'waypost_network')
-  expect(strange).toEqual([])
+  const documented = namesIn(read('docs/operations.md'))
+  expect([...written].filter((name) => !documented.has(name))).toEqual([])
+  const unknown = [...documented].filter((name) => !written.has(name) && name !== 'waypost_network')
+  expect(unknown).toEqual([])
 })
 
 it('uses only existing metrics in docs/alerts.yml', () => {

@@ -80,15 +80,15 @@ it("the README's file example sends a file to the other page", async () => {
 
 it("the README's backup example restores an identity", async () => {
   const page = await openPage()
-  const said: string[] = []
+  const output: string[] = []
   for (let i = 0; i < 2; i++) {
     const lines = await run(page, `{${example('Keep the same identity across reloads')}}`)
     await logs(lines, 'the end')
-    said.push(...lines.slice(0, -1))
+    output.push(...lines.slice(0, -1))
   }
-  expect(said).toHaveLength(2)
-  expect(said[0]).toMatch(/^I am b[a-z2-7]{55}$/)
-  expect(said[1]).toBe(said[0])
+  expect(output).toHaveLength(2)
+  expect(output[0]).toMatch(/^I am b[a-z2-7]{55}$/)
+  expect(output[1]).toBe(output[0])
 })
 
 it("the README's mail example reaches an offline peer, even from a page that was offline itself", async () => {
@@ -103,11 +103,11 @@ it("the README's mail example reaches an offline peer, even from a page that was
   const code = example('Write to peers that are away').replace('to: bob', `to: '${id}'`)
   const saw = await run(alice, code)
   await logs(saw, 'sent by mailbox')
-  const heard = bob.evaluate(async (url) => {
+  const received = bob.evaluate(async (url) => {
     const mail = (await api.connect(url, { identity: 'bob' })).channel('mail')
     return new Promise((resolve) => mail.on('message', (text, { via }) => resolve([text, via])))
   }, edge.url)
-  expect(await heard).toEqual(['See you tomorrow', 'mailbox'])
+  expect(await received).toEqual(['See you tomorrow', 'mailbox'])
   await expect.poll(() => saw.join(), { timeout: 20_000 }).toMatch(/it is (delivered|read)/)
 
   await alice.reload()

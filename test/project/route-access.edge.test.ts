@@ -211,11 +211,11 @@ const edgeWith = (vars: object, authorize?: () => Access) =>
 const closedEdge = edgeWith({ TOKEN_SECRET, TOKENS_REVOKED: 'revoked' })
 const REFUSALS = /^(not-allowed|pass-\w+|admin-missing|admin-wrong)$/
 
-async function expectAdmitted(ask: typeof closedEdge, caller: Caller, admitted: readonly Policy[]) {
+async function expectAdmitted(probe: typeof closedEdge, caller: Caller, admitted: readonly Policy[]) {
   const wrong: string[] = []
   for (const [policy, routes] of Object.entries(POLICY))
     for (const at of routes) {
-      const { code } = await ask(await requestBy(at, caller))
+      const { code } = await probe(await requestBy(at, caller))
       if (admitted.includes(policy as Policy) ? code !== 'reached' : !REFUSALS.test(code))
         wrong.push(`${at}: ${code}`)
     }
@@ -234,10 +234,10 @@ describe.each([
     edgeWith({ NETWORK_VIEW: 'open' }),
     [['nothing', {}, [...OF_ANYONE, 'viewer']]],
   ],
-] as const)('access table, %s', (_, ask, rows) => {
+] as const)('access table, %s', (_, probe, rows) => {
   it.each<Row>(rows)(
     'a caller with %s reaches exactly the routes that the policy names',
-    (_, caller, admitted) => expectAdmitted(ask, caller, admitted),
+    (_, caller, admitted) => expectAdmitted(probe, caller, admitted),
   )
 })
 
@@ -254,10 +254,12 @@ describe('access table, with an authorize hook', () => {
 
   it("fields that the hook leaves undefined keep the token's limits", async () => {
     const fields = ['networks', 'rooms', 'readOnly', 'rights', 'expiresAt']
-    const ask = edgeWith({ TOKEN_SECRET }, () => Object.fromEntries(fields.map((name) => [name, undefined])))
-    await expectAdmitted(ask, user(limited), admitted)
-    await expectAdmitted(ask, user({ networks: ['other'] }), PUBLIC)
-    await expectAdmitted(ask, user({ readOnly: NAMES }), except('compat'))
+    const probe = edgeWith({ TOKEN_SECRET }, () =>
+      Object.fromEntries(fields.map((name) => [name, undefined])),
+    )
+    await expectAdmitted(probe, user(limited), admitted)
+    await expectAdmitted(probe, user({ networks: ['other'] }), PUBLIC)
+    await expectAdmitted(probe, user({ readOnly: NAMES }), except('compat'))
   })
 })
 

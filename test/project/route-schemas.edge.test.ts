@@ -8,7 +8,7 @@ import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { JSON_TYPE, roomName, type Schema } from '../../workers/core/schema.ts'
 import { type Parts, probeEdge, ROUTES, requestOf } from './route-probe.edge.ts'
 
-const ask = probeEdge({}, { changes: { access: 'public' } })
+const probe = probeEdge({}, { changes: { access: 'public' } })
 const isValid = (schema: Schema, value: unknown) =>
   new Validator(JSON.parse(JSON.stringify(schema)), '2020-12').validate(value).valid
 
@@ -55,18 +55,18 @@ function* variantsOf(at: string): Generator<readonly [what: string, parts: Parts
   const bodySchema = route.body?.content?.[JSON_TYPE]
   const path = examplesOf(route.path) as Record<string, string>
   const valid = { path, body: bodySchema && JSON.stringify(exampleOf(bodySchema)) }
-  for (const place of ['path', 'query', 'headers'] as const)
-    for (const [name, whole] of Object.entries(route[place] ?? {})) {
+  for (const location of ['path', 'query', 'headers'] as const)
+    for (const [name, whole] of Object.entries(route[location] ?? {})) {
       const schema = whole.type === 'array' ? (whole.items as Schema) : whole
       for (const value of valuesFor(schema).map(String)) {
         // An empty segment would change the path, and some characters are not allowed in headers.
-        if (place === 'path' ? value === '' : place === 'headers' && !/^[ -~]*$/.test(value)) continue
+        if (location === 'path' ? value === '' : location === 'headers' && !/^[ -~]*$/.test(value)) continue
         const typed = schema.type === 'integer' && value !== 'x' ? Number(value) : value
-        const parts = { ...valid, [place]: { ...(place === 'path' && path), [name]: value } }
+        const parts = { ...valid, [location]: { ...(location === 'path' && path), [name]: value } }
         yield [`${name}=${value.slice(0, 60)}`, parts, isValid(schema, typed)]
       }
       const twice = Array(2).fill([name, exampleOf(schema)])
-      if (place === 'query') yield [`${name} twice`, { ...valid, query: twice }, whole.type === 'array']
+      if (location === 'query') yield [`${name} twice`, { ...valid, query: twice }, whole.type === 'array']
     }
   if (bodySchema === undefined) return
   yield ['no JSON', { path, body: '{' }, false]
@@ -80,7 +80,7 @@ it('every route accepts exactly the parameters and JSON bodies that its schemas 
   let refusals = 0
   for (const at of Object.keys(ROUTES))
     for (const [what, parts, isAllowed] of variantsOf(at)) {
-      const { code } = await ask(requestOf(at, parts))
+      const { code } = await probe(requestOf(at, parts))
       if (code !== 'reached') refusals++
       const expected = isAllowed ? ['reached'] : ['bad-name', 'malformed', 'bad-request']
       if (!expected.includes(code)) wrong.push(`${at} with ${what}: ${code}`)

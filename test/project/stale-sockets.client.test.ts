@@ -82,11 +82,11 @@ async function openEverything(edge: TestEdge, name: string, options: NodeOptions
   const room = await waypost.join('team')
   const [topic, agreement] = [await openTopic(waypost, 'news'), await openAgreement(room)]
   const document = await openDocument(waypost, 'notes', { password: 'correct horse' })
-  const heard: unknown[] = []
-  room.channel('chat').on('message', (message) => heard.push(message))
-  waypost.channel('mail').on('message', (message) => heard.push(message))
-  topic.on('message', (message) => heard.push(message))
-  return { waypost, room, topic, agreement, document, heard }
+  const received: unknown[] = []
+  room.channel('chat').on('message', (message) => received.push(message))
+  waypost.channel('mail').on('message', (message) => received.push(message))
+  topic.on('message', (message) => received.push(message))
+  return { waypost, room, topic, agreement, document, received }
 }
 
 /** The sender shares no room with the recipients, so the messages go to their mailboxes. */
@@ -182,9 +182,9 @@ it.each([
       ada.agreement.propose('colour', 'red'),
       sendMail(edge, token, [ada.waypost.id, bob.waypost.id]),
     ])
-    await expect.poll(() => bob.heard.toSorted()).toEqual(['chat', 'mail', 'news'])
+    await expect.poll(() => bob.received.toSorted()).toEqual(['chat', 'mail', 'news'])
     await expect
-      .poll(() => [ada.heard, text(bob.document), bob.agreement.get('colour')?.value])
+      .poll(() => [ada.received, text(bob.document), bob.agreement.get('colour')?.value])
       .toEqual([['mail'], 'edit', 'red'])
     await expectOldSocketsClosed()
   },
@@ -212,8 +212,8 @@ it('stops an already connected client without a token from sending or receiving 
     saved(ada.document),
   ])
   await expectOldSocketsClosed()
-  expect([eve.heard, text(eve.document), eve.agreement.get('colour')]).toEqual([[], 'spam', undefined])
-  expect([ada.heard.includes('spam'), text(ada.document)]).toEqual([false, 'secret'])
+  expect([eve.received, text(eve.document), eve.agreement.get('colour')]).toEqual([[], 'spam', undefined])
+  expect([ada.received.includes('spam'), text(ada.document)]).toEqual([false, 'secret'])
 })
 
 it("closes a banned peer's open topic, agreement and document", { tags: ['slow'] }, async () => {

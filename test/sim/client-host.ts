@@ -14,14 +14,14 @@ import { framesOf } from '../../protocol/core/wire/batch.ts'
 import { PAYLOAD_AT } from '../../protocol/core/wire/frame-registry.ts'
 import { decode, type Lane } from '../../protocol/core/wire/frames.ts'
 import type { EdgeNode } from './edge-node.ts'
-import type { KeyedLink } from './encrypted-link.ts'
+import type { EncryptedLink } from './encrypted-link.ts'
 import { type ClientKeys, keyedLink } from './keyring.ts'
 import { LinkHost, type LinkListener } from './link-host.ts'
 import { MachineHost } from './machine-host.ts'
-import type { Line, LineEnd } from './network.ts'
+import type { Connection, ConnectionEnd } from './network.ts'
 import type { Random } from './random.ts'
 import { RosterView } from './roster-view.ts'
-import type { Planned, World } from './simulator.ts'
+import type { ScheduledEvent, World } from './simulator.ts'
 
 export interface ClientListener {
   delivered(to: Client, from: string, lane: Lane, data: Uint8Array): void
@@ -31,7 +31,7 @@ export interface ClientListener {
   failed(error: unknown): void
 }
 
-export type AnyLink = LinkHost | KeyedLink
+export type AnyLink = LinkHost | EncryptedLink
 
 export class Client {
   readonly name: string
@@ -43,7 +43,7 @@ export class Client {
   /** Connection ids of the peers that the application sees. */
   readonly present = new Set<string>()
   ended: string | undefined
-  line: Line | undefined
+  connection: Connection | undefined
   /** Called when the client ends, to close its connections as a browser does for a closed page. */
   readonly whenGone: (() => void)[] = []
   readonly #edge: EdgeNode
@@ -53,18 +53,18 @@ export class Client {
   readonly #listener: ClientListener
   /** Without keys, links are not encrypted. */
   readonly #keys: ClientKeys | undefined
-  readonly #lingering = new Map<string, Planned>()
-  #socket: { readonly id: number; readonly end: LineEnd } | undefined
+  readonly #lingering = new Map<string, ScheduledEvent>()
+  #socket: { readonly id: number; readonly end: ConnectionEnd } | undefined
   #turnEnds = false
   #lastEpoch = 0
   #gone = false
 
-  /** `life` is the number of the peer's session. Reloading a page keeps the peer but starts a new session. */
+  /** `generation` is the number of the peer's session. Reloading a page keeps the peer but starts a new session. */
   constructor(
     edge: EdgeNode,
     room: string,
     name: string,
-    life: number,
+    generation: number,
     listener: ClientListener,
     keys?: ClientKeys,
   ) {
@@ -76,7 +76,7 @@ export class Client {
     this.#listener = listener
     this.#keys = keys
     const peer = keys?.identity.id ?? world.random(`${name} peer`).bytes(32)
-    const random: Random = world.random(`${name} life ${life}`)
+    const random: Random = world.random(`${name} life ${generation}`)
     this.session = random.bytes(16)
     this.id = toBase64url(this.session)
     this.machine = new RoomClientMachine({
@@ -93,38 +93,38 @@ export class Client {
   }
 
   joins(): this {
-    this.#give({ kind: 'start' })
+    this.#dispatch({ kind: 'start' })
     return this
   }
 
   leaves(): void {
-    this.#give({ kind: 'leave' })
+    this.#dispatch({ kind: 'leave' })
     this.vanishes()
   }
 
   /** Simulates a crash, or a computer that never wakes up. No other node is notified. */
   vanishes(): void {
     this.#gone = true
-    this.line?.goesSilent()
+    this.connection?.goesSilent()
     this.#host.stop()
     for (const link of this.links.values()) link.stop()
     for (const end of this.whenGone) end()
-    for (const planned of this.#lingering.values()) planned.cancel()
+    for (const scheduled of this.#lingering.values()) scheduled.cancel()
   }
 
   networkChanges(): void {
-    this.#give({ kind: 'networkChanged' })
+    this.#dispatch({ kind: 'networkChanged' })
   }
 
   broadcasts(payload: Uint8Array): void {
-    this.#give({ kind: 'broadcast', token: 0, payload })
+    this.#dispatch({ kind: 'broadcast', token: 0, payload })
   }
 
   /** Returns false if the recipient is not in the room. */
   sends(to: string, token: number, lane: Lane, data: Uint8Array, ttlMs: number): boolean {
     const link = this.links.get(to)
     if (link === undefined || !this.present.has(to)) return false
-    link.give({ kind: 'send', token, lane, data, deadlineMs: this.#world.nowMs + ttlMs })
+    link.dispatch({ kind: 'send', token, lane, data, deadlineMs: this.#world.nowMs + ttlMs })
     return true
   }
 
@@ -136,14 +136,14 @@ export class Client {
     return !this.#gone && this.machine.state === 'joined'
   }
 
-  #give(input: RoomClientInput): void {
-    this.#host.give(input)
+  #dispatch(input: RoomClientInput): void {
+    this.#host.dispatch(input)
     const collects = input.kind === 'relay' || input.kind === 'broadcast' || input.kind === 'describe'
     if (!collects || this.#turnEnds) return
     this.#turnEnds = true
     this.#world.after(0, () => {
       this.#turnEnds = false
-      this.#host.give({ kind: 'endOfTurn' })
+      this.#host.dispatch({ kind: 'endOfTurn' })
     })
   }
 
@@ -151,7 +151,7 @@ export class Client {
     switch (effect.kind) {
       // Admission is not simulated. Every client gets a pass.
       case 'obtainPass':
-        return this.#give({ kind: 'pass', pass: 'a pass', renewAtMs: Number.POSITIVE_INFINITY })
+        return this.#dispatch({ kind: 'pass', pass: 'a pass', renewAtMs: Number.POSITIVE_INFINITY })
       case 'passRefused':
       case 'passRenewed':
         throw new Error(`${this.name}: ${effect.kind}`)
@@ -181,7 +181,7 @@ export class Client {
         if (effect.as === 'broadcast')
           this.#listener.broadcast(this, effect.from.connectionId, effect.payload)
         else if (effect.as === 'relay')
-          this.links.get(effect.from.connectionId)?.heard('relay', effect.payload)
+          this.links.get(effect.from.connectionId)?.receive('relay', effect.payload)
         return
       case 'ended':
         this.ended = effect.reason
@@ -195,19 +195,19 @@ export class Client {
   }
 
   #open({ socket, join }: Extract<RoomClientEffect, { kind: 'openSocket' }>): void {
-    const { line, end } = this.#edge.connect(this.name, this.#room, join)
+    const { connection, end } = this.#edge.connect(this.name, this.#room, join)
     const view = new RosterView()
-    this.line = line
+    this.connection = connection
     this.#socket = { id: socket, end }
     end.events = {
       message: (data) => {
         if (this.#gone || this.#socket?.id !== socket) return
-        if (typeof data === 'string') return this.#give({ kind: 'socketText', socket, text: data })
-        for (const frame of framesOf(data)) view.hear(decode(frame))
-        this.#give({ kind: 'socketMessage', socket, bytes: data })
+        if (typeof data === 'string') return this.#dispatch({ kind: 'socketText', socket, text: data })
+        for (const frame of framesOf(data)) view.receive(decode(frame))
+        this.#dispatch({ kind: 'socketMessage', socket, bytes: data })
       },
       closed: (code) => {
-        if (!this.#gone) this.#give({ kind: 'socketClosed', socket, code })
+        if (!this.#gone) this.#dispatch({ kind: 'socketClosed', socket, code })
       },
     }
   }
@@ -228,15 +228,15 @@ export class Client {
     this.#listener.departed(this, id)
     const link = this.links.get(id)
     link?.reachChanged()
-    this.#lingers(id, DEPARTED_GRACE_MS, () => this.#givesUp(id, link))
+    this.#lingers(id, DEPARTED_GRACE_MS, () => this.#abandons(id, link))
   }
 
-  #givesUp(id: string, link: AnyLink | undefined): void {
+  #abandons(id: string, link: AnyLink | undefined): void {
     // The peer left the room, but its direct connection still works, so keep the link.
     if (link?.machine.path === 'webrtc') {
-      return this.#lingers(id, DEPARTED_GRACE_MS, () => this.#givesUp(id, link))
+      return this.#lingers(id, DEPARTED_GRACE_MS, () => this.#abandons(id, link))
     }
-    link?.give({ kind: 'abandon' })
+    link?.dispatch({ kind: 'abandon' })
     this.#lingers(id, LINK_LINGER_MS, () => {
       link?.stop()
       this.links.delete(id)
@@ -253,7 +253,7 @@ export class Client {
     const listener: LinkListener = {
       delivered: (lane, data) => this.#listener.delivered(this, id, lane, data),
       settled: (token, outcome) => this.#listener.settled(this, token, outcome),
-      relay: (payload) => this.#give({ kind: 'relay', to: id, payload: withFront(payload) }),
+      relay: (payload) => this.#dispatch({ kind: 'relay', to: id, payload: withFront(payload) }),
       canRelay: () => this.machine.canReach(id),
       newEpoch: () => {
         // The epoch is the time in seconds. A second link within the same second gets the next number.

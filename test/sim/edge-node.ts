@@ -3,7 +3,7 @@
 import { DEFAULT_ROOM_CONFIG, type RoomConfig } from '../../protocol/core/room/server/config.ts'
 import { KEEP_ALIVE_PING, KEEP_ALIVE_PONG } from '../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
-import { Line, type LineEnd, type Network } from './network.ts'
+import { Connection, type ConnectionEnd, type Network } from './network.ts'
 import { RoomHost, type RoomSocketPort } from './room-host.ts'
 
 export const EDGE = 'edge'
@@ -12,7 +12,7 @@ export class EdgeNode {
   readonly network: Network
   readonly #config: RoomConfig
   readonly #rooms = new Map<string, RoomHost>()
-  readonly #lines = new Map<RoomSocketPort, Line>()
+  readonly #connections = new Map<RoomSocketPort, Connection>()
   #up = true
 
   constructor(network: Network, config: Partial<RoomConfig> = {}) {
@@ -27,17 +27,17 @@ export class EdgeNode {
   }
 
   /** Sends an upgrade request. It arrives after the round trips of TCP and TLS, if the edge is up and reachable. */
-  connect(from: string, room: string, join: JoinFrame): { line: Line; end: LineEnd } {
+  connect(from: string, room: string, join: JoinFrame): { connection: Connection; end: ConnectionEnd } {
     const { world } = this.network
-    const line = new Line(this.network, from, EDGE)
+    const connection = new Connection(this.network, from, EDGE)
     const arrivesMs = 5 * this.network.delayMs(from, EDGE)
     world.after(arrivesMs, () => {
       // The client died before the connection was open.
-      if (line.silent) return
-      if (this.#up && this.network.reaches(from, EDGE)) this.#accept(line, room, join)
-      else line.breaks()
+      if (connection.silent) return
+      if (this.#up && this.network.reaches(from, EDGE)) this.#accept(connection, room, join)
+      else connection.breaks()
     })
-    return { line, end: line.a }
+    return { connection, end: connection.a }
   }
 
   /** Evicts all room objects from memory between two events. Clients must not notice. */
@@ -50,8 +50,8 @@ export class EdgeNode {
     this.#up = false
     for (const room of this.#rooms.values()) {
       for (const socket of room.crash()) {
-        this.#lines.get(socket)?.breaks()
-        this.#lines.delete(socket)
+        this.#connections.get(socket)?.breaks()
+        this.#connections.delete(socket)
       }
     }
     this.network.world.after(downMs, () => {
@@ -59,15 +59,15 @@ export class EdgeNode {
     })
   }
 
-  #accept(line: Line, name: string, join: JoinFrame): void {
+  #accept(connection: Connection, name: string, join: JoinFrame): void {
     const { world } = this.network
     const room = this.room(name)
-    const end = line.b
+    const end = connection.b
     const socket: RoomSocketPort = {
       send: (message) => end.send(message),
       close: (code, reason) => end.close(code, reason),
     }
-    this.#lines.set(socket, line)
+    this.#connections.set(socket, connection)
     end.events = {
       message: (data) => {
         if (data === KEEP_ALIVE_PING) {
@@ -77,7 +77,7 @@ export class EdgeNode {
         else room.message(socket, data, world.nowMs)
       },
       closed: (_code, _reason, clean) => {
-        this.#lines.delete(socket)
+        this.#connections.delete(socket)
         room.gone(socket, clean, world.nowMs)
       },
     }

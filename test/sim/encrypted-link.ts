@@ -37,7 +37,7 @@ export interface DirectEnd extends Path {
   readonly via: 'webrtc'
 }
 
-export class KeyedLink {
+export class EncryptedLink {
   readonly machine: LinkMachine
   readonly secure: SecureLink
   readonly drops = new Map<string, number>()
@@ -61,19 +61,19 @@ export class KeyedLink {
     this.secure = new SecureLink(
       { ...keys, time },
       {
-        frame: (path, bytes) => this.#guarded(() => this.#host.give({ kind: 'frame', path, bytes })),
+        frame: (path, bytes) => this.#guarded(() => this.#host.dispatch({ kind: 'frame', path, bytes })),
         pathUp: (path) =>
-          this.#host.give(
+          this.#host.dispatch(
             path === 'relay' ? { kind: 'pathUp', path } : { kind: 'pathUp', path, health: new PathHealth() },
           ),
-        pathDown: (path) => this.#host.give({ kind: 'pathDown', path }),
+        pathDown: (path) => this.#host.dispatch({ kind: 'pathDown', path }),
         dropped: (reason) => this.#dropped(reason),
       },
     )
   }
 
-  give(input: LinkInput): void {
-    this.#host.give(input)
+  dispatch(input: LinkInput): void {
+    this.#host.dispatch(input)
     if (input.kind === 'send' && this.machine.path === undefined) this.secure.want()
   }
 
@@ -112,12 +112,12 @@ export class KeyedLink {
   }
 
   /** Ignores messages that arrive before the connection is known to be open, as a page does. */
-  heardDirectly(end: DirectEnd, channel: ChannelName, bytes: Uint8Array): void {
+  receiveDirect(end: DirectEnd, channel: ChannelName, bytes: Uint8Array): void {
     if (this.#direct === end) this.secure.receive(end, channel, bytes)
   }
 
   /** `room` may be omitted if there is only one room. */
-  heard(_path: 'relay', bytes: Uint8Array, room?: string): void {
+  receive(_path: 'relay', bytes: Uint8Array, room?: string): void {
     const relay = this.#relays.get(room ?? [...this.#relays.keys()][0] ?? '')
     if (relay === undefined || this.#stopped) return this.#dropped('unknown-peer')
     this.secure.receive(relay.path, 'control', bytes)
@@ -145,7 +145,7 @@ export class KeyedLink {
         return
       case 'deliver':
         this.#listener.delivered(effect.lane, effect.data)
-        return this.give({ kind: 'consumed', lane: effect.lane, bytes: effect.data.length })
+        return this.dispatch({ kind: 'consumed', lane: effect.lane, bytes: effect.data.length })
       case 'settled':
         this.#world.trace(this.#name, `settled ${effect.token} ${effect.outcome}`)
         return this.#listener.settled(effect.token, effect.outcome)

@@ -4,7 +4,7 @@ import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { type Identity, identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import type { RoomClientMachine } from '../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
-import { KeyedLink, type Seen } from './encrypted-link.ts'
+import { EncryptedLink, type Seen } from './encrypted-link.ts'
 import type { LinkListener } from './link-host.ts'
 import type { World } from './simulator.ts'
 import { toySuite } from './toy-suite.ts'
@@ -14,10 +14,10 @@ export interface ClientKeys {
   readonly identity: Identity
   /** Delivers a relayed message as a room might: duplicated, late or not at all. */
   readonly carried: (arrive: () => void) => void
-  readonly made: (link: KeyedLink) => void
+  readonly onLink: (link: EncryptedLink) => void
 }
 
-export interface RoomWeather {
+export interface RoomConditions {
   lossShare: number
   duplicateShare: number
   lateShare: number
@@ -27,9 +27,9 @@ const LATE_MS = 800
 
 /** Holds an identity for each name. They are created before the simulation starts, because key generation is asynchronous. */
 export class Keyring {
-  readonly room: RoomWeather = { lossShare: 0, duplicateShare: 0, lateShare: 0 }
+  readonly room: RoomConditions = { lossShare: 0, duplicateShare: 0, lateShare: 0 }
   /** The links of all clients, including closed links. */
-  readonly links: KeyedLink[] = []
+  readonly links: EncryptedLink[] = []
   readonly #world: World
   readonly #suite: Suite
   readonly #identities: ReadonlyMap<string, Identity>
@@ -60,7 +60,7 @@ export class Keyring {
         else arrive()
       }
     }
-    return { suite: this.#suite, identity, carried, made: (link) => this.links.push(link) }
+    return { suite: this.#suite, identity, carried, onLink: (link) => this.links.push(link) }
   }
 }
 
@@ -81,11 +81,11 @@ interface Linked {
   readonly keys: ClientKeys
 }
 
-export function keyedLink(client: Client, linked: Linked, listener: LinkListener): KeyedLink {
+export function keyedLink(client: Client, linked: Linked, listener: LinkListener): EncryptedLink {
   const { world, name, member, room, keys } = linked
   const { suite, identity, carried } = keys
   const { connectionId: id, peer } = member
-  const link = new KeyedLink(
+  const link = new EncryptedLink(
     {
       world,
       name,
@@ -98,7 +98,7 @@ export function keyedLink(client: Client, linked: Linked, listener: LinkListener
       failed: (error) => client.failed(error),
     },
   )
-  keys.made(link)
+  keys.onLink(link)
   return link
 }
 

@@ -5,17 +5,17 @@ import { roomsSchedule } from './rooms-schedule.ts'
 import { schedule } from './schedule.ts'
 
 /**
- * `town` tests encrypted links in one room with an edge and failures, `rooms` tests encrypted links in several rooms, and `streams` tests
+ * `sim` tests encrypted links in one room with an edge and failures, `rooms` tests encrypted links in several rooms, and `streams` tests
  * streams over links.
  */
-export const KINDS = ['town', 'rooms', 'streams'] as const
+export const KINDS = ['links', 'rooms', 'streams'] as const
 export type Kind = (typeof KINDS)[number]
 
 export const FAILING_SEEDS = new URL('failing-seeds.json', import.meta.url)
 
 /** Rejects if a check fails. */
 export async function playSchedule(kind: Kind, seed: number): Promise<void> {
-  if (kind === 'town') await schedule(seed)
+  if (kind === 'links') await schedule(seed)
   else if (kind === 'rooms') await roomsSchedule(seed)
   else runSchedule(seed)
 }

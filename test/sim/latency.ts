@@ -9,7 +9,7 @@ import type { Random } from './random.ts'
 /** Returns the one-way latency in ms, which is the same in both directions. */
 export type Latency = (from: string, to: string) => number
 
-export interface Place {
+export interface Position {
   readonly region: Region
   readonly x: number
   readonly y: number
@@ -29,16 +29,16 @@ const REGIONS = [
 ] as const
 
 export function seededLatency(random: Random): Latency {
-  const places = new Map<string, Place>()
-  const placeOf = (name: string) => {
-    const known = places.get(name)
+  const positions = new Map<string, Position>()
+  const positionOf = (name: string) => {
+    const known = positions.get(name)
     if (known !== undefined) return known
     // A node's position depends only on its name, not on the order of the calls.
-    const place = placed(random.fork(name))
-    places.set(name, place)
-    return place
+    const position = randomPosition(random.fork(name))
+    positions.set(name, position)
+    return position
   }
-  return (from, to) => oneWayMs(placeOf(from), placeOf(to))
+  return (from, to) => oneWayMs(positionOf(from), positionOf(to))
 }
 
 /** Returns a function that gives each host's region. For the same `random`, it matches the positions that `seededLatency` uses. */
@@ -60,16 +60,16 @@ function drawn(random: Random): (typeof REGIONS)[number] {
 }
 
 /** Returns the centre of a region, for use as a server's position. */
-export function centreOf(name: Region): Place {
+export function centreOf(name: Region): Position {
   const { region, x, y } = REGIONS.find((known) => known.region === name) ?? REGIONS[0]
   return { region, x, y, accessMs: 0 }
 }
 
-export function oneWayMs(a: Place, b: Place): number {
+export function oneWayMs(a: Position, b: Position): number {
   return (Math.hypot(a.x - b.x, a.y - b.y) + a.accessMs + b.accessMs) / 2
 }
 
-export function placed(random: Random): Place {
+export function randomPosition(random: Random): Position {
   const region = drawn(random)
   const spread = () => (random.unit() + random.unit() - 1) * 30
   return {

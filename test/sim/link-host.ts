@@ -33,32 +33,32 @@ export class LinkHost {
     this.#host = new MachineHost(world, name, this.machine, (effect) => this.#perform(effect))
   }
 
-  give(input: LinkInput): void {
-    this.#host.give(input)
+  dispatch(input: LinkInput): void {
+    this.#host.dispatch(input)
   }
 
   /** Restarts the relay path even if it was already up, because messages in flight may have been lost. */
   reachChanged(): void {
     const up = this.#listener.canRelay()
     if (!this.#relayUp && !up) return
-    if (this.#relayUp) this.give({ kind: 'pathDown', path: 'relay' })
+    if (this.#relayUp) this.dispatch({ kind: 'pathDown', path: 'relay' })
     this.#relayUp = up
-    if (up) this.give({ kind: 'pathUp', path: 'relay' })
+    if (up) this.dispatch({ kind: 'pathUp', path: 'relay' })
   }
 
   directUp(send: (frame: Uint8Array) => void): void {
     this.#direct = send
-    this.give({ kind: 'pathUp', path: 'webrtc', health: new PathHealth() })
+    this.dispatch({ kind: 'pathUp', path: 'webrtc', health: new PathHealth() })
   }
 
   directDown(): void {
     if (this.#direct === undefined) return
     this.#direct = undefined
-    this.give({ kind: 'pathDown', path: 'webrtc' })
+    this.dispatch({ kind: 'pathDown', path: 'webrtc' })
   }
 
-  heard(path: 'relay' | 'webrtc', bytes: Uint8Array): void {
-    this.give({ kind: 'frame', path, bytes })
+  receive(path: 'relay' | 'webrtc', bytes: Uint8Array): void {
+    this.dispatch({ kind: 'frame', path, bytes })
   }
 
   stop(): void {
@@ -73,7 +73,7 @@ export class LinkHost {
         return
       case 'deliver':
         this.#listener.delivered(effect.lane, effect.data)
-        return this.give({ kind: 'consumed', lane: effect.lane, bytes: effect.data.length })
+        return this.dispatch({ kind: 'consumed', lane: effect.lane, bytes: effect.data.length })
       case 'settled':
         this.#world.trace(this.#name, `settled ${effect.token} ${effect.outcome}`)
         return this.#listener.settled(effect.token, effect.outcome)

@@ -2,7 +2,7 @@
 // advancing.
 
 import type { Machine } from '../../protocol/core/base/machine-interface.ts'
-import type { Planned, World } from './simulator.ts'
+import type { ScheduledEvent, World } from './simulator.ts'
 
 /** A machine that wakes more often than this at a single instant is in an endless loop. */
 const WAKES_AT_ONCE_MAX = 100
@@ -15,7 +15,7 @@ export class MachineHost<Input, Effect> {
   readonly #inputs: (Input | { readonly kind: 'wake' })[] = []
   #running = false
   #stopped = false
-  #alarm: Planned | undefined
+  #alarm: ScheduledEvent | undefined
   #wokeAtMs = 0
   #wakes = 0
 
@@ -31,7 +31,7 @@ export class MachineHost<Input, Effect> {
     this.#perform = perform
   }
 
-  give(input: Input | { readonly kind: 'wake' }): void {
+  dispatch(input: Input | { readonly kind: 'wake' }): void {
     if (this.#stopped) return
     this.#inputs.push(input)
     if (this.#running) return
@@ -62,7 +62,7 @@ export class MachineHost<Input, Effect> {
     this.#wakes = this.#wokeAtMs === this.#world.nowMs ? this.#wakes + 1 : 0
     this.#wokeAtMs = this.#world.nowMs
     if (this.#wakes > WAKES_AT_ONCE_MAX)
-      throw new Error(`${this.#name} wakes in circles at ${this.#wokeAtMs}`)
-    this.give({ kind: 'wake' })
+      throw new Error(`${this.#name} keeps waking at ${this.#wokeAtMs} without time advancing`)
+    this.dispatch({ kind: 'wake' })
   }
 }

@@ -1,4 +1,4 @@
-// The simulated network, which can delay, lose, duplicate and reorder packets, and can be partitioned. A `Line` is a connection like a
+// The simulated network, which can delay, lose, duplicate and reorder packets, and can be partitioned. A `Connection` is a connection like a
 // WebSocket: ordered and reliable until it breaks, with or without a close event. `packet` is like an unreliable data channel, where each
 // packet is independent.
 
@@ -6,7 +6,7 @@ import type { Latency } from './latency.ts'
 import type { Random } from './random.ts'
 import type { World } from './simulator.ts'
 
-export interface Weather {
+export interface Conditions {
   /** Fraction of packets that are lost. Connections retransmit them after a delay. */
   readonly lossShare: number
   readonly duplicateShare: number
@@ -14,8 +14,8 @@ export interface Weather {
   readonly jitterMs: number
 }
 
-export const FINE: Weather = { lossShare: 0, duplicateShare: 0, jitterMs: 1 }
-export const ROUGH: Weather = { lossShare: 0.05, duplicateShare: 0.02, jitterMs: 60 }
+export const GOOD_NETWORK: Conditions = { lossShare: 0, duplicateShare: 0, jitterMs: 1 }
+export const POOR_NETWORK: Conditions = { lossShare: 0.05, duplicateShare: 0.02, jitterMs: 60 }
 
 /** Approximate delay before a connection retransmits a lost packet. */
 const RETRANSMIT_MS = 250
@@ -24,14 +24,14 @@ const RETRY_MS = 500
 
 export class Network {
   readonly world: World
-  weather: Weather
+  conditions: Conditions
   readonly #latency: Latency
   readonly #random: Random
   #islands: ReadonlyMap<string, number> = new Map()
 
-  constructor(world: World, weather: Weather, latency: Latency) {
+  constructor(world: World, conditions: Conditions, latency: Latency) {
     this.world = world
-    this.weather = weather
+    this.conditions = conditions
     this.#latency = latency
     this.#random = world.random('network')
   }
@@ -51,15 +51,15 @@ export class Network {
 
   /** Returns how long the next packet takes if it is not lost. */
   delayMs(from: string, to: string): number {
-    return this.#latency(from, to) + this.#random.unit() * this.weather.jitterMs
+    return this.#latency(from, to) + this.#random.unit() * this.conditions.jitterMs
   }
 
   lost(): boolean {
-    return this.#random.chance(this.weather.lossShare)
+    return this.#random.chance(this.conditions.lossShare)
   }
 
   duplicated(): boolean {
-    return this.#random.chance(this.weather.duplicateShare)
+    return this.#random.chance(this.conditions.duplicateShare)
   }
 
   /** Sends one packet. It may be lost, late, duplicated or out of order. */
@@ -73,7 +73,7 @@ export class Network {
   }
 }
 
-export interface LineEvents {
+export interface ConnectionEvents {
   message(data: Uint8Array | string): void
   /** Called once. `clean` is true if the other end closed the connection deliberately. */
   closed(code: number, reason: string, clean: boolean): void
@@ -83,13 +83,13 @@ type Parcel = { readonly data: Uint8Array | string } | { readonly code: number; 
 
 const ABNORMAL = 1006
 
-export class Line {
-  readonly a: LineEnd
-  readonly b: LineEnd
+export class Connection {
+  readonly a: ConnectionEnd
+  readonly b: ConnectionEnd
 
   constructor(network: Network, a: string, b: string) {
-    this.a = new LineEnd(network, a, b)
-    this.b = new LineEnd(network, b, a)
+    this.a = new ConnectionEnd(network, a, b)
+    this.b = new ConnectionEnd(network, b, a)
     this.a.other = this.b
     this.b.other = this.a
   }
@@ -112,13 +112,13 @@ export class Line {
   }
 }
 
-export class LineEnd {
-  events: LineEvents | undefined
-  other: LineEnd | undefined
+export class ConnectionEnd {
+  events: ConnectionEvents | undefined
+  other: ConnectionEnd | undefined
   readonly #network: Network
   readonly #name: string
   readonly #peer: string
-  readonly #underWay: { readonly atMs: number; readonly parcel: Parcel }[] = []
+  readonly #inFlight: { readonly atMs: number; readonly parcel: Parcel }[] = []
   #pumping = false
   #over = false
   #silent = false
@@ -141,7 +141,7 @@ export class LineEnd {
   }
 
   break(): void {
-    this.#underWay.length = 0
+    this.#inFlight.length = 0
     this.#silent = true
     const { world } = this.#network
     world.after(this.#network.delayMs(this.#peer, this.#name), () => this.#end(ABNORMAL, '', false))
@@ -159,14 +159,14 @@ export class LineEnd {
     const { world } = this.#network
     let delayMs = this.#network.delayMs(this.#name, this.#peer)
     while (this.#network.lost()) delayMs += RETRANSMIT_MS
-    const after = this.#underWay.at(-1)?.atMs ?? 0
-    this.#underWay.push({ atMs: Math.max(after, world.nowMs + delayMs), parcel })
+    const after = this.#inFlight.at(-1)?.atMs ?? 0
+    this.#inFlight.push({ atMs: Math.max(after, world.nowMs + delayMs), parcel })
     this.#pump()
   }
 
   /** Delivers the next message in order. Waits while a partition separates the ends. */
   #pump(): void {
-    const next = this.#underWay[0]
+    const next = this.#inFlight[0]
     if (this.#pumping || next === undefined) return
     this.#pumping = true
     this.#network.world.at(next.atMs, () => {
@@ -180,8 +180,8 @@ export class LineEnd {
         })
         return
       }
-      if (this.#underWay[0] === next) {
-        this.#underWay.shift()
+      if (this.#inFlight[0] === next) {
+        this.#inFlight.shift()
         this.other?.arrived(next.parcel)
       }
       this.#pump()

@@ -5,14 +5,14 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import type { Lane } from '../../protocol/core/wire/frames.ts'
-import { KeyedLine } from './encrypted-line.ts'
-import { KeyedLink, type Seen } from './encrypted-link.ts'
+import { EncryptedConnection } from './encrypted-connection.ts'
+import { EncryptedLink, type Seen } from './encrypted-link.ts'
 import type { Network } from './network.ts'
 import type { Random } from './random.ts'
 import type { World } from './simulator.ts'
 
 /** The address and session of a peer in a room. */
-interface Place {
+interface Membership {
   readonly address: number
   readonly session: Uint8Array
 }
@@ -20,9 +20,9 @@ interface Place {
 export class Room {
   readonly name: string
   /** The actual address and session of each peer in the room, by name. */
-  readonly truth = new Map<string, Place>()
+  readonly truth = new Map<string, Membership>()
   /** The addresses and sessions that each peer last learned from the room, by name. */
-  readonly told = new Map<string, ReadonlyMap<string, Place>>()
+  readonly known = new Map<string, ReadonlyMap<string, Membership>>()
   /** True if the room relays no messages. */
   silent = false
   /** True if the room gives each peer a wrong address for the other. */
@@ -33,7 +33,7 @@ export class Room {
   }
 }
 
-export interface Word {
+export interface SentMessage {
   readonly by: Person
   readonly lane: Lane
   readonly text: string
@@ -44,9 +44,9 @@ export interface Word {
 export class Person {
   readonly name: string
   readonly identity: Identity
-  life = 0
+  generation = 0
   session = new Uint8Array(16)
-  link!: KeyedLink
+  link!: EncryptedLink
   epoch = 0
 
   constructor(name: string, identity: Identity) {
@@ -61,11 +61,11 @@ export class RoomsOfTwo {
   readonly random: Random
   readonly rooms: readonly Room[]
   readonly people: readonly [Person, Person]
-  readonly words: Word[] = []
+  readonly messages: SentMessage[] = []
   readonly failures: unknown[] = []
   readonly #suite: Suite
   readonly #order = new Map<string, number>()
-  line: KeyedLine | undefined
+  connection: EncryptedConnection | undefined
   #addresses = 1
 
   constructor(world: World, network: Network, suite: Suite, identities: readonly [Identity, Identity]) {
@@ -85,8 +85,8 @@ export class RoomsOfTwo {
 
   /** Reloads a peer's page, which starts a new session. Both peers get a new link. */
   begins(person: Person): void {
-    person.life++
-    person.session = this.world.random(`${person.name} ${person.life}`).bytes(16)
+    person.generation++
+    person.session = this.world.random(`${person.name} ${person.generation}`).bytes(16)
     for (const each of this.people) this.#links(each)
     for (const room of this.rooms) if (room.truth.has(person.name)) this.enters(person, room)
   }
@@ -95,10 +95,10 @@ export class RoomsOfTwo {
     person.link?.stop()
     const { identity } = person
     const peer = this.other(person)
-    const link: KeyedLink = new KeyedLink(
+    const link: EncryptedLink = new EncryptedLink(
       {
         world: this.world,
-        name: `${person.name} ${person.life}`,
+        name: `${person.name} ${person.generation}`,
         keys: {
           suite: this.#suite,
           identity,
@@ -125,21 +125,21 @@ export class RoomsOfTwo {
   /** The peer joins at a new address. Each peer learns of it after its own delay. */
   enters(person: Person, room: Room): void {
     room.truth.set(person.name, { address: this.#addresses++, session: person.session })
-    this.tells(room)
+    this.notifies(room)
   }
 
   leaves(person: Person, room: Room): void {
     room.truth.delete(person.name)
-    this.tells(room)
+    this.notifies(room)
   }
 
   /** Notifies each peer of the current addresses, with a separate delay for each peer. */
-  tells(room: Room): void {
+  notifies(room: Room): void {
     for (const person of this.people) {
-      const { life } = person
+      const { generation } = person
       this.world.after(this.network.delayMs(room.name, person.name) + this.random.below(300), () => {
-        if (person.life !== life) return
-        room.told.set(person.name, new Map(room.truth))
+        if (person.generation !== generation) return
+        room.known.set(person.name, new Map(room.truth))
         person.link.reachChanged()
       })
     }
@@ -147,55 +147,58 @@ export class RoomsOfTwo {
 
   connects(swapped: boolean): void {
     const [a, b] = this.people
-    if (this.line?.over === false) return
-    this.line = KeyedLine.of(this.network, a, b, swapped)
+    if (this.connection?.over === false) return
+    this.connection = EncryptedConnection.of(this.network, a, b, swapped)
   }
 
-  says(by: Person, lane: Lane, bytes: number): void {
-    const token = this.words.length
+  sends(by: Person, lane: Lane, bytes: number): void {
+    const token = this.messages.length
     const text = `${token} ${'.'.repeat(bytes)}`
-    this.words.push({ by, lane, text, outcome: undefined, deliveries: 0 })
-    by.link.give({ kind: 'send', token, lane, data: utf8(text), deadlineMs: this.world.nowMs + 600_000 })
+    this.messages.push({ by, lane, text, outcome: undefined, deliveries: 0 })
+    by.link.dispatch({ kind: 'send', token, lane, data: utf8(text), deadlineMs: this.world.nowMs + 600_000 })
   }
 
   /** Messages that have no outcome yet, excluding those of ended sessions. */
-  get unsettled(): readonly Word[] {
-    return this.words.filter((word) => word.outcome === undefined && this.#lifeOf.get(word) !== 'over')
+  get unsettled(): readonly SentMessage[] {
+    return this.messages.filter(
+      (message) => message.outcome === undefined && this.#abandoned.get(message) !== 'over',
+    )
   }
 
-  readonly #lifeOf = new WeakMap<Word, 'over'>()
+  readonly #abandoned = new WeakMap<SentMessage, 'over'>()
 
-  forgetsWordsOf(person: Person): void {
-    for (const word of this.words)
-      if (word.by === person && word.outcome === undefined) this.#lifeOf.set(word, 'over')
+  abandonMessagesOf(person: Person): void {
+    for (const message of this.messages)
+      if (message.by === person && message.outcome === undefined) this.#abandoned.set(message, 'over')
   }
 
   #settled(token: number, outcome: string): void {
-    const word = this.words[token]
-    if (word === undefined || word.outcome !== undefined) throw new Error(`${token} settled twice`)
-    if (outcome === 'acknowledged' && word.deliveries === 0) throw new Error(`${token} acknowledged unheard`)
-    word.outcome = outcome
+    const message = this.messages[token]
+    if (message === undefined || message.outcome !== undefined) throw new Error(`${token} settled twice`)
+    if (outcome === 'acknowledged' && message.deliveries === 0)
+      throw new Error(`${token} was acknowledged but never delivered`)
+    message.outcome = outcome
   }
 
   #delivered(to: Person, lane: Lane, data: Uint8Array): void {
     const text = new TextDecoder().decode(data)
     const token = Number.parseInt(text, 10)
-    const word = this.words[token]
-    if (word?.text !== text || word.lane !== lane || word.by === to)
+    const message = this.messages[token]
+    if (message?.text !== text || message.lane !== lane || message.by === to)
       throw new Error(`${to.name} received a message that was never sent: ${text.slice(0, 40)}`)
     // Tokens are sequential, so they must increase on each lane for as long as both sessions last.
-    const key = `${to.name} ${to.life} ${word.lane}`
+    const key = `${to.name} ${to.generation} ${message.lane}`
     const before = this.#order.get(key) ?? -1
-    if (token <= before) throw new Error(`${to.name} heard ${token} after ${before}`)
+    if (token <= before) throw new Error(`${to.name} received ${token} after ${before}`)
     this.#order.set(key, token)
-    word.deliveries++
+    message.deliveries++
   }
 
   #seen(person: Person): readonly Seen[] {
     const them = this.other(person)
     return this.rooms.flatMap((room): Seen[] => {
-      const told = room.told.get(person.name)
-      const [ours, theirs] = [told?.get(person.name), told?.get(them.name)]
+      const known = room.known.get(person.name)
+      const [ours, theirs] = [known?.get(person.name), known?.get(them.name)]
       if (ours === undefined || theirs === undefined) return []
       // The room still has an earlier session of this peer.
       if (ours.session !== person.session) return []
@@ -209,12 +212,12 @@ export class RoomsOfTwo {
   #carries(from: Person, name: string, bytes: Uint8Array): void {
     const room = this.rooms.find((each) => each.name === name) as Room
     const to = this.other(from)
-    const named = room.told.get(from.name)?.get(to.name)?.address
-    const { life } = from
+    const named = room.known.get(from.name)?.get(to.name)?.address
+    const { generation } = from
     this.network.packet(from.name, to.name, () => {
-      if (room.silent || from.life !== life || room.truth.get(to.name)?.address !== named) return
+      if (room.silent || from.generation !== generation || room.truth.get(to.name)?.address !== named) return
       if (room.truth.get(from.name)?.session !== from.session) return
-      to.link.heard('relay', bytes.slice(), name)
+      to.link.receive('relay', bytes.slice(), name)
     })
   }
 }

@@ -14,7 +14,7 @@ export class RosterView {
   complete = false
   resumed = false
 
-  hear(frame: Frame): void {
+  receive(frame: Frame): void {
     switch (frame.kind) {
       case 'welcome':
         return this.#begin(frame.address, frame.resumed)

@@ -3,16 +3,16 @@
 
 import type { Lane } from '../../protocol/core/wire/frames.ts'
 import type { Client } from './client-host.ts'
-import { KeyedLine } from './encrypted-line.ts'
-import { Keyring, type RoomWeather } from './keyring.ts'
-import { FINE, ROUGH, type Weather } from './network.ts'
+import { EncryptedConnection } from './encrypted-connection.ts'
+import { Keyring, type RoomConditions } from './keyring.ts'
+import { type Conditions, GOOD_NETWORK, POOR_NETWORK } from './network.ts'
 import type { Random } from './random.ts'
-import { Town } from './room-story.ts'
-import { promisesKept } from './simulator.ts'
+import { RoomSimulation } from './room-simulation.ts'
+import { flushPromises } from './simulator.ts'
 
-const STORM: Weather = { lossShare: 0.2, duplicateShare: 0.1, jitterMs: 300 }
+const BAD_NETWORK: Conditions = { lossShare: 0.2, duplicateShare: 0.1, jitterMs: 300 }
 const LANES: readonly Lane[] = ['control', 'streams', 'service']
-const ROOMS: readonly RoomWeather[] = [
+const ROOMS: readonly RoomConditions[] = [
   { lossShare: 0, duplicateShare: 0, lateShare: 0 },
   { lossShare: 0.02, duplicateShare: 0.02, lateShare: 0.05 },
   { lossShare: 0.15, duplicateShare: 0.1, lateShare: 0.2 },
@@ -31,10 +31,10 @@ const ACKNOWLEDGED_MS = 60_000
 /** Without faults, new messages are acknowledged within this time. */
 const PATH_MS = 20_000
 
-export interface Told {
+export interface ScheduleResult {
   readonly seed: number | string
   readonly hash: string
-  readonly words: number
+  readonly messages: number
   readonly events: number
   readonly virtualMs: number
   /** How long it took after the faults ended for all earlier messages to settle, and then for new ones to be acknowledged. */
@@ -46,31 +46,31 @@ export interface Told {
   readonly drops: Readonly<Record<string, number>>
 }
 
-class Story {
-  readonly town: Town
+class Scenario {
+  readonly sim: RoomSimulation
   readonly #keys: Keyring
   readonly #names: readonly string[]
-  readonly #lines: KeyedLine[] = []
-  #calm = false
+  readonly #connections: EncryptedConnection[] = []
+  #isFaultFree = false
   /** Connection ids of reloaded pages. Messages to them may be abandoned. */
   readonly reloaded = new Set<string>()
 
-  constructor(town: Town, keys: Keyring, names: readonly string[]) {
-    this.town = town
+  constructor(sim: RoomSimulation, keys: Keyring, names: readonly string[]) {
+    this.sim = sim
     this.#keys = keys
     this.#names = names
   }
 
   async passes(ms: number): Promise<void> {
-    const { town } = this
-    await town.world.runsWithPromises(ms)
-    if (town.failures.length > 0) throw town.failures[0]
+    const { sim } = this
+    await sim.world.runsWithPromises(ms)
+    if (sim.failures.length > 0) throw sim.failures[0]
   }
 
-  async until(what: string, isSo: () => boolean, withinMs: number): Promise<number> {
-    const { world } = this.town
+  async until(what: string, condition: () => boolean, withinMs: number): Promise<number> {
+    const { world } = this.sim
     const sinceMs = world.nowMs
-    while (!isSo()) {
+    while (!condition()) {
       if (world.nowMs - sinceMs >= withinMs) throw new Error(`not ${what} within ${withinMs} ms`)
       await this.passes(100)
     }
@@ -79,101 +79,101 @@ class Story {
 
   /** Returns two different clients, or undefined if there are fewer than two. */
   pair(): [Client, Client] | undefined {
-    const { alive, random } = this.town
+    const { alive, random } = this.sim
     const all = [...alive.values()]
     const a = all.splice(random.below(all.length), 1)[0]
     const b = all.splice(random.below(all.length), 1)[0]
     return a === undefined || b === undefined ? undefined : [a, b]
   }
 
-  speaks(): void {
-    const { town } = this
-    const { random } = town
+  sendRandomMessages(): void {
+    const { sim } = this
+    const { random } = sim
     const [from, to] = this.pair() ?? []
     if (from === undefined || to === undefined) return
     const bytes = random.chance(0.08) ? random.below(120_000) : random.below(300)
-    for (let words = random.chance(0.1) ? 10 : 1; words > 0; words--)
-      town.tells(from, to, random.pick(LANES), bytes)
+    for (let messages = random.chance(0.1) ? 10 : 1; messages > 0; messages--)
+      sim.sends(from, to, random.pick(LANES), bytes)
   }
 
-  troubles(): void {
-    const { town } = this
-    const { random } = town
+  injectFault(): void {
+    const { sim } = this
+    const { random } = sim
     const [a, b] = this.pair() ?? []
     if (a === undefined || b === undefined) return
     random.pick([
       () => this.#connects(a, b),
       () => this.#connects(a, b),
       () => this.#connects(a, b, random.chance(0.3)),
-      () => this.#line((line) => line.closes()),
-      () => this.#line((line) => this.#silences(line)),
-      () => this.#line((line) => this.#silences(line)),
-      () => a.line?.breaks(),
-      () => a.line?.breaks(),
-      () => a.line?.goesSilent(),
+      () => this.#connection((connection) => connection.closes()),
+      () => this.#connection((connection) => this.#silences(connection)),
+      () => this.#connection((connection) => this.#silences(connection)),
+      () => a.connection?.breaks(),
+      () => a.connection?.breaks(),
+      () => a.connection?.goesSilent(),
       () => a.networkChanges(),
-      () => town.edge.evicts(),
-      () => town.edge.restarts(random.below(3_000)),
-      () => town.cutsOff(a, random.below(8_000)),
+      () => sim.edge.evicts(),
+      () => sim.edge.restarts(random.below(3_000)),
+      () => sim.cutsOff(a, random.below(8_000)),
       () => this.#reloads(a),
       () => this.#reloads(a),
-      () => this.#reloadsWhileHearing(a, b),
+      () => this.#reloadsWhileReceiving(a, b),
       () => this.#changesRoom(),
       () => this.#changesRoom(),
     ])()
   }
 
-  calms(): void {
-    const { town } = this
-    this.#calm = true
-    town.network.heal()
-    town.network.weather = FINE
+  endFaults(): void {
+    const { sim } = this
+    this.#isFaultFree = true
+    sim.network.heal()
+    sim.network.conditions = GOOD_NETWORK
     Object.assign(this.#keys.room, ROOMS[0])
-    for (const line of this.#lines) line.speaksAgain()
+    for (const connection of this.#connections) connection.resumes()
   }
 
   #connects(a: Client, b: Client, swapped = false): void {
-    const line = KeyedLine.between(this.town.network, a, b, swapped)
-    if (line !== undefined) this.#lines.push(line)
+    const connection = EncryptedConnection.between(this.sim.network, a, b, swapped)
+    if (connection !== undefined) this.#connections.push(connection)
   }
 
-  #line(then: (line: KeyedLine) => void): void {
-    const open = this.#lines.filter(({ over }) => !over)
-    if (open.length > 0) then(this.town.random.pick(open))
+  #connection(then: (connection: EncryptedConnection) => void): void {
+    const open = this.#connections.filter(({ over }) => !over)
+    if (open.length > 0) then(this.sim.random.pick(open))
   }
 
-  #silences(line: KeyedLine): void {
-    line.goesSilent()
-    this.town.world.after(this.town.random.exponential(8_000), () => line.speaksAgain())
+  #silences(connection: EncryptedConnection): void {
+    connection.goesSilent()
+    this.sim.world.after(this.sim.random.exponential(8_000), () => connection.resumes())
   }
 
   #reloads({ name, id }: Client): void {
     this.reloaded.add(id)
-    this.town.reloads(name)
+    this.sim.reloads(name)
   }
 
   /** Reloads a page while it receives long messages. Its new session must ignore the remaining parts of those messages. */
-  #reloadsWhileHearing(a: Client, b: Client): void {
-    const { town } = this
-    for (const lane of LANES) town.tells(b, a, lane, 20_000 + town.random.below(200_000))
-    town.world.after(town.random.below(1_500), () => {
-      if (!this.#calm && town.alive.get(a.name) === a) this.#reloads(a)
+  #reloadsWhileReceiving(a: Client, b: Client): void {
+    const { sim } = this
+    for (const lane of LANES) sim.sends(b, a, lane, 20_000 + sim.random.below(200_000))
+    sim.world.after(sim.random.below(1_500), () => {
+      if (!this.#isFaultFree && sim.alive.get(a.name) === a) this.#reloads(a)
     })
   }
 
   #changesRoom(): void {
-    Object.assign(this.#keys.room, this.town.random.pick(ROOMS))
+    Object.assign(this.#keys.room, this.sim.random.pick(ROOMS))
   }
 
   get complete(): boolean {
-    return this.town.alive.size === this.#names.length && this.town.agrees
+    return this.sim.alive.size === this.#names.length && this.sim.agrees
   }
 }
 
 /** Runs a schedule. Any error includes the seed. */
-export async function schedule(seed: number | string): Promise<Told> {
+export async function schedule(seed: number | string): Promise<ScheduleResult> {
   try {
-    return await tell(seed)
+    return await play(seed)
   } catch (error) {
     throw new Error(`seed ${seed}: ${error instanceof Error ? error.message : error}`, { cause: error })
   }
@@ -181,8 +181,8 @@ export async function schedule(seed: number | string): Promise<Told> {
 
 interface Pace {
   readonly lengthMs: number
-  readonly wordEveryMs: number
-  readonly troubleEveryMs: number
+  readonly messageEveryMs: number
+  readonly faultEveryMs: number
 }
 
 /**
@@ -190,49 +190,49 @@ interface Pace {
  */
 function paceOf(random: Random): Pace {
   const chance = random.unit()
-  if (chance < 0.001) return { lengthMs: 90_000_000, wordEveryMs: 600_000, troubleEveryMs: 14_400_000 }
-  if (chance < 0.015) return { lengthMs: 3_600_000, wordEveryMs: 30_000, troubleEveryMs: 600_000 }
-  const troubleEveryMs = random.pick([1_000, 4_000, 10_000])
-  return { lengthMs: 5_000 + random.below(60_000), wordEveryMs: 1_500, troubleEveryMs }
+  if (chance < 0.001) return { lengthMs: 90_000_000, messageEveryMs: 600_000, faultEveryMs: 14_400_000 }
+  if (chance < 0.015) return { lengthMs: 3_600_000, messageEveryMs: 30_000, faultEveryMs: 600_000 }
+  const faultEveryMs = random.pick([1_000, 4_000, 10_000])
+  return { lengthMs: 5_000 + random.below(60_000), messageEveryMs: 1_500, faultEveryMs }
 }
 
-async function tell(seed: number | string): Promise<Told> {
-  const ring: { keys?: Keyring } = {}
-  const town = new Town(seed, { keysOf: (name) => (ring.keys as Keyring).keysOf(name) })
-  const { world, random } = town
+async function play(seed: number | string): Promise<ScheduleResult> {
+  const lazy: { keys?: Keyring } = {}
+  const sim = new RoomSimulation(seed, { keysOf: (name) => (lazy.keys as Keyring).keysOf(name) })
+  const { world, random } = sim
   const names = Array.from({ length: random.chance(0.15) ? 3 : 2 }, (_, i) => `person ${i}`)
   const keys = await Keyring.of(world, names)
-  ring.keys = keys
-  const story = new Story(town, keys, names)
-  for (const name of names) town.joins(name)
-  await story.until('gathered', () => story.complete, 30_000)
+  lazy.keys = keys
+  const scenario = new Scenario(sim, keys, names)
+  for (const name of names) sim.joins(name)
+  await scenario.until('gathered', () => scenario.complete, 30_000)
 
-  town.network.weather = random.pick([FINE, ROUGH, STORM])
+  sim.network.conditions = random.pick([GOOD_NETWORK, POOR_NETWORK, BAD_NETWORK])
   Object.assign(keys.room, random.pick(ROOMS))
   const pace = paceOf(random)
   const untilMs = world.nowMs + pace.lengthMs
-  const speak = () => {
+  const sendMessages = () => {
     if (world.nowMs >= untilMs) return
-    story.speaks()
-    world.after(random.exponential(pace.wordEveryMs), speak)
+    scenario.sendRandomMessages()
+    world.after(random.exponential(pace.messageEveryMs), sendMessages)
   }
-  const trouble = () => {
+  const injectFaults = () => {
     if (world.nowMs >= untilMs) return
-    story.troubles()
-    world.after(random.exponential(pace.troubleEveryMs), trouble)
+    scenario.injectFault()
+    world.after(random.exponential(pace.faultEveryMs), injectFaults)
   }
-  speak()
-  trouble()
-  await story.passes(untilMs - world.nowMs)
-  story.calms()
-  const { settledMs, pathMs } = await endsWell(story)
+  sendMessages()
+  injectFaults()
+  await scenario.passes(untilMs - world.nowMs)
+  scenario.endFaults()
+  const { settledMs, pathMs } = await checkRecovery(scenario)
   const drops: Record<string, number> = {}
   for (const link of keys.links)
     for (const [reason, times] of link.drops) drops[reason] = (drops[reason] ?? 0) + times
   return {
     seed,
     hash: world.hash,
-    words: town.sent.length,
+    messages: sim.sent.length,
     events: world.ran,
     virtualMs: world.passedMs,
     settledMs,
@@ -244,31 +244,36 @@ async function tell(seed: number | string): Promise<Told> {
 }
 
 /** Checks that all clients see each other, that no message is unsettled, and that new messages arrive soon. */
-async function endsWell(story: Story): Promise<{ settledMs: number; pathMs: number }> {
-  const { town } = story
-  const calmAtMs = town.world.nowMs
-  await story.until('agreed', () => story.complete, SETTLES_MS)
-  const ofTheLiving = () => town.unsettled.filter(({ by }) => town.alive.get(by.name) === by)
-  await story.until('all acknowledged', () => story.complete && ofTheLiving().length === 0, ACKNOWLEDGED_MS)
-  const settledMs = town.world.nowMs - calmAtMs
-  const all = [...town.alive.values()]
-  const last = town.sent.length
+async function checkRecovery(scenario: Scenario): Promise<{ settledMs: number; pathMs: number }> {
+  const { sim } = scenario
+  const faultsEndedAtMs = sim.world.nowMs
+  await scenario.until('agreed', () => scenario.complete, SETTLES_MS)
+  const ofRunningClients = () => sim.unsettled.filter(({ by }) => sim.alive.get(by.name) === by)
+  await scenario.until(
+    'all acknowledged',
+    () => scenario.complete && ofRunningClients().length === 0,
+    ACKNOWLEDGED_MS,
+  )
+  const settledMs = sim.world.nowMs - faultsEndedAtMs
+  const all = [...sim.alive.values()]
+  const last = sim.sent.length
   for (const from of all)
     for (const to of all)
       for (const lane of LANES)
-        if (from !== to && !town.tells(from, to, lane)) throw new Error('nobody to tell')
-  const pathMs = await story.until(
+        if (from !== to && !sim.sends(from, to, lane)) throw new Error(`${from.name} does not see ${to.name}`)
+  const pathMs = await scenario.until(
     'a path',
-    () => town.sent.slice(last).every(({ outcome }) => outcome !== undefined),
+    () => sim.sent.slice(last).every(({ outcome }) => outcome !== undefined),
     PATH_MS,
   )
-  for (const { by, to, outcome, deliveries, text } of town.sent) {
+  for (const { by, to, outcome, deliveries, text } of sim.sent) {
     const who = `${text.slice(0, 8)} of ${by.name} to ${to.slice(-8)}`
-    const livesThrough = town.alive.get(by.name) === by
-    if (outcome === 'acknowledged' && deliveries === 0) throw new Error(`${who} acknowledged, and not heard`)
-    const abandoned = outcome === 'abandoned' && story.reloaded.has(to)
-    if (livesThrough && outcome !== 'acknowledged' && !abandoned) throw new Error(`${who}: ${outcome}`)
+    const hasSurvived = sim.alive.get(by.name) === by
+    if (outcome === 'acknowledged' && deliveries === 0)
+      throw new Error(`${who} was acknowledged but never delivered`)
+    const abandoned = outcome === 'abandoned' && scenario.reloaded.has(to)
+    if (hasSurvived && outcome !== 'acknowledged' && !abandoned) throw new Error(`${who}: ${outcome}`)
   }
-  await promisesKept()
+  await flushPromises()
   return { settledMs, pathMs }
 }

@@ -7,16 +7,17 @@ import type { World } from './simulator.ts'
 const WAKES_AT_ONCE_MAX = 100
 
 export function simulatedTime(world: World, name: string, failed: (error: unknown) => void): Time {
-  let rangAtMs = 0
-  let rings = 0
+  let firedAtMs = 0
+  let firings = 0
   return {
     nowMs: () => world.nowMs,
-    setAlarm: (atMs, ring) => {
+    setAlarm: (atMs, fire) => {
       const planned = world.at(atMs, () => {
-        rings = rangAtMs === world.nowMs ? rings + 1 : 0
-        rangAtMs = world.nowMs
-        if (rings > WAKES_AT_ONCE_MAX) failed(new Error(`${name} wake in circles at ${world.nowMs}`))
-        else ring()
+        firings = firedAtMs === world.nowMs ? firings + 1 : 0
+        firedAtMs = world.nowMs
+        if (firings > WAKES_AT_ONCE_MAX)
+          failed(new Error(`${name} keeps waking at ${world.nowMs} without time advancing`))
+        else fire()
       })
       return { atMs, cancel: () => planned.cancel() }
     },

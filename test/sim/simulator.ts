@@ -4,14 +4,14 @@
 import { fnv1a, Random } from './random.ts'
 
 /** An arbitrary start time, since machines only compare times. */
-export const BEGAN_AT_MS = 1_800_000_000_000
+export const START_TIME_MS = 1_800_000_000_000
 
-export interface Planned {
+export interface ScheduledEvent {
   readonly atMs: number
   cancel(): void
 }
 
-interface Event extends Planned {
+interface Event extends ScheduledEvent {
   /** Events with the same time run in the order in which they were scheduled. */
   readonly seq: number
   run: (() => void) | undefined
@@ -21,7 +21,7 @@ export class World {
   readonly seed: number | string
   readonly #random: Random
   readonly #heap: Event[] = []
-  #nowMs = BEGAN_AT_MS
+  #nowMs = START_TIME_MS
   #seq = 0
   #hash = 0x811c9dc5
   #ran = 0
@@ -36,7 +36,7 @@ export class World {
   }
 
   get passedMs(): number {
-    return this.#nowMs - BEGAN_AT_MS
+    return this.#nowMs - START_TIME_MS
   }
 
   /** The hash of all events that were traced so far. */
@@ -58,7 +58,7 @@ export class World {
   }
 
   /** Schedules an event. If the time is in the past, the event runs now, after those that are already due. */
-  at(atMs: number, run: () => void): Planned {
+  at(atMs: number, run: () => void): ScheduledEvent {
     const event: Event = {
       atMs: Math.max(atMs, this.#nowMs),
       seq: this.#seq++,
@@ -71,7 +71,7 @@ export class World {
     return event
   }
 
-  after(ms: number, run: () => void): Planned {
+  after(ms: number, run: () => void): ScheduledEvent {
     return this.at(this.#nowMs + ms, run)
   }
 
@@ -95,15 +95,15 @@ export class World {
   }
 
   /** Like `runs`, but waits after each event for the promises that it started. */
-  async runsWithPromises(ms: number, wait = promisesKept): Promise<void> {
+  async runsWithPromises(ms: number, wait = flushPromises): Promise<void> {
     const untilMs = this.#nowMs + ms
     while (this.step(untilMs)) await wait()
   }
 
   /** Runs until the condition is true, and returns how long that took. Throws after `withinMs`. */
-  runsUntil(what: string, isSo: () => boolean, withinMs: number, everyMs = 100): number {
+  runsUntil(what: string, condition: () => boolean, withinMs: number, everyMs = 100): number {
     const sinceMs = this.#nowMs
-    while (!isSo()) {
+    while (!condition()) {
       if (this.#nowMs - sinceMs >= withinMs) {
         throw new Error(`seed ${this.seed}: not ${what} within ${withinMs} ms`)
       }
@@ -142,7 +142,7 @@ export class World {
 }
 
 /** Resolves once all promises that are not waiting for I/O have settled. */
-export function promisesKept(): Promise<void> {
+export function flushPromises(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve))
 }
 

@@ -20,14 +20,15 @@ const digest = (content: string | Uint8Array) => createHash('sha256').update(con
 /** Returns the output of esbuild for these options: the text of each file, by name. */
 export async function bundled(options: BuildOptions, folder = FOLDER): Promise<ReadonlyMap<string, string>> {
   const path = join(folder, `${digest(JSON.stringify([version, options]))}.json`)
-  const { files } = kept(path) ?? (await made(options, path))
+  const { files } = readCached(path) ?? (await buildAndCache(options, path))
   return new Map(Object.entries(files))
 }
 
-function kept(path: string): Bundle | undefined {
+function readCached(path: string): Bundle | undefined {
   try {
     const bundle: Bundle = JSON.parse(readFileSync(path, 'utf8'))
-    for (const [input, held] of Object.entries(bundle.inputs)) if (digestOf(input) !== held) return undefined
+    for (const [input, cachedDigest] of Object.entries(bundle.inputs))
+      if (digestOf(input) !== cachedDigest) return undefined
     return bundle
   } catch {
     // The bundle is not in the cache, or a source file was deleted.
@@ -35,7 +36,7 @@ function kept(path: string): Bundle | undefined {
   }
 }
 
-async function made(options: BuildOptions, path: string): Promise<Bundle> {
+async function buildAndCache(options: BuildOptions, path: string): Promise<Bundle> {
   const { outputFiles, metafile } = await build({
     ...options,
     absWorkingDir: root,

@@ -8,12 +8,12 @@ import type { Plugin as BundlerPlugin } from 'esbuild'
 import type { Plugin } from 'vitest/config'
 
 const BITS = 4
-const NAME = `places of ${BITS} bits`
+const NAME = `node ids of ${BITS} bits`
 const FILE = /\/protocol\/dht\/mesh\/crypto\/node-id\.ts$/
 
 function cheapened(code: string): string {
   const cheap = code.replace(/(DHT_NODE_PROOF_OF_WORK_BITS = )\d+/, `$1${BITS}`)
-  if (cheap === code) throw new Error('nothing there says what a place costs')
+  if (cheap === code) throw new Error('node-id.ts no longer declares DHT_NODE_PROOF_OF_WORK_BITS')
   return cheap
 }
 

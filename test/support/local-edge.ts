@@ -46,7 +46,7 @@ export interface EdgeOptions {
   /** Additional Durable Object classes exported by `entry`. Each is bound under its class name. */
   readonly classes?: readonly string[]
   /** Receives the edge's log output, which otherwise goes to the terminal. */
-  readonly heard?: (text: string) => void
+  readonly onLog?: (text: string) => void
   /** Runs the edge inside the simulated platform of `waypost/test`, for tests that also kill or freeze it. Clients keep their loopback address. */
   readonly cloud?: CloudOptions
 }
@@ -56,7 +56,7 @@ export class LocalEdge {
   readonly #folder = mkdtempSync(join(tmpdir(), 'waypost-edge-'))
   #child: ChildProcess | undefined
   #orphaned: () => void = () => {}
-  #heard: ((text: string) => void) | undefined
+  #onLog: ((text: string) => void) | undefined
   readonly #toml: string
   #ticker: NodeJS.Timeout | undefined
   /** How many objects the platform has evicted at random. */
@@ -73,11 +73,11 @@ export class LocalEdge {
     repository = root,
     entry,
     classes = [],
-    heard,
+    onLog,
     cloud,
   }: EdgeOptions = {}): Promise<LocalEdge> {
     const edge = new LocalEdge(await freePort(), repository, classes)
-    edge.#heard = heard
+    edge.#onLog = onLog
     mkdirSync(edge.objects)
     if (cloud === undefined) {
       const worker = await bundled({
@@ -118,17 +118,17 @@ export class LocalEdge {
 
   /** Starts the process without waiting for it to listen, so that a test can kill it during startup. */
   spawn(): ChildProcess {
-    const heard = this.#heard
+    const onLog = this.#onLog
     const { default: binary } = createRequire(import.meta.url)('workerd') as { default: string }
     const child = spawn(binary, ['serve', '--experimental', '--control-fd=3', this.#config], {
       stdio: [
         'ignore',
-        ...(heard === undefined ? (['inherit', 'inherit'] as const) : (['pipe', 'pipe'] as const)),
+        ...(onLog === undefined ? (['inherit', 'inherit'] as const) : (['pipe', 'pipe'] as const)),
         'pipe',
       ],
     })
-    for (const stream of heard === undefined ? [] : [child.stdout, child.stderr])
-      stream?.on('data', (chunk: Buffer) => heard?.(chunk.toString()))
+    for (const stream of onLog === undefined ? [] : [child.stdout, child.stderr])
+      stream?.on('data', (chunk: Buffer) => onLog?.(chunk.toString()))
     this.#child = child
     this.#orphaned = () => child.kill('SIGKILL')
     process.once('exit', this.#orphaned)

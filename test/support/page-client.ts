@@ -15,7 +15,7 @@ import { newRoom } from './clients.ts'
 import { comingFrom } from './local-edge.ts'
 import type { Report } from './report.ts'
 
-export interface Heard {
+export interface Received {
   readonly from: string
   /** Large byte arrays are recorded only by their length, so that they do not distort memory measurements. */
   readonly message: unknown
@@ -26,7 +26,7 @@ export interface Heard {
 interface Tab {
   readonly waypost: Waypost
   readonly room: Room
-  readonly heard: Heard[]
+  readonly received: Received[]
   /** Events as text, such as `join ID`. */
   readonly events: string[]
 }
@@ -74,12 +74,12 @@ export class PageClient {
       async ([edge, name, options, presence]) => {
         const waypost = await sdk.connect(edge, options)
         const room = await waypost.join(name, { presence: JSON.parse(presence) as Fields })
-        const heard: Heard[] = []
+        const received: Received[] = []
         const events: string[] = []
-        globalThis.tab = { waypost, room, heard, events }
+        globalThis.tab = { waypost, room, received, events }
         room.channel('chat').on('message', (message, { from, via }) => {
           const isLong = message instanceof Uint8Array && message.length > 1024
-          heard.push({ from: from.id, message: isLong ? { bytes: message.length } : message, via })
+          received.push({ from: from.id, message: isLong ? { bytes: message.length } : message, via })
         })
         for (const event of ['join', 'leave', 'update'] as const)
           room.on(event, ({ id }) => events.push(`${event} ${id}`))
@@ -99,21 +99,21 @@ export class PageClient {
     )
   }
 
-  async hears(message: Plain, timeoutMs = 15_000): Promise<Heard> {
+  async receives(message: Plain, timeoutMs = 15_000): Promise<Received> {
     const handle = await this.page.waitForFunction(
-      (json) => tab.heard.find(({ message }) => JSON.stringify(message) === json),
+      (json) => tab.received.find(({ message }) => JSON.stringify(message) === json),
       JSON.stringify(message),
       { timeout: timeoutMs, polling },
     )
-    return (await handle.jsonValue()) as Heard
+    return (await handle.jsonValue()) as Received
   }
 
-  heard(): Promise<readonly Heard[]> {
-    return this.page.evaluate(() => tab.heard)
+  received(): Promise<readonly Received[]> {
+    return this.page.evaluate(() => tab.received)
   }
 
   async messages(): Promise<readonly unknown[]> {
-    return (await this.heard()).map(({ message }) => message)
+    return (await this.received()).map(({ message }) => message)
   }
 
   events(): Promise<readonly string[]> {

@@ -74,8 +74,8 @@ export class RawSocket {
     this.#tcp.write(Buffer.concat([head, Buffer.alloc(4), payload]))
   }
 
-  async until(isSo: () => boolean): Promise<void> {
-    while (!isSo()) {
+  async until(condition: () => boolean): Promise<void> {
+    while (!condition()) {
       if (this.closed) throw new Error('the socket closed before that')
       await new Promise<void>((resolve) => {
         this.#changed = resolve

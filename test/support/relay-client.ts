@@ -12,6 +12,9 @@ export function connect(
 ): Promise<Waypost> {
   if (identity === undefined) return connectClient(edge, options)
   const choice = typeof identity === 'string' ? { name: identity } : identity
-  const kept = { ...choice, ...(directory !== undefined && { directory }) }
-  return connectClient(edge, { ...options, identity: kept as Exclude<ConnectOptions['identity'], undefined> })
+  const persistent = { ...choice, ...(directory !== undefined && { directory }) }
+  return connectClient(edge, {
+    ...options,
+    identity: persistent as Exclude<ConnectOptions['identity'], undefined>,
+  })
 }

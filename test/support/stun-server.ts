@@ -16,13 +16,13 @@ export interface Mapping {
 
 export class StunServer {
   readonly #socket: Socket
-  asked = 0
+  requests = 0
 
   private constructor(socket: Socket, mapping: Mapping | undefined | 'silent') {
     this.#socket = socket
     socket.on('message', (message, from) => {
       if (message.length < HEADER_BYTES || message.readUInt16BE(0) !== REQUEST) return
-      this.asked++
+      this.requests++
       if (mapping === 'silent') return
       socket.send(answerTo(message, mapping ?? from), from.port, from.address)
     })

@@ -86,8 +86,8 @@ export class TurnServer {
   }
 
   async sessions(): Promise<TurnSession[]> {
-    const said = await this.#commands('ps')
-    return [...said.matchAll(/id=(\d+), user <([^>]*)>/g)].map(([, id = '', user = '']) => ({ id, user }))
+    const output = await this.#commands('ps')
+    return [...output.matchAll(/id=(\d+), user <([^>]*)>/g)].map(([, id = '', user = '']) => ({ id, user }))
   }
 
   /** Ends the sessions with expired credentials. Returns their users. */
@@ -108,20 +108,22 @@ export class TurnServer {
   /** Runs commands in coturn's admin console, and returns the output. */
   #commands(...commands: string[]): Promise<string> {
     return new Promise((resolve, reject) => {
-      let said = ''
+      let output = ''
       const socket = connect(this.#commandPort, '127.0.0.1')
       const lines = [PASSWORD, ...commands]
       socket.on('data', (chunk) => {
-        said += chunk.toString('latin1')
-        if (!/(password: \r\n|> )$/.test(said)) return
+        output += chunk.toString('latin1')
+        if (!/(password: \r\n|> )$/.test(output)) return
         const line = lines.shift()
-        said += '\n'
+        output += '\n'
         if (line === undefined) socket.end()
         else socket.write(`${line}\r\n`)
       })
-      socket.once('error', (error) => (lines.length > 0 ? reject(error) : resolve(said)))
-      socket.once('close', () => resolve(said))
-      socket.setTimeout(5_000, () => socket.destroy(new Error(`coturn says no more than: ${said}`)))
+      socket.once('error', (error) => (lines.length > 0 ? reject(error) : resolve(output)))
+      socket.once('close', () => resolve(output))
+      socket.setTimeout(5_000, () =>
+        socket.destroy(new Error(`coturn stopped responding after this output: ${output}`)),
+      )
     })
   }
 }

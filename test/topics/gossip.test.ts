@@ -11,7 +11,7 @@ import {
   RELAY,
   type Verdict,
 } from '../../protocol/topics/gossip/types.ts'
-import { BEGAN_AT_MS } from '../sim/simulator.ts'
+import { START_TIME_MS } from '../sim/simulator.ts'
 import { isForged, type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
 
 /**
@@ -20,7 +20,7 @@ import { isForged, type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from 
  */
 function subscriber(verdict: Verdict = 'valid') {
   const machine = new Gossip({ settings: GOSSIP_DEFAULTS, random: () => 0.5 })
-  const clock = { nowMs: BEGAN_AT_MS }
+  const clock = { nowMs: START_TIME_MS }
   const publisherKey = toyPublisherKey(0, clock.nowMs)
   const effects: GossipEffect[] = []
   const dispatch = (input: GossipInput) => {
@@ -81,13 +81,13 @@ it('sends the full message to neighbours that asked for it, and only the id to t
 
 it('penalizes the neighbour that sent a forged message, drops it, and still delivers the genuine one', () => {
   const { publisherKey, receive, of, sent } = subscriber()
-  receive('a', { kind: 'message', message: toyMessage(publisherKey, BEGAN_AT_MS, { isForged: true }) })
+  receive('a', { kind: 'message', message: toyMessage(publisherKey, START_TIME_MS, { isForged: true }) })
   expect([of('conduct'), of('deliver'), sent()]).toMatchObject([
     [{ neighbour: 'a', conduct: 'forged' }],
     [],
     [],
   ])
-  receive('c', { kind: 'message', message: toyMessage(publisherKey, BEGAN_AT_MS) })
+  receive('c', { kind: 'message', message: toyMessage(publisherKey, START_TIME_MS) })
   expect(of('deliver')).toHaveLength(1)
 })
 
@@ -217,7 +217,7 @@ it.each([
 it('does not report a predecessor as missing if it predates the subscription or was delivered long ago', () => {
   const { publisherKey, receive, wait, next, of } = subscriber()
   wait(2_000)
-  const first = next({ previousId: toyMessage(publisherKey, BEGAN_AT_MS - 1).id })
+  const first = next({ previousId: toyMessage(publisherKey, START_TIME_MS - 1).id })
   receive(RELAY, first)
   wait(10 * AGE_MAX_MS)
   receive(RELAY, next({ previousId: first.message.id }))
@@ -257,7 +257,7 @@ it('neither duplicates nor loses messages when the clock jumps a day ahead', () 
   expect(of('send')).toContainEqual({
     kind: 'send',
     to: RELAY,
-    frames: [{ kind: 'resume', sinceMs: BEGAN_AT_MS }],
+    frames: [{ kind: 'resume', sinceMs: START_TIME_MS }],
   })
   expect(of('deliver')).toMatchObject([before, after].map(({ message }) => ({ publisherKey, message })))
   expect(of('missed')).toEqual([])

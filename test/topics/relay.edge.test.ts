@@ -12,7 +12,7 @@ import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topi
 import { PUBLISHER_KEY_LIFETIME_MS } from '../../protocol/topics/limits.ts'
 import { messageHeader } from '../../protocol/topics/message.ts'
 import { HIBERNATED_LOG_BYTES_MAX } from '../../protocol/topics/relay/machine.ts'
-import { ask, ORIGIN } from '../support/edge/request.ts'
+import { fetchEdge, ORIGIN } from '../support/edge/request.ts'
 import { joinOf, newPeer } from '../support/edge/socket.ts'
 import { hash, offerOf } from '../support/passes.ts'
 
@@ -193,7 +193,7 @@ it.each([
 })
 
 it('refuses a reserved name, a request without an upgrade, and a list request without the admin token', async () => {
-  expect((await ask('/v1/topics/waypost%2Fx')).body.error.code).toBe('bad-name')
-  expect((await ask('/v1/topics/news')).status).toBe(426)
-  expect((await ask('/network/topics')).body.error.code).toMatch(/^admin-/)
+  expect((await fetchEdge('/v1/topics/waypost%2Fx')).body.error.code).toBe('bad-name')
+  expect((await fetchEdge('/v1/topics/news')).status).toBe(426)
+  expect((await fetchEdge('/network/topics')).body.error.code).toMatch(/^admin-/)
 })

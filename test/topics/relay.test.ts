@@ -7,7 +7,7 @@ import type { TopicFrame } from '../../protocol/topics/frames.ts'
 import { RELAYED_AGE_MAX_MS } from '../../protocol/topics/limits.ts'
 import { TOPIC_SETTINGS } from '../../protocol/topics/relay/limits.ts'
 import { Relay, type RelayInput } from '../../protocol/topics/relay/machine.ts'
-import { BEGAN_AT_MS } from '../sim/simulator.ts'
+import { START_TIME_MS } from '../sim/simulator.ts'
 import { type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
 
 /** Creates a relay whose sockets are identified by numbers. Socket 0 has already sent its publisher key. */
@@ -15,13 +15,13 @@ function relayOf(sockets: number) {
   const unread = new Map<number, number>()
   const machine = new Relay<number>({
     node: '',
-    nowMs: BEGAN_AT_MS,
+    nowMs: START_TIME_MS,
     settings: readSettings(TOPIC_SETTINGS, {}),
     unreadBytes: (socket) => unread.get(socket) ?? 0,
   })
   const got = Array.from({ length: sockets }, (): TopicFrame[] => [])
   const closed = new Map<number, string>()
-  const clock = { nowMs: BEGAN_AT_MS }
+  const clock = { nowMs: START_TIME_MS }
   const publisherKey = toyPublisherKey(0, clock.nowMs)
   const dispatch = (input: RelayInput<number>) => {
     for (const effect of machine.receive(input, clock.nowMs)) {
@@ -57,7 +57,7 @@ it('forwards a replayed message only once, and refuses a stale one', () => {
   send(0, frame)
   send(1, frame)
   clock.nowMs += RELAYED_AGE_MAX_MS + 2
-  send(1, { kind: 'message', message: toyMessage(publisherKey, BEGAN_AT_MS + 1) })
+  send(1, { kind: 'message', message: toyMessage(publisherKey, START_TIME_MS + 1) })
   expect(of(0, 'message')).toEqual([frame])
   expect(of(1, 'refused')).toMatchObject([{ reason: 'stale' }])
 })
@@ -88,7 +88,7 @@ it('batches the messages that arrive while a busy object pauses', () => {
   const { machine, clock, dispatch, publish, of } = relayOf(1_000)
   for (let i = 0; i < 5; i++) publish(1)
   expect(of(1, 'message')).toHaveLength(1)
-  expect(machine.wakeAtMs).toBe(BEGAN_AT_MS + 1 + 124)
+  expect(machine.wakeAtMs).toBe(START_TIME_MS + 1 + 124)
   clock.nowMs += 120
   dispatch({ kind: 'wake' })
   expect(of(1, 'message')).toHaveLength(5)

@@ -11,7 +11,7 @@ import { identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import { relayKeys, TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { messageHeader, parseMessage, parsePublisherKey, timeOf } from '../../protocol/topics/message.ts'
-import { BEGAN_AT_MS } from '../sim/simulator.ts'
+import { START_TIME_MS } from '../sim/simulator.ts'
 import { toyMessage, toyPublisherKey } from './toy-messages.ts'
 
 const subtle = crypto.subtle as unknown as Subtle
@@ -21,8 +21,8 @@ const seed = (byte: number) => new Uint8Array(32).fill(byte)
 const flipped = (bytes: Uint8Array, at: number) => bytes.with(at, (bytes.at(at) as number) ^ 1)
 
 it('decodes frames to what was encoded', () => {
-  const publisherKey = toyPublisherKey(1, BEGAN_AT_MS)
-  const message = toyMessage(publisherKey, BEGAN_AT_MS, { priority: 'low', isReliable: false })
+  const publisherKey = toyPublisherKey(1, START_TIME_MS)
+  const message = toyMessage(publisherKey, START_TIME_MS, { priority: 'low', isReliable: false })
   const frames: TopicFrame[] = [
     { kind: 'unrelayed', message },
     { kind: 'publisherKey', publisherKey },
@@ -31,7 +31,7 @@ it('decodes frames to what was encoded', () => {
     { kind: 'hello', wantsBodies: true, isRelayPeer: false },
     { kind: 'size', size: 300_000 },
     { kind: 'refused', id: message.id, reason: 'stale', retryAfterMs: 7 },
-    { kind: 'resume', sinceMs: BEGAN_AT_MS },
+    { kind: 'resume', sinceMs: START_TIME_MS },
     { kind: 'missed' },
     { kind: 'replayed' },
   ]
@@ -64,9 +64,9 @@ it("reads a message's time correctly when its 32 bits wrap around", () => {
 it('rejects a modified publisher key, message or endorsement, and a key that was signed for another topic', async () => {
   const signatures = new TopicSignatures(subtle, suite, TOPIC)
   const { id: bytes, key } = await identityFromSeed(suite, seed(1))
-  const { publisherKey, sign } = await signatures.makePublisherKey({ bytes, key }, seed(2), BEGAN_AT_MS)
+  const { publisherKey, sign } = await signatures.makePublisherKey({ bytes, key }, seed(2), START_TIME_MS)
   const flags = { priority: 'normal', isReliable: true, isCompressed: false } as const
-  const message = await sign(messageHeader(publisherKey.session, BEGAN_AT_MS, flags), utf8('Hello'))
+  const message = await sign(messageHeader(publisherKey.session, START_TIME_MS, flags), utf8('Hello'))
   const { edgeKey } = await relayKeys(subtle, suite.hash, seed(3), TOPIC)
   const endorsed = await signatures.endorse(publisherKey, edgeKey, '{"userId":"ada"}')
   expect(await signatures.isPublisherKey(endorsed)).toBe(true)

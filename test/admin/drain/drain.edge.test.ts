@@ -3,10 +3,11 @@
 import { expect, it } from 'vitest'
 import { DRAIN_NOTICE_MS } from '../../../protocol/admin/drain/limits.ts'
 import { ADMIN, administered } from '../../support/edge/admin.ts'
-import { ask } from '../../support/edge/request.ts'
+import { fetchEdge } from '../../support/edge/request.ts'
 import { RoomSocket } from '../../support/edge/socket.ts'
 
-const drain = (method: string, headers = {}) => administered(() => ask('/v1/drain', { method, headers }))
+const drain = (method: string, headers = {}) =>
+  administered(() => fetchEdge('/v1/drain', { method, headers }))
 
 it('only an administrator can start or end a drain', async () => {
   for (const method of ['PUT', 'DELETE']) expect((await drain(method)).body.error.code).toBe('admin-missing')

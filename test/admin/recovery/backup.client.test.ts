@@ -17,7 +17,7 @@ const file = join(folder, 'backup.gz')
 let edge: LocalEdge
 
 beforeAll(async () => {
-  edge = await LocalEdge.start({ vars: { ADMIN_TOKEN }, heard: () => {} })
+  edge = await LocalEdge.start({ vars: { ADMIN_TOKEN }, onLog: () => {} })
 })
 afterAll(async () => {
   await edge?.stop()

@@ -8,7 +8,7 @@ it('the drill restores 10,000 messages and records identically', {
   tags: ['slow'],
   timeout: 600_000,
 }, async () => {
-  const edge = await LocalEdge.start({ vars: { ADMIN_TOKEN }, heard: () => {} })
+  const edge = await LocalEdge.start({ vars: { ADMIN_TOKEN }, onLog: () => {} })
   try {
     const { code, output } = await runCli(['drill', edge.url])
     expect(output).toContain('5,000 messages and 5,000 records')

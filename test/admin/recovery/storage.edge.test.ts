@@ -5,7 +5,7 @@ import { env } from 'cloudflare:workers'
 import { expect, it } from 'vitest'
 import type { Page } from '../../../protocol/admin/recovery/pages.ts'
 import { administered, asAdmin } from '../../support/edge/admin.ts'
-import { ask } from '../../support/edge/request.ts'
+import { fetchEdge } from '../../support/edge/request.ts'
 
 const { BOOKKEEPERS } = env as unknown as { BOOKKEEPERS: DurableObjectNamespace }
 const VALUE = {
@@ -85,8 +85,8 @@ it('a backup gets a new version after a write to a table or a key, but not after
 it('the backup routes require the admin token, refuse other bindings, and refuse to erase real networks', () =>
   administered(async () => {
     for (const method of ['GET', 'PUT', 'POST', 'DELETE'])
-      expect((await ask(path('n/source'), { method })).status).toBe(401)
-    expect((await ask('/v1/backup/objects')).status).toBe(401)
+      expect((await fetchEdge(path('n/source'), { method })).status).toBe(401)
+    expect((await fetchEdge('/v1/backup/objects')).status).toBe(401)
     for (const binding of ['ROOMS', 'ADMIN_TOKEN', 'constructor'])
       expect((await asAdmin('GET', `/v1/backup/storage?binding=${binding}&name=a`)).status).toBe(400)
     expect((await asAdmin('GET', path('n/source', '&cursor=nonsense'))).status).toBe(400)

@@ -21,7 +21,7 @@ import {
   type Vote,
 } from '../../../protocol/agreement/types.ts'
 import { NEVER, NO_BYTES } from '../../../protocol/core/base/units.ts'
-import { centreOf, oneWayMs, placed } from '../../sim/latency.ts'
+import { centreOf, oneWayMs, randomPosition } from '../../sim/latency.ts'
 import type { Random } from '../../sim/random.ts'
 import { World as Simulator } from '../../sim/simulator.ts'
 
@@ -103,7 +103,7 @@ export class World {
     this.random = random
     const centre = centreOf('enam')
     this.peers = Array.from({ length: options.members + 1 }, (_, at) => {
-      const latencyMs = oneWayMs(centre, placed(random))
+      const latencyMs = oneWayMs(centre, randomPosition(random))
       return {
         id: interned(`peer ${at}`),
         latencyMs,

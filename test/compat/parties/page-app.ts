@@ -2,12 +2,12 @@
 
 import { PartySocket } from 'partysocket'
 
-export const heard = new Set<string>()
+export const received = new Set<string>()
 let said = ''
 
 export function start(host: string): void {
   const socket = new PartySocket({ host, party: 'chat', room: 'lobby' })
-  socket.addEventListener('message', ({ data }) => heard.add(data))
+  socket.addEventListener('message', ({ data }) => received.add(data))
   setInterval(() => socket.readyState === socket.OPEN && socket.send(said), 200)
 }
 

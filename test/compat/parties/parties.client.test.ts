@@ -14,7 +14,7 @@ const headers = { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'appli
 
 let edge: LocalEdge
 beforeAll(async () => {
-  edge = await LocalEdge.start({ ...options, vars: { ADMIN_TOKEN }, heard: () => {} })
+  edge = await LocalEdge.start({ ...options, vars: { ADMIN_TOKEN }, onLog: () => {} })
 })
 afterAll(() => edge.stop())
 

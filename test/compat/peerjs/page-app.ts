@@ -3,7 +3,7 @@
 
 import { type DataConnection, Peer } from 'peerjs'
 
-export const heard = new Set<string>()
+export const received = new Set<string>()
 let peer: Peer
 let camera: MediaStream
 let said = ''
@@ -29,7 +29,7 @@ export async function say(text: string): Promise<string> {
 export async function listen(ids: readonly string[]): Promise<void> {
   for (const id of ids) {
     const [text] = await Promise.all([read(peer.connect(id)), watch(id)])
-    heard.add(text)
+    received.add(text)
   }
 }
 

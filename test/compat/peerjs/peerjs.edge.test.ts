@@ -10,7 +10,7 @@ import { FLOOD, SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limi
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { later, testCompatRules } from '../../support/edge/compat-rules.ts'
 import { jsonClient } from '../../support/edge/json-client.ts'
-import { ask } from '../../support/edge/request.ts'
+import { fetchEdge } from '../../support/edge/request.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 
 const { frameLengthMax, silenceMs } = SIGNALING_LIMITS
@@ -127,7 +127,7 @@ it('on a closed edge, a token allows only the ids that it lists, and a user keep
   }))
 
 it('responds at its base path, as PeerServer does', async () => {
-  expect((await ask('/compat/peerjs')).status).toBe(200)
+  expect((await fetchEdge('/compat/peerjs')).status).toBe(200)
 })
 
 it('each PeerJS key has a separate namespace of ids', async () => {
@@ -143,7 +143,7 @@ it('a PeerJS key names a network, which must be listed in NETWORKS', () =>
 it('refuses an invalid id, and issues no ids while the feature is disabled', async () => {
   expect(await (await open('from:x')).closeReason).toMatch(/^bad-request/)
   await deployedWith({ FEATURES: '' }, async () => {
-    expect((await ask('/compat/peerjs/peerjs/id')).status).toBe(403)
+    expect((await fetchEdge('/compat/peerjs/peerjs/id')).status).toBe(403)
   })
 })
 

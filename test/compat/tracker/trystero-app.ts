@@ -2,14 +2,14 @@
 
 import { joinRoom } from '@trystero-p2p/torrent'
 
-export const heard = new Set<string>()
+export const received = new Set<string>()
 let said = ''
 let sendToAll = () => {}
 
 export function start(host: string): void {
   const relayConfig = { urls: [`ws://${host}/compat/tracker`] }
   const room = joinRoom({ appId: 'test', relayConfig, rtcConfig: { iceServers: [] } }, 'room')
-  const action = room.makeAction<string>('text', { onMessage: (text) => void heard.add(text) })
+  const action = room.makeAction<string>('text', { onMessage: (text) => void received.add(text) })
   sendToAll = () => void action.send(said)
   room.onPeerJoin = sendToAll
 }

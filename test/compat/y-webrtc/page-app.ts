@@ -4,7 +4,7 @@
 import { WebrtcProvider } from 'y-webrtc'
 import { Doc } from 'yjs'
 
-export const heard = new Set<string>()
+export const received = new Set<string>()
 const [open, secret] = [new Doc(), new Doc()]
 
 export function start(host: string): void {
@@ -13,7 +13,7 @@ export function start(host: string): void {
   new WebrtcProvider('secret', secret, { ...options, password: 'password' })
   for (const doc of [open, secret])
     doc.on('update', () => {
-      for (const text of open.getMap().keys()) if (secret.getMap().has(text)) heard.add(text)
+      for (const text of open.getMap().keys()) if (secret.getMap().has(text)) received.add(text)
     })
 }
 

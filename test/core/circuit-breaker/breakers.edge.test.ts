@@ -5,7 +5,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { SignalingRoom } from '../../../durable-objects/core/signaling-room.ts'
 import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 import { Metrics } from '../../support/edge/metrics.ts'
-import { ask } from '../../support/edge/request.ts'
+import { fetchEdge } from '../../support/edge/request.ts'
 import { joinOf, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
 import { offerOf } from '../../support/passes.ts'
 
@@ -27,12 +27,12 @@ describe('the circuit breaker of an object class', () => {
     failing.mockRestore()
     expect(code).toBe('edge-busy')
     expect(frames.find(({ kind }) => kind === 'refusal')).toMatchObject({ retryAfterMs: expect.any(Number) })
-    const figures = await Metrics.read()
-    expect(figures.value('waypost_breaker_state', { class: 'SignalingRoom', state: 'open' })).toBe(1)
-    expect(figures.value('waypost_dependency_health', { class: 'SignalingRoom', health: 'unhealthy' })).toBe(
+    const metrics = await Metrics.read()
+    expect(metrics.value('waypost_breaker_state', { class: 'SignalingRoom', state: 'open' })).toBe(1)
+    expect(metrics.value('waypost_dependency_health', { class: 'SignalingRoom', health: 'unhealthy' })).toBe(
       1,
     )
-    expect((await ask('/health')).status).toBe(200)
+    expect((await fetchEdge('/health')).status).toBe(200)
     const joins = async () => (await RoomSocket.join('again')).welcomed()
     await vi.waitFor(joins, { timeout: 20_000, interval: 200 })
   })

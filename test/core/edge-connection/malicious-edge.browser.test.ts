@@ -82,21 +82,21 @@ function acknowledgedBy(peer: PageClient): Promise<number[]> {
   })
 }
 
-async function numbersHeard(peer: PageClient): Promise<number[]> {
+async function numbersReceived(peer: PageClient): Promise<number[]> {
   const reliable = (await peer.messages()).map(String).filter((text) => text.startsWith(SECRET))
   return reliable.map((text) => Number(text.slice(SECRET.length)))
 }
 
 /** Asserts that every number arrived exactly once and in order. */
 async function heardOnce(peer: PageClient, said: number): Promise<void> {
-  expect(await numbersHeard(peer)).toEqual(Array.from({ length: said }, (_, n) => n))
+  expect(await numbersReceived(peer)).toEqual(Array.from({ length: said }, (_, n) => n))
 }
 
 /** Expects each unreliable message at most once, and returns their count. */
 async function unreliableHeard(peer: PageClient): Promise<number> {
-  const heard = (await peer.messages()).filter((text) => String(text).startsWith('unreliable'))
-  expect(new Set(heard).size).toBe(heard.length)
-  return heard.length
+  const messages = (await peer.messages()).filter((text) => String(text).startsWith('unreliable'))
+  expect(new Set(messages).size).toBe(messages.length)
+  return messages.length
 }
 
 async function dropsOf(...peers: PageClient[]): Promise<Record<string, number>> {
@@ -106,7 +106,7 @@ async function dropsOf(...peers: PageClient[]): Promise<Record<string, number>> 
   return all
 }
 
-const hearsNumber = (peer: PageClient, n: number) => peer.hears(`${SECRET} ${n}`, 45_000)
+const receivesNumber = (peer: PageClient, n: number) => peer.receives(`${SECRET} ${n}`, 45_000)
 const overheardBy = (mallory: Page): Promise<Overheard> => mallory.evaluate(() => overheard)
 
 describe('a malicious edge', () => {
@@ -116,7 +116,7 @@ describe('a malicious edge', () => {
     const [alice, bob] = await pair(room)
     await areLinked(alice, bob, 'direct')
     expect((await dropsOf(alice, bob)).mac).toBeUndefined()
-    expect(await overheardBy(mallory)).toEqual({ opened: {}, heard: [] })
+    expect(await overheardBy(mallory)).toEqual({ opened: {}, messages: [] })
   })
 
   it('cannot read anything by diverting WebRTC connections, because clients refuse the diverted connections', async () => {
@@ -135,7 +135,7 @@ describe('a malicious edge', () => {
     expect(await fellForIt()).toBe(false)
     await expect.poll(async () => (await dropsOf(alice, bob)).mac ?? 0).toBeGreaterThan(1)
 
-    await Promise.all([hearsNumber(alice, 50), hearsNumber(bob, 50)])
+    await Promise.all([receivesNumber(alice, 50), receivesNumber(bob, 50)])
 
     const [byAlice, byBob] = await Promise.all([stopsTalking(alice), stopsTalking(bob)])
     expect([byAlice.vias, byBob.vias]).toEqual([['relay'], ['relay']])
@@ -143,11 +143,11 @@ describe('a malicious edge', () => {
     await heardOnce(bob, byAlice.said)
     await expect.poll(() => unreliableHeard(alice)).toBe(byBob.said)
     await expect.poll(() => unreliableHeard(bob)).toBe(byAlice.said)
-    for (const { via } of [...(await alice.heard()), ...(await bob.heard())]) expect(via).toBe('relay')
+    for (const { via } of [...(await alice.received()), ...(await bob.received())]) expect(via).toBe('relay')
 
-    const { heard } = await overheardBy(mallory)
-    expect(heard.some((message) => message.startsWith('WPH1'))).toBe(true)
-    expect(heard.filter((message) => message.includes('nobody'))).toEqual([])
+    const { messages } = await overheardBy(mallory)
+    expect(messages.some((message) => message.startsWith('WPH1'))).toBe(true)
+    expect(messages.filter((message) => message.includes('nobody'))).toEqual([])
   })
 })
 
@@ -161,11 +161,11 @@ describe('a malicious relay', () => {
     const room = newRoom()
     const [alice, bob] = await pair(room, relayOnly)
     await Promise.all([talks(alice, bob), talks(bob, alice)])
-    await Promise.all([hearsNumber(alice, 10), hearsNumber(bob, 10)])
+    await Promise.all([receivesNumber(alice, 10), receivesNumber(bob, 10)])
     await order(edge, room, { do: lie })
-    await Promise.all([hearsNumber(alice, 40), hearsNumber(bob, 40)])
+    await Promise.all([receivesNumber(alice, 40), receivesNumber(bob, 40)])
     await order(edge, room, { do: 'nothing' })
-    await Promise.all([hearsNumber(alice, 50), hearsNumber(bob, 50)])
+    await Promise.all([receivesNumber(alice, 50), receivesNumber(bob, 50)])
     const [byAlice, byBob] = await Promise.all([stopsTalking(alice), stopsTalking(bob)])
     await heardOnce(alice, byBob.said)
     await heardOnce(bob, byAlice.said)
@@ -182,7 +182,7 @@ describe('a malicious relay', () => {
     await Promise.all([alice, bob, carol].map((peer) => peer.sends('met')))
     await order(edge, room, { do: 'misdeliver', for: bob.id, to: carol.id })
     await talks(alice, bob)
-    await hearsNumber(bob, 50)
+    await receivesNumber(bob, 50)
     expect((await dropsOf(carol)).unopened).toBeGreaterThan(10)
     await order(edge, room, { do: 'nothing' })
     await carol.sends('still here', { to: alice })
@@ -197,22 +197,22 @@ describe('a malicious relay', () => {
       const room = newRoom()
       const [alice, bob] = await pair(room, relayOnly)
       await Promise.all([talks(alice, bob), talks(bob, alice)])
-      await Promise.all([hearsNumber(alice, 10), hearsNumber(bob, 10)])
-      const [told, other] = who === 'alice' ? [alice, bob] : [bob, alice]
-      await order(edge, room, { do: 'restart', who: other.id, told: told.id })
+      await Promise.all([receivesNumber(alice, 10), receivesNumber(bob, 10)])
+      const [recipient, other] = who === 'alice' ? [alice, bob] : [bob, alice]
+      await order(edge, room, { do: 'restart', who: other.id, recipient: recipient.id })
       // The handshake with that tab fails, because its session is wrong.
-      await expect.poll(async () => (await dropsOf(told)).unopened ?? 0).toBeGreaterThan(1)
+      await expect.poll(async () => (await dropsOf(recipient)).unopened ?? 0).toBeGreaterThan(1)
       await order(edge, room, { do: 'nothing' })
       const said = await other.page.evaluate(() => (globalThis as unknown as { talk: Talk }).talk.said)
-      await Promise.all([hearsNumber(alice, said + 20), hearsNumber(bob, said + 20)])
+      await Promise.all([receivesNumber(alice, said + 20), receivesNumber(bob, said + 20)])
       // Messages to the fake tab may fail. All others have arrived once and in order.
       const [byAlice, byBob] = await Promise.all([acknowledgedBy(alice), acknowledgedBy(bob)])
       for (const [peer, acknowledged] of [
         [alice, byBob],
         [bob, byAlice],
       ] as const) {
-        const heard = (await numbersHeard(peer)).filter((n) => acknowledged.includes(n))
-        expect(heard).toEqual(acknowledged)
+        const messages = (await numbersReceived(peer)).filter((n) => acknowledged.includes(n))
+        expect(messages).toEqual(acknowledged)
         await unreliableHeard(peer)
       }
     },
@@ -236,7 +236,7 @@ describe('a malicious relay', () => {
       )
     const outcomes = await Promise.all([failing(alice, bob), failing(carol, alice)])
     expect(outcomes).not.toContain('delivered')
-    expect([...(await alice.heard()), ...(await bob.heard()), ...(await carol.heard())]).toEqual([])
+    expect([...(await alice.received()), ...(await bob.received()), ...(await carol.received())]).toEqual([])
     const drops = await dropsOf(alice, carol)
     expect((drops['wrong-peer'] ?? 0) + (drops.unopened ?? 0)).toBeGreaterThan(0)
   })

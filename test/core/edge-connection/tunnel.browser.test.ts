@@ -38,7 +38,7 @@ it('two pages behind a proxy chat through the tunnel, connect directly, and noti
 }, async () => {
   const [alice, bob] = await openPair(browser, proxy.url)
   await alice.sends('hello')
-  await bob.hears('hello')
+  await bob.receives('hello')
   await areLinked(alice, bob, 'direct')
   expect(await bob.sends('direct', { to: alice })).toBe('direct')
   expect(await alice.page.evaluate(() => tab.waypost.status())).toMatchObject({

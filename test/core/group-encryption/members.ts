@@ -1,5 +1,7 @@
 // Simulates the members of a room, their links, and the room that relays their frames. Sent messages are queued until a
 // test delivers them.
+//
+// This does not use test/sim/simulator.ts, because the test chooses the order of deliveries, and each member has a clock of its own.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'

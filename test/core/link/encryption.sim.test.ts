@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { FAILING_SEEDS, KINDS, type Kind, playSchedule } from '../../sim/kinds.ts'
 import { roomsSchedule } from '../../sim/rooms-schedule.ts'
-import { schedule, type Told } from '../../sim/schedule.ts'
+import { type ScheduleResult, schedule } from '../../sim/schedule.ts'
 
 const FAILED: Record<Kind, readonly number[]> = JSON.parse(readFileSync(FAILING_SEEDS, 'utf8'))
 const AGAIN = KINDS.flatMap((kind) => FAILED[kind].map((seed) => [kind, seed] as const))
@@ -20,11 +20,11 @@ describe('schedules that once failed', () => {
 
 describe('encrypted links', () => {
   it(`deliver all messages in ${SCHEDULES} schedules`, { timeout: 120_000 }, async () => {
-    const told: Told[] = []
+    const told: ScheduleResult[] = []
     for (let seed = 1; seed <= SCHEDULES; seed++) told.push(await schedule(seed))
     // Check that the schedules actually exercised the events that they are meant to cover.
-    const sum = (of: (one: Told) => number) => told.reduce((all, one) => all + of(one), 0)
-    expect(sum(({ words }) => words)).toBeGreaterThan(20 * SCHEDULES)
+    const sum = (of: (one: ScheduleResult) => number) => told.reduce((all, one) => all + of(one), 0)
+    expect(sum(({ messages }) => messages)).toBeGreaterThan(20 * SCHEDULES)
     expect(sum(({ direct }) => direct)).toBeGreaterThan(SCHEDULES / 2)
     expect(sum(({ links }) => links)).toBeGreaterThan(2 * SCHEDULES)
     for (const reason of ['mac', 'unexpected', 'stale', 'replayed', 'unopened'])
@@ -37,9 +37,9 @@ describe('encrypted links', () => {
   it(`pass ${SCHEDULES} schedules with several rooms, some of which lie or relay nothing`, {
     timeout: 120_000,
   }, async () => {
-    let words = 0
-    for (let seed = 1; seed <= SCHEDULES; seed++) words += (await roomsSchedule(seed)).words
-    expect(words).toBeGreaterThan(15 * SCHEDULES)
+    let messages = 0
+    for (let seed = 1; seed <= SCHEDULES; seed++) messages += (await roomsSchedule(seed)).messages
+    expect(messages).toBeGreaterThan(15 * SCHEDULES)
   })
 
   it('behave identically in schedules with the same seed', async () => {

@@ -19,7 +19,7 @@ import {
   type LinkDataFrame,
   type LinkFrame,
 } from '../../../protocol/core/wire/frames.ts'
-import { BEGAN_AT_MS } from '../../sim/simulator.ts'
+import { START_TIME_MS } from '../../sim/simulator.ts'
 import { frameLike } from '../wire/arbitrary.ts'
 
 const DATA: LinkDataFrame = {
@@ -44,7 +44,7 @@ const ACK: FrameOf<'linkAck'> = {
 
 class Victim {
   readonly machine = new LinkMachine(1)
-  nowMs = BEGAN_AT_MS
+  nowMs = START_TIME_MS
 
   constructor() {
     this.machine.receive({ kind: 'pathUp', path: 'relay' }, this.nowMs)

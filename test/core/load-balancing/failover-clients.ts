@@ -1,125 +1,80 @@
 // Simulates many clients with two edges, the first of which fails for a while. Each client runs the real failover machine
 // (protocol/core/failover/). Measures how quickly the clients fail over and return, and the peak arrivals per second.
 
-import type { FailoverEffect, FailoverInput } from '../../../protocol/core/failover/machine.ts'
-import { FailoverMachine } from '../../../protocol/core/failover/machine.ts'
+import { type FailoverEffect, type FailoverInput, FailoverMachine } from '../../../protocol/core/failover/machine.ts'
 import { Random } from '../../sim/random.ts'
+import { MachineHost } from '../../sim/machine-host.ts'
+import { START_TIME_MS, World } from '../../sim/simulator.ts'
 
-export interface HerdTerms {
+export interface FailoverSetup {
   readonly clients: number
   readonly seed: number
-  readonly awayMs: number
+  readonly outageMs: number
   /** Number of networks that the clients belong to. */
   readonly networks: number
 }
 
-export interface HerdOutcome {
+export interface FailoverOutcome {
   /** Percentiles of the time from the first edge's failure until a client uses the second edge. */
   readonly movedMs: { readonly p50: number; readonly p99: number; readonly last: number }
   /** Percentiles of the time from the first edge's recovery until a client uses it again. */
   readonly returnedMs: { readonly p50: number; readonly p99: number; readonly last: number }
   /** Peak per-second counts of clients failing over, clients returning, and health checks. */
-  readonly busiestSecond: { readonly moving: number; readonly returning: number; readonly looking: number }
+  readonly busiestSecond: {
+    readonly moving: number
+    readonly returning: number
+    readonly healthChecks: number
+  }
   /** Time between the first and the last client of a network returning, as the median and the maximum over all networks. */
-  readonly apartMs: { readonly p50: number; readonly most: number }
+  readonly apartMs: { readonly p50: number; readonly max: number }
 }
 
-const FALL_MS = 1_000_000
+const FAILURE_MS = START_TIME_MS + 1_000
 /** Time until a client notices its broken socket, and until a test is answered or refused. */
 const NOTICE_MS = 200
 const ANSWER_MS = 150
-const SLICE_MS = 10
 
-export function herd({ clients, seed, awayMs, networks }: HerdTerms): HerdOutcome {
+export function simulateFailover({ clients, seed, outageMs, networks }: FailoverSetup): FailoverOutcome {
   const random = new Random(`herd ${seed}`)
-  const backMs = FALL_MS + awayMs
-  const agenda = new Agenda()
+  const backMs = FAILURE_MS + outageMs
+  const world = new World(seed)
   const [moved, returned]: [Float64Array, Float64Array] = [
     new Float64Array(clients),
     new Float64Array(clients),
   ]
-  const looks = new Map<number, number>()
-  const machines = Array.from({ length: clients }, (_, i) => {
+  const healthChecks = new Map<number, number>()
+  const hosts = Array.from({ length: clients }, (_, i) => {
     const own = random.fork(i)
     const phaseMs = ((i % networks) * 7_919) % 20_000
-    return new FailoverMachine({ discovered: [false, false], random: () => own.unit(), phaseMs })
+    const machine = new FailoverMachine({ discovered: [false, false], random: () => own.unit(), phaseMs })
+    return new MachineHost<FailoverInput, FailoverEffect>(world, `client ${i}`, machine, (effect) =>
+      perform(i, effect),
+    )
   })
-  const give = (client: number, input: FailoverInput, nowMs: number) => {
-    const machine = machines[client] as FailoverMachine
-    for (const effect of machine.receive(input, nowMs)) perform(client, effect, nowMs)
-    const { wakeAtMs } = machine
-    if (wakeAtMs !== undefined) agenda.add(Math.max(nowMs, wakeAtMs), { client, input: { kind: 'wake' } })
-  }
-  const perform = (client: number, effect: FailoverEffect, nowMs: number) => {
+  const perform = (client: number, effect: FailoverEffect) => {
+    const { nowMs } = world
     if (effect.kind === 'use') (effect.edge === 0 ? returned : moved)[client] = nowMs
     else {
-      if (effect.edge === 0) count(looks, nowMs)
+      if (effect.edge === 0) count(healthChecks, nowMs)
       const atMs = nowMs + ANSWER_MS * (0.5 + random.unit())
-      const answered = effect.edge === 1 || atMs < FALL_MS || atMs >= backMs
-      agenda.add(atMs, { client, input: { kind: 'tested', edge: effect.edge, answered } })
+      const answered = effect.edge === 1 || atMs < FAILURE_MS || atMs >= backMs
+      world.at(atMs, () => hosts[client]?.dispatch({ kind: 'tested', edge: effect.edge, answered }))
     }
   }
-  for (let client = 0; client < clients; client++) {
-    give(client, { kind: 'accepted', edge: 0 }, FALL_MS - 1_000)
-    agenda.add(FALL_MS + random.exponential(NOTICE_MS), { client, input: { kind: 'lost', edge: 0 } })
+  for (const host of hosts) {
+    host.dispatch({ kind: 'accepted', edge: 0 })
+    world.at(FAILURE_MS + random.exponential(NOTICE_MS), () => host.dispatch({ kind: 'lost', edge: 0 }))
   }
-  for (let next = agenda.take(); next !== undefined; next = agenda.take()) {
-    const { atMs, client, input } = next
-    // Skips an outdated wake. The machine is not due yet.
-    if (
-      input.kind === 'wake' &&
-      ((machines[client] as FailoverMachine).wakeAtMs ?? Number.POSITIVE_INFINITY) > atMs
-    )
-      continue
-    give(client, input, atMs)
-    if (atMs > backMs + 600_000) break
-  }
+  world.runs(backMs + 600_000 - world.nowMs)
   return {
-    movedMs: spreadOf(moved, FALL_MS),
+    movedMs: spreadOf(moved, FAILURE_MS),
     returnedMs: spreadOf(returned, backMs),
     busiestSecond: {
       moving: busiest(moved),
       returning: busiest(returned),
-      looking: Math.max(...looks.values()),
+      healthChecks: Math.max(...healthChecks.values()),
     },
     apartMs: apart(returned, networks),
-  }
-}
-
-interface Entry {
-  readonly atMs: number
-  readonly client: number
-  readonly input: FailoverInput
-}
-
-/** Future events in slices of time. Events of one slice keep the order in which they were added. */
-class Agenda {
-  readonly #slices = new Map<number, Entry[]>()
-  #slice = 0
-  #at = 0
-  #left = 0
-
-  add(atMs: number, what: Omit<Entry, 'atMs'>): void {
-    const slice = Math.max(this.#slice, Math.ceil(atMs / SLICE_MS))
-    const entries = this.#slices.get(slice) ?? []
-    entries.push({ atMs: slice * SLICE_MS, ...what })
-    this.#slices.set(slice, entries)
-    this.#left++
-  }
-
-  take(): Entry | undefined {
-    if (this.#left === 0) return undefined
-    for (;;) {
-      const entry = this.#slices.get(this.#slice)?.[this.#at]
-      if (entry !== undefined) {
-        this.#at++
-        this.#left--
-        return entry
-      }
-      this.#slices.delete(this.#slice)
-      this.#slice++
-      this.#at = 0
-    }
   }
 }
 
@@ -150,5 +105,5 @@ function apart(times: Float64Array, networks: number) {
   }
   const gaps = [...last].map(([network, atMs]) => Math.round(atMs - (first.get(network) ?? 0)))
   gaps.sort((one, other) => one - other)
-  return { p50: gaps[gaps.length >> 1] ?? 0, most: gaps.at(-1) ?? 0 }
+  return { p50: gaps[gaps.length >> 1] ?? 0, max: gaps.at(-1) ?? 0 }
 }

@@ -2,8 +2,8 @@
 // test:long -- core --balancing` uses many more. Its results are in test/sim/README.md.
 
 import { describe, expect, it } from 'vitest'
-import { Crowd } from './clients.ts'
-import { herd } from './failover-clients.ts'
+import { Crowd } from '../../../bench/load-balancing/clients.ts'
+import { simulateFailover } from './failover-clients.ts'
 
 describe('clients that choose relays', () => {
   const crowd = new Crowd({ clients: 3_000, relays: 24, seed: 1, stale: 5 })
@@ -29,7 +29,7 @@ describe('clients that choose relays', () => {
 })
 
 describe('clients whose edge fails and returns', () => {
-  const all = herd({ clients: 2_000, seed: 1, awayMs: 60_000, networks: 1 })
+  const all = simulateFailover({ clients: 2_000, seed: 1, outageMs: 60_000, networks: 1 })
 
   it('all switch to the other edge within five seconds', () => {
     expect(all.movedMs.last).toBeLessThan(5_000)
@@ -42,9 +42,9 @@ describe('clients whose edge fails and returns', () => {
   })
 
   it('return within 45 seconds of each other if they belong to the same network', () => {
-    expect(all.apartMs.most).toBeLessThan(45_000)
-    const many = herd({ clients: 2_000, seed: 2, awayMs: 60_000, networks: 100 })
-    expect(many.apartMs.most).toBeLessThan(45_000)
+    expect(all.apartMs.max).toBeLessThan(45_000)
+    const many = simulateFailover({ clients: 2_000, seed: 2, outageMs: 60_000, networks: 100 })
+    expect(many.apartMs.max).toBeLessThan(45_000)
     expect(many.busiestSecond.returning).toBeLessThan(all.busiestSecond.returning)
   })
 })

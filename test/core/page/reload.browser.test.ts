@@ -22,7 +22,7 @@ it('a reloaded page has the same id and pass, and reaches its peers again', { ta
   await alice.joins(edge.url, 'return', { identity: 'alice' })
   await bob.joins(edge.url, 'return')
   await alice.sends('before', { to: bob })
-  await bob.hears('before')
+  await bob.receives('before')
 
   const { id } = alice
   let passes = 0
@@ -35,9 +35,9 @@ it('a reloaded page has the same id and pass, and reaches its peers again', { ta
   expect(alice.id).toBe(id)
   await Promise.all([alice.sees(bob), bob.sees(alice)])
   await bob.sends('welcome back', { to: alice })
-  await alice.hears('welcome back')
+  await alice.receives('welcome back')
   await alice.sends('after', { to: bob })
-  await bob.hears('after')
+  await bob.receives('after')
   expect(passes).toBe(0)
   await areLinked(alice, bob, 'direct')
 })

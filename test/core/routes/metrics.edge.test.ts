@@ -3,7 +3,7 @@
 import { env, exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
 import { Metrics } from '../../support/edge/metrics.ts'
-import { ask } from '../../support/edge/request.ts'
+import { fetchEdge } from '../../support/edge/request.ts'
 import { joinOf, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
 import { offerOf } from '../../support/passes.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'
@@ -37,14 +37,14 @@ describe('GET /metrics', () => {
   })
 
   it('is valid Prometheus text, with each series listed once and labelled with the isolate', async () => {
-    await ask('/health')
-    const figures = await Metrics.read()
-    expect(figures.families.length).toBeGreaterThan(15)
-    const series = figures.text.split('\n').filter((line) => line !== '' && !line.startsWith('#'))
+    await fetchEdge('/health')
+    const metrics = await Metrics.read()
+    expect(metrics.families.length).toBeGreaterThan(15)
+    const series = metrics.text.split('\n').filter((line) => line !== '' && !line.startsWith('#'))
     const names = series.map((line) => line.slice(0, line.lastIndexOf(' ')))
     expect(new Set(names).size).toBe(names.length)
     for (const name of names) expect(name).toMatch(/^waypost_[a-z_]+\{isolate="[0-9a-f]{8}"/)
-    for (const { name, help, type } of figures.families) {
+    for (const { name, help, type } of metrics.families) {
       expect([name, help.length > 5]).toEqual([name, true])
       expect(name.endsWith('_total')).toBe(type === 'COUNTER')
     }
@@ -52,14 +52,14 @@ describe('GET /metrics', () => {
 
   it('counts requests by the pattern of their route, without ids', async () => {
     const before = await Metrics.read()
-    const count = (figures: Metrics, labels: Record<string, string>) =>
-      figures.value('waypost_http_requests_total', labels)
-    await ask('/v1/bootstrap?network=a')
-    await ask('/v1/bootstrap?network=b')
-    await ask('/v1/bootstrap?network=%20')
-    await ask('/v1/bootstrap', { method: 'DELETE' })
-    for (let i = 0; i < 20; i++) await ask(`/nothing/${i}`)
-    for (let i = 0; i < 20; i++) await ask(`/v1/rooms/room-${i}`)
+    const count = (metrics: Metrics, labels: Record<string, string>) =>
+      metrics.value('waypost_http_requests_total', labels)
+    await fetchEdge('/v1/bootstrap?network=a')
+    await fetchEdge('/v1/bootstrap?network=b')
+    await fetchEdge('/v1/bootstrap?network=%20')
+    await fetchEdge('/v1/bootstrap', { method: 'DELETE' })
+    for (let i = 0; i < 20; i++) await fetchEdge(`/nothing/${i}`)
+    for (let i = 0; i < 20; i++) await fetchEdge(`/v1/rooms/room-${i}`)
     const after = await Metrics.read()
     const grown = (labels: Record<string, string>) => count(after, labels) - count(before, labels)
     const route = '/v1/bootstrap'
@@ -88,26 +88,26 @@ describe('GET /metrics', () => {
     const join = joinOf()
     const offered = await offerOf(join, { expiresAtMs: 1 })
     await refusedFor(RoomSocket.of(await upgrade('/v1/rooms/counted', offered), join))
-    const figures = await Metrics.read()
+    const metrics = await Metrics.read()
     const route = '/v1/rooms/:room'
-    expect(figures.value('waypost_upgrades_total', { route, outcome: 'accepted' })).toBe(1)
-    expect(figures.value('waypost_upgrades_total', { route, outcome: 'refused' })).toBe(1)
-    expect(figures.value('waypost_refusals_total', { code: 'pass-expired', over: 'socket' })).toBe(1)
+    expect(metrics.value('waypost_upgrades_total', { route, outcome: 'accepted' })).toBe(1)
+    expect(metrics.value('waypost_upgrades_total', { route, outcome: 'refused' })).toBe(1)
+    expect(metrics.value('waypost_refusals_total', { code: 'pass-expired', over: 'socket' })).toBe(1)
     const calls = { class: 'SignalingRoom', outcome: 'succeeded' }
     const made = (of: Metrics) => of.value('waypost_object_calls_total', calls)
-    expect(made(figures) - made(before)).toBe(1)
+    expect(made(metrics) - made(before)).toBe(1)
   })
 
   it('shows the health of each object class, and counts only the metrics request itself as in progress', async () => {
     await (await RoomSocket.join('healthy')).welcomed()
-    const figures = await Metrics.read()
-    const [{ labels } = {}] = figures
+    const metrics = await Metrics.read()
+    const [{ labels } = {}] = metrics
       .samples('waypost_dependency_health', { class: 'SignalingRoom' })
       .filter(({ value }) => value === '1')
     expect(labels?.health).toMatch(/^(healthy|degraded)$/)
-    expect(figures.value('waypost_breaker_state', { class: 'SignalingRoom', state: 'closed' })).toBe(1)
-    expect(figures.value('waypost_http_requests_in_flight')).toBe(1)
-    expect(figures.value('waypost_proof_of_work_bits')).toBe(16)
+    expect(metrics.value('waypost_breaker_state', { class: 'SignalingRoom', state: 'closed' })).toBe(1)
+    expect(metrics.value('waypost_http_requests_in_flight')).toBe(1)
+    expect(metrics.value('waypost_proof_of_work_bits')).toBe(16)
   })
 
   it.each([
@@ -120,7 +120,7 @@ describe('GET /metrics', () => {
     'with the settings %j, the edge reports a configuration error that names the setting',
     async (vars, name) => {
       await deployedWith(vars, async () => {
-        const { status, body } = await ask('/health')
+        const { status, body } = await fetchEdge('/health')
         expect([status, body.error.code]).toEqual([500, 'misconfigured'])
         expect(body.error.message).toContain(name)
         expect(body.error.message).not.toContain('secret')

@@ -13,7 +13,7 @@ import {
 import { KEEP_ALIVE_PING, KEEP_ALIVE_PONG } from '../../../protocol/core/wire/frame-registry.ts'
 import { Tunnel } from '../../../workers/core/tunnel/tunnel.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
-import { ask, ORIGIN } from '../../support/edge/request.ts'
+import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
 import { joinOf } from '../../support/edge/socket.ts'
 import { offerOf } from '../../support/passes.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'
@@ -51,8 +51,13 @@ async function join(room: string) {
 }
 
 const post = async (key: string, body: string) =>
-  (await ask('/v1/tunnels/events', { method: 'POST', body, headers: { Authorization: `Bearer ${key}` } }))
-    .status
+  (
+    await fetchEdge('/v1/tunnels/events', {
+      method: 'POST',
+      body,
+      headers: { Authorization: `Bearer ${key}` },
+    })
+  ).status
 const isClose = (event: TunnelEvent) => 'code' in event
 
 it('a tunnel event can be split across two requests', async () => {
@@ -91,7 +96,7 @@ it.each([
   '{"path":"v1/bootstrap","subprotocols":[]}',
   '{"path":"v1/rooms/a","subprotocols":["a\\nb"]}',
 ])('refuses to open a tunnel with the malformed request %s', async (body) => {
-  expect((await ask('/v1/tunnels', { method: 'POST', body })).body.error.code).toBe('malformed')
+  expect((await fetchEdge('/v1/tunnels', { method: 'POST', body })).body.error.code).toBe('malformed')
 })
 
 it('a tunnel refuses a forged key', async () => {

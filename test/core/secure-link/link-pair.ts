@@ -16,6 +16,8 @@ import type { Binding } from '../../../protocol/core/session/handshake/channel-b
 import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'
 import { type MessageType, typeOf } from '../../../protocol/core/session/handshake/layout.ts'
 import type { Role } from '../../../protocol/core/session/handshake/session.ts'
+import { simulatedTime } from '../../sim/simulated-time.ts'
+import { World } from '../../sim/simulator.ts'
 
 export type Kind = MessageType | 'record'
 
@@ -30,34 +32,6 @@ export interface Carried {
 
 /** Returns the messages to deliver in place of the given one. */
 export type Carrier = (carried: Carried) => readonly Carried[]
-
-interface Alarm {
-  readonly atMs: number
-  readonly ring: () => void
-}
-
-export class Clock {
-  ms = 1_800_000_000_000
-  readonly #alarms = new Set<Alarm>()
-  readonly time = {
-    nowMs: () => this.ms,
-    setAlarm: (atMs: number, ring: () => void) => {
-      const alarm = { atMs, ring }
-      this.#alarms.add(alarm)
-      return { atMs, cancel: () => void this.#alarms.delete(alarm) }
-    },
-  }
-
-  next(): Alarm | undefined {
-    return [...this.#alarms].sort((a, b) => a.atMs - b.atMs)[0]
-  }
-
-  rings(alarm: Alarm): void {
-    this.#alarms.delete(alarm)
-    this.ms = Math.max(this.ms, alarm.atMs)
-    alarm.ring()
-  }
-}
 
 export class Party {
   readonly name: string
@@ -91,7 +65,7 @@ export interface Said {
 }
 
 export class Two {
-  readonly clock = new Clock()
+  readonly #world = new World('link pair')
   readonly suite: Suite
   readonly a: Party
   readonly b: Party
@@ -124,7 +98,7 @@ export class Two {
     party.paths.clear()
     party.up.clear()
     const peer = this.other(party)
-    const { suite, clock } = this
+    const { suite } = this
     party.link = new SecureLink(
       {
         suite,
@@ -132,7 +106,9 @@ export class Two {
         peer: peer.identity.id,
         wins: party === this.a,
         admits: () => party.admits(),
-        time: clock.time,
+        time: simulatedTime(this.#world, party.name, (error) => {
+          throw error
+        }),
       },
       {
         frame: (path, bytes) => party.heard.push(`${path} ${new TextDecoder().decode(bytes)}`),
@@ -224,13 +200,8 @@ export class Two {
   }
 
   async after(ms: number): Promise<void> {
-    const untilMs = this.clock.ms + ms
     await this.settles()
-    for (let next = this.clock.next(); next !== undefined && next.atMs <= untilMs; next = this.clock.next()) {
-      this.clock.rings(next)
-      await this.settles()
-    }
-    this.clock.ms = untilMs
+    await this.#world.runsWithPromises(ms, () => this.settles())
   }
 
   /** Completes a handshake in an honest room, with party `a` as the initiator. */

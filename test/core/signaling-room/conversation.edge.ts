@@ -59,7 +59,7 @@ export class Conversation {
 
   observed(): { readonly heard: string[]; readonly texts: string[]; readonly closed: unknown }[] {
     return this.sockets.map((socket) => ({
-      heard: socket.heard(),
+      heard: socket.transcript(),
       texts: socket.texts,
       closed: socket.closed,
     }))

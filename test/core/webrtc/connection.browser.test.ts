@@ -34,14 +34,14 @@ describe('two pages', () => {
   it('send through the relay at once, and directly as soon as possible', async () => {
     const [alice, bob] = await openPair(browser, edge.url)
     expect(['relay', 'direct']).toContain(await alice.sends('at once', { to: bob }))
-    expect((await bob.hears('at once')).from).toBe(alice.id)
+    expect((await bob.receives('at once')).from).toBe(alice.id)
     await areLinked(alice, bob, 'direct')
     expect(await alice.sends('later', { to: bob })).toBe('direct')
-    expect((await bob.hears('later')).via).toBe('direct')
+    expect((await bob.receives('later')).via).toBe('direct')
     expect(await alice.sends('to all')).toBe('direct')
-    await bob.hears('to all')
+    await bob.receives('to all')
     expect(await alice.sends({ x: 1 }, { to: bob, reliable: false })).toBe('direct')
-    expect((await bob.hears({ x: 1 })).via).toBe('direct')
+    expect((await bob.receives({ x: 1 })).via).toBe('direct')
     const [link] = (await alice.report()).links
     expect(link?.direct).toEqual({ state: 'open' })
     expect(link?.roundTripMs.direct).toBeGreaterThan(0)

@@ -34,14 +34,14 @@ describe('eight pages', () => {
     for (const [i, peer] of peers.entries()) {
       for (const [j] of peers.entries()) {
         if (i === j) continue
-        expect((await peer.hears(`from ${j}`)).via).toBe('direct')
-        await peer.hears(`to all from ${j}`)
+        expect((await peer.receives(`from ${j}`)).via).toBe('direct')
+        await peer.receives(`to all from ${j}`)
       }
     }
   })
 
   it('rejoin after a restart of the edge, and receive each message once', async () => {
-    const before = await each(async (peer) => (await peer.heard()).length)
+    const before = await each(async (peer) => (await peer.received()).length)
     let sending = true
     // Meanwhile each page sends to its neighbour.
     const talks = each(async (peer, i) => {
@@ -59,14 +59,14 @@ describe('eight pages', () => {
     const counts = await talks
     for (const [i, count] of counts.entries()) {
       const to = (i + 1) % peers.length
-      const heard = (await (peers[to] as PageClient).heard()).slice(before[to])
+      const heard = (await (peers[to] as PageClient).received()).slice(before[to])
       const fromUs = heard.filter(({ from }) => from === peers[i]?.id).map(({ message }) => message)
       expect(fromUs).toEqual(Array.from({ length: count }, (_, n) => `${i}:${n}`))
     }
     // The restarted edge has lost its members, but no page reports a leave.
     expect((await peers[0]?.events())?.filter((event) => event.startsWith('leave'))).toEqual([])
     await peers[0]?.sends('after the restart')
-    for (const peer of others(peers[0] as PageClient)) await peer.hears('after the restart')
+    for (const peer of others(peers[0] as PageClient)) await peer.receives('after the restart')
   })
 
   it('see only the crashed page leave, within 45 seconds', async () => {

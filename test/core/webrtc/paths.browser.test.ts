@@ -70,11 +70,11 @@ describe('a direct path', () => {
   }, async () => {
     const [alice, bob] = await openDirectPair()
     const stop = await startCounting(alice, bob)
-    await bob.hears(10)
+    await bob.receives(10)
     await Promise.all([muteDirectPath(alice, true), muteDirectPath(bob, true)])
     await alice.reaches(bob, 'relay', 10_000)
-    const heard = (await bob.heard()).length
-    await bob.hears(heard + 10)
+    const heard = (await bob.received()).length
+    await bob.receives(heard + 10)
     await Promise.all([muteDirectPath(alice, false), muteDirectPath(bob, false)])
     await alice.reaches(bob, 'direct', 20_000)
     await expectCounted(bob, await stop())
@@ -106,7 +106,7 @@ describe('a direct path', () => {
   it('is opened again after it has closed', { tags: ['slow'] }, async () => {
     const [alice, bob] = await openDirectPair()
     const stop = await startCounting(alice, bob)
-    await bob.hears(10)
+    await bob.receives(10)
     // The data channels of the page close when it sends, as when the browser gives up on a
     // connection.
     await bob.page.evaluate(() => {
@@ -134,7 +134,7 @@ describe('a direct path', () => {
     await alice.isIn('joined')
     await alice.sees(bob)
     await alice.sends('back')
-    await bob.hears('back')
+    await bob.receives('back')
     expect(await alice.events()).toEqual([`join ${bob.id}`])
   })
 })

@@ -17,12 +17,12 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-it('pages without WebRTC send everything through the relay, and report why', async () => {
+it('pages without WebRTC send everything through the relay', async () => {
   const [alice, bob] = await openPair(browser, edge.url)
   expect(await alice.sends('to one', { to: bob })).toBe('relay')
   expect(await alice.sends('unreliable', { to: bob, reliable: false })).toBe('relay')
   expect(await alice.sends('to all')).toBe('relay')
-  for (const message of ['to one', 'unreliable', 'to all']) await bob.hears(message)
+  for (const message of ['to one', 'unreliable', 'to all']) await bob.receives(message)
   // A megabyte takes many relayed frames. The sender stays within the edge's limits, so no frame is refused.
   const areIntact = bob.page.evaluate(
     () =>
@@ -35,6 +35,12 @@ it('pages without WebRTC send everything through the relay, and report why', asy
     tab.room.channel('bytes').send(new Uint8Array(1_000_000).map((_, i) => i * 7)),
   )
   expect(await areIntact).toBe(true)
+})
+
+// Chromium takes about twenty seconds to give up on a direct connection.
+it('pages without WebRTC report why they have no direct connection', { tags: ['slow'] }, async () => {
+  const [alice, bob] = await openPair(browser, edge.url)
+  await alice.sends('hello', { to: bob })
   const notDirect = () => bob.page.evaluate(() => tab.waypost.status().links[0]?.notDirect)
   await expect.poll(notDirect, { timeout: 40_000 }).toMatch(/^(no-path|ice-failed)$/)
 })

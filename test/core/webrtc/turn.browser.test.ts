@@ -210,7 +210,7 @@ describe.skipIf(lacking !== '')(`with a real TURN server${lacking}`, () => {
       .poll(() => turn.log.slice(before), { timeout: 20_000 })
       .toContain('Cannot find credentials of user')
     expect(await alice.sends('all the same', { to: bob })).toBe('relay')
-    await bob.hears('all the same')
+    await bob.receives('all the same')
     expect(asked()).toBeGreaterThan(0)
     expect(await bob.sends('still', { to: alice })).toBe('relay')
   })

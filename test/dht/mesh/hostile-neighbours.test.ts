@@ -50,13 +50,13 @@ class Mob {
 
   passes(ms: number): void {
     const untilMs = this.nowMs + ms
-    for (let onWake = 0; ; onWake++) {
+    for (let wakes = 0; ; wakes++) {
       const atMs = this.node.wakeAtMs
       if (atMs === undefined || atMs > untilMs) break
-      if (onWake > 10_000) throw new Error(`onWake in circles at ${atMs}`)
+      if (wakes > 10_000) throw new Error(`the node keeps waking at ${atMs}`)
       this.nowMs = Math.max(this.nowMs, atMs)
       this.gives({ kind: 'wake' })
-      if (this.node.wakeAtMs === atMs && onWake > 100) throw new Error(`a wake at ${atMs} moves nothing`)
+      if (this.node.wakeAtMs === atMs && wakes > 100) throw new Error(`a wake at ${atMs} moves nothing`)
     }
     this.nowMs = untilMs
   }

@@ -98,5 +98,6 @@ it('makes browsers in different rooms neighbours, without exposing them to the a
   expect(await resolves(bob, alice)).toMatchObject({ value: 'to whoever asks', sequence: 1n })
   await publishes(carol, 'I too')
   expect(await resolves(alice, carol)).toMatchObject({ value: 'I too' })
-  for (const peer of peers) expect(await peer.page.evaluate(() => [tab.heard, tab.events])).toEqual([[], []])
+  for (const peer of peers)
+    expect(await peer.page.evaluate(() => [tab.received, tab.events])).toEqual([[], []])
 })

@@ -1,5 +1,8 @@
 // Simulates a network's shards without Cloudflare. Calls between shards are queued until a test delivers them, in any order. A
 // shard that dies loses its memory but keeps its store.
+//
+// This does not use test/sim/simulator.ts, because calls have no arrival time here. The test chooses which call is delivered next, which
+// reaches orders that a queue sorted by time would rarely produce.
 
 import { readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { SHARD_SETTINGS, type ShardConfig } from '../../../protocol/dht/shard/config.ts'

@@ -19,7 +19,7 @@ const SETTLE_MS = 300_000
  * Waits for all pending promise callbacks. A tick requested from a promise runs after them, and is cheaper
  * than a turn of the event loop.
  */
-async function promisesKept(): Promise<void> {
+async function flushPromises(): Promise<void> {
   await undefined
   await new Promise((resolve) => process.nextTick(resolve))
 }
@@ -49,8 +49,8 @@ export class SimulatedDocument implements Setting {
   }
 
   async pass(ms: number): Promise<void> {
-    await promisesKept()
-    await this.world.runsWithPromises(ms, promisesKept)
+    await flushPromises()
+    await this.world.runsWithPromises(ms, flushPromises)
   }
 
   /** Waits until the devices have the edge's log, and writers have nothing pending. */
@@ -101,7 +101,7 @@ export class SimulatedDocument implements Setting {
   }
 
   async #until(waiting: () => string[]): Promise<void> {
-    await promisesKept()
+    await flushPromises()
     for (const endMs = this.world.nowMs + SETTLE_MS; waiting().length > 0; await this.pass(500))
       if (this.world.nowMs > endMs) throw new Error(`not settled: ${waiting()}`)
   }

@@ -1,5 +1,8 @@
 // A mailbox client connected to the real mailbox machine, in simulated time. The connection can break or go
 // silent, the edge can restart, and the store can fail. Messages stay in flight until the test delivers them.
+//
+// This does not use test/sim/simulator.ts, because messages have no arrival time here. A property test chooses each delivery as a
+// separate step, so that fast-check can shrink a failure to the shortest order of steps.
 
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'

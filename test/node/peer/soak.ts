@@ -65,8 +65,8 @@ export async function soak({ minutes, visits, isSimulated, print }: SoakOptions)
     }
     const sample = await peer.ask('sample')
     samples.push(sample)
-    const figures = Object.entries(sample).map(([name, value]) => `${name} ${value.toFixed(2)}`)
-    print(`minute ${Math.round((Date.now() - startMs) / 60_000)}: ${figures.join(', ')}`)
+    const columns = Object.entries(sample).map(([name, value]) => `${name} ${value.toFixed(2)}`)
+    print(`minute ${Math.round((Date.now() - startMs) / 60_000)}: ${columns.join(', ')}`)
   }
   await using reader = await connect(edge.url)
   await openDht(reader)

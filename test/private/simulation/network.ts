@@ -1,5 +1,8 @@
 // A simulated network of real hop and sender machines, advanced one tick at a time. Frames arrive within their
 // tick. Boxes are just labels for their content, because real encryption would dominate the run time.
+//
+// This does not use test/sim/simulator.ts, because the protocol runs in synchronous rounds. Each tick moves the cells through the layers
+// in a fixed order, so there are no future events to queue.
 
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import type { BoxContent, Payload } from '../../../protocol/private/crypto/boxes.ts'

@@ -5,7 +5,7 @@
 // platform.ts can therefore always find their caller's realm with `currentRealm()`.
 
 import type { Random } from '../random.ts'
-import type { Planned, World } from '../simulator.ts'
+import type { ScheduledEvent, World } from '../simulator.ts'
 
 /** The variables of one module of the product. See bundle.ts. */
 export interface ModuleState {
@@ -53,7 +53,7 @@ export class Timer {
   readonly ring: () => void
   readonly delayMs: number
   readonly repeats: boolean
-  planned: Planned | undefined
+  scheduled: ScheduledEvent | undefined
   keepsAlive = true
   /** Where the timer was set. Recorded only while tracing. */
   origin: string | undefined
@@ -71,7 +71,7 @@ export class Timer {
   }
 
   clear(): void {
-    this.planned?.cancel()
+    this.scheduled?.cancel()
     this.realm.timers.delete(this)
   }
 }
@@ -157,13 +157,13 @@ export class Realm {
     if (!stopsClock) return
     this.#monotonicOriginMs += ms
     for (const timer of this.timers) {
-      timer.planned?.cancel()
-      this.#arm(timer, (timer.planned?.atMs ?? 0) + ms)
+      timer.scheduled?.cancel()
+      this.#arm(timer, (timer.scheduled?.atMs ?? 0) + ms)
     }
   }
 
   #arm(timer: Timer, atMs: number): void {
-    timer.planned = this.stage.world.at(atMs, () => {
+    timer.scheduled = this.stage.world.at(atMs, () => {
       if (this.isAsleep) return this.#arm(timer, this.wakesAtMs + 2)
       if (timer.repeats && !this.isDead) this.#arm(timer, this.stage.world.nowMs + timer.delayMs)
       else this.timers.delete(timer)

@@ -12,7 +12,7 @@ import type { connect } from '../../../client/connect.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { Random } from '../random.ts'
-import { promisesKept, World } from '../simulator.ts'
+import { flushPromises, World } from '../simulator.ts'
 import { CHANNELS, Client, Membership, type MessagePlan, NEVER } from './application.ts'
 import { Contract, type Unmet } from './contract.ts'
 import { FAULTS, Faults } from './faults.ts'
@@ -161,7 +161,7 @@ export class Schedule implements Stage {
     await this.#converge()
     if (this.#violation === undefined) this.#contract.checkOutcomes()
     await this.#closeAll()
-    await promisesKept() // Node reports unhandled rejections only now.
+    await flushPromises() // Node reports unhandled rejections only now.
     const counts = {
       ...this.#counts,
       'simulated events': world.ran,

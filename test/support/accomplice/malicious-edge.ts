@@ -37,7 +37,7 @@ export async function openAccomplice(browser: TestBrowser, edge: LocalEdge, room
   })
   const [content = ''] = files.values()
   await page.addScriptTag({ content })
-  const door = `${edge.url.replace(/^http/, 'ws')}${ACCOMPLICE_PATH}?${new URLSearchParams({ room })}`
-  await page.evaluate((door) => mallory.conspire(door), door)
+  const url = `${edge.url.replace(/^http/, 'ws')}${ACCOMPLICE_PATH}?${new URLSearchParams({ room })}`
+  await page.evaluate((url) => mallory.conspire(url), url)
   return page
 }

@@ -12,13 +12,13 @@ const CHANNELS: readonly RTCDataChannelInit[] = [
   { negotiated: true, id: 2, ordered: false, maxRetransmits: 2 },
 ]
 /** How long Mallory waits for the other member's offer before sending her own. */
-const PATIENCE_MS = 300
+const WAIT_MS = 300
 
 export interface Overheard {
   /** Number of connections whose channels all opened, by member. */
   readonly opened: Record<string, number>
   /** All forwarded messages, as Latin-1 text. */
-  readonly heard: string[]
+  readonly messages: string[]
 }
 
 declare global {
@@ -33,14 +33,14 @@ class Leg {
   offered: number | undefined
   #candidates: string[] = []
 
-  constructor(connection: number, member: string, hears: (channel: number, data: ArrayBuffer) => void) {
+  constructor(connection: number, member: string, onData: (channel: number, data: ArrayBuffer) => void) {
     this.connection = connection
     this.channels = CHANNELS.map((init, i) => {
       const channel = this.pc.createDataChannel(`${i}`, init)
       channel.binaryType = 'arraybuffer'
       channel.onmessage = ({ data }: MessageEvent<ArrayBuffer>) => {
-        overheard.heard.push(new TextDecoder('latin1').decode(data))
-        hears(i, data)
+        overheard.messages.push(new TextDecoder('latin1').decode(data))
+        onData(i, data)
       }
       channel.onopen = () => {
         if (this.channels.some(({ readyState }) => readyState !== 'open')) return
@@ -110,8 +110,8 @@ class Mallory {
     const { connection, round } = offer
     await leg.described('offer', offer.sdp)
     const sdp = await leg.describe('answer')
-    this.#say({ from: to, to: from, frame: { kind: 'answer', connection, round, sdp } })
-    await new Promise((resolve) => setTimeout(resolve, PATIENCE_MS))
+    this.#send({ from: to, to: from, frame: { kind: 'answer', connection, round, sdp } })
+    await new Promise((resolve) => setTimeout(resolve, WAIT_MS))
     const other = this.#legs.get(to)?.pc.connectionState
     if (other === undefined || other === 'failed' || other === 'closed')
       await this.#offer(to, from, connection)
@@ -119,7 +119,7 @@ class Mallory {
 
   async #offer(to: string, as: string, connection: number): Promise<void> {
     const sdp = await this.#newLeg(to, as, connection).describe('offer')
-    this.#say({ from: as, to, frame: { kind: 'offer', connection, round: 1, sdp } })
+    this.#send({ from: as, to, frame: { kind: 'offer', connection, round: 1, sdp } })
   }
 
   #newLeg(member: string, other: string, connection: number): Leg {
@@ -140,13 +140,13 @@ class Mallory {
     return leg
   }
 
-  #say(diverted: Diverted): void {
+  #send(diverted: Diverted): void {
     this.#edge.send(JSON.stringify(diverted))
   }
 }
 
 export function conspire(url: string): Promise<void> {
-  globalThis.overheard = { opened: {}, heard: [] }
+  globalThis.overheard = { opened: {}, messages: [] }
   return new Promise((resolve, reject) => {
     const edge = new WebSocket(url)
     new Mallory(edge)

@@ -18,8 +18,8 @@ export type Order =
   | { readonly do: 'swap' }
   /** Also deliver the frames addressed to one member (`for`) to another (`to`), in place of that member's own frames. */
   | { readonly do: 'misdeliver'; readonly for: string; readonly to: string }
-  /** Tell one member (`told`) that another (`who`) has restarted. Relay frames as usual. */
-  | { readonly do: 'restart'; readonly who: string; readonly told: string }
+  /** Tell one member (`recipient`) that another (`who`) has restarted. Relay frames as usual. */
+  | { readonly do: 'restart'; readonly who: string; readonly recipient: string }
   /** From now on, announce one member (`who`) under the id of another (`as`). */
   | { readonly do: 'rename'; readonly who: string; readonly as: string }
 

@@ -19,7 +19,7 @@ const HOLE = 'the odd value'
 class Conversation {
   readonly #wire: CompatWire
   readonly #sockets: readonly [RawSocket, RawSocket]
-  said = 0
+  sent = 0
 
   constructor(wire: CompatWire, alice: RawSocket, bob: RawSocket) {
     this.#wire = wire
@@ -41,8 +41,8 @@ class Conversation {
 
   /** Sends the next message, alternating between Alice and Bob. Resolves on delivery, and rejects if a socket was closed. */
   async step(): Promise<void> {
-    const text = `message ${++this.said};`
-    const isAlice = this.said % 2 === 1
+    const text = `message ${++this.sent};`
+    const isAlice = this.sent % 2 === 1
     const [from, to] = isAlice ? this.#sockets : ([this.#sockets[1], this.#sockets[0]] as const)
     from.texts.length = to.texts.length = 0
     from.send(this.#wire.message(isAlice ? 'alice' : 'bob', isAlice ? 'bob' : 'alice', 'honest', text))
@@ -111,7 +111,7 @@ export async function hostileFrames(
   const faults = Object.keys(closes).filter((reason) => !['malformed', 'too-large'].includes(reason))
   return {
     faults: faults.map((reason) => `the attacker was closed with the reason "${reason}"`),
-    counts: { 'hostile frames': frames, 'honest messages': honest.said, closes: JSON.stringify(closes) },
+    counts: { 'hostile frames': frames, 'honest messages': honest.sent, closes: JSON.stringify(closes) },
   }
 }
 
@@ -174,6 +174,6 @@ export async function slowReaders(wire: CompatWire, edge: LocalEdge, count: numb
   }
   return {
     faults,
-    counts: { 'MB sent': count * 9, 'MB of memory added': grownMb, 'honest messages': honest.said },
+    counts: { 'MB sent': count * 9, 'MB of memory added': grownMb, 'honest messages': honest.sent },
   }
 }

@@ -14,7 +14,7 @@ interface PageApp {
   /** Makes the text available to all current and future pages. It may return an address, which is passed to `listen` in the other pages. */
   say(text: string): unknown
   listen?(addresses: readonly unknown[]): void
-  readonly heard: ReadonlySet<string>
+  readonly received: ReadonlySet<string>
 }
 
 declare const app: PageApp
@@ -40,7 +40,7 @@ export async function pagesRun(
   { idles = false } = {},
 ): Promise<LongRunResult> {
   let log = ''
-  const edge = await LocalEdge.start({ ...compat.edge, heard: (text) => (log += text) })
+  const edge = await LocalEdge.start({ ...compat.edge, onLog: (text) => (log += text) })
   const browser = await TestBrowser.launch()
   try {
     const content = await pageScript('app', `export * from './${compat.module}'`)
@@ -81,7 +81,7 @@ export async function pagesRun(
 class Rounds {
   readonly seconds: Record<string, string> = {}
   readonly #isBroadcast: boolean
-  #said: { readonly page: Page; readonly text: string; readonly address: unknown }[] = []
+  #sent: { readonly page: Page; readonly text: string; readonly address: unknown }[] = []
 
   constructor(isBroadcast: boolean) {
     this.#isBroadcast = isBroadcast
@@ -90,12 +90,12 @@ class Rounds {
   /** Resolves when every page has received the message of every other sending page. */
   async play(round: string, pages: readonly Page[]): Promise<void> {
     const startedMs = performance.now()
-    if (!this.#isBroadcast) this.#said = []
+    if (!this.#isBroadcast) this.#sent = []
     for (const [at, page] of pages.slice(0, this.#isBroadcast ? 1 : undefined).entries()) {
       const text = `${round}, from page ${at}`
-      this.#said.push({ page, text, address: await page.evaluate((own) => app.say(own), text) })
+      this.#sent.push({ page, text, address: await page.evaluate((own) => app.say(own), text) })
     }
-    const ofOthers = (page: Page) => this.#said.filter((said) => said.page !== page)
+    const ofOthers = (page: Page) => this.#sent.filter((sent) => sent.page !== page)
     for (const page of pages)
       await page.evaluate(
         (all) => app.listen?.(all),
@@ -104,7 +104,7 @@ class Rounds {
     for (const page of pages) {
       const texts = ofOthers(page).map(({ text }) => text)
       const options = { timeout: ROUND_TIMEOUT_MS, polling: 200 }
-      await page.waitForFunction((all) => all.every((text) => app.heard.has(text)), texts, options)
+      await page.waitForFunction((all) => all.every((text) => app.received.has(text)), texts, options)
     }
     this.seconds[round] = `${((performance.now() - startedMs) / 1_000).toFixed(1)} s`
   }

@@ -63,8 +63,8 @@ export class Metrics {
 export async function logged(run: () => Promise<unknown>): Promise<readonly string[]> {
   const lines: string[] = []
   const spies = (['log', 'info', 'warn', 'error', 'debug'] as const).map((method) =>
-    vi.spyOn(console, method).mockImplementation((...said: readonly unknown[]) => {
-      lines.push(said.map(String).join(' '))
+    vi.spyOn(console, method).mockImplementation((...args: readonly unknown[]) => {
+      lines.push(args.map(String).join(' '))
     }),
   )
   try {

@@ -30,22 +30,22 @@ const UNDESCRIBED = new Set(['not-found', 'method-not-allowed'])
 export function expectDescribed(method: string, path: string, answer: Response, text: string): void {
   const operation = PATTERNS.find(({ form }) => form.test(path))?.methods[method.toLowerCase()]
   const type = answer.headers.get('Content-Type')?.split(';')[0] ?? ''
-  const asked = `${method} ${path} → ${answer.status} ${type}`
+  const summary = `${method} ${path} → ${answer.status} ${type}`
   const body: unknown = type === 'application/json' && text !== '' ? JSON.parse(text) : undefined
   const code = (body as { error?: { code?: string } } | undefined)?.error?.code ?? ''
   if (method === 'HEAD' || method === 'OPTIONS' || UNDESCRIBED.has(code)) return
   const described = operation?.responses[answer.status]
-  if (described === undefined) throw new Error(`${asked} is not described${code === '' ? '' : `: ${code}`}`)
+  if (described === undefined) throw new Error(`${summary} is not described${code === '' ? '' : `: ${code}`}`)
   const { content } = described
   if (content === undefined) {
-    if (text !== '') throw new Error(`${asked} has a body, and none is described`)
+    if (text !== '') throw new Error(`${summary} has a body, and none is described`)
     return
   }
-  if (!(type in content)) throw new Error(`${asked}: no such type is described`)
+  if (!(type in content)) throw new Error(`${summary}: no such type is described`)
   const schema = content[type]?.schema
   if (schema === undefined || body === undefined) return
   const { valid, errors } = validatorOf(schema).validate(body)
-  if (!valid) throw new Error(`${asked}: ${JSON.stringify(errors.slice(-2), null, 1)} of ${text}`)
+  if (!valid) throw new Error(`${summary}: ${JSON.stringify(errors.slice(-2), null, 1)} of ${text}`)
 }
 
 /** Like fetch, but validates the response against the OpenAPI document. */

@@ -15,7 +15,7 @@ export interface Answered {
   }
 }
 
-export async function ask(path: string, init: RequestInit = {}): Promise<Answered> {
+export async function fetchEdge(path: string, init: RequestInit = {}): Promise<Answered> {
   const response = await fetchDescribed(`${ORIGIN}${path}`, init)
   const text = await response.text()
   return {

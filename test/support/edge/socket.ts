@@ -37,13 +37,13 @@ export interface JoinOptions {
   readonly version?: number
 }
 
-let made = 0
+let created = 0
 
 /** Returns a 32-byte peer id that is unique within this test run. */
 export function newPeer(): Uint8Array {
-  made++
+  created++
   const peer = crypto.getRandomValues(new Uint8Array(32))
-  new DataView(peer.buffer).setUint32(0, made)
+  new DataView(peer.buffer).setUint32(0, created)
   return peer
 }
 
@@ -88,7 +88,7 @@ export class RoomSocket {
     this.peer = join.peer
     this.secret = join.session
     socket.addEventListener('message', ({ data }) => {
-      this.#hear(data)
+      this.#onMessage(data)
       this.#changed()
     })
     socket.addEventListener('close', ({ code, reason, wasClean }) => {
@@ -181,7 +181,7 @@ export class RoomSocket {
    * Returns the received frames in order, without the echoes used by `settled`, so that two runs of a conversation can be compared. Roster
    * members are sorted, because the platform lists sockets in no particular order.
    */
-  heard(): string[] {
+  transcript(): string[] {
     return this.frames.map((frame) => {
       // The departure log is initialized from the clock, and an empty room loses it on hibernation. Both differences are intended.
       if (frame.kind === 'welcome')
@@ -191,7 +191,7 @@ export class RoomSocket {
     })
   }
 
-  #hear(data: unknown): void {
+  #onMessage(data: unknown): void {
     if (typeof data === 'string') {
       this.texts.push(data)
       return
@@ -200,7 +200,7 @@ export class RoomSocket {
       for (const bytes of framesOf(new Uint8Array(data as ArrayBuffer))) {
         this.bytesRead += bytes.length
         const frame = decode(bytes)
-        this.view.hear(frame)
+        this.view.receive(frame)
         if (frame.kind === 'relay' && equalBytes(frame.payload.subarray(0, ECHO.length), ECHO)) this.#echoed++
         else this.frames.push(frame)
       }

@@ -84,14 +84,14 @@ export class MaliciousRoom extends SignalingRoom {
     switch (frame.kind) {
       case 'welcome':
         to.self = { ...to.self, address: frame.address }
-        return say(to, frame)
+        return sendTo(to, frame)
       case 'roster':
-        return say(to, { ...frame, members: frame.members.map((member) => this.#renamed(member)) })
+        return sendTo(to, { ...frame, members: frame.members.map((member) => this.#renamed(member)) })
       case 'joined':
-        return say(to, { ...frame, member: this.#renamed(frame.member) })
+        return sendTo(to, { ...frame, member: this.#renamed(frame.member) })
       case 'signal': {
         const from = this.#at(frame.address)
-        if (this.#order.do !== 'divert' || from === undefined) return say(to, frame)
+        if (this.#order.do !== 'divert' || from === undefined) return sendTo(to, frame)
         const signal = decode(frame.payload) as Diverted['frame']
         this.#accomplice?.send(JSON.stringify({ from, to: to.peer, frame: signal } satisfies Diverted))
         return
@@ -99,7 +99,7 @@ export class MaliciousRoom extends SignalingRoom {
       case 'relay':
         return this.#relay(frame, to)
       default:
-        return say(to, frame)
+        return sendTo(to, frame)
     }
   }
 
@@ -107,22 +107,22 @@ export class MaliciousRoom extends SignalingRoom {
     const order = this.#order
     switch (order.do) {
       case 'double':
-        say(to, frame)
-        return say(to, frame)
+        sendTo(to, frame)
+        return sendTo(to, frame)
       case 'swap': {
         const { overtaken } = to
         to.overtaken = overtaken === undefined ? frame : undefined
         if (overtaken === undefined) return
-        say(to, frame)
-        return say(to, overtaken)
+        sendTo(to, frame)
+        return sendTo(to, overtaken)
       }
       case 'misdeliver': {
         const other = this.#of(order.to)
-        if (to.peer === order.for && other !== undefined) say(other, frame)
-        return to.peer === order.to ? undefined : say(to, frame)
+        if (to.peer === order.for && other !== undefined) sendTo(other, frame)
+        return to.peer === order.to ? undefined : sendTo(to, frame)
       }
       default:
-        return say(to, frame)
+        return sendTo(to, frame)
     }
   }
 
@@ -135,7 +135,7 @@ export class MaliciousRoom extends SignalingRoom {
     const before = this.#order
     this.#order = order
     for (const tap of this.#taps) {
-      if (tap.overtaken !== undefined) say(tap, tap.overtaken)
+      if (tap.overtaken !== undefined) sendTo(tap, tap.overtaken)
       tap.overtaken = undefined
     }
     if (before.do === 'restart') this.#restart(before, true)
@@ -143,12 +143,12 @@ export class MaliciousRoom extends SignalingRoom {
     if (order.do === 'rename') this.#lies.set(order.who, order.as)
   }
 
-  #restart({ who, told }: Extract<Order, { do: 'restart' }>, honestly: boolean): void {
+  #restart({ who, recipient }: Extract<Order, { do: 'restart' }>, honestly: boolean): void {
     const of = this.#of(who)
-    const to = this.#of(told)
+    const to = this.#of(recipient)
     if (of === undefined || to === undefined) return
     const session = honestly ? of.self.session : crypto.getRandomValues(new Uint8Array(16))
-    say(to, { kind: 'joined', member: { ...of.self, session }, hello: new Uint8Array() })
+    sendTo(to, { kind: 'joined', member: { ...of.self, session }, hello: new Uint8Array() })
   }
 
   #conspire(): Response {
@@ -159,7 +159,7 @@ export class MaliciousRoom extends SignalingRoom {
       const address = this.#of(from)?.self.address
       const tap = this.#of(to)
       if (address !== undefined && tap !== undefined)
-        say(tap, { kind: 'signal', address, payload: encode(frame) })
+        sendTo(tap, { kind: 'signal', address, payload: encode(frame) })
     })
     this.#accomplice = server
     return new Response(null, { status: 101, webSocket: client })
@@ -174,7 +174,7 @@ export class MaliciousRoom extends SignalingRoom {
   }
 }
 
-function say(to: Tap, frame: Frame): void {
+function sendTo(to: Tap, frame: Frame): void {
   try {
     to.outside.send(encode(frame))
   } catch {

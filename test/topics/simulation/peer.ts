@@ -12,13 +12,13 @@ import { Gossip } from '../../../protocol/topics/gossip/machine.ts'
 import { type GossipEffect, type GossipInput, RELAY } from '../../../protocol/topics/gossip/types.ts'
 import { TOPIC_PING_MS } from '../../../protocol/topics/limits.ts'
 import { ID_BYTES, type PublisherKey, type TopicMessage } from '../../../protocol/topics/message.ts'
-import { oneWayMs, type Place } from '../../sim/latency.ts'
+import { oneWayMs, type Position } from '../../sim/latency.ts'
 import { isForged, type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from '../toy-messages.ts'
 import type { RelayClient, RelayObject, RelayTree } from './relay-tree.ts'
 import { type TimeWheel, WheelAlarm } from './time-wheel.ts'
 
 export interface PeerTraits {
-  readonly place: Place
+  readonly place: Position
   readonly joinedAtMs: number
   /** Whether the peer is a phone, which is a light peer on a slow connection. */
   readonly isPhone: boolean
@@ -52,7 +52,7 @@ export class SimPeer implements RelayClient {
   readonly name: string
   readonly peer: string
   readonly address: string
-  readonly place: Place
+  readonly place: Position
   readonly traits: PeerTraits
   readonly member: Member
   readonly gossip: Gossip

@@ -18,7 +18,7 @@ import {
   type RelayInput,
 } from '../../../protocol/topics/relay/machine.ts'
 import type { StoredTree, Tally } from '../../../protocol/topics/relay/tree.ts'
-import { centreOf, oneWayMs, type Place } from '../../sim/latency.ts'
+import { centreOf, oneWayMs, type Position } from '../../sim/latency.ts'
 import { isForged } from '../toy-messages.ts'
 import { type TimeWheel, WheelAlarm } from './time-wheel.ts'
 
@@ -27,7 +27,7 @@ export interface RelayClient {
   readonly name: string
   readonly peer: string
   readonly address: string
-  readonly place: Place
+  readonly place: Position
   object: RelayObject | undefined
   fromRelay(frames: readonly TopicFrame[]): void
   relayClosed(): void
@@ -41,7 +41,7 @@ export class RelayTree {
   readonly wheel: TimeWheel
   readonly settings: RelaySettings
   isUp = true
-  #home: Place | undefined
+  #home: Position | undefined
 
   constructor(wheel: TimeWheel, settings: Partial<RelaySettings> = {}) {
     this.wheel = wheel
@@ -51,7 +51,8 @@ export class RelayTree {
   objectOf(node: string): RelayObject {
     const region = regionOfNode(node)
     const object =
-      this.objects.get(node) ?? new RelayObject(this, node, region ? centreOf(region) : (this.#home as Place))
+      this.objects.get(node) ??
+      new RelayObject(this, node, region ? centreOf(region) : (this.#home as Position))
     this.objects.set(node, object)
     return object
   }
@@ -90,7 +91,7 @@ export class RelayTree {
 
 export class RelayObject {
   machine: Relay<RelayClient>
-  readonly place: Place
+  readonly place: Position
   /** If true, calls to the object fail, but its sockets stay open. */
   isUnreachable = false
   stored: StoredTree | undefined
@@ -101,7 +102,7 @@ export class RelayObject {
   #writtenAtMs = 0
   #calls = 0
 
-  constructor(tree: RelayTree, node: string, place: Place) {
+  constructor(tree: RelayTree, node: string, place: Position) {
     this.#tree = tree
     this.#node = node
     this.place = place

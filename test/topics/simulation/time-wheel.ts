@@ -1,16 +1,16 @@
-// Virtual time in whole milliseconds. Unlike the heap in test/sim/simulator.ts, it schedules an event in
-// constant time, which matters with a million pending events.
+// Virtual time in whole milliseconds. The simulation of topics uses this instead of the heap in test/sim/simulator.ts, because it
+// schedules an event in constant time, which matters when 100,000 subscribers have a million pending events.
 
-import { BEGAN_AT_MS } from '../../sim/simulator.ts'
+import { START_TIME_MS } from '../../sim/simulator.ts'
 
 export class TimeWheel {
-  nowMs = BEGAN_AT_MS
+  nowMs = START_TIME_MS
   /** Keyed by milliseconds since the start. */
   readonly #slots = new Map<number, (() => void)[]>()
 
   /** Schedules an event. If the time is in the past, the event runs now, after the events that are already due. */
   at(atMs: number, run: () => void): void {
-    const slot = (Math.ceil(Math.max(atMs, this.nowMs)) - BEGAN_AT_MS) | 0
+    const slot = (Math.ceil(Math.max(atMs, this.nowMs)) - START_TIME_MS) | 0
     this.#slots.get(slot)?.push(run) ?? this.#slots.set(slot, [run])
   }
 
@@ -31,7 +31,7 @@ export class TimeWheel {
 
   /** Runs the events that are due in the current millisecond, without advancing the time. */
   runDue(): void {
-    const slot = (this.nowMs - BEGAN_AT_MS) | 0
+    const slot = (this.nowMs - START_TIME_MS) | 0
     for (const event of this.#slots.get(slot) ?? []) event()
     this.#slots.delete(slot)
   }

@@ -6,7 +6,7 @@ import type { GossipEffect } from '../../../protocol/topics/gossip/types.ts'
 import { groupCount } from '../../../protocol/topics/groups.ts'
 import type { TopicMessage } from '../../../protocol/topics/message.ts'
 import type { RelaySettings } from '../../../protocol/topics/relay/limits.ts'
-import { oneWayMs, placed } from '../../sim/latency.ts'
+import { oneWayMs, randomPosition } from '../../sim/latency.ts'
 import { Random } from '../../sim/random.ts'
 import type { ToyOptions } from '../toy-messages.ts'
 import { type PeerWorld, SimPeer } from './peer.ts'
@@ -90,7 +90,7 @@ export class SimTopic implements PeerWorld {
     const number = this.all.length
     const isDropper = Math.floor((number + 1) * droppers) > Math.floor(number * droppers)
     const traits = {
-      place: placed(draws),
+      place: randomPosition(draws),
       joinedAtMs,
       isDropper,
       isPhone: draws.chance(phones),

@@ -2,7 +2,7 @@
 
 import WebTorrent from 'webtorrent/dist/webtorrent.min.js'
 
-export const heard = new Set()
+export const received = new Set()
 const added = new Set()
 let client
 let announce
@@ -21,6 +21,6 @@ export function listen(infoHashes) {
   for (const infoHash of infoHashes.filter((each) => !added.has(each))) {
     added.add(infoHash)
     const torrent = client.add(infoHash, { announce })
-    torrent.on('done', async () => heard.add((await (await torrent.files[0].blob()).text()).trimEnd()))
+    torrent.on('done', async () => received.add((await (await torrent.files[0].blob()).text()).trimEnd()))
   }
 }

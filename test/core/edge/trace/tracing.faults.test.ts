@@ -66,7 +66,7 @@ beforeAll(async () => {
   await once(collector, 'listening')
   edge = await LocalEdge.start({
     vars: vars(1),
-    heard: (text) => {
+    onLog: (text) => {
       log += text
     },
   })
@@ -264,7 +264,7 @@ describe('a client that disconnects before the response', () => {
       await expect.poll(() => asked).toBe(1)
       // Resets the connection, so that the server notices that the client is gone.
       client.resetAndDestroy()
-      const figures = async () => {
+      const metrics = async () => {
         const answer = await fetch(`${edge.url}/metrics`, { headers: { Authorization: `Bearer ${TOKEN}` } })
         const text = await answer.text()
         const value = (name: string) => Number(new RegExp(`${name}.*\\} (\\d+)`).exec(text)?.[1] ?? 0)
@@ -273,8 +273,8 @@ describe('a client that disconnects before the response', () => {
           counted: value('requests_total\\{.*route="/v1/turn"'),
         }
       }
-      expect(await figures()).toEqual({ inFlight: 1, counted: 0 })
-      await expect.poll(figures, { timeout: 10_000 }).toEqual({ inFlight: 0, counted: 1 })
+      expect(await metrics()).toEqual({ inFlight: 1, counted: 0 })
+      await expect.poll(metrics, { timeout: 10_000 }).toEqual({ inFlight: 0, counted: 1 })
     } finally {
       silent.closeAllConnections()
       silent.close()

@@ -3,9 +3,9 @@
 
 import { describe, expect, it } from 'vitest'
 import { measuredLatency } from '../../../sim/latency.ts'
-import { FINE, ROUGH, type Weather } from '../../../sim/network.ts'
+import { type Conditions, GOOD_NETWORK, POOR_NETWORK } from '../../../sim/network.ts'
 import { Random } from '../../../sim/random.ts'
-import { Town } from '../../../sim/room-story.ts'
+import { RoomSimulation } from '../../../sim/room-simulation.ts'
 
 const GHOST_MS_MAX = 45_000 // protocol/core/room/server/limits.ts promises removal within 45 s.
 
@@ -16,113 +16,114 @@ const GHOST_MS_MAX = 45_000 // protocol/core/room/server/limits.ts promises remo
 function churn(
   seed: number | string,
   people: number,
-  weather: Weather,
+  conditions: Conditions,
   incidents = 300,
   evicted = false,
-): Town {
+): RoomSimulation {
   const latency = measuredLatency(new Random(seed))
-  const town = new Town(seed, latency === undefined ? { weather } : { weather, latency })
-  const { random } = town
+  const sim = new RoomSimulation(seed, latency === undefined ? { conditions } : { conditions, latency })
+  const { random } = sim
   for (let i = 0; i < incidents; i++) {
     const name = `person ${random.below(people)}`
-    if (!town.alive.has(name)) town.joins(name)
-    else
-      random.pick([() => town.leaves(name), () => town.vanishes(name), () => town.reloads(name), () => {}])()
-    if (evicted) town.edge.evicts()
-    town.runs(random.exponential(2_000))
+    if (!sim.alive.has(name)) sim.joins(name)
+    else random.pick([() => sim.leaves(name), () => sim.vanishes(name), () => sim.reloads(name), () => {}])()
+    if (evicted) sim.edge.evicts()
+    sim.runs(random.exponential(2_000))
   }
-  town.settles(GHOST_MS_MAX + 20_000)
-  return town
+  sim.settles(GHOST_MS_MAX + 20_000)
+  return sim
 }
 
 describe('with members joining and leaving at random', () => {
   it.each([1, 2, 3, 4, 5, 6])('all members agree on the roster, with no stale entries (seed %i)', (seed) => {
-    const town = churn(seed, 12, FINE)
-    expect(town.oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
-    expect(town.alive.size).toBeGreaterThan(0)
+    const sim = churn(seed, 12, GOOD_NETWORK)
+    expect(sim.oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
+    expect(sim.alive.size).toBeGreaterThan(0)
   })
 
   it.each([11, 12, 13])('the room stays consistent on an unreliable network (seed %i)', (seed) => {
-    expect(churn(seed, 12, ROUGH).oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
+    expect(churn(seed, 12, POOR_NETWORK).oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
   })
 
   it('all rosters are correct with fifty members', () => {
-    expect(churn('fifty', 50, FINE, 400).oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
+    expect(churn('fifty', 50, GOOD_NETWORK, 400).oldestGhostMs).toBeLessThan(GHOST_MS_MAX)
   })
 
   it('the simulation gives the same result for the same seed, and a different result for a different seed', () => {
     const hashes = [
-      churn('story', 8, ROUGH, 150),
-      churn('story', 8, ROUGH, 150),
-      churn('other', 8, ROUGH, 150),
+      churn('story', 8, POOR_NETWORK, 150),
+      churn('story', 8, POOR_NETWORK, 150),
+      churn('other', 8, POOR_NETWORK, 150),
     ].map(({ world }) => world.hash)
     expect(hashes[1]).toBe(hashes[0])
     expect(hashes[2]).not.toBe(hashes[0])
   })
 
   it('evicting the object between any two events does not change the result', () => {
-    expect(churn('sleep', 8, FINE, 150, true).world.hash).toBe(churn('sleep', 8, FINE, 150, false).world.hash)
+    expect(churn('sleep', 8, GOOD_NETWORK, 150, true).world.hash).toBe(
+      churn('sleep', 8, GOOD_NETWORK, 150, false).world.hash,
+    )
   })
 })
 
 describe('disconnected members', () => {
   const gathered = (seed: string, count: number) => {
-    const town = new Town(seed)
-    for (let i = 0; i < count; i++) town.joins(`person ${i}`)
-    town.settles(20_000)
-    return town
+    const sim = new RoomSimulation(seed)
+    for (let i = 0; i < count; i++) sim.joins(`person ${i}`)
+    sim.settles(20_000)
+    return sim
   }
 
   it('go unnoticed by the others if they return within three seconds', () => {
-    const town = gathered('moment', 10)
-    const arrivals = () => [...town.alive.values()].map(({ present }) => present.size)
-    town.network.partition(['person 1', 'person 2'])
-    town.runs(3_000)
-    town.network.heal()
-    town.runs(30_000)
+    const sim = gathered('moment', 10)
+    const arrivals = () => [...sim.alive.values()].map(({ present }) => present.size)
+    sim.network.partition(['person 1', 'person 2'])
+    sim.runs(3_000)
+    sim.network.heal()
+    sim.runs(30_000)
     expect(arrivals()).toEqual(Array(10).fill(9))
-    expect(town.agrees).toBe(true)
+    expect(sim.agrees).toBe(true)
   })
 
   it('appear to leave and rejoin if they return after minutes', () => {
-    const town = gathered('minutes', 10)
+    const sim = gathered('minutes', 10)
     const away = ['person 1', 'person 2', 'person 3']
-    town.network.partition(away)
-    town.runs(120_000)
-    for (const [name, client] of town.alive) {
+    sim.network.partition(away)
+    sim.runs(120_000)
+    for (const [name, client] of sim.alive) {
       if (!away.includes(name)) expect(client.present.size).toBe(6)
     }
-    town.network.heal()
-    town.settles(60_000)
+    sim.network.heal()
+    sim.settles(60_000)
   })
 
   it('find each other again after an edge restart, and no former member remains', () => {
-    const town = gathered('restart', 20)
+    const sim = gathered('restart', 20)
     for (let i = 0; i < 5; i++) {
-      const departed = town.departures
-      town.edge.restarts(2_000)
-      town.settles(30_000)
-      town.runs(20_000)
-      expect(town.departures).toBe(departed)
+      const departed = sim.departures
+      sim.edge.restarts(2_000)
+      sim.settles(30_000)
+      sim.runs(20_000)
+      expect(sim.departures).toBe(departed)
     }
   })
 
   it.each([5_000, 10_000, 20_000, 24_000])(
     'are not reported as having left while they reconnect after an edge outage of %i ms',
     (awayMs) => {
-      const town = gathered(`away ${awayMs}`, 30)
-      const departed = town.departures
-      town.edge.restarts(awayMs)
-      town.runs(awayMs + 60_000)
-      expect(town.agrees).toBe(true)
-      expect(town.departures).toBe(departed)
+      const sim = gathered(`away ${awayMs}`, 30)
+      const departed = sim.departures
+      sim.edge.restarts(awayMs)
+      sim.runs(awayMs + 60_000)
+      expect(sim.agrees).toBe(true)
+      expect(sim.departures).toBe(departed)
     },
   )
 
   it('are removed even if most of them disappear at once', () => {
-    const town = gathered('majority', 20)
-    for (let i = 0; i < 16; i++) town.vanishes(`person ${i}`)
-    town.settles(120_000)
-    expect(town.oldestGhostMs).toBeLessThan(90_000)
+    const sim = gathered('majority', 20)
+    for (let i = 0; i < 16; i++) sim.vanishes(`person ${i}`)
+    sim.settles(120_000)
+    expect(sim.oldestGhostMs).toBeLessThan(90_000)
   })
 })

@@ -211,7 +211,7 @@ export class Person {
         if (!line.open) return
         for (const frame of framesOf(message.slice()).map(decode)) {
           heard.push(frame)
-          view.hear(frame)
+          view.receive(frame)
         }
       },
       close: (code, reason) => {

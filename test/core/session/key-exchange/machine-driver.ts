@@ -81,7 +81,7 @@ export class Script {
     for (let wakes = 0; ; wakes++) {
       const atMs = this.machine.wakeAtMs
       if (atMs === undefined || atMs > untilMs) break
-      if (wakes > 1_000) throw new Error('it wakes in circles')
+      if (wakes > 1_000) throw new Error('the machine keeps waking')
       this.nowMs = Math.max(this.nowMs, atMs)
       const seconds = (this.nowMs - sinceMs) / 1_000
       for (const effect of this.give({ kind: 'wake' })) said.push(`${seconds}: ${effect}`)

@@ -14,7 +14,7 @@ import type {
 } from '../../../../protocol/dht/mesh/types.ts'
 import type { Latency } from '../../../sim/latency.ts'
 import type { Random } from '../../../sim/random.ts'
-import { BEGAN_AT_MS, type Planned, type World } from '../../../sim/simulator.ts'
+import { type ScheduledEvent, START_TIME_MS, type World } from '../../../sim/simulator.ts'
 import { LINKS_MAX, MeetingPlaces, NEAREST } from './link-choice.ts'
 import { checks, forgedRecord, REAL_RECORD_BYTES, VERIFY_MS } from './records.ts'
 import type { Life, Lives } from './sessions.ts'
@@ -44,7 +44,7 @@ interface Peer {
   readonly number: number
   readonly machine: MeshNode | undefined
   readonly links: Map<number, Linked<number>>
-  alarm: Planned | undefined
+  alarm: ScheduledEvent | undefined
 }
 
 interface Asked {
@@ -105,8 +105,8 @@ export class Crowd {
       if (fromMs === 0) {
         this.#enters(number)
         first.push(number)
-      } else this.#world.at(BEGAN_AT_MS + fromMs, () => this.#arrives(number))
-      if (Number.isFinite(untilMs)) this.#world.at(BEGAN_AT_MS + untilMs, () => this.#departs(number))
+      } else this.#world.at(START_TIME_MS + fromMs, () => this.#arrives(number))
+      if (Number.isFinite(untilMs)) this.#world.at(START_TIME_MS + untilMs, () => this.#departs(number))
     })
     for (const number of first) for (const other of this.#places.atFirst(number)) this.#links(number, other)
   }

@@ -5,7 +5,7 @@ import type { Client } from './client-host.ts'
 import { LinkHost } from './link-host.ts'
 import type { Network } from './network.ts'
 
-export class DirectLine {
+export class DirectConnection {
   readonly #network: Network
   readonly #ends: readonly [LinkHost, LinkHost]
   #passes = true
@@ -21,10 +21,10 @@ export class DirectLine {
   }
 
   /** Returns undefined if either client does not know the other. */
-  static between(network: Network, a: Client, b: Client): DirectLine | undefined {
+  static between(network: Network, a: Client, b: Client): DirectConnection | undefined {
     const [atA, atB] = [a.links.get(b.id), b.links.get(a.id)]
     if (!(atA instanceof LinkHost) || !(atB instanceof LinkHost)) return undefined
-    return new DirectLine(network, a, b, [atA, atB])
+    return new DirectConnection(network, a, b, [atA, atB])
   }
 
   /** Stops delivering data, while both ends still believe that the connection is open. */
@@ -32,7 +32,7 @@ export class DirectLine {
     this.#passes = false
   }
 
-  speaksAgain(): void {
+  resumes(): void {
     this.#passes = true
   }
 
@@ -45,7 +45,7 @@ export class DirectLine {
   #carries(from: string, to: string, receiver: LinkHost, frame: Uint8Array): void {
     const bytes = frame.slice()
     this.#network.packet(from, to, () => {
-      if (this.#passes && !this.#over) receiver.heard('webrtc', bytes.slice())
+      if (this.#passes && !this.#over) receiver.receive('webrtc', bytes.slice())
     })
   }
 }

@@ -7,7 +7,7 @@ import { Client, type ClientListener } from './client-host.ts'
 import { EdgeNode } from './edge-node.ts'
 import type { ClientKeys } from './keyring.ts'
 import { type Latency, seededLatency } from './latency.ts'
-import { FINE, Network, type Weather } from './network.ts'
+import { type Conditions, GOOD_NETWORK, Network } from './network.ts'
 import type { Random } from './random.ts'
 import { World } from './simulator.ts'
 
@@ -21,22 +21,22 @@ interface Sent {
   deliveries: number
 }
 
-export interface TownOptions {
-  readonly weather?: Weather
+export interface RoomSimulationOptions {
+  readonly conditions?: Conditions
   readonly latency?: Latency
   /** Returns the keys of the client with this name. With keys, its links are encrypted. */
   readonly keysOf?: (name: string) => ClientKeys
 }
 
-export class Town {
+export class RoomSimulation {
   readonly world: World
   readonly network: Network
   readonly edge: EdgeNode
   readonly random: Random
   readonly alive = new Map<string, Client>()
   readonly sent: Sent[] = []
-  readonly #keysOf: TownOptions['keysOf']
-  readonly #lives = new Map<string, number>()
+  readonly #keysOf: RoomSimulationOptions['keysOf']
+  readonly #generations = new Map<string, number>()
   /** The time at which each client ended, keyed by connection id. Running clients have no entry. */
   readonly #goneAtMs = new Map<string, number>()
   readonly #cutOff = new Map<string, number>()
@@ -47,12 +47,12 @@ export class Town {
   /** Number of times that a client saw another client leave. */
   departures = 0
 
-  constructor(seed: number | string, options: TownOptions = {}) {
+  constructor(seed: number | string, options: RoomSimulationOptions = {}) {
     this.world = new World(seed)
     this.#keysOf = options.keysOf
     this.random = this.world.random('scenario')
     const latency = options.latency ?? seededLatency(this.world.random('map'))
-    this.network = new Network(this.world, options.weather ?? FINE, latency)
+    this.network = new Network(this.world, options.conditions ?? GOOD_NETWORK, latency)
     this.edge = new EdgeNode(this.network)
   }
 
@@ -62,12 +62,12 @@ export class Town {
   }
 
   joins(name: string): Client {
-    const life = (this.#lives.get(name) ?? 0) + 1
-    this.#lives.set(name, life)
-    const client = new Client(this.edge, ROOM, name, life, this.#listener, this.#keysOf?.(name))
+    const generation = (this.#generations.get(name) ?? 0) + 1
+    this.#generations.set(name, generation)
+    const client = new Client(this.edge, ROOM, name, generation, this.#listener, this.#keysOf?.(name))
     this.#goneAtMs.delete(client.id)
     this.alive.set(name, client)
-    this.world.trace(name, `begins life ${life}`)
+    this.world.trace(name, `starts generation ${generation}`)
     return client.joins()
   }
 
@@ -105,7 +105,7 @@ export class Town {
   }
 
   /** Returns false if the sender does not see the recipient. */
-  tells(from: Client, to: Client, lane: Lane, bytes = 0, ttlMs = 300_000): boolean {
+  sends(from: Client, to: Client, lane: Lane, bytes = 0, ttlMs = 300_000): boolean {
     const token = this.sent.length
     const text = `${token} ${'.'.repeat(bytes)}`
     if (!from.sends(to.id, token, lane, utf8(text), ttlMs)) return false
@@ -120,7 +120,7 @@ export class Town {
       if (sent?.by !== by) throw new Error(`settled ${token}, which ${by.name} never sent`)
       if (sent.outcome !== undefined) throw new Error(`settled ${token} twice`)
       if (outcome === 'acknowledged' && sent.deliveries === 0)
-        throw new Error(`${token} acknowledged unheard`)
+        throw new Error(`${token} was acknowledged but never delivered`)
       sent.outcome = outcome
     },
     departed: () => {
@@ -137,7 +137,7 @@ export class Town {
     const text = new TextDecoder().decode(data)
     const token = Number.parseInt(text, 10)
     const sent = this.sent[token]
-    this.world.trace(to.name, `hears ${token} on ${lane}`)
+    this.world.trace(to.name, `receives ${token} on ${lane}`)
     if (sent === undefined || sent.text !== text)
       throw new Error(`${to.name} received a message that was never sent: ${text}`)
     if (sent.by.id !== from || sent.to !== to.id)
@@ -145,7 +145,7 @@ export class Town {
     // Tokens are sequential, so they must increase on each lane of each link. That proves that messages arrive once and in order.
     const lane0 = `${from} ${to.id} ${lane}`
     const before = this.#order.get(lane0) ?? -1
-    if (token <= before) throw new Error(`${to.name} heard ${token} after ${before}`)
+    if (token <= before) throw new Error(`${to.name} received ${token} after ${before}`)
     this.#order.set(lane0, token)
     sent.deliveries++
   }

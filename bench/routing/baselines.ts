@@ -1,7 +1,7 @@
 // Baseline routing strategies to compare ours with. The two learning strategies observe the round-trip time of each route that they
 // choose.
 
-import type { Random } from '../../sim/random.ts'
+import type { Random } from '../../test/sim/random.ts'
 import { least } from './internet.ts'
 
 export interface Route {

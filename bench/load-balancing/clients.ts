@@ -1,9 +1,9 @@
 // Simulates clients that choose relays one after another, using a given strategy. They know only what real clients could know: the
 // relay order from the bootstrap response, ping times for the first few relays, and slightly stale loads.
 
-import type { Region } from '../../../protocol/core/edge/regions.ts'
-import { peopleIn, seededLatency, seededRegion } from '../../sim/latency.ts'
-import { Random } from '../../sim/random.ts'
+import type { Region } from '../../protocol/core/edge/regions.ts'
+import { peopleIn, seededLatency, seededRegion } from '../../test/sim/latency.ts'
+import { Random } from '../../test/sim/random.ts'
 import { BOUNDED_LOAD, byScore, least, STRATEGIES, type Strategy, type Target } from './strategies.ts'
 
 export interface CrowdTerms {

@@ -4,28 +4,28 @@
 import { bothEnds } from '../../client/core/base/path.ts'
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
 import type { Client } from './client-host.ts'
-import { type DirectEnd, KeyedLink } from './encrypted-link.ts'
+import { type DirectEnd, EncryptedLink } from './encrypted-link.ts'
 import type { Network } from './network.ts'
 
 const RETRANSMIT_MS = 250
 
 interface End extends DirectEnd {
   readonly name: string
-  readonly link: KeyedLink
+  readonly link: EncryptedLink
   /** When the last message on each channel arrives at the other end. */
   readonly arrivesAtMs: Map<ChannelName, number>
 }
 
 interface Linked {
   readonly name: string
-  readonly link: KeyedLink
+  readonly link: EncryptedLink
 }
 
-export class KeyedLine {
+export class EncryptedConnection {
   readonly #network: Network
   readonly #ends: readonly [End, End]
   #silent = false
-  #kept: (() => void)[] = []
+  #buffered: (() => void)[] = []
   over = false
 
   /** If `swapped` is set, a man in the middle has replaced the certificates, so each end sees one that the other does not own. */
@@ -42,16 +42,21 @@ export class KeyedLine {
   }
 
   /** Returns undefined if either client does not know the other, or already has a direct connection. */
-  static between(network: Network, a: Client, b: Client, swapped = false): KeyedLine | undefined {
+  static between(network: Network, a: Client, b: Client, swapped = false): EncryptedConnection | undefined {
     const [atA, atB] = [a.links.get(b.id), b.links.get(a.id)]
-    if (!(atA instanceof KeyedLink) || !(atB instanceof KeyedLink)) return undefined
-    const line = KeyedLine.of(network, { name: a.name, link: atA }, { name: b.name, link: atB }, swapped)
-    for (const client of [a, b]) client.whenGone.push(() => line?.closes())
-    return line
+    if (!(atA instanceof EncryptedLink) || !(atB instanceof EncryptedLink)) return undefined
+    const connection = EncryptedConnection.of(
+      network,
+      { name: a.name, link: atA },
+      { name: b.name, link: atB },
+      swapped,
+    )
+    for (const client of [a, b]) client.whenGone.push(() => connection?.closes())
+    return connection
   }
 
-  static of(network: Network, a: Linked, b: Linked, swapped: boolean): KeyedLine | undefined {
-    return a.link.hasDirect || b.link.hasDirect ? undefined : new KeyedLine(network, a, b, swapped)
+  static of(network: Network, a: Linked, b: Linked, swapped: boolean): EncryptedConnection | undefined {
+    return a.link.hasDirect || b.link.hasDirect ? undefined : new EncryptedConnection(network, a, b, swapped)
   }
 
   /** Stops delivering data, while both ends still believe that the connection is open. */
@@ -60,11 +65,11 @@ export class KeyedLine {
   }
 
   /** Delivers the messages that were sent on ordered channels during the silence. */
-  speaksAgain(): void {
+  resumes(): void {
     this.#silent = false
-    const kept = this.#kept
-    this.#kept = []
-    for (const arrive of kept) arrive()
+    const buffered = this.#buffered
+    this.#buffered = []
+    for (const arrive of buffered) arrive()
   }
 
   /** Closes the connection. Each end notices after its own delay. */
@@ -76,7 +81,7 @@ export class KeyedLine {
       world.after(this.#network.delayMs(end.name, end.name), () => end.link.directDown(end))
   }
 
-  #end(name: string, link: KeyedLink, ours: Uint8Array, theirs: Uint8Array): End {
+  #end(name: string, link: EncryptedLink, ours: Uint8Array, theirs: Uint8Array): End {
     const end: End = {
       name,
       link,
@@ -97,7 +102,7 @@ export class KeyedLine {
     const to = this.#ends[0] === from ? this.#ends[1] : this.#ends[0]
     const network = this.#network
     const arrives = () => {
-      if (!this.over) to.link.heardDirectly(to, channel, bytes.slice())
+      if (!this.over) to.link.receiveDirect(to, channel, bytes.slice())
     }
     if (channel === 'gossip') {
       return network.packet(from.name, to.name, () => this.#silent || arrives())
@@ -106,6 +111,6 @@ export class KeyedLine {
     while (network.lost()) delayMs += RETRANSMIT_MS
     const atMs = Math.max(from.arrivesAtMs.get(channel) ?? 0, network.world.nowMs + delayMs)
     from.arrivesAtMs.set(channel, atMs)
-    network.world.at(atMs, () => (this.#silent ? this.#kept.push(arrives) : arrives()))
+    network.world.at(atMs, () => (this.#silent ? this.#buffered.push(arrives) : arrives()))
   }
 }

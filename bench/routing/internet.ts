@@ -1,6 +1,6 @@
 // Hosts for simulations of routing. Nine of them stand for the regions of an edge, and 24 are the centres of areas.
 
-import type { Latency } from '../../sim/latency.ts'
+import type { Latency } from '../../test/sim/latency.ts'
 
 const HOSTS = 400
 export const REGIONS = 9

@@ -1,10 +1,10 @@
 // Load balancing strategies, for comparison in the simulation. The product uses only the score and rendezvous hashing. Edges of one
 // application share nothing, so a request cannot go to just any edge.
 
-import type { Random } from '../../../protocol/core/base/machine-interface.ts'
-import { hash } from '../../../protocol/core/base/rendezvous-hash.ts'
-import { milesBetween, type Region } from '../../../protocol/core/edge/regions.ts'
-import { type RelayFacts, relayScore } from '../../../protocol/core/edge/relay-score.ts'
+import type { Random } from '../../protocol/core/base/machine-interface.ts'
+import { hash } from '../../protocol/core/base/rendezvous-hash.ts'
+import { milesBetween, type Region } from '../../protocol/core/edge/regions.ts'
+import { type RelayFacts, relayScore } from '../../protocol/core/edge/relay-score.ts'
 
 export interface Target extends RelayFacts {
   readonly id: string
