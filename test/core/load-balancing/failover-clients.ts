@@ -29,7 +29,8 @@ export interface FailoverOutcome {
   readonly apartMs: { readonly p50: number; readonly max: number }
 }
 
-const FAILURE_MS = START_TIME_MS + 1_000
+/** Clients return at fixed times of the clock, so the moment of the failure affects how their returns are spread. */
+const FAILURE_MS = START_TIME_MS + 1_000_000
 /** Time until a client notices its broken socket, and until a test is answered or refused. */
 const NOTICE_MS = 200
 const ANSWER_MS = 150
@@ -61,6 +62,7 @@ export function simulateFailover({ clients, seed, outageMs, networks }: Failover
       world.at(atMs, () => hosts[client]?.dispatch({ kind: 'tested', edge: effect.edge, answered }))
     }
   }
+  world.runs(FAILURE_MS - 1_000 - world.nowMs)
   for (const host of hosts) {
     host.dispatch({ kind: 'accepted', edge: 0 })
     world.at(FAILURE_MS + random.exponential(NOTICE_MS), () => host.dispatch({ kind: 'lost', edge: 0 }))
