@@ -1,9 +1,13 @@
 // Simulates many clients with two edges, the first of which fails for a while. Each client runs the real failover machine
 // (protocol/core/failover/). Measures how quickly the clients fail over and return, and the peak arrivals per second.
 
-import { type FailoverEffect, type FailoverInput, FailoverMachine } from '../../../protocol/core/failover/machine.ts'
-import { Random } from '../../sim/random.ts'
+import {
+  type FailoverEffect,
+  type FailoverInput,
+  FailoverMachine,
+} from '../../../protocol/core/failover/machine.ts'
 import { MachineHost } from '../../sim/machine-host.ts'
+import { Random } from '../../sim/random.ts'
 import { START_TIME_MS, World } from '../../sim/simulator.ts'
 
 export interface FailoverSetup {
