@@ -124,7 +124,7 @@ describe('doctor', () => {
 
   it('reports blocked UDP if no STUN server answers', async () => {
     const page = await examine({ servers: ['silent', 'silent'] })
-    expect(stun.map(({ asked }) => asked > 0)).toEqual([true, true])
+    expect(stun.map(({ requests }) => requests > 0)).toEqual([true, true])
     const { state, text } = await finding(page, 'udp')
     expect([state, text]).toEqual(['bad', expect.stringContaining('blocks UDP')])
     expect(await finding(page, 'nat')).toMatchObject({ state: 'warn' })
