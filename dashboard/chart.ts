@@ -1,4 +1,4 @@
-// The time-series charts of the Network and Operations pages, with the same data as a table for screen readers.
+// Draws the time-series charts of the Network and Operations pages, and offers the same data as a table for screen readers.
 
 import uPlot from 'uplot'
 import { make, panel, setText } from './dom.ts'
@@ -76,7 +76,7 @@ class Chart<Point extends { readonly atMs: number }> {
   readonly element: HTMLElement
   readonly #spec: ChartSpec<Point>
   readonly #now = make('p', { class: 'chart-now' }, '–')
-  readonly #place = make('div', { class: 'chart-place', 'aria-hidden': 'true' })
+  readonly #container = make('div', { class: 'chart-place', 'aria-hidden': 'true' })
   readonly #isSparse: boolean
   #plot: uPlot | undefined
   #data: uPlot.AlignedData = [[]]
@@ -89,9 +89,9 @@ class Chart<Point extends { readonly atMs: number }> {
       { class: 'chart' },
       make('figcaption', {}, spec.title),
       this.#now,
-      this.#place,
+      this.#container,
     )
-    new ResizeObserver(() => this.#resize()).observe(this.#place)
+    new ResizeObserver(() => this.#resize()).observe(this.#container)
     matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => this.#restyle())
   }
 
@@ -118,14 +118,14 @@ class Chart<Point extends { readonly atMs: number }> {
   }
 
   #resize(): void {
-    const width = this.#place.clientWidth
+    const width = this.#container.clientWidth
     if (width === 0 || (this.#data[0]?.length ?? 0) === 0) return
-    if (this.#plot === undefined) this.#plot = new uPlot(this.#options(width), this.#data, this.#place)
+    if (this.#plot === undefined) this.#plot = new uPlot(this.#options(width), this.#data, this.#container)
     else if (this.#plot.width !== width) this.#plot.setSize({ width, height: HEIGHT })
   }
 
   #options(width: number): uPlot.Options {
-    const style = getComputedStyle(this.#place)
+    const style = getComputedStyle(this.#container)
     const color = (name: string) => style.getPropertyValue(`--${name}`).trim()
     const axis = {
       stroke: color('muted'),

@@ -60,7 +60,10 @@ export function button(text: string, onClick: () => void, attributes: Attributes
   return element
 }
 
-/** Returns a button that asks for confirmation on the first click, and acts on the second. `target` is for screen readers. */
+/**
+ * Returns a button that asks for confirmation on the first click, and acts on the second. `target` names what the button acts on,
+ * for screen readers.
+ */
 export function confirmButton(text: string, target: string, onConfirm: () => void): HTMLButtonElement {
   let isArmed = false
   const arm = (armed: boolean) => {

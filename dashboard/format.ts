@@ -48,5 +48,5 @@ export function dateTime(ms: number): string {
   return new Date(ms).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'short' })
 }
 
-/** Shows the end of the id. All ids begin with the same prefix, which names the hash. */
+/** Shortens an id to its last characters, because all ids begin with the same multihash prefix. */
 export const shortId = (id: string): string => `…${id.slice(-6)}`

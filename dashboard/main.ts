@@ -8,7 +8,7 @@ import { addressOf, PAGE_NAMES, type Page, type PageName, type Route, routeOf } 
 
 interface PageModule {
   /** Called once, with the page's empty container. */
-  open(place: HTMLElement): Page
+  open(container: HTMLElement): Page
 }
 
 interface PageEntry {
@@ -30,7 +30,7 @@ const PAGES = {
 const opened = new Map<PageName, Promise<Page>>()
 let shown: Route | undefined
 
-const placeOf = (name: PageName) => find(document, `#page-${name}`, HTMLElement)
+const containerOf = (name: PageName) => find(document, `#page-${name}`, HTMLElement)
 const linkTo = (name: PageName) => find(document, `nav a[data-page="${name}"]`, HTMLAnchorElement)
 
 function openOnce(name: PageName): Promise<Page> {
@@ -38,7 +38,7 @@ function openOnce(name: PageName): Promise<Page> {
   if (known !== undefined) return known
   const entry: PageEntry = PAGES[name]
   const page = Promise.all([entry.load(), loadStylesheet(entry.style)]).then(([module]) =>
-    module.open(placeOf(name)),
+    module.open(containerOf(name)),
   )
   opened.set(name, page)
   // If loading fails, try again the next time that the page is opened.
@@ -66,7 +66,7 @@ async function navigate(): Promise<void> {
   const { title } = PAGES[route.page]
   document.title = `${title} · Waypost`
   if (before?.page !== route.page) switchPage(route.page, before?.page)
-  // Each tab links to the address that it last showed.
+  // Each navigation tab links to the URL that its page last showed.
   linkTo(route.page).setAttribute('href', addressOf(route.page, route.rest))
   try {
     const page = await openOnce(route.page)
@@ -82,7 +82,7 @@ async function navigate(): Promise<void> {
 
 function switchPage(name: PageName, before: PageName | undefined): void {
   for (const each of PAGE_NAMES) {
-    placeOf(each).hidden = each !== name
+    containerOf(each).hidden = each !== name
     if (each === name) linkTo(each).setAttribute('aria-current', 'page')
     else linkTo(each).removeAttribute('aria-current')
   }

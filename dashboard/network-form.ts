@@ -4,11 +4,6 @@ import { DEFAULT_NETWORK, isNetworkName } from '../protocol/core/base/names.ts'
 import { make, onSubmit, setText, VERBATIM } from './dom.ts'
 import { addressOf, type PageName } from './router.ts'
 
-export function networkIn(rest: string): string | undefined {
-  if (rest === '') return DEFAULT_NETWORK
-  return isNetworkName(rest) ? rest : undefined
-}
-
 export class NetworkForm {
   readonly element: HTMLFormElement
   readonly #input: HTMLInputElement
@@ -27,20 +22,24 @@ export class NetworkForm {
     )
     this.element = onSubmit(form, () => {
       const name = this.#input.value.trim()
-      if (!isNetworkName(name)) return this.showInvalid()
+      if (!isNetworkName(name)) return this.#showInvalid()
       const address = addressOf(onPage, name)
       if (address === location.hash) this.#input.blur()
       else location.hash = address
     })
   }
 
-  show(network: string): void {
+  /** Shows the network that the URL fragment names after the page. Returns that name, or undefined if it is invalid. */
+  show(rest: string): string | undefined {
+    const network = rest || DEFAULT_NETWORK
+    if (!isNetworkName(network)) return void this.#showInvalid()
     this.#input.value = network
     this.#input.removeAttribute('aria-invalid')
     setText(this.#problem, '')
+    return network
   }
 
-  showInvalid(): void {
+  #showInvalid(): void {
     this.#input.setAttribute('aria-invalid', 'true')
     setText(this.#problem, 'A name must start with a letter or digit, and may also contain . _ ~ : @ and -.')
   }

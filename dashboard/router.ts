@@ -16,8 +16,8 @@ export interface Route {
 }
 
 /**
- * `#network` and `#network/name` are pages. Every other name is a room on the first page. A room with the name of a
- * page has the address `#try/network`.
+ * `#network` and `#network/name` are pages. Any other fragment is the name of a room on the Try it page. A room that has the same
+ * name as a page is addressed as `#try/network`, for example.
  */
 export function routeOf(hash: string): Route {
   const [, name, rest] = /^#([a-z]+)(?:\/(.*))?$/s.exec(hash) ?? []

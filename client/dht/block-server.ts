@@ -1,5 +1,5 @@
-// Serves locally stored blocks to any peer that knows their hash. Each stream holds only one block in memory at a time,
-// however slowly the peer reads.
+// Serves locally stored blocks to any peer that knows their hash. The server holds only one block per stream in memory, however
+// slowly the peer reads.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
@@ -13,8 +13,8 @@ import type { WaypostStream } from '../core/index.ts'
 
 /**
  * Limits on incoming block streams, per peer and in total. A peer opens one stream per download, and its earlier streams may
- * still be open. A stream that exceeds the per-peer limit is reset. When the total is reached, the least recently used idle
- * stream is reset, or the new stream if none is idle.
+ * still be open. A stream that exceeds the per-peer limit is reset. When the total limit is reached, the least recently used idle
+ * stream is reset. If no stream is idle, the new one is reset instead.
  */
 export const STREAMS_PER_PEER_MAX = 8
 export const STREAMS_MAX = 64

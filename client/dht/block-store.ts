@@ -16,11 +16,11 @@ import { type ContentAddress, tryAddress } from './cids.ts'
 import type { Block, FileTree } from './unixfs.ts'
 
 /**
- * Maximum total size of the content that a client stores and provides. It is well within what browsers allow without prompting the user.
+ * Maximum total size of the content that a client stores and provides. Browsers allow much more than this without prompting the user.
  */
 export const STORED_BYTES_MAX = 64 * MIB
 
-/** Blocks are written to storage in batches of this size, which equals sixteen of our own blocks. */
+/** Blocks are written to storage in batches of this size, which holds sixteen blocks of the size that `put` creates. */
 export const COMMIT_BYTES = 4 * MIB
 
 /** Maximum number of stored blocks and content items, because the index of both is held in memory. */
@@ -109,7 +109,7 @@ export class BlockStore {
         await this.#write(fresh, signal)
         await this.#storage.commit(new Map([this.#entry(content, true)]))
       } catch (problem) {
-        await this.#forget(content).catch(() => {}) // The rest is deleted when the store next opens.
+        await this.#forget(content).catch(() => {}) // Leftovers are deleted when the store next opens.
         throw problem
       }
     })

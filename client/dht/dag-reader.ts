@@ -11,14 +11,18 @@ import type { Block, ReadNode } from './unixfs.ts'
 export const CONTENT_BYTES_MAX = 256 * MIB
 
 /**
- * Maximum depth of a tree; deeper ones fail with `unsupported`. Three levels of our own layout hold 7 GiB, but other tools
- * build narrower and deeper trees.
+ * Maximum depth of a tree; deeper ones fail with `unsupported`. The trees that `put` builds need only three levels for 7 GiB, but
+ * other tools build narrower and deeper ones.
  */
 const TREE_DEPTH_MAX = 16
-/** Maximum number of blocks in a download, including inner nodes. This is sixteen times what our own chunking produces. */
+/**
+ * Maximum number of blocks in a download, including inner nodes. This is sixteen times the number of blocks that `put` would
+ * create for content of the maximum size.
+ */
 const CONTENT_BLOCKS_MAX = 16 * 1_024
 /**
- * Maximum number of blocks that a download requests concurrently. This fills the windows of four peers, and needs at most 32 MiB of memory.
+ * Maximum number of blocks that a download requests concurrently. That is enough to keep four providers busy, and needs at most
+ * 32 MiB of memory.
  */
 const EXCHANGE_WANTS_MAX = 32
 
@@ -27,7 +31,7 @@ export interface DagSource {
   readonly block: (address: ContentAddress) => Promise<Uint8Array>
   readonly readNode: (bytes: Uint8Array) => ReadNode
   readonly progressed: (bytes: number, total: number) => void
-  /** Called once for each block. Leaves are views of the result. */
+  /** Called once for each block. The bytes of a leaf block are a view into the assembled content. */
   readonly received: (block: Block) => void
 }
 
@@ -145,9 +149,9 @@ function leaf(data: Uint8Array): ReadNode {
 }
 
 function tooLarge(what: string): WaypostError {
-  return new WaypostError('too-large', `this CID names a file ${what}`)
+  return new WaypostError('too-large', `this CID refers to a file ${what}`)
 }
 
 function inconsistent(what: string): WaypostError {
-  return new WaypostError('unsupported', `the tree of this CID has a part that is ${what}`)
+  return new WaypostError('unsupported', `a block of this CID is ${what}`)
 }

@@ -127,6 +127,9 @@ export class Names {
     const { record, expiresAtMs } = found
     if (record.kind === kind) return { record: record as Verified<SignedRecord>, expiresAtMs }
     this.#host.dropped('wrong-key')
-    throw new WaypostError('unverified', `the record under this key is not of the kind ${kind}`)
+    throw new WaypostError(
+      'unverified',
+      `expected a record of kind '${kind}' under this key, but found '${record.kind}'`,
+    )
   }
 }

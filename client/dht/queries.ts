@@ -22,12 +22,12 @@ import {
 import type { FeatureHost } from '../core/index.ts'
 import type { Provider } from './api.ts'
 
-/** Maximum retry delay that the client accepts from the edge after a refusal, and maximum number of attempts. */
+/** After a temporary refusal, the client retries only if the edge asks for at most this delay, and makes at most this many attempts. */
 const DHT_WAIT_MS_MAX = 5_000
 const DHT_TRIES_MAX = 3
 /**
- * Records above this size are written to the mesh only when the edge is unavailable. Names and announcements are always below
- * it, whereas copying a 64 KiB value to twenty nodes would cost more than a megabyte.
+ * Records above this size are written to the mesh only when the edge is unavailable. Names and announcements are always smaller
+ * than this, whereas copying a 64 KiB value to twenty nodes would cost more than a megabyte.
  */
 const MESH_EAGER_WRITE_BYTES_MAX = 12 * KIB
 /** After the mesh finds a record, the lookup waits this long for the edge, which may have a newer version. */
@@ -50,7 +50,7 @@ export interface FoundRecord {
   readonly expiresAtMs: number
 }
 
-/** The outcome of verifying one source's answer. Unless it is `found`, the other source may do better. */
+/** The outcome of verifying one source's answer. For any outcome other than `found`, the other source's answer may be used instead. */
 type Verdict<Value> =
   | { readonly kind: 'found'; readonly value: Value }
   | { readonly kind: 'nothing' }
@@ -61,7 +61,8 @@ type Check<Value> = (answer: DhtAnswer) => Verdict<Value> | Promise<Verdict<Valu
 /** Refusals that are worth retrying. */
 const TEMPORARY: readonly DhtRefusal[] = ['busy', 'internal', 'rate-limited']
 
-const EXPIRED_HINT = 'The record is too old or from the future, unless the clock of this device is wrong.'
+const EXPIRED_HINT =
+  'Either the record has expired or is dated in the future, or the clock of this device is wrong.'
 
 const NOTHING = { kind: 'nothing' } as const
 
@@ -209,8 +210,8 @@ export class DhtQueries {
   }
 
   /**
-   * Counts a disagreement if the mesh has a newer record than the edge. The opposite is normal, since the mesh can lag by
-   * minutes.
+   * Counts a disagreement if the mesh has a newer record than the edge. A newer record at the edge is normal, since the mesh can
+   * lag by minutes.
    */
   async #compare(edge: Promise<Verdict<FoundRecord>>, mesh: Promise<Verdict<FoundRecord>>): Promise<void> {
     const [ours, theirs] = [await edge, await mesh]
@@ -258,7 +259,10 @@ function better<Value>(edge: Verdict<Value>, mesh: Verdict<Value>): Verdict<Valu
 function resultOf<Value>(verdict: Verdict<Value>): Value | undefined {
   if (verdict.kind === 'found') return verdict.value
   if (verdict.kind === 'nothing') return undefined
-  throw verdict.error ?? new WaypostError('edge-unreachable', 'neither the edge nor the mesh answers')
+  throw (
+    verdict.error ??
+    new WaypostError('edge-unreachable', 'neither the edge nor any peer in the mesh answered')
+  )
 }
 
 function isEmpty(answer: DhtAnswer): boolean {
@@ -276,7 +280,7 @@ function refused({ reason, retryAfterMs }: Extract<DhtAnswer, { kind: 'refused' 
     ...(reason === 'expired' && { hint: EXPIRED_HINT }),
   }
   const code = reason === 'quota' ? reason : 'not-allowed'
-  return { kind: 'refused', error: new WaypostError(code, `the DHT refused: ${reason}`, options) }
+  return { kind: 'refused', error: new WaypostError(code, `the DHT refused the request: ${reason}`, options) }
 }
 
 function dropOf(why: DhtRefusal): DhtDrop {

@@ -1,4 +1,5 @@
-// Renews DHT entries before they expire, for as long as the client is open. All times are dates on the edge's clock.
+// Renews DHT entries before they expire, for as long as the client is open. All times are in milliseconds since 1970, according
+// to the edge's clock.
 
 import { type Alarm, type EdgeClock, nowMs, setAlarm } from '../core/index.ts'
 
@@ -62,7 +63,10 @@ export class Republisher {
   }
 }
 
-/** Returns the time just after three quarters of the lifetime have passed. The edge ignores renewals that come earlier. */
+/**
+ * Returns the time just after three quarters of the lifetime have passed. The edge does not store a renewal that arrives earlier
+ * than that.
+ */
 export function renewAtMs(fromMs: number, untilMs: number): number {
   return untilMs - (untilMs - fromMs) / 4 + 1_000
 }

@@ -14,8 +14,8 @@ import { expiryOf, type SignedRecord, type Verified } from '../../protocol/dht/t
 import type { Storage } from '../core/index.ts'
 
 /**
- * Maximum number of sequence numbers per 10 KiB storage page, beyond which the least recently used is evicted. There are sixteen pages for
- * other peers' names and sixteen for our own.
+ * Maximum number of sequence numbers per 10 KiB storage page, beyond which the least recently used is evicted. The store has
+ * sixteen pages for other peers' names, and sixteen for our own.
  */
 export const SEQUENCES_PER_PAGE_MAX = 256
 
@@ -84,7 +84,7 @@ export class SequenceStore {
   async #read(pageKey: string): Promise<Page> {
     const bytes = await this.#storage.get(pageKey)
     const page: Page = new BoundedMap(SEQUENCES_PER_PAGE_MAX)
-    // Storage is authenticated, so a page that does not decode can only have been written by a newer release.
+    // A page that cannot be decoded is treated as empty. Storage is authenticated, so only a newer release can have written such a page.
     for (const entry of (bytes && t.tryDecode(PAGE, bytes)) ?? []) page.set(toBase64url(entry.key), entry)
     return page
   }

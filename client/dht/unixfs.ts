@@ -15,7 +15,10 @@ import { type ContentAddress, DAG_PB, RAW, sha256Cid, tryAddress } from './cids.
  */
 export const BLOCK_CHUNK_BYTES = 256 * KIB
 
-/** Links per node in the trees that this client builds, which matches the default of IPFS tools. A full node is about 9 KB. */
+/**
+ * Maximum number of links per node in the trees that this client builds, which matches the default of IPFS tools. A full node is
+ * about 9 KB.
+ */
 export const NODE_LINKS = 174
 
 /**
@@ -35,7 +38,10 @@ export interface FileTree {
   readonly blocks: readonly Block[]
 }
 
-/** Splits bytes into blocks. Calls `progressed` with the number of bytes processed. Leaves are views of the bytes. */
+/**
+ * Splits bytes into blocks. Calls `progressed` with the number of bytes processed. The leaf blocks are views into `bytes`, not
+ * copies.
+ */
 export async function buildTree(
   hash: Hash,
   bytes: Uint8Array,
@@ -109,9 +115,9 @@ export function readNode(block: Uint8Array): ReadNode {
   const data = fs.data ?? new Uint8Array()
   const children = links.map(({ Hash }, i) => {
     const address = tryAddress(Hash)
-    if (address === undefined) throw unsupported('linked with an unsupported hash function')
+    if (address === undefined) throw unsupported('a node whose links use an unsupported hash function')
     const bytes = Number(fs.blockSizes[i])
-    // Empty parts are never needed, and would let a tree grow without adding to the size that we limit.
+    // Empty parts are never needed, and they would let a hostile tree have many blocks without exceeding the size limit.
     if (!Number.isSafeInteger(bytes) || bytes <= 0) throw unsupported('a node with a link to an empty part')
     return { address, bytes }
   })
@@ -129,5 +135,5 @@ function decoded(block: Uint8Array) {
 }
 
 function unsupported(what: string, cause?: unknown): WaypostError {
-  return new WaypostError('unsupported', `the content of this CID is ${what}`, { cause })
+  return new WaypostError('unsupported', `a block of this CID is ${what}`, { cause })
 }

@@ -1,5 +1,6 @@
 // Sends periodic reports to the edge, which the dashboard and the health API are built from. In each room, the client reports its links to
-// that room's members. One report per period also has its message counts, offline time and errors. The edge sets the period.
+// that room's members. In each period, one of these reports also carries the client's message counts, offline time and errors.
+// The edge sets the period.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type PeerId, parsePeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -51,7 +52,7 @@ class ClientCounters {
     return counts
   }
 
-  /** Offline time only counts as an outage if a connection failed, and not if the device knows that it has no network. */
+  /** Offline time is counted only if a connection to the edge failed while the device believed that it had a network. */
   #onlineChanged(isOnline: boolean, hadFailed: boolean): void {
     if (!isOnline && globalThis.navigator?.onLine !== false) this.#offlineSinceMs = performance.now()
     if (!isOnline || this.#offlineSinceMs === undefined) return
@@ -78,8 +79,8 @@ class ClientCounters {
 }
 
 /**
- * Reporting starts with the first peer or after this delay, so that rooms with a single member are reported too. It does not start
- * immediately, because requesting the period would delay the first message.
+ * Reporting starts with the first peer or after this delay, so that rooms with a single member are reported too. Reporting does
+ * not start immediately, because fetching the reporting period from the edge would delay the client's first message.
  */
 const ALONE_MS = 5_000
 /** The first report comes within this time, even if the period is longer, so that short sessions are reported too. */

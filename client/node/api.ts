@@ -33,7 +33,7 @@ export interface NodeStatus {
 }
 
 export type MappingStatus =
-  | { readonly state: 'asking' }
+  | { readonly state: 'requesting' }
   | { readonly state: 'failed'; readonly reason: string }
   | {
       readonly state: 'mapped'
@@ -66,7 +66,7 @@ export interface FindPeersOptions {
 /** Your own source of peers, such as a database or a contract on a blockchain. */
 export interface PeerSource {
   readonly name: string
-  /** Resolves to a list of addresses. The source does not have to be trusted, because every peer is verified. */
+  /** Resolves to a list of addresses. The source does not have to be trustworthy, because every peer that it lists is verified. */
   find(options: { readonly signal: AbortSignal }): Promise<readonly string[]>
 }
 

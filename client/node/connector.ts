@@ -7,7 +7,7 @@ import { type Abilities, transportsBetween } from '../../protocol/node/transport
 import type { Connector, DirectPathListener, FeatureHost, IceServers } from '../core/index.ts'
 import type { NodeOptions, NodeStatus } from './api.ts'
 import { interfaceHosts, PublicHost } from './local-addresses.ts'
-import { NodePath, type PathOwner } from './node-path.ts'
+import { NodePath } from './node-path.ts'
 import { PortMapping } from './port-mapping.ts'
 import { loadRtcLibrary, type RtcLibrary } from './rtc-connection.ts'
 import { TcpListener } from './tcp-listener.ts'
@@ -15,11 +15,12 @@ import { TcpListener } from './tcp-listener.ts'
 /** Maximum number of direct connections to the application's peers. Further peers are reached through the relay. */
 const NODE_CONNECTIONS_MAX = 256
 
-export class NodeConnector implements Connector, PathOwner {
+export class NodeConnector implements Connector {
   readonly connectionsMax = NODE_CONNECTIONS_MAX
   readonly host: FeatureHost
   readonly options: NodeOptions
   readonly publicHost: PublicHost
+  /** The addresses at which a finder has already reached peers, by connection id. */
   readonly dialled = new Map<string, Address>()
   readonly paths = new Set<NodePath>()
   listener: TcpListener | undefined
@@ -57,7 +58,7 @@ export class NodeConnector implements Connector, PathOwner {
   }
 
   /**
-   * The addresses to advertise. The public one is reachable if the port is mapped, forwarded manually, or behind a cloud
+   * The addresses to advertise. The public address is reachable only if the port is mapped, forwarded manually, or behind a cloud
    * provider's one-to-one NAT.
    */
   get addresses(): readonly Address[] {

@@ -2,6 +2,7 @@
 // works, both peers prove that they know the group's name, and only then is the peer revealed to the application.
 
 import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
+import dns from 'node:dns/promises'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { type Address, addressText, parseAddress } from '../../protocol/node/addresses.ts'
 import { REDIAL_MS, SOURCE_ADDRESSES_MAX, SOURCE_PERIOD_MS, VERIFY_MS } from '../../protocol/node/limits.ts'
@@ -10,16 +11,76 @@ import {
   type Endpoint,
   type FeatureHost,
   Listeners,
+  leaseClockMs,
   nowMs,
   type SelectiveRoom,
   type Waypost,
 } from '../core/index.ts'
+import { openDht } from '../dht/index.ts'
 import type { FindPeersOptions, NodePeer, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
 import { Introductions } from './introductions.ts'
+import { mayDial } from './local-addresses.ts'
 import { Mdns } from './mdns.ts'
-import { dhtSource, dnsSource } from './sources.ts'
 import { KEY_BYTES } from './tcp-listener.ts'
+
+// ---- finding peers through DNS and the DHT
+
+/** Our DHT entries last an hour, and are renewed after half an hour. */
+const DHT_TTL_MS = 3_600_000
+/** Maximum number of addresses per peer in the DHT, so that a single peer cannot fill the whole list. */
+const DHT_ADDRESSES_MAX = 3
+
+function dnsSource(domain: string): PeerSource {
+  const find = async () => {
+    const [texts, services] = await Promise.allSettled([
+      dns.resolveTxt(`_waypost.${domain}`),
+      dns.resolveSrv(`_waypost._tcp.${domain}`),
+    ])
+    if (texts.status === 'rejected' && services.status === 'rejected')
+      throw new Error(`no TXT record at _waypost.${domain}, and no SRV record at _waypost._tcp.${domain}`, {
+        cause: texts.reason,
+      })
+    return [
+      ...itemsOf(texts).flatMap((parts) => /^waypost=(.*)/.exec(parts.join(''))?.[1] ?? []),
+      ...itemsOf(services).map(({ name, port }) => `${name}:${port}`),
+    ]
+  }
+  return { name: 'dns', find }
+}
+
+/** Finds peers through the DHT, where each peer registers under the group's tag and publishes its addresses in a signed record. */
+function dhtSource(waypost: Waypost, connector: NodeConnector, tag: string): PeerSource {
+  const dht = openDht(waypost)
+  const name = `waypost/node/${tag}`
+  let published = { text: '', renewAtMs: 0 }
+  const publish = async (signal: AbortSignal) => {
+    await connector.publicHost.refresh()
+    const text = connector.addresses.slice(0, DHT_ADDRESSES_MAX).map(addressText).join(' ')
+    if (text === published.text && leaseClockMs() < published.renewAtMs) return
+    await dht.publish(name, text, { ttlMs: DHT_TTL_MS, signal })
+    await dht.register(name, { ttlMs: DHT_TTL_MS, signal })
+    published = { text, renewAtMs: leaseClockMs() + DHT_TTL_MS / 2 }
+  }
+  const addressesOf = async (peer: string, signal: AbortSignal) => {
+    const { value } = await dht.resolve(peer, name, { signal })
+    const addresses = String(value).split(' ', DHT_ADDRESSES_MAX).map(parseAddress)
+    return addresses.flatMap((each) =>
+      each && !each.id && mayDial(each) ? `${peer}@${addressText(each)}` : [],
+    )
+  }
+  const find = async ({ signal }: { readonly signal: AbortSignal }) => {
+    await publish(signal)
+    const others = (await dht.discover(name, { signal })).filter(({ peer }) => peer !== waypost.id)
+    const answers = await Promise.allSettled(others.map(({ peer }) => addressesOf(peer, signal)))
+    return answers.flatMap(itemsOf)
+  }
+  return { name: 'dht', find }
+}
+
+function itemsOf<Item>(result: PromiseSettledResult<Item[]>): Item[] {
+  return result.status === 'fulfilled' ? result.value : []
+}
 
 // ---- the key derived from a group's name (sources see only a tag derived from it, while peers prove that they hold the key)
 
@@ -38,7 +99,10 @@ export class GroupKey {
     return this.tag.toString('hex')
   }
 
-  /** A proof covers both connections, so neither its receiver nor a third party can reuse it. */
+  /**
+   * A proof is bound to the connection ids of both its sender and its receiver, so neither the receiver nor a third party can
+   * reuse it.
+   */
   proof(from: Endpoint, to: Endpoint): Buffer {
     return this.#mac(`proof ${from.id} ${from.connectionId} ${to.id} ${to.connectionId}`)
   }
@@ -57,7 +121,7 @@ export class GroupKey {
 
 interface DiallerOwner {
   dial(address: Address, source: string): Promise<Endpoint>
-  /** Returns false if the connection has already been found or is not wanted. */
+  /** Returns false if this endpoint has already been found, or is this client itself. */
   wants(endpoint: Endpoint): boolean
   problem(error: unknown, source: string): void
 }
@@ -80,9 +144,9 @@ class Dialler {
   }
 
   /** Replaces the addresses of a source. */
-  answered(source: string, answers: readonly string[]): void {
+  answered(source: string, addresses: readonly string[]): void {
     const named = new Set<Target>()
-    for (const text of answers.slice(0, SOURCE_ADDRESSES_MAX)) {
+    for (const text of addresses.slice(0, SOURCE_ADDRESSES_MAX)) {
       const address = parseAddress(text)
       if (address === undefined) {
         this.#owner.problem(
@@ -130,18 +194,18 @@ const SOURCE_TIMEOUT_MS = 20_000
 /** Maximum number of peers per finder. Further peers are ignored. */
 const FOUND_PEERS_MAX = 256
 
-/** A connection that will be sent our proof as soon as its link works. */
+/** An endpoint that may belong to the group. We send it our proof of membership as soon as its link works. */
 interface Candidate {
   readonly endpoint: Endpoint
   readonly source: string
-  /** When to give up on the candidate. Members of the room at the edge never expire. */
+  /** When to give up on the candidate. Candidates found through the edge's room do not expire while they are in that room. */
   readonly untilMs: number
-  hasProof: boolean
+  isProofSent: boolean
 }
 
 /** The byte between a message's tag and its proof says whether it is a request or a reply. */
-const ASKS = 0
-const ANSWERS = 1
+const REQUEST = 0
+const REPLY = 1
 
 /** The open finders of each client, by their tags. */
 const finders = new WeakMap<FeatureHost, Map<string, Finder>>()
@@ -196,11 +260,11 @@ export class Finder {
       ...sources,
     ].filter((source) => typeof source === 'object')
     this.#timers = [
-      setInterval(() => this.#ask(), SOURCE_PERIOD_MS),
+      setInterval(() => this.#poll(), SOURCE_PERIOD_MS),
       setInterval(() => this.#retry(), REDIAL_MS),
     ]
     void host.allOpen // A proof is delivered only after all features have loaded.
-    this.#ask()
+    this.#poll()
     const found = this.#found
     const close = async () => this.#close()
     this.api = {
@@ -232,13 +296,13 @@ export class Finder {
 
   // ---- sources -------------------------------------------------------------------------------------------------------
 
-  #ask(): void {
+  #poll(): void {
     if (this.#options.edge !== false) this.#room ??= this.#joinRoom()
-    for (const source of this.#sources) void this.#askSource(source)
+    for (const source of this.#sources) void this.#pollSource(source)
   }
 
   /** Queries one source. If the query fails, the source's previous addresses remain in use. */
-  async #askSource(source: PeerSource): Promise<void> {
+  async #pollSource(source: PeerSource): Promise<void> {
     const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(SOURCE_TIMEOUT_MS)])
     try {
       const addresses = await Promise.resolve().then(() => source.find({ signal }))
@@ -255,7 +319,7 @@ export class Finder {
       metadata: new Uint8Array(),
       joinTimeoutMs: SOURCE_TIMEOUT_MS,
       accept: async (member) => {
-        await undefined // The room lists the member after this call.
+        await undefined // Wait until the room has added the member to its list.
         if (!this.#accepts(member.id) || !room.has(member)) return false
         room.connect(member)
         this.#consider(member, 'edge', Number.POSITIVE_INFINITY)
@@ -307,9 +371,9 @@ export class Finder {
         endpoint,
         source: known?.source ?? source,
         untilMs,
-        hasProof: false,
+        isProofSent: false,
       })
-    else known.hasProof = false
+    else known.isProofSent = false
     this.#host.links.connect(endpoint)
     this.#linkChanged(endpoint)
   }
@@ -319,8 +383,8 @@ export class Finder {
     const endpoint = found ?? candidate?.endpoint
     if (endpoint === undefined || this.#closing.signal.aborted) return
     const isReachable = this.#host.links.of(endpoint)?.isReachable === true
-    if (isReachable && candidate?.hasProof === false) this.#sendProof(endpoint, ASKS)
-    if (candidate !== undefined) candidate.hasProof = isReachable
+    if (isReachable && candidate?.isProofSent === false) this.#sendProof(endpoint, REQUEST)
+    if (candidate !== undefined) candidate.isProofSent = isReachable
     if (isReachable || found === undefined) return
     this.#found.delete(connectionId)
     this.#listeners.emit('leave', found)
@@ -336,7 +400,7 @@ export class Finder {
     const isProof = this.#key.isProof(message.subarray(KEY_BYTES + 1), from, this.#host.self)
     if (!isProof || !(this.#isFound(from) || this.#accepts(from.id)))
       return this.#host.dropped('not-a-member')
-    if (message[KEY_BYTES] === ASKS) this.#sendProof(from, ANSWERS)
+    if (message[KEY_BYTES] === REQUEST) this.#sendProof(from, REPLY)
     if (this.#isFound(from) || !this.#host.links.of(from)?.isReachable) return
     const { id, connectionId } = from
     const peer = { id, connectionId, source: this.#candidates.get(connectionId)?.source ?? 'incoming' }

@@ -43,8 +43,8 @@ export async function connect(edge: string | readonly string[], options: NodeOpt
   checkConnect(edge, options)
   const { directory, identity, port, portMapping, tcp, webrtc, ...shared } = options
   const choice = typeof identity === 'string' ? { name: identity } : identity
-  const kept = choice && { identity: { ...choice, ...(directory !== undefined && { directory }) } }
-  const waypost = await connectClient(edge, { ...shared, ...kept } as ConnectOptions)
+  const persistent = choice && { identity: { ...choice, ...(directory !== undefined && { directory }) } }
+  const waypost = await connectClient(edge, { ...shared, ...persistent } as ConnectOptions)
   try {
     connectors.set(waypost, await NodeConnector.open(hostOf(waypost, 'node'), options))
   } catch (error) {

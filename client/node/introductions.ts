@@ -19,7 +19,7 @@ const UNVERIFIED_MAX = 256
 export interface IntroductionsOwner {
   accepts(id: PeerId): boolean
   isFound(endpoint: Endpoint): boolean
-  /** Called when there is a link to a connection that may belong to the group. */
+  /** Called when a link exists to an endpoint that may belong to the group. */
   introduced(endpoint: Endpoint, source: string): void
 }
 
@@ -136,14 +136,14 @@ export class Introductions {
     const isOurs = address !== undefined
     const isLower = host.self.connectionId < connectionId
     if (isOurs === isLower && other?.isOurs === !isOurs && !this.#owner.isFound(endpoint)) other.end()
-    // Signaling messages reveal our addresses and make us dial, so they are blocked until the handshake is complete.
+    // Signaling messages reveal our addresses and can make us dial other hosts, so they are blocked until the handshake is complete.
     const passes = (kind: string) => kind === 'relay' || host.links.of(endpoint)?.isReachable === true
     const circuit = host.links.openCircuit(
       endpoint,
       (kind, bytes) => passes(kind) && socket.send(kind, bytes),
     )
     if (circuit === undefined)
-      socket.close() // The link has a path already.
+      socket.close() // The link already has another path.
     else {
       const end = () => {
         if (this.#linkSockets.get(connectionId)?.socket !== socket) return

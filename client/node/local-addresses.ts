@@ -48,7 +48,7 @@ export function isOnLink(host: string): boolean {
   return subnets.check(host)
 }
 
-/** Returns true if a port is off limits. Browsers refuse the same ports for ICE. */
+/** Returns true for ports that a peer must not make us dial. Browsers refuse the same ports for ICE. */
 export const isSystemPort = (port: number) =>
   !((port >= 1_024 && port <= 65_535) || port === 80 || port === 443)
 
@@ -63,7 +63,7 @@ export class PublicHost {
   /** The address that the edge last reported. */
   known: string | undefined
   readonly #host: FeatureHost
-  #asking: Promise<void> = Promise.resolve()
+  #request: Promise<void> = Promise.resolve()
   #validUntilMs = 0
 
   constructor(host: FeatureHost) {
@@ -75,15 +75,15 @@ export class PublicHost {
     if (nowMs() >= this.#validUntilMs) {
       this.#validUntilMs = nowMs() + ADDRESS_VALID_MS
       const waited = new Promise<void>((resolve) => setTimeout(resolve, ADDRESS_AWAITED_MS).unref())
-      this.#asking = Promise.race([
-        this.#ask().catch(this.#host.reportFailure('asking for our address')),
+      this.#request = Promise.race([
+        this.#fetch().catch(this.#host.reportFailure('requesting our public address')),
         waited,
       ])
     }
-    await this.#asking
+    await this.#request
   }
 
-  async #ask(): Promise<void> {
+  async #fetch(): Promise<void> {
     const response = await this.#host.edge.fetch('v1/address', {
       isBackground: true,
       signal: this.#host.signal,

@@ -11,7 +11,7 @@ import { interfaceHosts, isOnLink, isSystemPort } from './local-addresses.ts'
 
 const SERVICE = '_waypost._tcp.local'
 const TTL_MS = 4 * SOURCE_PERIOD_MS
-/** RFC 6762, section 6: a record is sent at most once a second. */
+/** Minimum time between two responses, as required by RFC 6762, section 6. */
 const ANSWER_SPACING_MS = 1_000
 /** New addresses are reported together, so that a flood of answers causes few dials. */
 const REPORT_DELAY_MS = 250
@@ -98,7 +98,10 @@ export class Mdns implements PeerSource {
     this.#answering ??= setTimeout(answer, Math.max(0, this.#answeredAtMs + ANSWER_SPACING_MS - nowMs()))
   }
 
-  /** Uses the address that the packet came from, which must be on the local network (RFC 6762, section 11). */
+  /**
+   * Records the peer that a response advertises. Its address is taken from the packet's source, which must be on the local
+   * network (RFC 6762, section 11).
+   */
   #read({ answers = [], additionals = [] }: ResponsePacket, host: string): void {
     const records = [...answers, ...additionals]
     const text = records.find((each) => each.type === 'TXT' && String(each.data) === `tag=${this.#tag}`)

@@ -7,30 +7,21 @@ import type { Binding } from '../../protocol/core/session/handshake/channel-bind
 import type { Role } from '../../protocol/core/session/handshake/session.ts'
 import { fingerprintOf } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
 import type { NegotiationInput } from '../../protocol/core/webrtc/negotiation/machine.ts'
-import { type Address, abilitiesIn, tcpDescriptionIn, tcpLine } from '../../protocol/node/addresses.ts'
+import { abilitiesIn, tcpDescriptionIn, tcpLine } from '../../protocol/node/addresses.ts'
 import { type Abilities, type Transport, transportsBetween } from '../../protocol/node/transports.ts'
 import { bothEnds, type DirectPath, type DirectPathListener, type IceServers } from '../core/index.ts'
+import type { NodeConnector } from './connector.ts'
 import type { FrameSocket } from './frame-socket.ts'
-import type { PublicHost } from './local-addresses.ts'
 import { RtcConnection, type RtcLibrary } from './rtc-connection.ts'
 import { TcpAttempt } from './tcp-attempt.ts'
-import type { TcpListener } from './tcp-listener.ts'
 
-/** TCP's head start before WebRTC is tried too. It covers one retransmitted SYN, which the kernel sends after a second. */
+/**
+ * How long TCP is tried alone before WebRTC starts too. This leaves time for one retransmitted SYN, which the kernel sends after
+ * a second.
+ */
 const TCP_BEFORE_WEBRTC_MS = 1_500
 /** Timeout for TCP when there is no other transport to fall back on. */
 const TCP_ALONE_MS = 8_000
-
-export interface PathOwner {
-  readonly abilities: Abilities
-  readonly listener: TcpListener | undefined
-  readonly rtcLibrary: RtcLibrary | undefined
-  readonly publicHost: PublicHost
-  readonly addresses: readonly Address[]
-  /** The addresses at which a finder has already reached peers, by connection id. */
-  readonly dialled: ReadonlyMap<string, Address>
-  readonly paths: Set<NodePath>
-}
 
 export class NodePath implements DirectPath {
   readonly via = 'webrtc'
@@ -39,7 +30,7 @@ export class NodePath implements DirectPath {
   transport: Transport | undefined
   usesTurn = false
   readonly #id: number
-  readonly #owner: PathOwner
+  readonly #connector: NodeConnector
   readonly #servers: IceServers
   #tcp: TcpAttempt | undefined
   #socket: FrameSocket | undefined
@@ -51,12 +42,12 @@ export class NodePath implements DirectPath {
   #fallback: ReturnType<typeof setTimeout> | undefined
   #isClosed = false
 
-  constructor(id: number, servers: IceServers, listener: DirectPathListener, owner: PathOwner) {
+  constructor(id: number, servers: IceServers, listener: DirectPathListener, connector: NodeConnector) {
     this.#id = id
     this.#servers = servers
     this.listener = listener
-    this.#owner = owner
-    owner.paths.add(this)
+    this.#connector = connector
+    connector.paths.add(this)
   }
 
   /**
@@ -65,7 +56,7 @@ export class NodePath implements DirectPath {
    */
   makeOffer(round: number, restart: boolean): void {
     if (restart) return
-    this.#start(true, this.#owner.abilities, () => this.#describe('offer', round))
+    this.#start(true, this.#connector.abilities, () => this.#describe('offer', round))
   }
 
   /** A second offer is a browser's ICE restart. We give up the path, so that it is replaced by a new connection. */
@@ -84,7 +75,7 @@ export class NodePath implements DirectPath {
     this.#do(() => {
       if (this.#peerSdp !== '') return
       this.#peerSdp = sdp
-      const order = transportsBetween(this.#owner.abilities, abilitiesIn(sdp))
+      const order = transportsBetween(this.#connector.abilities, abilitiesIn(sdp))
       const hasWebRtc = order.includes('webrtc')
       const fallBack = () => {
         if (this.transport !== undefined) return
@@ -121,14 +112,14 @@ export class NodePath implements DirectPath {
 
   close(): void {
     this.#isClosed = true
-    this.#owner.paths.delete(this)
+    this.#connector.paths.delete(this)
     clearTimeout(this.#fallback)
     for (const part of [this.#tcp, this.#socket, this.#rtc]) part?.close()
   }
 
   /** Prepares the transports that a peer with these abilities can use. */
   #start(isOfferer: boolean, peer: Abilities, describe: () => void): void {
-    const { abilities, listener, rtcLibrary, publicHost } = this.#owner
+    const { abilities, listener, rtcLibrary, publicHost } = this.#connector
     const order = transportsBetween(abilities, peer)
     const [hasTcp, hasWebRtc] = [order.includes('tcp'), order.includes('webrtc')]
     this.#isStarted = true
@@ -139,7 +130,7 @@ export class NodePath implements DirectPath {
         this.#tcp = new TcpAttempt({
           listener,
           isOfferer,
-          addresses: this.#owner.addresses,
+          addresses: this.#connector.addresses,
           publicHost: publicHost.known,
           connected: (socket, transport) => this.#useSocket(socket, transport),
         })
@@ -155,7 +146,7 @@ export class NodePath implements DirectPath {
   #startTcp(): void {
     const peer = tcpDescriptionIn(this.#peerSdp)
     if (peer && !this.#isClosed)
-      this.#tcp?.start(peer, this.#owner.dialled.get(this.listener.endpoint.connectionId))
+      this.#tcp?.start(peer, this.#connector.dialled.get(this.listener.endpoint.connectionId))
   }
 
   #useSocket(socket: FrameSocket, transport: Transport): void {

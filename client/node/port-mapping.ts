@@ -47,10 +47,10 @@ export function gatewayIn(table: string): string | undefined {
 }
 
 /** Sends a PCP or NAT-PMP request. The UDP socket is connected, so only the gateway can answer. */
-async function askGateway(
+async function requestFromGateway(
   gateway: Address,
   protocol: MappingProtocol,
-  wish: Omit<MappingRequest, 'host'>,
+  fields: Omit<MappingRequest, 'host'>,
 ): Promise<Lease> {
   const socket = createSocket('udp4')
   const { promise, resolve, reject } = Promise.withResolvers<Lease>()
@@ -58,7 +58,7 @@ async function askGateway(
   try {
     socket.connect(gateway.port, gateway.host)
     await once(socket, 'connect')
-    const request = { ...wish, host: socket.address().address }
+    const request = { ...fields, host: socket.address().address }
     socket.on('error', () => reject(new Error(`${gateway.host} does not support this protocol`)))
     socket.on('message', (datagram) => {
       const answer = protocol.decode(datagram, request)
@@ -79,7 +79,7 @@ async function askGateway(
 }
 
 /** Requests a mapping over UPnP. The library is large, so applications have to install it themselves. */
-async function askByUpnp(port: number, seconds: number): Promise<Lease> {
+async function requestByUpnp(port: number, seconds: number): Promise<Lease> {
   const library = await import('@silentbot1/nat-api/lib/upnp/index.js').catch(() => {
     throw new Error('run `npm install @silentbot1/nat-api` to use it')
   })
@@ -107,18 +107,18 @@ type Mapped = Extract<MappingStatus, { state: 'mapped' }>
 const PROTOCOLS = ['pcp', 'nat-pmp', 'upnp'] as const
 
 export class PortMapping {
-  #status: MappingStatus = { state: 'asking' }
+  #status: MappingStatus = { state: 'requesting' }
   readonly #port: number
   readonly #gateway: string | undefined
   readonly #nonce = randomBytes(PCP_NONCE_BYTES)
-  #asking: Promise<void>
+  #pending: Promise<void>
   #alarm: Alarm | undefined
   #isClosed = false
 
   constructor(port: number, gateway: string | undefined) {
     this.#port = port
     this.#gateway = gateway
-    this.#asking = this.#map()
+    this.#pending = this.#map()
   }
 
   get status(): MappingStatus {
@@ -129,9 +129,9 @@ export class PortMapping {
   async close(): Promise<void> {
     this.#isClosed = true
     this.#alarm?.cancel()
-    await this.#asking
+    await this.#pending
     // If the router does not answer, it removes the mapping when the lease ends.
-    if (this.#status.state === 'mapped') await this.#ask(this.#status.protocol, 0).catch(() => {})
+    if (this.#status.state === 'mapped') await this.#request(this.#status.protocol, 0).catch(() => {})
     this.#status = { state: 'failed', reason: 'the client is closed' }
   }
 
@@ -141,7 +141,7 @@ export class PortMapping {
     for (const protocol of new Set([last?.protocol ?? 'pcp', ...PROTOCOLS] as const)) {
       if (this.#isClosed) return
       try {
-        return this.#granted(protocol, await this.#ask(protocol, LEASE_SECONDS), last)
+        return this.#granted(protocol, await this.#request(protocol, LEASE_SECONDS), last)
       } catch (error) {
         problems.push(`${protocol}: ${(error as Error).message}`)
       }
@@ -149,7 +149,7 @@ export class PortMapping {
     // An existing mapping stays valid until it expires, even if a renewal fails.
     if (last === undefined || last.expiresAt <= Date.now())
       this.#status = { state: 'failed', reason: problems.join('; ') }
-    this.#askAgainIn(MAPPING_RETRY_MS)
+    this.#renewIn(MAPPING_RETRY_MS)
   }
 
   #granted(protocol: Mapped['protocol'], { publicPort, seconds }: Lease, last: Mapped | undefined): void {
@@ -157,24 +157,24 @@ export class PortMapping {
     const leaseMs = Math.min(seconds, LEASE_SECONDS) * 1_000
     const renewals = last === undefined ? 0 : last.renewals + 1
     this.#status = { state: 'mapped', protocol, publicPort, expiresAt: Date.now() + leaseMs, renewals }
-    this.#askAgainIn(Math.max(MAPPING_RETRY_MS, leaseMs / 2))
+    this.#renewIn(Math.max(MAPPING_RETRY_MS, leaseMs / 2))
   }
 
-  #askAgainIn(ms: number): void {
+  #renewIn(ms: number): void {
     if (this.#isClosed) return
     this.#alarm = setLeaseAlarm(leaseClockMs() + ms, () => {
-      this.#asking = this.#map()
+      this.#pending = this.#map()
     })
   }
 
   /** The gateway is looked up for every request, because a laptop may have changed networks. */
-  async #ask(protocol: Mapped['protocol'], seconds: number): Promise<Lease> {
+  async #request(protocol: Mapped['protocol'], seconds: number): Promise<Lease> {
     const port = this.#port
-    if (protocol === 'upnp') return askByUpnp(port, seconds)
+    if (protocol === 'upnp') return requestByUpnp(port, seconds)
     const host = this.#gateway ?? (await defaultGateway())
     const publicPort = this.#status.state === 'mapped' ? this.#status.publicPort : port
     const request = { port, publicPort, seconds, nonce: this.#nonce }
-    return askGateway(
+    return requestFromGateway(
       parseAddress(host) ?? { host, port: GATEWAY_PORT },
       protocol === 'pcp' ? PCP : NAT_PMP,
       request,

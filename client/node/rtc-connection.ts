@@ -32,8 +32,8 @@ export class RtcConnection {
   readonly #listener: RtcListener
   readonly #channels = new Map<ChannelName, DataChannel>()
   /**
-   * Candidates in both directions are held until the remote description is set. If an offerer sent its own earlier, DTLS could
-   * start before it knows the peer's fingerprint.
+   * Candidates in both directions are held until the remote description is set. If the offerer sent its candidates earlier, DTLS
+   * could start before the offerer knows the peer's fingerprint.
    */
   #ownCandidates: string[] = []
   readonly #peerCandidates = new Set<string>()
@@ -66,7 +66,7 @@ export class RtcConnection {
     return [pair?.local.type, pair?.remote.type].some((type) => type?.startsWith('relay'))
   }
 
-  /** Returns our description without candidates. */
+  /** Creates our session description, and returns its SDP without the ICE candidates. */
   describe(as: 'offer' | 'answer'): string {
     this.#pc.setLocalDescription(as)
     return this.#pc.localDescription()?.sdp.replace(CANDIDATE_LINES, '') ?? ''
@@ -84,8 +84,8 @@ export class RtcConnection {
   }
 
   /**
-   * Adds the peer's usable candidates. A browser's mDNS names are skipped, since its connectivity checks reveal its address
-   * anyway.
+   * Adds the peer's usable candidates. Candidates with mDNS names are skipped, since the browser's connectivity checks reveal its
+   * address anyway.
    */
   addCandidates(candidates: readonly string[]): void {
     for (const candidate of candidates) {

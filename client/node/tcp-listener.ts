@@ -1,5 +1,5 @@
-// A client's listening TCP port. The first frame on each socket says what the connection is for. Unknown callers are
-// disconnected without being sent a single byte.
+// A client's listening TCP port. The first frame on each socket says what the connection is for. A socket whose first frame is
+// not expected is closed without any reply.
 
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
@@ -77,7 +77,9 @@ export class TcpListener {
   /** Closes the oldest socket of the address with the most sockets, so that a flood from one address hurts only that address. */
   #evict(): void {
     const groups = [...Map.groupBy(this.#silent, ([, address]) => address).values()]
-    const [[oldest] = []] = groups.reduce((most, group) => (group.length > most.length ? group : most))
+    const [[oldest] = []] = groups.reduce((largest, group) =>
+      group.length > largest.length ? group : largest,
+    )
     if (oldest !== undefined && this.#silent.delete(oldest)) oldest.close()
     this.#dropped('overloaded')
   }

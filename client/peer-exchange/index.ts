@@ -30,9 +30,9 @@ export function openPeerExchange(waypost: Waypost): void {
   })
   host.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
   host.onMessage((from, bytes) => void load().then((exchange) => exchange.onMessage(from.id, bytes), ignore))
-  host.edges.on('outage', () => void load().then((exchange) => exchange.askPeers(), ignore))
+  host.edges.on('outage', () => void load().then((exchange) => exchange.queryPeers(), ignore))
   extendDht(waypost, { findPeers: async (limit, signal) => (await load()).peers(limit, signal) })
 }
 
-/** `load` has reported the error. */
+/** Discards an error that `load` has already reported. */
 const ignore = () => {}

@@ -1,17 +1,97 @@
 // The Administration page: the token form, a network's blacklist, and the audit log of the whole deployment.
 
 import type { AuditEntry } from '../../protocol/core/edge/audit.ts'
-import { button, make, panel, setText } from '../dom.ts'
-import { adminToken } from '../edge/admin-token.ts'
+import { announce, button, make, onSubmit, panel, setText, VERBATIM } from '../dom.ts'
+import { adminToken, HAS_OWN_ORIGIN } from '../edge/admin-token.ts'
 import { type Result, requestJson } from '../edge/request.ts'
 import { count, dateTime, UNKNOWN } from '../format.ts'
-import { NetworkForm, networkIn } from '../network-form.ts'
+import { NetworkForm } from '../network-form.ts'
 import type { Page } from '../router.ts'
 import { Table } from '../table.ts'
 import { sanitize } from '../untrusted-text.ts'
 import { BlacklistPanel } from './blacklist/panel.ts'
 import type { Listing } from './blacklist/requests.ts'
-import { TokenForm } from './token-form.ts'
+
+// ---- the form for signing in and out with the admin token
+
+const NOTE = 'Use the deployment’s ADMIN_TOKEN secret. It is sent only to this edge.'
+const SHARED_ORIGIN =
+  'This page shares its origin with your site, so it forgets the token when you reload it. If the site loads scripts that you do not control, ' +
+  'open the dashboard on another hostname of this Worker.'
+
+class TokenForm {
+  readonly element: HTMLElement
+  readonly #input = make('input', {
+    id: 'admin-token',
+    type: 'password',
+    ...VERBATIM,
+    'aria-describedby': 'token-note token-problem',
+  })
+  readonly #remember = make('input', { type: 'checkbox', id: 'admin-keep' })
+  readonly #form = make('form', { class: 'token-form' })
+  readonly #status = make('p', { id: 'token-in-use', tabindex: '-1' })
+  readonly #signedIn = make(
+    'div',
+    { class: 'token-used' },
+    this.#status,
+    button('Sign out', () => this.#signOut()),
+  )
+  readonly #problem = make('p', { class: 'problem', id: 'token-problem', role: 'alert' })
+
+  constructor() {
+    const submit = make('button', { type: 'submit', class: 'primary' }, 'Sign in')
+    const label = make('label', { for: 'admin-token' }, 'Admin token')
+    onSubmit(this.#form, () => this.#signIn()).append(
+      make('div', { class: 'field' }, label, make('span', { class: 'joined-input' }, this.#input, submit)),
+      HAS_OWN_ORIGIN
+        ? make('label', { class: 'check' }, this.#remember, 'Stay signed in until this tab is closed')
+        : make('p', { class: 'empty' }, SHARED_ORIGIN),
+    )
+    const note = make('p', { class: 'empty', id: 'token-note' }, NOTE)
+    this.element = panel(
+      { id: 'token', title: 'Authentication' },
+      note,
+      this.#form,
+      this.#problem,
+      this.#signedIn,
+    )
+    adminToken.onChange(() => this.#refresh())
+    this.#refresh()
+  }
+
+  /** Clears the token, and shows why it was rejected. */
+  reject(message: string): void {
+    adminToken.set(undefined)
+    setText(this.#problem, message)
+    this.#input.focus()
+  }
+
+  #refresh(): void {
+    this.#form.hidden = adminToken.value !== undefined
+    this.#signedIn.hidden = adminToken.value === undefined
+    setText(this.#problem, '')
+    setText(
+      this.#status,
+      `Signed in until ${adminToken.isStored ? 'this tab is closed' : 'this page is reloaded'}.`,
+    )
+  }
+
+  #signIn(): void {
+    const token = this.#input.value.trim()
+    // `fetch` would throw on other characters in a header.
+    if (!/^[\x21-\x7e]+$/.test(token))
+      return this.reject('A token consists of ASCII characters without spaces.')
+    this.#input.value = ''
+    adminToken.set(token, this.#remember.checked)
+    this.#status.focus()
+  }
+
+  #signOut(): void {
+    adminToken.set(undefined)
+    this.#input.focus()
+    announce('Signed out')
+  }
+}
 
 const AUDIT_ROWS_MAX = 100
 const CELL_CHARS_MAX = 800
@@ -46,9 +126,7 @@ export function open(container: HTMLElement): Page {
     panels.hidden = network === undefined || !hint.hidden
     if (network === undefined || panels.hidden) return
     const [listings, log] = await Promise.all([
-      requestJson<{ entries: Listing[] }>(`network/blacklist?network=${encodeURIComponent(network)}`, {
-        signal,
-      }),
+      requestJson<{ entries: Listing[] }>('network/blacklist', { network, signal }),
       requestJson<{ entries: AuditEntry[] }>('network/audit', { signal }),
     ])
     if (signal.aborted) return
@@ -60,9 +138,7 @@ export function open(container: HTMLElement): Page {
 
   return {
     show(rest) {
-      network = networkIn(rest)
-      if (network === undefined) networkForm.showInvalid()
-      else networkForm.show(network)
+      network = networkForm.show(rest)
       void load()
     },
     hide: () => loading.abort(),

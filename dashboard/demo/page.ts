@@ -39,7 +39,7 @@ const nameOf = ({ presence: { name } }: Peer) => (typeof name === 'string' && sa
 let roomName = ''
 let room: Room | undefined
 /** Aborted when we leave the current room. */
-let visit = new AbortController()
+let session = new AbortController()
 
 export function open(): Page {
   input('name').value = `Guest ${Math.floor(Math.random() * 10_000)}`
@@ -65,9 +65,9 @@ export function open(): Page {
 }
 
 async function join(): Promise<void> {
-  visit.abort()
-  visit = new AbortController()
-  const { signal } = visit
+  session.abort()
+  session = new AbortController()
+  const { signal } = session
   showState('quiet', 'Connecting…', '')
   try {
     const waypost = await connect(EDGE, { relayOnly: input('relay-only').checked, signal })

@@ -19,7 +19,10 @@ import { count, duration, latency } from '../format.ts'
 import { check, type Finding } from './finding.ts'
 
 const SOCKET_MS = 8_000
-/** A small clock error shows in displayed times. A large one makes peers refuse our records. */
+/**
+ * The doctor warns about a small clock error, which only affects displayed times. It fails on a large one, which makes the DHT
+ * refuse our records.
+ */
 const CLOCK_WARN_MS = 60_000
 const CLOCK_BAD_MS = 600_000
 const PROOF_OF_WORK_WARN_MS = 8_000
@@ -41,17 +44,12 @@ const decodeChallenge = (challenge: string) => readChallenge(fromBase64url(chall
 
 export async function fetchEdgeInfo(network: string): Promise<Result<EdgeInfo>> {
   const startedAtMs = performance.now()
-  const result = await requestJson<Bootstrap>(`v1/bootstrap?network=${encodeURIComponent(network)}`)
+  const result = await requestJson<Bootstrap>('v1/bootstrap', { network })
   if ('failure' in result) return result
   const roundTripMs = performance.now() - startedAtMs
   const challenge = decodeChallenge(result.value.challenge)
-  return {
-    value: {
-      ...result.value,
-      roundTripMs,
-      aheadMs: challenge && Date.now() - roundTripMs / 2 - challenge.timeMs,
-    },
-  }
+  const aheadMs = challenge && Date.now() - roundTripMs / 2 - challenge.timeMs
+  return { value: { ...result.value, roundTripMs, aheadMs } }
 }
 
 export function edgeFinding(result: Result<EdgeInfo>): Finding {
@@ -84,7 +82,10 @@ interface SocketTimes {
   readonly roundTripMs?: number
 }
 
-/** Opens a socket to a room that only we use. A closed edge will refuse it, but even that refusal shows that WebSockets work. */
+/**
+ * Opens a socket to a room that only we use. An edge that requires tokens will refuse the socket, but even that refusal shows
+ * that WebSockets work.
+ */
 export async function socketFinding(network: string, identity: Identity, pass = ''): Promise<Finding> {
   const path = `v1/rooms/doctor-${identity.id}?network=${encodeURIComponent(network)}`
   const empty = new Uint8Array()
@@ -159,7 +160,7 @@ function pingThrough(path: string, subprotocols: string[]): Promise<SocketTimes 
     }
     socket.onmessage = ({ data }) => {
       if (data !== KEEP_ALIVE_PONG) return
-      // The first ping may wait for the object to start.
+      // Time the second ping, because the first may have waited for the room's object to start.
       if (++pongs < 2) ping()
       else end({ openMs, roundTripMs: performance.now() - pingedAtMs })
     }

@@ -81,10 +81,7 @@ export async function turnFinding(
     )
   if (!hasTurn) return ok(`This edge has no TURN server. ${RELAYED}`)
   if (pass === undefined) return warn('Cannot be checked without access to the edge.')
-  const result = await requestJson<{ iceServers: IceServer[] }>(
-    `v1/turn?network=${encodeURIComponent(network)}`,
-    { token: pass },
-  )
+  const result = await requestJson<{ iceServers: IceServer[] }>('v1/turn', { network, token: pass })
   if ('failure' in result)
     return bad(
       `Could not get credentials. ${result.failure.message} ${RELAYED}`,
@@ -102,10 +99,7 @@ const LOOPBACK_MS = 10_000
 
 /** Measures a TURN-only connection within this page. Resolves to undefined if it fails. */
 async function loopback(servers: readonly IceServer[]): Promise<number | undefined> {
-  const config: RTCConfiguration = {
-    iceServers: servers as RTCIceServer[],
-    iceTransportPolicy: 'relay',
-  }
+  const config: RTCConfiguration = { iceServers: servers as RTCIceServer[], iceTransportPolicy: 'relay' }
   const startedAtMs = performance.now()
   const ends: RTCPeerConnection[] = []
   try {

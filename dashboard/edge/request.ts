@@ -18,6 +18,8 @@ export type Result<T> = { readonly value: T } | { readonly failure: Failure }
 
 interface RequestOptions {
   readonly method?: 'GET' | 'POST' | 'DELETE'
+  /** Added to the URL as the `network` parameter. */
+  readonly network?: string
   readonly body?: object
   readonly signal?: AbortSignal
   /** The bearer token. It defaults to the admin token, if one has been entered. */
@@ -26,9 +28,11 @@ interface RequestOptions {
 
 /** Never rejects: network errors and refusals are returned as a `Failure`. */
 export async function requestJson<T>(path: string, options: RequestOptions = {}): Promise<Result<T>> {
-  const { method = 'GET', body, signal, token = adminToken.value } = options
+  const { method = 'GET', network, body, signal, token = adminToken.value } = options
+  const url = new URL(path, location.href)
+  if (network !== undefined) url.searchParams.set('network', network)
   try {
-    const response = await fetch(path, {
+    const response = await fetch(url, {
       method,
       cache: 'no-store',
       headers: {
@@ -69,6 +73,7 @@ function failureOf(
 ): Failure {
   const { code = `status-${status}`, message = `HTTP ${status}`, retryAfterMs } = error
   const text =
-    MESSAGES.get(code) ?? `The edge refused: ${sanitize(message, MESSAGE_CHARS_MAX).replace(/\.$/, '')}.`
+    MESSAGES.get(code) ??
+    `The edge refused the request: ${sanitize(message, MESSAGE_CHARS_MAX).replace(/\.$/, '')}.`
   return { code, message: retryAfterMs ? `${text} Retry in ${duration(retryAfterMs)}.` : text }
 }

@@ -74,15 +74,15 @@ export class GraphPanel {
   }
 
   #showLegend({ peers }: Topology): void {
-    const counts = new Map<string, number>()
-    for (const { region } of peers) counts.set(region, (counts.get(region) ?? 0) + 1)
     const rank = (region: string) => REGION_ORDER.indexOf(region)
-    const present = [...counts].sort(([one], [other]) => rank(one) - rank(other))
-    for (const [at, [region, many]] of present.entries()) {
+    const present = [...Map.groupBy(peers, ({ region }) => region)].sort(
+      ([one], [other]) => rank(one) - rank(other),
+    )
+    for (const [at, [region, { length }]] of present.entries()) {
       const item = this.#legend.children[at] ?? this.#legend.appendChild(this.#legendItem())
       const label = item.firstElementChild as HTMLElement
       label.dataset.region = region
-      setText(label, `${regionName(region)} ${count(many)}`)
+      setText(label, `${regionName(region)} ${count(length)}`)
     }
     while (this.#legend.childElementCount > present.length) this.#legend.lastElementChild?.remove()
   }

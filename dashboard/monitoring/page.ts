@@ -3,18 +3,177 @@
 // Every request wakes a Durable Object, so only the health is polled often: every 30 s by default. The topology is reloaded when the health
 // shows a change, and everything else on every fourth poll. That makes at most 330 requests an hour.
 
+import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import { ChartPanel, type ChartSpec, lineChart } from '../chart.ts'
-import { make } from '../dom.ts'
+import { announce, make, panel, setChildren, setPill, setText, type Tone } from '../dom.ts'
 import { adminToken } from '../edge/admin-token.ts'
-import { requestJson } from '../edge/request.ts'
+import { type Failure, type Result, requestJson } from '../edge/request.ts'
 import * as featurePanels from '../features.ts'
-import { bytes, clock, count, duration, latency, rounded } from '../format.ts'
-import { NetworkForm, networkIn } from '../network-form.ts'
+import { bytes, clock, count, duration, latency, plural, rounded, UNKNOWN } from '../format.ts'
+import { NetworkForm } from '../network-form.ts'
 import type { Page } from '../router.ts'
-import { QueuePanel, RefusalsPanel } from './bar-charts.ts'
 import { GraphPanel } from './graph-panel.ts'
-import type { HistoryPoint, NetworkHealth, QueueStats, Topology } from './responses.ts'
-import { StatusPanel } from './status-panel.ts'
+import type { HealthStatus, HistoryPoint, NetworkHealth, QueueStats, Topology } from './responses.ts'
+
+// ---- the Status panel, which shows a network's health, the reasons for that status, and its key metrics
+
+const LABELS: Readonly<Record<HealthStatus, readonly [Tone, string]>> = {
+  healthy: ['good', 'Healthy'],
+  degraded: ['relay', 'Degraded'],
+  unhealthy: ['bad', 'Unhealthy'],
+  unknown: ['quiet', 'Unknown'],
+}
+
+class StatusPanel {
+  readonly #pill = make('p', { class: 'pill', id: 'network-pill', 'data-tone': 'quiet' }, 'Loading…')
+  readonly #freshness = make('p', { class: 'freshness', id: 'network-freshness' })
+  readonly #reasons = make('ul', { class: 'reasons' })
+  readonly #tiles = make('dl', { class: 'tiles' })
+  readonly element = panel(
+    { id: 'status', title: 'Status', class: 'status-panel', beside: [this.#pill, this.#freshness] },
+    this.#reasons,
+    this.#tiles,
+  )
+  #last: { readonly status: HealthStatus; readonly atMs: number } | undefined
+
+  show(health: NetworkHealth, everyMs: number): void {
+    const { status, reasons } = health
+    if (this.#last !== undefined && this.#last.status !== status) announce(`The network is now ${status}`)
+    this.#last = { status, atMs: Date.now() }
+    this.element.dataset.freshness = 'fresh'
+    setPill(this.#pill, ...LABELS[status])
+    setText(this.#freshness, `Updated every ${duration(everyMs)}`)
+    setChildren(
+      this.#reasons,
+      reasons.map((reason) => make('li', {}, reason)),
+    )
+    setChildren(this.#tiles, tilesOf(health))
+  }
+
+  /** Keeps showing the last data, if there is any, and says how old it is. */
+  showFailure({ message }: Failure): void {
+    if (this.element.dataset.freshness === 'fresh')
+      announce('The edge stopped responding, so this page is out of date')
+    this.element.dataset.freshness = this.#last === undefined ? 'failed' : 'stale'
+    if (this.#last === undefined) {
+      setPill(this.#pill, 'bad', 'Unavailable')
+      return setText(this.#freshness, message)
+    }
+    const { atMs } = this.#last
+    setText(
+      this.#freshness,
+      `No update for ${duration(Date.now() - atMs)}. This data is from ${clock(atMs)}. ${message}`,
+    )
+  }
+}
+
+function tilesOf({ peers, rooms, links, traffic, dht }: NetworkHealth): HTMLElement[] {
+  const tile = (name: string, value: string, detail: string) =>
+    make(
+      'div',
+      {},
+      make('dt', {}, name),
+      make('dd', { class: 'figure' }, value),
+      make('dd', { class: 'more' }, detail),
+    )
+  const all = links.direct + links.relay
+  const direct = all === 0 ? UNKNOWN : `${Math.round((100 * links.direct) / all)} %`
+  const delivered =
+    traffic.successRate === null ? UNKNOWN : `${Math.floor(traffic.successRate * 1_000) / 10} %`
+  return [
+    tile('Peers', count(peers), `in ${plural(rooms, 'room')}`),
+    tile('Direct links', direct, `${count(links.direct)} of ${count(all)}`),
+    tile('Median latency', latency(links.medianRttMs), `p95 ${latency(links.p95RttMs)}`),
+    tile('Messages', count(traffic.messages), `${bytes(traffic.bytes)} in ${duration(traffic.windowMs)}`),
+    tile('Delivered', delivered, `${count(traffic.refused)} refused, ${count(traffic.dropped)} dropped`),
+    tile(
+      'DHT records',
+      count(dht.records),
+      `${count(dht.gets)} gets, ${count(dht.found)} found; ${count(dht.puts)} puts`,
+    ),
+  ]
+}
+
+// ---- bar charts of the messages queued in mailboxes, and of the most frequent refusals
+
+/** Draws bars that are scaled to the largest value. `key` selects a bar's colour. */
+function showBars(list: HTMLElement, bars: readonly { key: string; name: string; value: number }[]): void {
+  const max = Math.max(1, ...bars.map(({ value }) => value))
+  const rows = bars.map(({ key, name, value }) => {
+    const fill = make('span', { class: 'fill', 'data-key': key })
+    fill.style.width = `${(100 * value) / max}%`
+    const track = make('span', { class: 'track', 'aria-hidden': 'true' }, fill)
+    return make(
+      'li',
+      {},
+      make('span', { class: 'bar-name' }, name),
+      make('span', { class: 'bar-value' }, count(value)),
+      track,
+    )
+  })
+  setChildren(list, rows)
+}
+
+const PRIORITY_NAMES = { critical: 'Critical', high: 'High', normal: 'Normal', low: 'Low' } as const
+
+class QueuePanel {
+  readonly #bars = make('ul', { class: 'bars' })
+  readonly #note = make('p', { class: 'empty', role: 'status' }, 'Loading…')
+  readonly element = panel({ id: 'queues', title: 'Queued messages' }, this.#note, this.#bars)
+
+  show(result: Result<QueueStats>): void {
+    if ('failure' in result) return setText(this.#note, result.failure.message)
+    const { mailboxes, priorities, total } = result.value
+    const where = `in ${count(mailboxes)} ${mailboxes === 1 ? 'mailbox' : 'mailboxes'}`
+    const oldest = total.oldestAgeMs === null ? '' : ` The oldest has waited ${duration(total.oldestAgeMs)}.`
+    setText(this.#note, `${count(total.depth)} ${where}, ${bytes(total.bytes)}.${oldest}`)
+    showBars(
+      this.#bars,
+      PRIORITIES.map((key) => ({ key, name: PRIORITY_NAMES[key], value: priorities[key].depth })),
+    )
+  }
+}
+
+const REFUSALS: Readonly<Record<string, string>> = {
+  'rate-limited': 'Too many requests',
+  'too-large': 'Too large',
+  'over-quota': 'Mailbox full',
+  'bad-access': 'No permission to write to a mailbox',
+  'bad-proof-of-work': 'Invalid proof of work',
+  'stale-proof-of-work': 'Expired proof of work',
+  'pass-missing': 'Missing pass',
+  'pass-malformed': 'Malformed pass',
+  'pass-expired': 'Expired pass',
+  'pass-forged': 'Forged pass',
+  'pass-foreign': 'Pass for another network or edge',
+  blacklisted: 'Banned peer',
+  blocked: 'Blocked by the mailbox owner',
+  'room-full': 'Room full',
+  busy: 'Edge overloaded',
+  'bad-name': 'Invalid name',
+  malformed: 'Malformed request',
+  shed: 'Load shedding',
+}
+
+const REFUSALS_SHOWN_MAX = 8
+
+class RefusalsPanel {
+  readonly #bars = make('ul', { class: 'bars' })
+  readonly #note = make('p', { class: 'empty' }, 'Loading…')
+  readonly element = panel({ id: 'refusals', title: 'Top refusals' }, this.#note, this.#bars)
+
+  show(refusals: Readonly<Record<string, number>>, windowMs: number): void {
+    const total = Object.values(refusals).reduce((sum, times) => sum + times, 0)
+    setText(this.#note, `${total === 0 ? 'None' : count(total)} in the last ${duration(windowMs)}.`)
+    const top = Object.entries(refusals).slice(0, REFUSALS_SHOWN_MAX)
+    const nameOf = (code: string) => (code in REFUSALS ? `${REFUSALS[code]} (${code})` : code)
+    showBars(
+      this.#bars,
+      top.map(([code, value]) => ({ key: 'refused', name: nameOf(code), value })),
+    )
+  }
+}
 
 const POLL_MS_MIN = 1_000
 /** The polling interval until the edge has told us how often its data changes. */
@@ -63,9 +222,7 @@ export function open(container: HTMLElement): Page {
   adminToken.onChange(restart)
   return {
     show(rest) {
-      const network = networkIn(rest)
-      if (network === undefined) form.showInvalid()
-      else form.show(network)
+      const network = form.show(rest)
       if (network !== view?.network) {
         // Replace all panels, so that no data from the previous network remains.
         view?.graph.dispose()
@@ -106,10 +263,10 @@ class NetworkView {
 
   /** Polls until the signal is aborted. */
   async poll(signal: AbortSignal): Promise<void> {
-    const request = <T>(route: string, query = '') =>
-      requestJson<T>(`network/${route}?network=${encodeURIComponent(this.network)}${query}`, { signal })
+    const request = <T>(route: string) =>
+      requestJson<T>(`network/${route}`, { network: this.network, signal })
     let everyMs = INITIAL_POLL_MS
-    /** Changes whenever the topology has probably changed. */
+    /** A summary of the network's totals. When it changes, the topology has probably changed too. */
     let fingerprint: string | undefined
     for (let round = 0; !signal.aborted; round++) {
       const health = await request<NetworkHealth>('health')
@@ -123,14 +280,14 @@ class NetworkView {
       } else this.#status.showFailure(health.failure)
       const isFullRefresh = round % FULL_REFRESH_POLLS === 0
       if (isFullRefresh || fingerprint !== previous)
-        void request<Topology>('topology', `&limit=${PEERS_MAX}`).then(
+        void request<Topology>(`topology?limit=${PEERS_MAX}`).then(
           (result) => signal.aborted || this.graph.show(result),
         )
       if (isFullRefresh) {
         void request<QueueStats>('queue/stats').then((result) => signal.aborted || this.#queues.show(result))
         for (const feature of this.#features) void feature.refresh(this.network, signal)
       }
-      await new Promise((resolve) => setTimeout(resolve, everyMs))
+      await sleep(everyMs)
     }
   }
 

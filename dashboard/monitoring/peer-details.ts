@@ -86,9 +86,8 @@ export class PeerDetails {
   }
 
   async #load(id: string): Promise<void> {
-    const result = await requestJson<PeerInfo>(
-      `network/peer/${encodeURIComponent(id)}?network=${encodeURIComponent(this.#network)}`,
-    )
+    const network = this.#network
+    const result = await requestJson<PeerInfo>(`network/peer/${encodeURIComponent(id)}`, { network })
     if (id !== this.#id) return
     setText(this.#status, 'failure' in result ? result.failure.message : describeListing(result.value))
     // A peer that has just left is unknown to the edge, but can still be banned.

@@ -128,8 +128,8 @@ export class PeerList {
     const target = targets[event.key]
     if (target === undefined || last < 0) return
     event.preventDefault()
-    const place = Math.max(0, Math.min(last, target))
-    this.#onSelect(this.#found[place]?.id)
-    this.#list.children[place]?.scrollIntoView({ block: 'nearest' })
+    const index = Math.max(0, Math.min(last, target))
+    this.#onSelect(this.#found[index]?.id)
+    this.#list.children[index]?.scrollIntoView({ block: 'nearest' })
   }
 }

@@ -13,8 +13,8 @@ export class PrivatePanel {
 
   async refresh(network: string, signal: AbortSignal): Promise<void> {
     if (this.element.hidden) return
-    const path = `network/private?network=${encodeURIComponent(network)}`
-    const result = await requestJson<{ hops: number; users: number }>(path, { signal })
+
+    const result = await requestJson<{ hops: number; users: number }>('network/private', { network, signal })
     if (signal.aborted) return
     // Most edges do not enable private routes. In that case, hide the panel and stop polling.
     this.element.hidden = 'failure' in result && result.failure.code === 'disabled'

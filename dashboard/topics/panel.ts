@@ -30,9 +30,7 @@ export class TopicsPanel {
   )
 
   async refresh(network: string, signal: AbortSignal): Promise<void> {
-    const result = await requestJson<TopicList>(`network/topics?network=${encodeURIComponent(network)}`, {
-      signal,
-    })
+    const result = await requestJson<TopicList>('network/topics', { network, signal })
     if (signal.aborted) return
     this.#table.element.hidden = 'failure' in result || result.value.total === 0
     if ('failure' in result) return setText(this.#status, result.failure.message)

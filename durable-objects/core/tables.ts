@@ -132,7 +132,7 @@ export function upsert(db: Database, table: SQLiteTable, ...key: SQLiteColumn[])
   const columns = getTableColumns(table)
   const snake = (name: string) => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
   const updated = Object.entries(columns).filter(([, column]) => !key.includes(column))
-  const set = Object.fromEntries(updated.map(([name]) => [name, sql.raw(`excluded.${snake(name)}`)]))
+  const set = Object.fromEntries(updated.map(([key, { name }]) => [key, sql.raw(`excluded.${snake(name)}`)]))
   const values = placeholders(...Object.keys(columns))
   return db.insert(table).values(values).onConflictDoUpdate({ target: key, set }).prepare()
 }

@@ -111,7 +111,10 @@ export class DhtShard extends EdgeObject<Settings> {
     return this.#loaded
   }
 
-  /** A sweep has no payer, because the cost of its metrics report was included when the records were stored. */
+  /**
+   * Passes an input to the machine. `payer` is charged for the resulting metrics report. A sweep has no payer, because the cost
+   * of its report was charged when the records were stored.
+   */
   #receive(input: ShardInput<Answer, ChildAnswer>, payer?: Payer): void {
     const machine = this.#machine
     for (const effect of machine.receive(input, Date.now())) this.#perform(effect)

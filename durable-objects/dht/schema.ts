@@ -2,9 +2,9 @@
 // match.
 //
 // Cloudflare charges per row written, so the tables have neither secondary indexes nor row ids, either of which would double
-// the writes per record. The price is a larger file (8.8 KB instead of 5.5 KB for a 5.3 KB row) and slower inserts (107 µs
-// instead of 36 µs, measured with 60,000 rows in Node's SQLite). That is a good trade: for a million announcements, the extra
-// writes would cost a dollar, while the extra storage for their two hours costs a fifth of a cent.
+// the writes per record. The drawbacks are a larger file (8.8 KB instead of 5.5 KB for a 5.3 KB row) and slower inserts (107 µs
+// instead of 36 µs, measured with 60,000 rows in Node's SQLite). This is still much cheaper: for a million announcements, the
+// extra writes would cost a dollar, while the extra storage during their two-hour lifetime costs a fifth of a cent.
 
 import { integer, primaryKey, sqliteTable, text } from 'drizzle-orm/sqlite-core'
 import { bytes } from '../core/tables.ts'
@@ -12,7 +12,7 @@ import { bytes } from '../core/tables.ts'
 export const records = sqliteTable(
   'records',
   {
-    /** Index in SLOTS. */
+    /** The record's kind, as an index into SLOTS. */
     slot: integer().notNull(),
     key: bytes().notNull(),
     owner: bytes().notNull(),
@@ -34,7 +34,7 @@ export const providers = sqliteTable(
     peer: bytes().notNull(),
     head: bytes().notNull(),
     /** The key's index in its provider list. */
-    place: integer().notNull(),
+    index: integer('leaf_index').notNull(),
     region: text().notNull(),
     createdMs: integer().notNull(),
     expiresAtMs: integer().notNull(),

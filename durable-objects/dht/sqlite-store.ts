@@ -82,16 +82,15 @@ export class SqliteShardStore implements ShardStore {
   }
 
   provider(key: Key, peer: Uint8Array): ProviderRow | undefined {
-    const row = this.#tables.read()?.provider.get({ key, peer })
-    return row && providerOf(row)
+    return this.#tables.read()?.provider.get({ key, peer })
   }
 
   providers(key: Key): ProviderRow[] {
-    return (this.#tables.read()?.providers.all({ key }) ?? []).map(providerOf)
+    return this.#tables.read()?.providers.all({ key }) ?? []
   }
 
-  putProvider({ index, ...row }: ProviderRow): void {
-    this.#tables.write().putProvider.run({ ...row, place: index })
+  putProvider(row: ProviderRow): void {
+    this.#tables.write().putProvider.run({ ...row })
   }
 
   removeProvider(key: Key, peer: Uint8Array): void {
@@ -188,8 +187,4 @@ export class SqliteShardStore implements ShardStore {
       next: last ? { table, after: cursor } : nextTable,
     }
   }
-}
-
-function providerOf({ place, ...row }: Omit<ProviderRow, 'index'> & { readonly place: number }): ProviderRow {
-  return { ...row, index: place }
 }

@@ -52,8 +52,8 @@ function recordStatements(db: Database) {
       .orderBy(direction === 'up' ? asc(key) : desc(key))
       .limit(placeholder('limit'))
       .prepare()
-  // The slots are inlined as constants. The caller filters out expired rows, because SQLite would re-plan the statement for
-  // every bound timestamp.
+  // The slot numbers are written into the SQL as constants. The caller filters out expired rows, because SQLite would re-plan the
+  // statement for every bound timestamp.
   const lookup = (of: LookupKind) => {
     const slots = sql.raw(SLOTS_OF[of].map((each) => SLOTS.indexOf(each)).join(', '))
     return db

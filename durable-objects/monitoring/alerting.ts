@@ -17,8 +17,8 @@ const ALERT_HOLD_MS = 2 * MINUTE_MS
 const WEBHOOK_TIMEOUT_MS = 5_000
 
 /**
- * Limits how often the alarm fires, because each alarm writes two rows and anyone can trigger alerts. Above this rate, notifications are
- * delayed by up to ten minutes.
+ * Limits how often the alarm fires, because each alarm writes two rows and anyone can trigger alerts. When this rate is exceeded,
+ * notifications are delayed by up to ten minutes.
  */
 const ALARM_RATE: Rate = { perSecond: 1 / 600, burst: 60 }
 
@@ -64,13 +64,8 @@ export class Alerting {
 
   view(nowMs: number) {
     const alerts = this.#alerts.all.toReversed().map(({ name, text, sinceMs, untilMs, notifiedAtMs }) => {
-      return {
-        name,
-        text,
-        sinceMs,
-        endedAtMs: untilMs <= nowMs ? untilMs : null,
-        isSent: notifiedAtMs !== undefined,
-      }
+      const endedAtMs = untilMs <= nowMs ? untilMs : null
+      return { name, text, sinceMs, endedAtMs, isSent: notifiedAtMs !== undefined }
     })
     return { hasWebhook: this.#webhook !== undefined, alerts }
   }

@@ -1,10 +1,10 @@
 // Bounds the rows that the metrics service writes, however many reports anonymous clients trigger
 // (docs/decisions/0044-one-metrics-system.md).
 //
-// Each report names the payer who caused it, and goes straight into the tables while that payer has some of its daily allowance left. Other
-// reports wait in the backlog, which is a single row that is written at most once a minute. Reads see the sources in the backlog, and a
-// timer keeps the object awake until it is saved, so the peer count stays accurate. Alerts share the row, because anonymous clients can
-// trigger them too.
+// Each report names its payer (the client address that caused it), and goes straight into the tables while that payer has some of
+// its daily allowance left. Other reports wait in the backlog, which is a single row that is written at most once a minute. Reads
+// see the sources in the backlog, and a timer keeps the object awake until it is saved, so the peer count stays accurate. Alerts
+// are stored in the same row, because anonymous clients can trigger them too.
 //
 // Counting each payer's rows exactly would take a second row for every report. Instead, one row in sixteen is chosen at random and
 // counted sixteen times.
@@ -18,7 +18,10 @@ import type { sources } from './schema.ts'
 
 const KEY = 'backlog'
 const SAMPLED_ROWS = 16
-/** This cannot be longer, because Cloudflare may evict an object after 70 s without a request, even if a timer is pending. */
+/**
+ * Interval at which the backlog is saved. It cannot be longer, because Cloudflare may evict an object after 70 s without a
+ * request, even if a timer is pending.
+ */
 const SAVE_EVERY_MS = 60_000
 /** A row holds 2 MB, and a character can take two bytes. If the JSON exceeds this length, the oldest sources are dropped. */
 const SOURCES_LENGTH_MAX = 900_000

@@ -34,15 +34,15 @@ import { SourceTable, sumCacheMs } from './source-table.ts'
 const ALERT_CHECK_MS = 5_000
 
 /**
- * The gauges in a network's history are summed again whenever a room sends counts. In a network with at least this many rooms, that happens
- * only once a minute.
+ * The history's gauges for a network are normally recomputed whenever one of its rooms sends counts. In a network with at least
+ * this many rooms, they are computed only once a minute.
  */
 const MANY_ROOMS = 50
 /** The rows charged for a batch of counts or an attempt: one to insert it, and one to delete it later. */
 const ROWS_PER_ENTRY = 2
 /**
- * Counts in the backlog are written together with the next counts that are within a payer's allowance. After this delay, they are written
- * with the next counts of any kind.
+ * Counts in the backlog are normally written when the network's next report arrives from a payer who has allowance left. After
+ * this delay, any report causes them to be written.
  */
 const COUNTS_WAIT_MS = 10 * MINUTE_MS
 /** Maximum number of networks with separate counts in the backlog. Counts from further networks only go into the deployment's totals. */
@@ -169,7 +169,7 @@ export class MetricsService implements SourceService, MetricsApi {
       pruneAttempts(this.#tables)
     }
     this.#history.add({ stepMs: MINUTE_MS, network }, nowMs, counts, sample)
-    // Errors are always checked, because the next report may be hours away.
+    // A report that contains errors always triggers a check of the alert thresholds, because the next report may be hours away.
     const hasErrors = Object.keys(counts).some((name) => name.startsWith('errors '))
     if (!hasErrors && nowMs - this.#checkedAtMs < ALERT_CHECK_MS) return
     this.#checkedAtMs = nowMs

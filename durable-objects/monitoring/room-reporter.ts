@@ -1,8 +1,8 @@
 // Hosts the room monitor (protocol/monitoring/room-monitor.ts) in a room, and keeps its state while the room hibernates.
 //
-// The state lives in the attachments of the members' sockets, which cost no rows. Each member's note holds its own last report, and the
-// first member's note also holds the state of the room. Other members' notes may still hold older copies of the room's state, so each copy
-// has a version.
+// The state lives in the attachments of the members' sockets, which cost no rows. Each attachment has a JSON note with that
+// member's last report, and the first member's note also holds the state of the room. Other members' notes may still hold older
+// copies of the room's state, so each copy has a version.
 
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import { addMetric, type SourceState } from '../../protocol/core/edge/metrics.ts'
@@ -18,9 +18,15 @@ import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 const UNDELIVERED: ReadonlySet<DropReason> = new Set<DropReason>(['no-such-member', 'slow-receiver'])
 /** Frames that the room relays from one member to others. */
 const RELAYED: ReadonlySet<number | undefined> = new Set([FRAME.relay, FRAME.signal, FRAME.broadcast])
-/** Minimum interval at which a busy room saves its counts. It is short because the room is billed while it waits. */
+/**
+ * Minimum interval at which a busy room saves its counts. The interval is short, because a pending timer keeps the room awake and
+ * billed.
+ */
 const SAVE_EVERY_MS = 10
-/** The weight of a change increases by one for each group of this many members, so that large rooms send their long reports less often. */
+/**
+ * For the rate limit on reports, a change counts once more for every this many members, so that large rooms send their long
+ * reports less often.
+ */
 const MEMBERS_PER_WEIGHT = 50
 
 interface Note {

@@ -17,8 +17,9 @@ import { sources } from './schema.ts'
 /** Rows are read in pages of this size, so that a large network is never in memory all at once. */
 const PAGE_ROWS = 100
 /**
- * When there is more than one page of mailboxes or shards, their sum is cached for this long per source, up to an hour. That limits
- * summing to five row reads per second for up to 18,000 sources, however often it is requested.
+ * When there are more than PAGE_ROWS mailboxes or shards, the sum of their gauges is cached for this time multiplied by their
+ * number, up to an hour. That limits summing to five row reads per second for up to 18,000 sources, however often it is
+ * requested.
  */
 const SUM_CACHE_PER_SOURCE_MS = 200
 
@@ -86,7 +87,7 @@ export class SourceTable {
     return gauges
   }
 
-  /** Mailboxes and shards never expire, so they are not scanned. */
+  /** Deletes the rows of expired rooms and topics. Mailboxes and shards never expire, so their rows are not scanned. */
   deleteExpired(nowMs: number): void {
     const isExpired = and(inArray(sources.kind, ['room', 'topic']), lte(sources.expiresAtMs, nowMs))
     this.#tables.write().delete(sources).where(isExpired).run()

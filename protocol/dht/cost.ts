@@ -9,18 +9,18 @@ import type { ShardRequest } from './types.ts'
 /** A record is written once and deleted once. */
 const ROWS_PER_RECORD = 2
 /**
- * Rows of overhead per shard. A write and the later sweep each update the owner's usage, set an alarm and report metrics. This
- * was measured with writes that share none of this overhead.
+ * Extra rows written in each shard that a request touches. Both the write and the later deletion update the owner's usage, set an
+ * alarm and report metrics. The number was measured with isolated writes, which is the worst case.
  */
 const ROWS_PER_SHARD = 8
 /** Space taken by a row's keys and timestamps. */
 const ROW_BYTES = 160
-/** Tables without row ids take 1.7 times the size of their rows (durable-objects/dht/schema.ts). */
+/** On disk, a table without row ids takes 1.7 times the size of its rows (durable-objects/dht/schema.ts). */
 const DISK_FACTOR = 1.7
 /** Maximum lifetime of any record, in days. */
 const KEPT_DAYS = DHT_TTL_SECONDS_MAX.value / 86_400
 
-/** Returns the cost of the requests when each record is stored in `copies` regions. Reads are free. */
+/** Returns the cost of the requests when each record is stored in `copies` regions. Reads are not charged to the budget. */
 export function costOfRequests(requests: readonly ShardRequest[], copies: number): Cost {
   let [rows, bytes] = [0, 0]
   const add = (record: Uint8Array, extraRows: number) => {

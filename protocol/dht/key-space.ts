@@ -11,8 +11,8 @@ import type { Key } from './types.ts'
 export const SHARD_BITS_MAX = 16
 
 /**
- * Prefix length of the root shards. Sixteen roots spread the load of a small network, and cost nothing until they are written
- * to.
+ * Prefix length of the root shards. Four bits give sixteen root shards, which spread the load of a small network and cost nothing
+ * until they are written to.
  */
 const SHARD_ROOT_BITS = 4
 
@@ -21,7 +21,7 @@ export const KEY_BITS = KEY_BYTES * 8
 
 export interface ShardAddress {
   readonly network: string
-  /** Empty in a deployment's first region, which may be its only one. */
+  /** The shard's region. It is empty in a deployment's first or only region. */
   readonly region: Region | ''
   readonly prefix: string
 }
@@ -64,7 +64,7 @@ export function bitOf(key: Key, at: number): 0 | 1 {
   return (((key[at >>> 3] ?? 0) >>> (7 - (at & 7))) & 1) as 0 | 1
 }
 
-/** Returns the first bits of a key as text. */
+/** Returns the first `bits` bits of a key as a string of zeros and ones. */
 export function bitsOf(key: Key, bits: number): string {
   let text = ''
   for (let at = 0; at < bits; at++) text += bitOf(key, at)

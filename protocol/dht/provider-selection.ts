@@ -1,5 +1,5 @@
-// Chooses which providers of a key to return, and which to evict when the key has too many. Providers set their own creation
-// time and lifetime, so neither may influence the choice.
+// Chooses which providers of a key to return, and which to evict when the key has too many. Providers choose the creation time
+// and lifetime of their own entries, so the selection must not favour newer or longer-lived entries.
 
 import { type Random, randomU32 } from '../core/base/machine-interface.ts'
 import { shuffled } from '../core/base/random.ts'
@@ -14,8 +14,8 @@ export class ProviderSelection {
   }
 
   /**
-   * Returns a random sample. At most half of it is reserved for the region `near`, so that one region cannot crowd out the
-   * others.
+   * Returns a random sample. Up to half of the sample is reserved for providers in the region `near`, and the rest is drawn from
+   * all regions.
    */
   sample<Row extends { readonly region: string }>(rows: readonly Row[], limit: number, near: string): Row[] {
     const candidates = shuffled(rows, this.#random)
@@ -24,8 +24,8 @@ export class ProviderSelection {
   }
 
   /**
-   * Returns an expired provider if there is one, and otherwise the first in a random but fixed order. If the choice were drawn
-   * afresh each time, an attacker could keep writing until every honest provider had been evicted.
+   * Chooses a provider to evict: an expired one if possible, and otherwise the first in a random but fixed order. If the choice
+   * were drawn afresh each time, an attacker could keep writing until every honest provider had been evicted.
    */
   toEvict(byPeer: ReadonlyMap<string, { readonly expiresAtMs: number }>, nowMs: number): string {
     for (const [peer, { expiresAtMs }] of byPeer) if (expiresAtMs <= nowMs) return peer

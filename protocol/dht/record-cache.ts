@@ -49,8 +49,8 @@ export class RecordCache {
       this.#drop(name)
       return undefined
     }
-    // Skip the move if the entry is already the most recent one. For a popular record, moving it would double the cost of a
-    // lookup.
+    // Move the entry to the end of the LRU order, unless it is already there. Moving a popular record on every hit would double
+    // the cost of a lookup.
     if (this.#last !== entry) {
       this.#entries.delete(name)
       this.#entries.set(name, entry)

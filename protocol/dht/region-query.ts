@@ -115,8 +115,8 @@ export class RegionQuery {
     const request = this.#requests[index]
     if (request === undefined || answer === undefined) return true
     const before = this.#answers[index]
-    // Regions lag each other by seconds at most, so the first answer stands even if it is `nothing`. Only a refusal is
-    // replaced.
+    // Keep the first answer that is not a refusal, even if it is `nothing`. A later region's answer replaces it only if that
+    // region finds or stores the record.
     if (before === undefined || before.kind === 'refused') this.#answers[index] = answer
     if (isWrite(request) && answer.kind === 'stored') this.#writtenAt.set(request, this.#site)
     const isSuccess = answer.kind === 'stored' || hasResult(answer)

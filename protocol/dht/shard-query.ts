@@ -7,12 +7,12 @@ import type { ClosestEntry, ShardAnswer, ShardRequest } from './types.ts'
 import { refusal } from './types.ts'
 
 /**
- * Attempts per request before it fails with `busy`. This allows for two redirects caused by unknown splits and one failed
+ * Maximum number of attempts per request. Four attempts allow for two redirects caused by unknown splits and one failed
  * call.
  */
 const DHT_SHARD_ATTEMPTS_MAX = 4
 
-/** Requests for one shard, made in one call. */
+/** The requests that are sent to one shard in a single call. */
 export interface ShardCall {
   readonly shard: string
   readonly requests: readonly ShardRequest[]
@@ -142,8 +142,8 @@ function recordsOf(answer: ShardAnswer): readonly ClosestEntry[] {
 }
 
 /**
- * Combines the answers from several shards. If any part was refused, so is the whole request, which is safe to retry. The
- * exception is `closest`, which is refused only if no shard found anything.
+ * Combines the answers from several shards. If any shard refused its part, the whole request is refused, and the caller can
+ * safely retry it. The exception is `closest`, which is refused only if no shard found anything.
  */
 function merged(request: ShardRequest, answers: readonly ShardAnswer[]): ShardAnswer {
   const refused = answers.find(({ kind }) => kind === 'refused')

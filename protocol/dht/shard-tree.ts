@@ -8,15 +8,15 @@ import { bitOf, bitsOf, ROOTS, rootOf } from './key-space.ts'
 import type { Key, Moved } from './types.ts'
 
 /**
- * Maximum number of splits that are cached per network, enough for two billion records. Beyond this, the cache is cleared and
- * filled again.
+ * Maximum number of splits that are cached per network. That many shards hold about two billion records. Beyond this, the cache
+ * is cleared and filled again.
  */
 const DHT_SPLITS_KNOWN_MAX = 4_096
 
 /** A region that holds a copy of the DHT. */
 export interface ShardSite {
   /**
-   * Appears in the names of the site's shards. It is empty for the first region, so that adding regions does not rename
+   * The region's name as it appears in the names of its shards. It is empty for the first region, so that adding regions does not rename
    * existing shards.
    */
   readonly region: Region | ''

@@ -78,7 +78,7 @@ export interface IpnsRecord {
   readonly bytes: Uint8Array
 }
 
-/** The signed head of a list of provided keys. All keys of the list share it. */
+/** The signed head of a provider list, which holds everything except the keys themselves. */
 export interface ProvidedHead {
   readonly peer: Uint8Array
   /** SHA-256 of the bytes. */
@@ -131,8 +131,8 @@ export type ShardAnswer = DhtAnswer | Moved
 
 /**
  * Acknowledges a write. `isNew` is false if nothing was written because the stored record still has more than a quarter of the
- * requested lifetime left. For `provide`, `accepted` counts the accepted keys; the rest are covered by a newer list from the same
- * peer.
+ * requested lifetime left. For `provide`, `accepted` is the number of keys that were accepted. The other keys already have an
+ * entry from a newer list by the same peer.
  */
 export interface Stored {
   readonly kind: 'stored'
@@ -150,7 +150,7 @@ export interface Moved {
 }
 
 export interface ClosestEntry {
-  /** The region in which the edge saw the peer. Missing if the edge saw no address. */
+  /** The region in which the edge saw the peer. It is omitted if the edge did not know the peer's address. */
   readonly region?: string
   readonly key: Key
   readonly bytes: Uint8Array
@@ -158,7 +158,7 @@ export interface ClosestEntry {
 
 export interface ProviderEntry {
   readonly peer: Uint8Array
-  /** Index in `heads`. */
+  /** Index of the provider's signed head in the answer's `heads`. */
   readonly head: number
   readonly index: number
   readonly path: Uint8Array

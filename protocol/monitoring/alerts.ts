@@ -7,7 +7,8 @@ const ALERT_REPEAT_MS = HOUR_MS
 /** A failed webhook notification is retried at this interval, until an hour after the alert has ended. */
 const ALERT_RETRY_MS = 20_000
 /**
- * Maximum number of active alerts with the same name. Further subjects share the last alert, so that an attacker cannot flood the webhook.
+ * Maximum number of active alerts with the same name. Alerts about further subjects are merged into the last one, so that an
+ * attacker cannot flood the webhook.
  */
 const ALERT_SUBJECTS_MAX = 8
 /** Maximum number of retained alerts. Beyond that, the oldest alert that has ended is dropped. */
@@ -18,7 +19,7 @@ export interface Raised {
   /** Alerts with the same name but different subjects are tracked separately, so that one cannot hide another. */
   readonly subject?: string
   readonly text: string
-  /** The alert ends after this time, unless it is raised again. */
+  /** The alert ends after this many milliseconds, unless it is raised again. */
   readonly forMs: number
 }
 

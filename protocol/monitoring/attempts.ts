@@ -5,12 +5,15 @@
 import type { Payer } from '../core/edge/budget/budget.ts'
 import type { NatType } from '../core/webrtc/paths/nat.ts'
 
-/** Clients skip attempts for a pair of providers and NAT types if its success rate is below this fraction, based on enough attempts. */
+/**
+ * Clients skip attempts for a pair of providers and NAT types if its success rate is below this fraction over at least the
+ * following number of attempts.
+ */
 const HOPELESS_BELOW_SHARE = 0.05
 const HOPELESS_ATTEMPTS_MIN = 20
 /** Half-life of the weight of a reported attempt. */
 export const ATTEMPT_HALF_LIFE_MS = 3_600_000
-/** Maximum number of votes stored per pair, at 80 bytes each. Beyond that, the oldest vote is dropped. */
+/** Maximum number of votes stored per pair. A vote takes 80 bytes. Beyond that, the oldest vote is dropped. */
 export const ATTEMPT_VOTES_MAX = 128
 
 export interface AttemptEnd {

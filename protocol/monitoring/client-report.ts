@@ -6,7 +6,10 @@ import { REPORT_LINKS_MAX } from './limits.ts'
 
 /** Reported round-trip times are capped at this value. The next value, 0xffff, means unknown. */
 export const REPORT_RTT_MAX_MS = 65_534
-/** Maximum time that one client report can account for. A report also counts at most `CLIENT_EVENTS_MAX` events of each kind. */
+/**
+ * Maximum number of seconds of a client's online or offline time that one report can contribute. A report also counts at most
+ * `CLIENT_EVENTS_MAX` events of each kind.
+ */
 const CLIENT_SECONDS_MAX = 900
 const CLIENT_EVENTS_MAX = 20
 
@@ -29,11 +32,6 @@ export const COUNTED_ERRORS = [
   'quota',
 ] as const
 
-const LIMITS = {
-  watchedMs: CLIENT_SECONDS_MAX * 1_000,
-  offlineMs: CLIENT_SECONDS_MAX * 1_000,
-}
-
 /** The counters that a client reports about itself. They are identified by their index, so add new names at the end. */
 const CLIENT_COUNTS = [
   'watchedMs',
@@ -50,7 +48,7 @@ export type ClientCounts = Partial<Record<ClientCountName, number>>
 
 /** Returns a counter, capped so that one dishonest client cannot distort the totals. */
 export function cappedCount(counts: ClientCounts, name: ClientCountName): number {
-  return Math.min(counts[name] ?? 0, LIMITS[name as keyof typeof LIMITS] ?? CLIENT_EVENTS_MAX)
+  return Math.min(counts[name] ?? 0, name.endsWith('Ms') ? CLIENT_SECONDS_MAX * 1_000 : CLIENT_EVENTS_MAX)
 }
 
 /** A link as one end sees it. */
@@ -133,6 +131,6 @@ export const tryDecodeReport = (bytes: Uint8Array): ClientReport | undefined =>
  */
 export function pairRank(ours: Uint8Array, theirs: Uint8Array): number {
   const word = (id: Uint8Array) => new DataView(id.buffer, id.byteOffset, id.length).getUint32(id.length - 4)
-  // Without the multiplication, peers with similar ids would all choose each other.
+  // The multiplication scrambles the order. Without it, peers with similar ids would all report the links among themselves.
   return Math.imul(word(ours) ^ word(theirs), 0x9e37_79b1) >>> 0
 }

@@ -82,7 +82,10 @@ export function goalsOf(metrics: Metrics): Goal[] {
   })
 }
 
-/** Only many interrupted clients in the same minute count as an outage, because individual clients lose their network all the time. */
+/**
+ * A minute counts as an outage only if many clients lost their connection during it, because individual clients lose their
+ * network all the time.
+ */
 export const isOutage = (minute: Metrics) => countOf(minute, 'interrupted') >= ALERT_EVENTS_MIN
 
 /** Returns the alerts to raise. Availability is evaluated over `minutes` (the last hour), and everything else over `recent`. */
@@ -112,13 +115,16 @@ function errors(metrics: Metrics): Finding | undefined {
   }
 }
 
-/** Regions with enough samples come first, so that a few slow users cannot hide a slow region. */
+/**
+ * Returns the label with the highest p95. Labels with enough samples take precedence, so that a few very slow users in one region
+ * cannot hide another region that is slow for everyone.
+ */
 function slowest(metrics: Metrics, kind: 'edgeRtt' | 'linkRtt', labels: readonly string[]) {
   const all = labels.map((label) => {
     const { ms, samples } = percentileOf(metrics, kind, 0.95, label)
-    return { label, ms: ms ?? 0, isSure: samples >= ALERT_SAMPLES_MIN }
+    return { label, ms: ms ?? 0, hasEnoughSamples: samples >= ALERT_SAMPLES_MIN }
   })
-  return all.sort((a, b) => Number(b.isSure) - Number(a.isSure) || b.ms - a.ms)[0]
+  return all.sort((a, b) => Number(b.hasEnoughSamples) - Number(a.hasEnoughSamples) || b.ms - a.ms)[0]
 }
 
 function edgeLatency(metrics: Metrics): Finding | undefined {
@@ -127,7 +133,7 @@ function edgeLatency(metrics: Metrics): Finding | undefined {
     worst && {
       value: `The p95 is ${worst.ms} ms in the slowest region, ${worst.label}`,
       isMet: worst.ms < GOALS.edgeRttMs,
-      isAlarming: worst.isSure && worst.ms >= THRESHOLDS.edgeRttMs,
+      isAlarming: worst.hasEnoughSamples && worst.ms >= THRESHOLDS.edgeRttMs,
     }
   )
 }
@@ -157,8 +163,8 @@ function availability(metrics: Metrics): Finding | undefined {
 function loss(metrics: Metrics): Finding | undefined {
   const regions = regionsOf(metrics).flatMap((region) => {
     const share = ratesOf(metrics, region).loss
-    const isSure = countOf(metrics, 'lossy', region) >= ALERT_EVENTS_MIN
-    return share === null ? [] : [{ region, share, isAlarming: isSure && share >= THRESHOLDS.loss }]
+    const hasEnoughSamples = countOf(metrics, 'lossy', region) >= ALERT_EVENTS_MIN
+    return share === null ? [] : [{ region, share, isAlarming: hasEnoughSamples && share >= THRESHOLDS.loss }]
   })
   const [worst] = regions.sort((a, b) => Number(b.isAlarming) - Number(a.isAlarming) || b.share - a.share)
   return (

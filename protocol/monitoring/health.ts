@@ -18,7 +18,10 @@ const SUCCESS_HEALTHY = 0.95
 const SUCCESS_DEGRADED = 0.8
 /** The success rate is ignored if it is based on fewer messages than this. */
 const SUCCESS_MESSAGES_MIN = 20
-/** Maximum median and p95 round-trip times of a healthy network. The median allows for crossing a continent, or for one relay. */
+/**
+ * Maximum median and p95 round-trip times of a healthy network. The limit on the median is high enough for a link that crosses a
+ * continent or goes through a relay.
+ */
 const RTT_MEDIAN_HEALTHY_MS = 300
 const RTT_P95_HEALTHY_MS = 1_500
 const REFUSALS_SHOWN = 12
@@ -69,7 +72,7 @@ export function healthOf(network: NetworkMetrics, everyMs: number, nowMs: number
   return {
     atMs: nowMs,
     partial: unlisted > 0,
-    ...judge({ hasReports, ...deliveries, ...links }),
+    ...evaluateHealth({ hasReports, ...deliveries, ...links }),
     peers,
     rooms,
     links,
@@ -99,7 +102,8 @@ function trafficOf(counts: Metrics, divisor = 1) {
 
 /**
  * Returns a point for each minute since the first report. Rooms send their counts once per period, so traffic is a moving average over that
- * time. The stored gauges count members, and the current `peersPerMember` ratio converts them to distinct peers.
+ * time. The stored gauges count a peer once for each of its rooms, so they are multiplied by the current `peersPerMember` ratio
+ * to estimate the number of distinct peers.
  */
 function historyOf(minutes: readonly Minute[], peersPerMember: number, everyMs: number, nowMs: number) {
   const sampled = minutes.filter(({ gauges }) => gauges !== null)
@@ -125,7 +129,10 @@ export interface Evidence {
 }
 
 /** Returns the status of a network, with the reasons for it as sentences. */
-export function judge(evidence: Evidence): { readonly status: HealthStatus; readonly reasons: string[] } {
+export function evaluateHealth(evidence: Evidence): {
+  readonly status: HealthStatus
+  readonly reasons: string[]
+} {
   const { hasReports, delivered, failed, medianRttMs, p95RttMs } = evidence
   if (!hasReports) return { status: 'unknown', reasons: ['No room has reported recently.'] }
   const success = successRate(evidence)
@@ -134,7 +141,7 @@ export function judge(evidence: Evidence): { readonly status: HealthStatus; read
   const targets = isSlow ? ` (targets: ${RTT_MEDIAN_HEALTHY_MS} and ${RTT_P95_HEALTHY_MS} ms)` : ''
   const reasons = [
     success === null
-      ? `Peers reported ${delivered + failed} messages, too few to judge the delivery rate.`
+      ? `Peers reported ${delivered + failed} messages, too few to evaluate the delivery rate.`
       : // Rounded down, so that only complete success reads 100 %.
         `${Math.floor(success * 1_000) / 10} % of the ${delivered + failed} messages that peers reported were delivered.`,
     medianRttMs === null
@@ -163,7 +170,7 @@ export function queueStatsOf(sum: Metrics, nowMs: number) {
   const byKey = <Key extends string, Value>(keys: readonly Key[], value: (key: Key) => Value) =>
     Object.fromEntries(keys.map((key) => [key, value(key)])) as Record<Key, Value>
   const { sources: mailboxes = 0, bytes = 0, known = 0 } = sum
-  // A mailbox stores only the hour in which a message arrived.
+  // Mailboxes report only the hour in which their oldest message arrived.
   const hours = labelsOf(sum, 'oldestHour').map(Number)
   const oldestAgeMs = hours.length === 0 ? null : Math.max(0, nowMs - Math.min(...hours) * HOUR_MS)
   return {

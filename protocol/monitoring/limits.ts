@@ -10,10 +10,16 @@ export const REPORT_SILENT_PERIODS = 3
  */
 export const REPORT_LINKS_MAX = 24
 
-/** A room that stops reporting, for example after a crash, is removed after this time. That allows a quiet room to miss one report. */
+/**
+ * A room that stops reporting, for example after a crash, is removed after this time. The time is long enough for a quiet room to
+ * miss one report.
+ */
 export const roomLifetimeMs = (everyMs: number) =>
   Math.max(MINUTE_MS, (2 * REPORT_SILENT_PERIODS + 1) * everyMs)
-/** The reporting period in whole minutes. Rooms send their counts at this interval, so per-minute charts average over it. */
+/**
+ * Returns the reporting period in milliseconds, rounded to whole minutes. Rooms send their counts at this interval, so per-minute
+ * charts average over it.
+ */
 export const spanOfReportsMs = (everyMs: number) => Math.max(1, Math.round(everyMs / MINUTE_MS)) * MINUTE_MS
 
 /** An event stream ends after this time and the client reconnects, so a closed page cannot hold a stream open for longer. */

@@ -9,7 +9,7 @@ type Histogram = 'edgeRtt' | 'linkRtt'
 
 const FIRST_BUCKET_MS = 2
 const BUCKET_GROWTH = 1.25
-/** This bucket holds all round trips of 3.9 s and more. */
+/** The index of the last bucket, which holds all round-trip times of 3.9 s or more. */
 const LAST_BUCKET = 35
 
 export function addRoundTrip(metrics: Metrics, kind: Histogram, label: string, ms: number): void {

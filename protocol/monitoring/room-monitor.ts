@@ -19,11 +19,14 @@ const REPORT_EARLIEST = 0.5
 /** Number of periods after which the links of a client that has stopped reporting are dropped. */
 const LINK_LIFETIME_PERIODS = 3
 /**
- * Maximum number of messages that one report counts for, so one dishonest client among a hundred busy ones shifts the success rate by at
- * most 1%.
+ * A report contributes at most this many messages to the totals, so that one dishonest client among a hundred busy ones shifts
+ * the success rate by at most 1%.
  */
 export const REPORT_MESSAGES_MAX = 1_000
-/** Maximum number of members that a room lists by id, which takes 0.7 MB with their links. The others are only counted. */
+/**
+ * Maximum number of members that a room's report lists by id. With their links, that many members take 0.7 MB. Further members
+ * are only counted.
+ */
 export const LISTED_MEMBERS_MAX = 2_000
 /** The time that a link spent on one path is capped at a day. */
 const PATH_SECONDS_MAX = 86_400
@@ -111,7 +114,7 @@ export class RoomMonitor {
     for (const [from, { address }] of listed.entries()) {
       const report = this.members.get(address)
       if (report === undefined || nowMs - report.atMs > this.#everyMs * LINK_LIFETIME_PERIODS) continue
-      // Duplicates are removed, because a member could otherwise confirm its own link.
+      // Duplicate links are removed, because a member that reported a link twice would otherwise appear to be both of its ends.
       for (const [other, isDirect, rttMs] of new Map(report.links.map((link) => [link[0], link])).values()) {
         const to = indexOf.get(other)
         if (to === undefined || to === from) continue
@@ -170,7 +173,10 @@ export function linkMetrics({ members, links }: RoomDetail): Metrics {
   return metrics
 }
 
-/** Returns a lower bound for the diameter, or undefined if the graph is partitioned. Each search starts where the previous one ended. */
+/**
+ * Returns a lower bound for the diameter, or undefined if the graph is partitioned. It runs several breadth-first searches, each
+ * starting at the farthest node that the previous one reached.
+ */
 export function diameterOf(neighbours: readonly (readonly number[])[]): number | undefined {
   let [diameter, start] = [0, 0]
   for (let search = 0; search < Math.min(DIAMETER_SEARCHES, neighbours.length); search++) {

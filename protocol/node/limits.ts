@@ -2,7 +2,10 @@
 
 import { KIB, MIB } from '../core/base/units.ts'
 
-/** A connection is closed if more than this many bytes are waiting to be sent. A link's flow control allows only half as much. */
+/**
+ * A connection is closed if more than this many bytes are waiting to be sent. A link's flow control keeps at most half this
+ * amount in flight, so normal traffic never reaches the limit.
+ */
 export const UNSENT_BYTES_MAX = 16 * MIB
 /** A datagram is dropped if this many bytes are already queued ahead of it. */
 export const DATAGRAM_QUEUE_BYTES_MAX = 256 * KIB
@@ -24,5 +27,5 @@ export const SOURCE_PERIOD_MS = 30_000
 export const SOURCE_ADDRESSES_MAX = 64
 /** Initial backoff before redialling an address at which no peer was found. It doubles up to SOURCE_PERIOD_MS. */
 export const REDIAL_MS = 1_000
-/** Timeout for a peer to prove its identity and its knowledge of the group's name. */
+/** A peer must prove its identity and its knowledge of the group's name within this time. */
 export const VERIFY_MS = 10_000

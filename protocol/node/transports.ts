@@ -12,7 +12,7 @@ export const TRANSPORTS = {
   'node-node': ['tcp', 'tcp-punched', 'webrtc', 'relay'],
 } as const satisfies Record<string, readonly Transport[]>
 
-/** The transports that a peer supports. A Node peer without TCP is treated like a browser. */
+/** The transports that a peer supports. A Node peer with TCP disabled is treated like a browser. */
 export interface Abilities {
   readonly tcp: boolean
   readonly webrtc: boolean

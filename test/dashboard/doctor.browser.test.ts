@@ -196,7 +196,10 @@ describe('doctor', () => {
     await page.locator('#findings[aria-busy="true"]').waitFor()
     await done(page)
     const { state, text } = await finding(page, 'edge')
-    expect([state, text]).toEqual(['bad', expect.stringContaining(`The edge refused: ${error.message}.`)])
+    expect([state, text]).toEqual([
+      'bad',
+      expect.stringContaining(`The edge refused the request: ${error.message}.`),
+    ])
     expect(text).toContain('tell the operator of the edge')
     expect(await page.locator('#verdict').textContent()).toContain('the edge refuses it')
   })

@@ -4,7 +4,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { DhtShard } from '../../durable-objects/dht/dht-shard.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { BOOTSTRAP_PEERS_AGE_MS } from '../../protocol/dht/limits.ts'
-import { diverse } from '../../workers/dht/peer-sample.ts'
+import { diverse } from '../../workers/dht/index.ts'
 import { fetchEdge } from '../support/edge/request.ts'
 import { announces, newPeer, putRecord } from './http.edge.ts'
 

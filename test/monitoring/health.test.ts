@@ -2,7 +2,7 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { type Evidence, healthOf, judge } from '../../protocol/monitoring/health.ts'
+import { type Evidence, evaluateHealth, healthOf } from '../../protocol/monitoring/health.ts'
 import { addRoundTrip, percentileOf } from '../../protocol/monitoring/metrics.ts'
 import { summaryOf } from './summaries.ts'
 
@@ -18,19 +18,19 @@ describe('health of a network', () => {
     ['degraded', { medianRttMs: 301 }],
     ['degraded', { p95RttMs: 1_501 }],
     ['unhealthy', { delivered: 1, failed: 99, medianRttMs: 5_000 }],
-    ['healthy', { delivered: 0, failed: 19 }], // too few messages to judge
+    ['healthy', { delivered: 0, failed: 19 }], // too few messages to evaluate
     ['unhealthy', { delivered: 0, failed: 20 }],
     ['healthy', { medianRttMs: null, p95RttMs: null }],
     ['unknown', { hasReports: false, delivered: 0, failed: 1_000 }],
   ] as const)('network health: is %s with %o', (status, evidence) => {
-    const judged = judge({ ...GOOD, ...evidence })
-    expect(judged.status).toBe(status)
-    for (const reason of judged.reasons) expect(reason).toMatch(/^[A-Z0-9].*\.$/)
-    expect(judged.reasons.length).toBeGreaterThan(0)
+    const health = evaluateHealth({ ...GOOD, ...evidence })
+    expect(health.status).toBe(status)
+    for (const reason of health.reasons) expect(reason).toMatch(/^[A-Z0-9].*\.$/)
+    expect(health.reasons.length).toBeGreaterThan(0)
   })
 
   it('does not round 99.99 % up to 100 %', () => {
-    expect(judge({ ...GOOD, delivered: 9_999, failed: 1 }).reasons[0]).toBe(
+    expect(evaluateHealth({ ...GOOD, delivered: 9_999, failed: 1 }).reasons[0]).toBe(
       '99.9 % of the 10000 messages that peers reported were delivered.',
     )
   })

@@ -89,7 +89,7 @@ export const dhtRoutes: Routes = {
       RECORD_TYPE,
     ),
     bytesMax: RECORD_BYTES_MAX,
-    handler: putRecord,
+    handler: withKey(putRecord),
   },
   'GET /v1/dht/records/:key': {
     summary: 'Get the value or signed record under a key',
@@ -111,7 +111,7 @@ export const dhtRoutes: Routes = {
       304: { description: 'The cached copy is still current' },
     },
     errors: { ...READ_ERRORS, 404: ['no-such-record'] },
-    handler: getRecord,
+    handler: withKey(getRecord),
   },
   'GET /v1/dht/peers/:target': {
     summary: 'Find the announced peers that are closest to a key',
@@ -121,7 +121,7 @@ export const dhtRoutes: Routes = {
     query: { network, limit: limit(DHT_CLOSEST_MAX) },
     responses: { 200: s.json('Peers, closest first', ClosestPeers) },
     errors: READ_ERRORS,
-    handler: closestPeers,
+    handler: withKey(closestPeers, 'target'),
   },
   'POST /v1/dht/providers': {
     ...WRITE,
@@ -138,7 +138,7 @@ export const dhtRoutes: Routes = {
     query: { network },
     body: s.bytes('A signed provider list that includes this key'),
     bytesMax: PROVIDED_LIST_BYTES_MAX,
-    handler: provideKey,
+    handler: withKey(provide),
   },
   'GET /v1/dht/providers/:key': {
     summary: 'Find the providers of a key',
@@ -151,7 +151,7 @@ export const dhtRoutes: Routes = {
     },
     responses: { 200: s.json('Providers with their Merkle proofs', Providers) },
     errors: READ_ERRORS,
-    handler: findProviders,
+    handler: withKey(findProviders),
   },
 }
 
@@ -176,12 +176,16 @@ function refuseAnswer(c: EdgeContext, answer: DhtAnswer): Response {
   return refuse(c, ERRORS[reason][0], reason, ERRORS[reason][1], { retryAfterMs })
 }
 
-const refuseBadKey = (c: EdgeContext) =>
-  refuse(c, 400, 'bad-name', 'invalid key; use a CID, a PeerId, or a multihash of 32 bytes')
+/** Wraps a handler, and passes it the key that a path parameter names. */
+function withKey(handler: (c: EdgeContext, named: NamedKey) => Promise<Response>, parameter = 'key') {
+  return async (c: EdgeContext) => {
+    const named = namedKey(c.req.param(parameter) ?? '')
+    if (named !== undefined) return handler(c, named)
+    return refuse(c, 400, 'bad-name', 'invalid key; use a CID, a PeerId, or a multihash of 32 bytes')
+  }
+}
 
-async function putRecord(c: EdgeContext): Promise<Response> {
-  const named = namedKey(c.req.param('key') ?? '')
-  if (named === undefined) return refuseBadKey(c)
+async function putRecord(c: EdgeContext, named: NamedKey): Promise<Response> {
   const body = c.get('bytes')
   const record = mediaTypeOf(c) === RECORD_TYPE ? body : valueRecord(c, named, body)
   return record === undefined
@@ -195,9 +199,7 @@ function valueRecord(c: EdgeContext, { hashCode }: NamedKey, value: Uint8Array):
   return value.length > DHT_VALUE_BYTES_MAX ? undefined : encodeValue({ code: hashCode, ttlSeconds, value })
 }
 
-async function getRecord(c: EdgeContext): Promise<Response> {
-  const key = namedKey(c.req.param('key') ?? '')?.key
-  if (key === undefined) return refuseBadKey(c)
+async function getRecord(c: EdgeContext, { key }: NamedKey): Promise<Response> {
   const of = c.req.query('of') as 'signed' | 'value' | undefined
   const answer = await handleRequest(c, { kind: 'get', key, ...(of && { of }) })
   if (answer.kind === 'nothing') return refuse(c, 404, 'no-such-record', 'nothing is stored under this key')
@@ -237,36 +239,24 @@ function ownBytes(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
   return bytes.slice() as Uint8Array<ArrayBuffer>
 }
 
-async function closestPeers(c: EdgeContext): Promise<Response> {
-  const target = namedKey(c.req.param('target') ?? '')?.key
-  if (target === undefined) return refuseBadKey(c)
-  const answer = await handleRequest(c, {
-    kind: 'closest',
-    target,
-    limit: Number(c.req.query('limit') ?? DHT_CLOSEST_MAX),
-  })
+async function closestPeers(c: EdgeContext, { key: target }: NamedKey): Promise<Response> {
+  const limit = Number(c.req.query('limit') ?? DHT_CLOSEST_MAX)
+  const answer = await handleRequest(c, { kind: 'closest', target, limit })
   if (answer.kind !== 'closest') return refuseAnswer(c, answer)
   const peers = answer.records.map(({ key, bytes }) => ({ id: peerIdText(key), record: toBase64url(bytes) }))
   return c.json({ peers } satisfies s.TypeOf<typeof ClosestPeers>)
 }
 
-function provideKey(c: EdgeContext): Response | Promise<Response> {
-  const key = namedKey(c.req.param('key') ?? '')?.key
-  return key === undefined ? refuseBadKey(c) : provide(c, key)
-}
-
-/** Stores a provider list. If `key` is given, the list must contain it. */
-async function provide(c: EdgeContext, key: Uint8Array | undefined): Promise<Response> {
+/** Stores a provider list. If the path names a key, the list must contain it. */
+async function provide(c: EdgeContext, named: NamedKey | undefined): Promise<Response> {
   const announcement = c.get('bytes')
   const keys = readProvidedList(announcement)?.keys
-  if (key !== undefined && keys?.some((one) => equalBytes(one, key)) === false)
+  if (named !== undefined && keys?.some((key) => equalBytes(key, named.key)) === false)
     return refuse(c, 403, 'wrong-key', 'the provider list does not contain the key in the path')
   return store(c, { kind: 'provide', announcement })
 }
 
-async function findProviders(c: EdgeContext): Promise<Response> {
-  const key = namedKey(c.req.param('key') ?? '')?.key
-  if (key === undefined) return refuseBadKey(c)
+async function findProviders(c: EdgeContext, { key }: NamedKey): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? DHT_PROVIDERS_ANSWERED_MAX)
   const near = (c.req.query('near') as Region | undefined) ?? regionOf(c.req.raw)
   const answer = await handleRequest(c, { kind: 'providers', key, limit, near })
@@ -287,7 +277,7 @@ async function findProviders(c: EdgeContext): Promise<Response> {
 async function store(c: EdgeContext, query: DhtRequest): Promise<Response> {
   const { subject } = c.get('pass')
   const answer = await handleRequest(c, query, subject)
-  // Only forgeries are reported here. The shards report all other offences.
+  // Only forged records are reported to the blacklist here. The shards report all other offences.
   if (answer.kind === 'refused' && answer.reason.startsWith('wrong-'))
     reportOffence(c, subject, answer.reason)
   if (answer.kind !== 'stored') return refuseAnswer(c, answer)

@@ -46,8 +46,9 @@ export function queryShards(
   const sites = nearestFirst(sitesOf(c.env as Bindings), regionOf(c.req.raw))
   const cost = costOfRequests(requests, sites.length)
   const execute = () => querySites(c, sites, requests)
-  // A provider list is never refunded, because it wakes many shards and some of them may store it. Also, in a deployment with several
-  // regions, the other regions may lack a record that the nearest one already had.
+  // The budget refunds a write that stored nothing, with two exceptions. A provider list goes to many shards, some of which may
+  // have stored it. And in a deployment with several regions, the other regions may lack a record that the nearest one already
+  // had.
   const wrote = (answer: ShardAnswer, index: number) =>
     sites.length > 1 || requests[index]?.kind === 'provide' || (answer.kind === 'stored' && answer.isNew)
   return cost.rows === 0 ? execute() : paidWrite(c, cost, execute, (answers) => answers.some(wrote))

@@ -1,10 +1,10 @@
 // Handles DHT requests on behalf of the routes. Writes are verified and then sent to the shards. Reads try the isolate's
-// memory, then the data centre's cache, then the shards, each of which is about a hundred times slower than the one before.
+// memory, then the data centre's cache, and finally the shards. Each of these steps is about a hundred times slower than the one before.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { encodeSource } from '../../protocol/dht/client-source.ts'
-import { asRead, verifyRequest } from '../../protocol/dht/crypto/request-verification.ts'
+import { verifyWrite } from '../../protocol/dht/crypto/request-verification.ts'
 import { type CacheableRecord, cacheKeyOf, RecordCache } from '../../protocol/dht/record-cache.ts'
 import { VALUE_RECORD_BYTES_MAX, VALUE_TAG } from '../../protocol/dht/records/record.ts'
 import type { DhtAnswer, DhtRequest, Key, ShardRequest } from '../../protocol/dht/types.ts'
@@ -88,8 +88,8 @@ export async function handleRequest(
   sender: Uint8Array = NO_BYTES,
 ): Promise<DhtAnswer> {
   if (query.kind === 'get') return get(c, query)
-  const request =
-    asRead(query) ?? (await verifyRequest(await admissionContext(c.env), query, sender, Date.now()))
+  if (query.kind === 'closest' || query.kind === 'providers') return queryShard(c, query)
+  const request = await verifyWrite(await admissionContext(c.env), query, sender, Date.now())
   if (typeof request === 'string') return refusal(request)
   const answer = await queryShard(c, await withSource(c, request))
   if (query.kind === 'put') hot.forget(c.get('network'), query.key)
@@ -115,8 +115,8 @@ async function get(c: EdgeContext, query: DhtRequest & { readonly kind: 'get' })
   const [name, nowMs] = [cacheKeyOf(network, query), Date.now()]
   const known = hot.get(name, nowMs)
   if (known !== undefined) return known
-  // Only an explicit request for a value can use this cache. Otherwise a signed record takes precedence, and those are never
-  // cached.
+  // Only a request that explicitly asks for a value can use the data centre's cache. For any other request a signed record would
+  // take precedence, and signed records are never stored in that cache.
   const cached = query.of === 'value' ? await cachedValue(network, query.key, nowMs) : undefined
   const answer = cached ?? (await queryShard(c, query))
   if (answer.kind !== 'record') return answer

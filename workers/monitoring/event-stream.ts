@@ -2,6 +2,7 @@
 // sends the differences, so a watcher does not keep any Durable Object awake.
 
 import type { Listing } from '../../protocol/admin/blacklist/machine.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import type { NetworkHealth } from '../../protocol/monitoring/health.ts'
 import { WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
 import { blacklistOf } from '../admin/blacklist/index.ts'
@@ -22,32 +23,23 @@ interface OpenStream {
  * The open streams of this isolate, oldest first. Entries expire, because the platform may drop a request without cancelling its stream.
  */
 const streams = new Set<OpenStream>()
-const countByAddress = new Map<string, number>()
 
 /** Counts a new stream against the socket limit of its address. Returns a retry delay if the address is over the limit. */
 function countStream(c: EdgeContext): { release(): void } | { readonly retryAfterMs: number } {
   const address = limitedAddress(c.req.raw, c.env)
-  const most = c.get('settings').SOCKETS_PER_ADDRESS_MAX
-  if (address === undefined || most === 0) return { release() {} }
+  const max = c.get('settings').SOCKETS_PER_ADDRESS_MAX
+  if (address === undefined || max === 0) return { release() {} }
   const nowMs = Date.now()
+  let count = 0
   for (const stream of streams) {
-    if (stream.endAtMs > nowMs) break
-    release(stream)
+    if (stream.endAtMs <= nowMs) streams.delete(stream)
+    else if (stream.address === address) count++
   }
-  const count = countByAddress.get(address) ?? 0
-  const retryAfterMs = count >= most ? WATCH_FOR_MS : connectionWaitMs(c.env, address, nowMs)
+  const retryAfterMs = count >= max ? WATCH_FOR_MS : connectionWaitMs(c.env, address, nowMs)
   if (retryAfterMs > 0) return { retryAfterMs }
   const stream = { address, endAtMs: nowMs + WATCH_FOR_MS }
   streams.add(stream)
-  countByAddress.set(address, count + 1)
-  return { release: () => release(stream) }
-}
-
-function release(stream: OpenStream): void {
-  if (!streams.delete(stream)) return
-  const left = (countByAddress.get(stream.address) ?? 1) - 1
-  if (left === 0) countByAddress.delete(stream.address)
-  else countByAddress.set(stream.address, left)
+  return { release: () => streams.delete(stream) }
 }
 
 const RETRY_MS = 3_000
@@ -62,7 +54,7 @@ The edge checks for changes every ${SHARED_FOR_MS / 1_000} s, or more often if \
 browsers then reconnect. Event ids start at 1 in each stream. The data of each event is JSON:
 
 - \`health\`: sent first, and whenever it changes. The same as GET /network/health, without \`mail\` and \`history\`
-- \`peer-joined\`, \`peer-left\`: \`{ "id", "region" }\`, for at most ${WATCH_PEERS_MAX} peers
+- \`peer-joined\`, \`peer-left\`: \`{ "id", "region" }\`, for at max ${WATCH_PEERS_MAX} peers
 - \`refusals\`: new refusals by code
 - \`blacklisted\`: a Listing; \`unblacklisted\`: \`{ "id" }\`
 
@@ -118,22 +110,18 @@ function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uin
   const endAtMs = Date.now() + WATCH_FOR_MS
   let events = 0
   let before: Snapshot | undefined
-  let gone: (() => void) | undefined
-  let ended = false
+  const cancelled = new AbortController()
   const formatEvent = (event: string, data: unknown) =>
     `id: ${++events}\nevent: ${event}\ndata: ${JSON.stringify(data)}\n\n`
   return new ReadableStream<Uint8Array>(
     {
       async pull(controller) {
         const first = before === undefined
-        if (!first)
-          await pause(everyMs, (stop) => {
-            gone = stop
-          })
-        if (ended) return
+        if (!first) await sleep(everyMs, cancelled.signal).catch(() => {})
+        if (cancelled.signal.aborted) return
         if (Date.now() >= endAtMs) return controller.close()
         const now = await takeSnapshot(watched)
-        if (ended) return
+        if (cancelled.signal.aborted) return
         const chunks = changes(before, now).map(([event, data]) => formatEvent(event, data))
         before = now
         // Send a comment even if nothing has changed, because only a write reveals that the client is gone.
@@ -141,9 +129,8 @@ function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uin
         controller.enqueue(encoder.encode(first ? `retry: ${RETRY_MS}\n\n${text}` : text))
       },
       cancel() {
-        ended = true
+        cancelled.abort()
         release()
-        gone?.()
       },
     },
     { highWaterMark: 0 },
@@ -179,15 +166,4 @@ function changes(before: Snapshot | undefined, now: Snapshot): readonly Change[]
     .filter(([, count]) => count > 0)
   if (more.length > 0) events.push(['refusals', Object.fromEntries(more)])
   return events
-}
-
-/** Resolves after `ms`. `stoppable` receives a function that ends the wait early. */
-function pause(ms: number, stoppable: (stop: () => void) => void): Promise<void> {
-  return new Promise((resolve) => {
-    const timer = setTimeout(resolve, ms)
-    stoppable(() => {
-      clearTimeout(timer)
-      resolve()
-    })
-  })
 }

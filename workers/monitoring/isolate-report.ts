@@ -60,7 +60,8 @@ export function countExchange({ request, response, env, context }: Exchange): vo
   const atMs = Date.now() + waitMs
   flushAtMs = atMs
   const flush = async () => {
-    // The report is charged to the request that scheduled it. That request's payer is unknown only while the settings are invalid.
+    // The report is charged to the request that scheduled it. Determining that request's payer fails only if the edge's settings
+    // are invalid.
     const payer = await payerOfRequest(request, env).catch(() => NOBODY)
     if (flushAtMs === atMs) await flushMetrics(env, payer)
   }

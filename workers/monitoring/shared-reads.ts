@@ -9,13 +9,16 @@ import { logFailure } from '../core/metrics/log.ts'
 import { type Loaded, SharedLoads } from '../core/shared-loads.ts'
 import { reportPeriodMs } from './isolate-report.ts'
 
-/** Longer than the 10 s after which an object hibernates, so that watchers do not keep the service awake. */
+/**
+ * How long a response is shared. This is longer than the 10 s after which an idle object hibernates, so that readers do not keep
+ * the metrics service awake.
+ */
 export const SHARED_FOR_MS = 15_000
 /** Maximum number of responses that an isolate caches. The oldest is evicted first. */
 const ANSWERS_MAX = 64
 
 export const WHO_SEES = `Callers with the ADMIN_TOKEN see everything, and so does everybody if NETWORK_VIEW is \`open\`. Others see only totals,
-and on a closed edge nothing. A wrong token is refused.`
+and on a closed edge nothing. A request with a wrong token is refused.`
 export const ADMIN_ERRORS = { 401: ['admin-missing'], 403: ['admin-wrong'], 501: ['admin-off'] }
 
 const answers = new SharedLoads<unknown>('the metrics service', ANSWERS_MAX)
@@ -59,7 +62,7 @@ async function loadThroughCache(c: EdgeContext, key: string, maxAgeMs: number, l
   return answer
 }
 
-/** A local edge has no cache at all, which is not worth a line in its log. */
+/** Logs a cache error, unless the edge has no cache at all, which is normal for a local edge. */
 function cacheFailure(what: string): (error: unknown) => undefined {
   return (error) => (/No Cache was configured/.test(String(error)) ? undefined : logFailure(what)(error))
 }

@@ -86,7 +86,7 @@ function ofProvided(head: Verified<ProvidedHead>, provided: ProvidedKey): Verifi
     bytes: encodeProvidedKey(head.bytes, provided),
     expiresAtMs: expiryOf(head),
     final: false,
-    // For each key, a peer's newest announcement wins.
+    // For each key, the entry from a peer's newest provider list wins.
     sequence: BigInt(head.createdMs),
     digest: head.id,
     peer: head.peer,
@@ -102,13 +102,13 @@ export interface MeshStatus {
   readonly neighbourhood: string | undefined
 }
 
-/** Like Math.random, but unpredictable. An attacker who guesses a lookup's number can make nodes refuse it. */
+/** Like Math.random, but unpredictable. An attacker who guessed a lookup's id could make other nodes refuse that lookup. */
 function secureRandom(): number {
   const [value = 0] = crypto.getRandomValues(new Uint32Array(1))
   return value / 2 ** 32
 }
 
-/** Joins the mesh. It has its own feature host, so that its messages and status are separate from those of block exchange. */
+/** Joins the mesh. The mesh has its own feature host, so that its messages and status are separate from those of the block exchange. */
 export function openMesh(waypost: Waypost): Mesh {
   const host = hostOf(waypost, 'mesh')
   host.requireRight('dht')
@@ -213,7 +213,7 @@ export class Mesh implements DhtSource {
     if (this.#node !== undefined) this.#send(peer, t.encode(HELLO, { wantsAnswer, claim: this.#node.claim }))
   }
 
-  /** Sends a message without retrying. If it is lost, the machine tries another neighbour. */
+  /** Sends a message without retrying. If the message is lost, the machine tries another neighbour. */
   #send(peer: PeerId, bytes: Uint8Array): void {
     this.#host.send(peer, bytes).catch(() => {}) // The machine times out a request that gets no answer.
   }
@@ -267,7 +267,7 @@ export class Mesh implements DhtSource {
     const { promise, resolve } = Promise.withResolvers<LookupResult>()
     this.#lookups.set(lookup, resolve)
     try {
-      // The machine throws if too many lookups are running, and the entry must not outlive that.
+      // The machine throws if too many lookups are running. The `finally` block must then remove the entry too.
       this.#runner?.dispatch(inputOf(lookup))
       return await orAborted(promise, signal)
     } finally {
@@ -300,8 +300,8 @@ export class Mesh implements DhtSource {
   }
 
   /**
-   * Stores an item at the closest nodes and schedules it for republishing. Resolves to false if no node stored it. If the machine's
-   * limit for republishing is reached, the item keeps only its first copies.
+   * Stores an item at the closest nodes and schedules it for republishing. Resolves to false if no node stored it. If the node
+   * already republishes the maximum number of items, this item is stored once and never republished.
    */
   async #storeAndRepublish(
     itemKind: 'record' | 'provided',
@@ -360,7 +360,7 @@ function recordOf({ items: [best] }: LookupResult): DhtAnswer {
   return { kind: 'record', bytes: best.bytes, expiresAtMs: best.expiresAtMs }
 }
 
-/** Every provider of a key has signed its own head, even if their lists are identical and so have the same Merkle root. */
+/** Converts a lookup's result to an answer. Each provider gets its own entry in `heads`, because each has signed its own list. */
 function providersOf({ items }: LookupResult, limit: number): DhtAnswer {
   const heads: Uint8Array[] = []
   const providers = items.slice(0, limit).flatMap(({ bytes, expiresAtMs, peer }) => {

@@ -161,7 +161,7 @@ function report(peer: AlwaysOnPeer): () => void {
 
 function mappingText(mapping: MappingStatus): string {
   if (mapping.state !== 'mapped')
-    return mapping.state === 'asking' ? 'asking the router' : `failed (${mapping.reason})`
+    return mapping.state === 'requesting' ? 'waiting for the router' : `failed (${mapping.reason})`
   const { protocol, publicPort, expiresAt } = mapping
   return `public port ${publicPort} by ${protocol}, until ${new Date(expiresAt).toISOString()}`
 }

@@ -10,8 +10,8 @@ import { openPrivateRoutes } from '../../private/index.ts'
 import { openTopic } from '../../topics/index.ts'
 import { connect } from '../index.ts'
 import type { AlwaysOnPeer, KeepRequest, PeerOptions } from './api.ts'
-import { checkRequest, Keeper } from './keeper.ts'
 import { DISK_MB, MB, UPLOAD_KBPS } from './limits.ts'
+import { checkRequest, StorageTasks } from './storage-tasks.ts'
 import { type Task, Tasks } from './tasks.ts'
 
 export async function openPeer(
@@ -35,19 +35,19 @@ export async function openPeer(
     await configure(waypost, { mode: 'full', relay: relay ? 'on' : 'off', ...limits })
     const host = hostOf(waypost, 'peer')
     const tasks = new Tasks(log, host.signal)
-    const keeper = new Keeper(waypost, host, tasks, diskMb * MB)
+    const storageTasks = new StorageTasks(waypost, host, tasks, diskMb * MB)
     const secret = password === undefined ? {} : { password }
     for (const name of rooms) tasks.add(roomTask(waypost, name, secret))
     for (const name of topics) tasks.add(topicTask(waypost, name, secret))
     if (hop !== false) tasks.add(hopTask(waypost, hop, log))
-    for (const document of documents) tasks.add(keeper.taskOf({ document }))
-    for (const cid of content) tasks.add(keeper.taskOf({ content: cid }))
-    await keeper.restore()
+    for (const document of documents) tasks.add(storageTasks.taskOf({ document }))
+    for (const cid of content) tasks.add(storageTasks.taskOf({ content: cid }))
+    await storageTasks.restore()
     if (admins.length > 0 || tasks.status.some(({ kind }) => kind === 'content'))
       tasks.add(downloadRoom(waypost))
     waypost.channel<KeepRequest, string>('keep').on('message', async (request, { from }) => {
       if (!admins.includes(from.id)) return 'refused: this id is not an admin of the peer'
-      return keeper.request(request).then(
+      return storageTasks.request(request).then(
         () => 'accepted',
         ({ message }) => {
           log(`refused a request of ${from.id}: ${message}`)

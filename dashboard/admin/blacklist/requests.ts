@@ -31,6 +31,5 @@ export function banPeer(network: string, id: string, forMs: number, reason = 'ad
 }
 
 export function unbanPeer(network: string, id: string) {
-  const path = `network/blacklist/${encodeURIComponent(id)}?network=${encodeURIComponent(network)}`
-  return requestJson(path, { method: 'DELETE' })
+  return requestJson(`network/blacklist/${encodeURIComponent(id)}`, { method: 'DELETE', network })
 }

@@ -7,20 +7,10 @@ import { REGION_ORDER } from '../../regions.ts'
 import { sanitize } from '../../untrusted-text.ts'
 import type { Topology, TopologyLink } from '../responses.ts'
 
-export interface Palette {
-  readonly background: string
-  readonly ink: string
-  readonly muted: string
-  readonly direct: string
-  readonly relay: string
-  readonly hull: string
-  readonly hullLine: string
-  readonly font: string
-  region(name: string): string
-}
+export type Palette = ReturnType<typeof paletteOf>
 
 /** Reads the graph's colours from network.css, because a canvas cannot use CSS variables. */
-export function paletteOf(element: Element): Palette {
+export function paletteOf(element: Element) {
   const style = getComputedStyle(element)
   const of = (name: string) => style.getPropertyValue(`--${name}`).trim()
   const regions = new Map(REGION_ORDER.map((name) => [name, of(`region-${name}`)]))
@@ -34,7 +24,7 @@ export function paletteOf(element: Element): Palette {
     hull: of('hull'),
     hullLine: of('hull-line'),
     font: `12px ${style.fontFamily}`,
-    region: (name) => regions.get(name) ?? unknown,
+    region: (name: string) => regions.get(name) ?? unknown,
   }
 }
 
@@ -79,8 +69,13 @@ export interface LinkGroup {
   readonly ends: readonly (readonly [number, number])[]
 }
 
+const pointOf = (positions: Float32Array, peer: number): [x: number, y: number] => [
+  positions[peer * 2] ?? 0,
+  positions[peer * 2 + 1] ?? 0,
+]
+
 const NODE_RADIUS = 5.5
-/** Links have three classes of latency: fast, noticeable and slow. */
+/** These thresholds divide links into three latency classes, which are drawn in different styles. */
 export const FAST_MS = 60
 export const SLOW_MS = 180
 const HULL_PADDING = 20
@@ -119,10 +114,8 @@ export function linkGroups(links: readonly TopologyLink[]): LinkGroup[] {
 /** Returns the convex hull of each room's members, largest first. */
 export function hullsOf({ peers, rooms }: Topology, positions: Float32Array): Hull[] {
   const members: [number, number][][] = rooms.map(() => [])
-  for (const [at, peer] of peers.entries()) {
-    const point: [number, number] = [positions[at * 2] ?? 0, positions[at * 2 + 1] ?? 0]
-    for (const room of peer.rooms) members[room]?.push(point)
-  }
+  for (const [at, peer] of peers.entries())
+    for (const room of peer.rooms) members[room]?.push(pointOf(positions, at))
   const hulls = members.flatMap((points, at) => {
     if (points.length === 0) return []
     const xs = points.map(([x]) => x)
@@ -189,7 +182,7 @@ function drawLinks(
   const [left, right, top, bottom] = [-x, viewWidth - x, -y, viewHeight - y].map(
     (edge) => edge / scale,
   ) as Box
-  context.lineCap = 'butt' // Round ends are invisible, and would be a third of the work.
+  context.lineCap = 'butt' // Round caps are barely visible, and add a third to the cost.
   for (const { path, width, alpha, ends } of links) {
     context.strokeStyle = path === 'direct' ? palette.direct : palette.relay
     context.globalAlpha = alpha * share
@@ -199,8 +192,8 @@ function drawLinks(
     for (let from = 0; from < ends.length; from += LINES_AT_ONCE) {
       context.beginPath()
       for (const [a, b] of ends.slice(from, from + LINES_AT_ONCE)) {
-        const [fromX, fromY] = [positions[a * 2] ?? 0, positions[a * 2 + 1] ?? 0]
-        const [toX, toY] = [positions[b * 2] ?? 0, positions[b * 2 + 1] ?? 0]
+        const [fromX, fromY] = pointOf(positions, a)
+        const [toX, toY] = pointOf(positions, b)
         // Skip lines that are off screen, because they cost as much to draw as visible ones.
         if ((fromX < left && toX < left) || (fromX > right && toX > right)) continue
         if ((fromY < top && toY < top) || (fromY > bottom && toY > bottom)) continue
@@ -229,7 +222,7 @@ function drawPeers(
     context.fillStyle = palette.region(region)
     context.beginPath()
     for (const peer of peers) {
-      const [x, y] = [positions[peer * 2] ?? 0, positions[peer * 2 + 1] ?? 0]
+      const [x, y] = pointOf(positions, peer)
       context.moveTo(x + radius, y)
       context.arc(x, y, radius, 0, 2 * Math.PI)
     }
@@ -246,11 +239,11 @@ function drawEmphasis(
   palette: Palette,
 ): void {
   const radius = radiusAt(scale)
-  const place = (at: number) => [positions[at * 2] ?? 0, positions[at * 2 + 1] ?? 0] as const
+
   const dot = (at: number, size: number) => {
     context.fillStyle = palette.region(topology.peers[at]?.region ?? 'unknown')
     context.beginPath()
-    context.arc(...place(at), size, 0, 2 * Math.PI)
+    context.arc(...pointOf(positions, at), size, 0, 2 * Math.PI)
     context.fill()
   }
   for (const { a, b, path } of neighbours[peer] ?? []) {
@@ -258,8 +251,8 @@ function drawEmphasis(
     context.lineWidth = 2.2 / Math.sqrt(scale)
     context.setLineDash(path === 'relay' ? [6 / scale, 4 / scale] : [])
     context.beginPath()
-    context.moveTo(...place(a))
-    context.lineTo(...place(b))
+    context.moveTo(...pointOf(positions, a))
+    context.lineTo(...pointOf(positions, b))
     context.stroke()
   }
   context.setLineDash([])
@@ -268,7 +261,7 @@ function drawEmphasis(
   context.strokeStyle = palette.ink
   context.lineWidth = 2 / scale
   context.beginPath()
-  context.arc(...place(peer), radius * 1.4 + 2.5 / scale, 0, 2 * Math.PI)
+  context.arc(...pointOf(positions, peer), radius * 1.4 + 2.5 / scale, 0, 2 * Math.PI)
   context.stroke()
 }
 
@@ -300,15 +293,13 @@ function drawLabels(
       ([otherX, otherY, otherHalf]) =>
         Math.abs(otherX - middle) < half + otherHalf && Math.abs(otherY - high) < 15,
     )
-    if (covered) continue // The label appears at a higher zoom level.
+    if (covered) continue // An overlapping label is hidden until the user zooms in.
     written.push([middle, high, half])
     write(label, middle, high, palette.muted)
   }
   const named = (at: number) => {
-    const [x, y] = [
-      (positions[at * 2] ?? 0) * view.scale + view.x,
-      (positions[at * 2 + 1] ?? 0) * view.scale + view.y,
-    ]
+    const [graphX, graphY] = pointOf(positions, at)
+    const [x, y] = [graphX * view.scale + view.x, graphY * view.scale + view.y]
     if (!onScreen(x, y)) return false
     write(shortId(topology.peers[at]?.id ?? ''), x, y + radiusAt(view.scale) * view.scale + 14, palette.ink)
     return true

@@ -121,14 +121,8 @@ export class GraphView {
     this.#isFitted = true
     const { positions } = this.#scene ?? {}
     if (positions === undefined || positions.length === 0) return
-    let [left, right, top, bottom] = [Infinity, -Infinity, Infinity, -Infinity]
-    for (let at = 0; at < positions.length; at += 2) {
-      const [x, y] = [positions[at] ?? 0, positions[at + 1] ?? 0]
-      left = Math.min(left, x)
-      right = Math.max(right, x)
-      top = Math.min(top, y)
-      bottom = Math.max(bottom, y)
-    }
+    const [xs, ys] = [positions.filter((_, at) => at % 2 === 0), positions.filter((_, at) => at % 2 === 1)]
+    const [left, right, top, bottom] = [Math.min(...xs), Math.max(...xs), Math.min(...ys), Math.max(...ys)]
     const { clientWidth, clientHeight } = this.canvas
     const fits = Math.min(
       (clientWidth - 2 * FIT_MARGIN) / Math.max(1, right - left),

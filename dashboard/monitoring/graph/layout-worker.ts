@@ -54,7 +54,7 @@ const COLD = 0.012
 let task = 0
 let peers: Body[] = []
 let known = new Map<string, Body>()
-let simulation: Simulation<Body, Pull> | undefined
+
 let running: ReturnType<typeof setTimeout> | undefined
 
 self.addEventListener('message', ({ data }: MessageEvent<LayoutTask>) => begin(data))
@@ -65,12 +65,12 @@ function begin(graph: LayoutTask): void {
   const isNew = known.size === 0
   const rooms = graph.roomIds.map((id) => bodyOf(`room ${id}`, true))
   peers = graph.ids.map((id) => bodyOf(`peer ${id}`, false))
-  placeNewcomers(graph, rooms)
+  positionNewPeers(graph, rooms)
   const bodies = [...peers, ...rooms]
   known = new Map(bodies.map((body) => [body.key, body]))
-  simulation = forcesOn(bodies, pullsOf(graph, rooms))
+  const simulation = forcesOn(bodies, pullsOf(graph, rooms))
   if (!isNew) simulation.alpha(WARM)
-  if (graph.skipAnimation) return settleAtOnce(simulation)
+  while (graph.skipAnimation && simulation.alpha() >= COLD) simulation.tick()
   step(simulation)
 }
 
@@ -79,12 +79,12 @@ function bodyOf(key: string, isRoom: boolean): Body {
 }
 
 /** Places new peers beside the room that they join. */
-function placeNewcomers(graph: LayoutTask, rooms: readonly Body[]): void {
+function positionNewPeers(graph: LayoutTask, rooms: readonly Body[]): void {
   for (const [at, peer] of peers.entries()) {
     const [first] = graph.rooms[at] ?? []
     const room = first === undefined ? undefined : rooms[first]
     if (peer.x !== undefined || room?.x === undefined || room.y === undefined) continue
-    const angle = at * 2.4 // The golden angle spreads them evenly.
+    const angle = at * 2.4 // The golden angle spreads the new peers evenly.
     peer.x = room.x + Math.cos(angle) * LINK_LENGTH
     peer.y = room.y + Math.sin(angle) * LINK_LENGTH
   }
@@ -126,16 +126,9 @@ function forcesOn(bodies: Body[], pulls: Pull[]): Simulation<Body, Pull> {
     .stop()
 }
 
-function settleAtOnce(forces: Simulation<Body, Pull>): void {
-  while (forces.alpha() >= COLD) forces.tick()
-  postPositions(true)
-}
-
 function step(forces: Simulation<Body, Pull>): void {
-  if (forces !== simulation) return
   const began = performance.now()
-  do forces.tick()
-  while (forces.alpha() >= COLD && performance.now() - began < SHOW_EVERY_MS / 2)
+  while (forces.alpha() >= COLD && performance.now() - began < SHOW_EVERY_MS / 2) forces.tick()
   const settled = forces.alpha() < COLD
   postPositions(settled)
   if (!settled) {

@@ -9,7 +9,7 @@ CREATE TABLE `providers` (
 	`key` blob NOT NULL,
 	`peer` blob NOT NULL,
 	`head` blob NOT NULL,
-	`place` integer NOT NULL,
+	`leaf_index` integer NOT NULL,
 	`region` text NOT NULL,
 	`created_ms` integer NOT NULL,
 	`expires_at_ms` integer NOT NULL,

@@ -14,14 +14,14 @@ import { MIB } from '../../core/base/units.ts'
 import { KEY_BYTES } from '../key-space.ts'
 import { BLAKE3, type HashCode, SHA2_256 } from '../types.ts'
 
-/** Maximum size of a block, which matches the largest chunk size in common use. A peer that sends more is not asked again. */
+/** Maximum size of a block, which matches the largest chunk size in common use. A peer that sends a larger block is not asked again. */
 export const BLOCK_BYTES_MAX = MIB
 
 const KIND = { want: 1, block: 2, missing: 3 } as const
 const WANT_BYTES = 2 + KEY_BYTES
 export const BLOCK_HEAD_BYTES = 5
 
-/** Identifies a block by its hash. The codec is left out because it does not affect the block's bytes. */
+/** Identifies a block by its hash. Unlike a CID, it has no codec, because the codec does not affect the block's bytes. */
 export interface BlockName {
   readonly code: HashCode
   readonly digest: Uint8Array

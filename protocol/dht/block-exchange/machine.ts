@@ -1,9 +1,9 @@
 // Schedules a download from several peers by deciding which peer to ask for which block.
 //
-// Each peer has a window of outstanding requests, and a block is normally requested from a single peer. The request moves to
-// another peer if the first one lacks the block, disconnects, stalls or sends corrupt data. When a block is overdue, an idle
-// peer is asked for it too, so that one slow peer cannot hold up the end of the download. client/dht/README.md describes the
-// protocol.
+// Each peer may have a limited number of outstanding requests (its window), and a block is normally requested from a single peer.
+// The request moves to another peer if the first one lacks the block, disconnects, stalls or sends corrupt data. When a block is
+// overdue, an idle peer is asked for it too, so that one slow peer cannot hold up the end of the download. client/dht/README.md
+// describes the protocol.
 //
 // Invariants
 // 1. Every wanted block ends with exactly one `completed` or `failed` effect.
@@ -36,22 +36,25 @@ export type ExchangeInput =
 export type ExchangeEffect =
   | { readonly kind: 'open'; readonly peer: string }
   | { readonly kind: 'request'; readonly peer: string; readonly block: string }
-  /** The peer sent a corrupt block or a malformed frame, and will not be asked again. */
+  /** The host should reset the stream, because the peer has stalled or sent invalid data. */
   | { readonly kind: 'close'; readonly peer: string }
-  /** The block has arrived. The host has its bytes. */
+  /** The block has arrived, so the host can pass its bytes to the caller. */
   | { readonly kind: 'completed'; readonly block: string; readonly peer: string }
   /** `missing`: the reachable peers do not have the block. `unreachable`: no peer can be reached. */
   | { readonly kind: 'failed'; readonly block: string; readonly why: 'missing' | 'unreachable' }
   /**
-   * The known peers lack some blocks. The host should search for more providers and then report `searched`. Emitted at most
-   * once.
+   * The known peers lack some blocks. The host should search for more providers and then report `searched`. This effect is
+   * emitted at most once per download.
    */
   | { readonly kind: 'search' }
   | { readonly kind: 'drop'; readonly reason: DhtDrop }
 
-/** Outstanding block requests per peer. This is twice what a link keeps in flight, so the link never runs idle. */
+/**
+ * Maximum number of outstanding block requests per peer. These blocks add up to twice the data that a link keeps in flight, so
+ * the link never runs idle.
+ */
 export const EXCHANGE_WINDOW = 8
-/** A block that has not arrived after this time, about thirty slow round trips, is also requested from an idle peer. */
+/** A block that has not arrived within this time is also requested from an idle peer. The delay equals about thirty slow round trips. */
 export const EXCHANGE_STEAL_MS = 3_000
 /**
  * A stream is closed if the peer has outstanding requests and sends nothing for this long. This is twice the time that a
@@ -90,7 +93,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
   receive(input: ExchangeInput, nowMs: number): readonly ExchangeEffect[] {
     this.#effects = []
     this.#receive(input, nowMs)
-    // Progress on a stream only postpones the stall timeout, so there is nothing to reschedule.
+    // Progress on a stream only postpones its stall timeout, so no request has to be reassigned.
     if (input.kind !== 'progress') this.#settle(nowMs)
     this.#wakeAtMs = this.#nextWake()
     return this.#effects
@@ -173,7 +176,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     this.#failUnavailable()
   }
 
-  /** Opens a stream only while blocks are still needed, because even an idle stream uses up one of the provider's slots. */
+  /** Opens a stream only while blocks are still needed, because even an idle stream counts against the provider's limit on streams. */
   #open(provider: Provider, nowMs: number): void {
     if (provider.state !== 'backing-off' || nowMs < provider.retryAtMs) return
     if (this.#wanted.size === 0) return

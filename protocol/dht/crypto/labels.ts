@@ -11,4 +11,4 @@ export const SIGN_LIST = utf8('waypost/1 batch')
 export const NAME_LABEL = utf8('waypost mutable') // Hashed with a PeerId and a salt to derive a name's key.
 export const IPNS = utf8('waypost ipns') // Hashed with the multihash of an IPNS name.
 export const NODE = utf8('waypost node') // Hashed with a PeerId, an era and a nonce to derive a node id.
-export const NODE_PROOF_OF_WORK = utf8('waypost node stamp') // For node id proofs of work, which no edge accepts.
+export const NODE_PROOF_OF_WORK = utf8('waypost node stamp') // Separates a node id's proof of work from an edge's.

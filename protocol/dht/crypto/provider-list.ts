@@ -59,13 +59,13 @@ export async function signProvided(
 
 export interface VerifiedList {
   readonly head: Verified<ProvidedTree>
-  /** The keys are copied, because each may be sent to a different shard. */
+  /** Each key has its own buffer, because the keys may be sent to different shards. */
   readonly keys: readonly ProvidedKey[]
 }
 
 /**
- * Verifies a list that a peer sent to the edge. The signature is checked before the tree is built, because with WebCrypto it
- * is ten times cheaper (and without WebCrypto no more expensive).
+ * Verifies a list that a peer sent to the edge. The signature is checked before the Merkle tree is built, because with WebCrypto
+ * the signature check is ten times cheaper than the tree.
  */
 export async function verifyProvided(
   suite: VerifyingSuite,

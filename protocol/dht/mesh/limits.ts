@@ -7,20 +7,23 @@
  */
 export const MESH_HOPS_MAX = 10
 /**
- * Detours allowed in a normal lookup. A detour is a hop away from the key, or a second attempt after a neighbour failed to
- * answer. One is needed because the closest node is often new and holds nothing yet. Each additional detour doubles the cost
- * of a lookup that finds nothing.
+ * Number of detours allowed in a normal lookup. A detour is a hop away from the key, or a second attempt after a neighbour failed to
+ * answer. At least one detour is needed, because the node closest to the key has often just joined and holds no records yet. Each
+ * additional detour doubles the cost of a lookup that finds nothing.
  */
 export const MESH_DETOURS = 1
 /** Timeout for one lookup path, which allows for eight intercontinental round trips. */
 export const MESH_PATH_MS = 3_000
-/** A node stores a record that it forwards if fewer than this many of its neighbours are nearer to the key. */
+/** When a node forwards a record, it also stores a copy if fewer than this many of its neighbours are nearer to the key than it is. */
 export const MESH_NEAR = 8
 /** Maximum number of lookups that the host may run at once. Starting another throws a RangeError. */
 export const MESH_LOOKUPS_MAX = 64
-/** Maximum number of providers stored per key and returned in one answer. Beyond this, a new provider evicts another. */
+/**
+ * Maximum number of providers stored per key and returned in one answer. When the list is full, adding a provider evicts an
+ * existing one.
+ */
 export const MESH_PROVIDERS_MAX = 16
 /** Maximum number of nodes in one answer (Kademlia's k). */
 export const MESH_NODES_MAX = 20
-/** Number of closest neighbours that a node needs. With fewer, the nodes around a key would not know each other. */
+/** Number of nearby neighbours that a node needs. With fewer, the nodes around a key would not know each other. */
 export const MESH_NEAREST_WANTED = 4

@@ -8,7 +8,7 @@ import { encodeMesh } from './messages.ts'
 import { type RoutingEntry, RoutingTable } from './routing-table.ts'
 import type { MeshEffect, Neighbour, NodeId } from './types.ts'
 
-/** Ping timeout. A neighbour that misses it is used only as a last resort, until it sends another message. */
+/** Ping timeout. A neighbour that does not answer in time is used only as a last resort until it sends another message. */
 export const MESH_PONG_MS = 3_000
 /** How often empty buckets are reported to the host, which may have to join a room temporarily to fill each of them. */
 export const MESH_REFRESH_MS = 30_000

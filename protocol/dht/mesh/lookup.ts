@@ -13,24 +13,27 @@ import { isPut } from './router.ts'
 import { byDistance, type LookupResult, type Neighbour, type NodeId, type VerifiedItem } from './types.ts'
 
 /**
- * Extra parallel paths allowed for each path that finds nothing, so that a lookup of a missing record does not try its paths
- * one by one.
+ * Each path that finds nothing lets this many more paths run in parallel, so that a lookup of a missing record does not try its
+ * paths one by one.
  */
 const MESH_PATHS_AFTER_NOTHING = 2
 /** A lookup that stores a record starts no further paths once this many copies exist (Kademlia's k). */
 const MESH_COPIES = 20
-/** Amount subtracted from the copy count each time a read-back fails to find the stored record. This triggers two more paths. */
+/**
+ * After storing a record, a lookup reads it back. If the record is not found, this many reported copies are discounted, so that
+ * about two more paths store it again.
+ */
 const MESH_COPIES_DISCOUNTED = 10
 /**
- * A lookup of a versioned record ends early once this many paths have a result. Two paths could both have missed the latest
- * version.
+ * A lookup of a versioned record ends early once this many paths have a result. Two results would not be enough, because both
+ * paths could have missed the latest version.
  */
 const MESH_QUORUM = 3
 /** Timeout for a whole lookup. */
 export const MESH_LOOKUP_MS = 10_000
 
 export interface LookupPlan {
-  /** The host's id for the lookup. Undefined for automatic republishing, which is not reported to the host. */
+  /** The host's id for the lookup. It is undefined for automatic republishing, which is not reported to the host. */
   readonly host: number | undefined
   readonly number: bigint
   readonly kind: RequestKind
@@ -100,8 +103,8 @@ export class Lookup {
   }
 
   /**
-   * Records the outcome of the read-back; `wasFound` is also true if there was no neighbour left to ask. If the record was not
-   * found, some of the reported copies are discounted so that more paths start.
+   * Records the outcome of the read-back. The record also counts as found if no unused neighbour was left to ask for it. If the
+   * record was not found, some of the reported copies are discounted so that more paths start.
    */
   endReadBack(wasFound: boolean): void {
     this.#readBack = wasFound ? 'done' : 'pending'
@@ -155,7 +158,10 @@ export class Lookup {
     return false
   }
 
-  /** Counts a path that returned a valid result. The first such path starts a short grace period for the others. */
+  /**
+   * Counts a path that returned a valid result. After the first result, the other paths have only a short grace period in which
+   * to answer.
+   */
   countResult(hops: number, nowMs: number, hedgeAfterMs: number): void {
     this.#agreed++
     this.#hopsOfFirst ??= hops

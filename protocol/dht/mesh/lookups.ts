@@ -22,18 +22,18 @@ import { isPut, itemKindOf, nextHop, type RequestRouter } from './router.ts'
 import type { RoutingEntry } from './routing-table.ts'
 import { type MeshConfig, NODE_BYTES, type PublicationKind, type VerifiedItem } from './types.ts'
 
-/** Detours allowed when storing a record. Every node that the request passes near the key keeps a copy. */
+/** Number of detours allowed when storing a record. Every node that the request passes through keeps a copy if it is near the key. */
 const MESH_STORE_DETOURS = 4
 /**
- * Detours allowed in a thorough lookup. While more than MESH_DETOURS remain, a node that gets an empty answer tries another
- * neighbour too.
+ * Number of detours allowed in a thorough lookup. As long as a request has more than MESH_DETOURS detours left, a node that gets
+ * an empty answer tries another neighbour too.
  */
 const MESH_DETOURS_THOROUGH = 3
 /** Number of parallel paths that a lookup starts with, which is one more than Kademlia's alpha. */
 const MESH_PATHS = 4
 /**
- * Maximum number of paths per lookup, which equals a client's number of links. Many may be needed: if a fifth of the nodes are
- * malicious, two out of three five-hop paths fail, and paths that cross each other are refused.
+ * Maximum number of paths per lookup, which equals a client's number of links. A lookup may need that many, because two out of
+ * three five-hop paths fail if a fifth of the nodes are malicious, and because a node refuses a second path of the same lookup.
  */
 const MESH_PATHS_MAX = 20
 /** Number of parallel paths that a write starts with. Each begins at a different neighbour and leaves its own chain of copies. */
@@ -44,15 +44,15 @@ const MESH_STORE_PATHS = 4
  */
 const MESH_COPIES_OF_PATH = 5
 /**
- * Bounds on how long a lookup waits for its paths before starting another. Until a path has been timed, the wait is the given
- * multiple of a neighbour's round-trip time.
+ * Bounds on how long a lookup waits for its paths before starting another. Until the duration of a path has been measured, the
+ * wait is MESH_HEDGE_ROUND_TRIPS times the median round-trip time to the neighbours.
  */
 export const MESH_HEDGE_MS_MIN = 400
 export const MESH_HEDGE_MS_MAX = 3_000
 const MESH_HEDGE_ROUND_TRIPS = 6
 /**
- * Interval at which our own records are republished, with 25% jitter. On average, 15 of the 20 nodes with a copy are still
- * online by then (assuming Weibull sessions with a mean of 24 minutes).
+ * Interval at which our own records are republished, with 25% jitter. After this interval, 15 of the 20 nodes that hold a copy
+ * are still online on average, assuming that session lengths follow a Weibull distribution with a mean of 24 minutes.
  */
 export const MESH_REPUBLISH_MS = 600_000
 /** Maximum number of records that a node republishes. Adding another throws a RangeError. */
@@ -98,8 +98,8 @@ export class MeshRepublisher {
   }
 
   /**
-   * Returns a record that is due and schedules its next publication. `chance` adds jitter, so that records do not stay
-   * synchronized.
+   * Returns a record that is due and schedules its next publication. `chance` is a random number that adds jitter, so that
+   * records are not all republished at the same moment.
    */
   takeDue(nowMs: number, dateMs: number, chance: number): MeshPublication | undefined {
     for (const [name, publication] of this.#publications) {
@@ -185,7 +185,7 @@ export class Lookups {
     this.#published.postpone(nowMs)
   }
 
-  /** Runs after every input. Begins the paths that lookups need, and completes finished lookups. */
+  /** Starts the paths that lookups need, and completes finished lookups. The machine calls this after every input. */
   settle(): void {
     const { nowMs } = this.#state
     for (const lookup of this.#lookups) {

@@ -45,7 +45,7 @@ export class MeshNode implements MeshMachine {
     this.#lookups = new Lookups(this.#state, this.#router, config)
   }
 
-  /** Number of records and providers that the node stores for others. */
+  /** Number of records and provider entries that the node stores for others. */
   get held(): number {
     return this.#state.held.records
   }

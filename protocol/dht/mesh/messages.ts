@@ -33,7 +33,7 @@ export const MESH_FRAME = {
   getProviders: 0xd4, //  no further fields. Exact
   store: 0xd5, //         a record
   addProvider: 0xd6, //   a provided key
-  nodes: 0xd8, //         4 token + 1 hops + repeated: 32 node. Exact. The path ended here. Lists the nearest known nodes
+  nodes: 0xd8, //         4 token + 1 hops + repeated: 32 node. Exact. Ends a path, listing the nearest known nodes
   record: 0xd9, //        4 token + 1 hops + a record
   providers: 0xda, //     4 token + 1 hops + repeated: 2 length + a provided key. Exact
   stored: 0xdb, //        4 token + 1 hops + 1 copies. Exact
@@ -41,7 +41,7 @@ export const MESH_FRAME = {
 } as const
 
 export const MESH_REFUSAL = {
-  served: 1, // The node has already forwarded this lookup.
+  served: 1, // The node has already forwarded a request of this lookup.
   busy: 2, // The node has reached one of its limits.
   late: 3, // The next node did not respond in time.
   invalid: 4, // The record to store is invalid.

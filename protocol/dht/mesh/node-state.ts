@@ -16,7 +16,7 @@ export class NodeState {
   readonly links: MeshLinks
   readonly held: RecordStore
   nowMs = 0
-  /** The current date, which is used to expire records. */
+  /** The current time in milliseconds since 1970, which is used to expire records. */
   dateMs = 0
   effects: MeshEffect[] = []
   readonly #tasks = new Map<number, Verified>()

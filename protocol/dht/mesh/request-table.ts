@@ -8,8 +8,8 @@ import type { RoutingEntry } from './routing-table.ts'
 import type { Neighbour } from './types.ts'
 
 /**
- * Maximum number of forwarded requests that may await an answer; further ones are refused as `busy`. Each takes 100 bytes, plus
- * the record if it is a write.
+ * Maximum number of forwarded requests that may await an answer; further ones are refused as `busy`. A waiting request takes
+ * about 100 bytes of memory, plus the record if it is a write.
  */
 const MESH_FORWARDED_MAX = 512
 /** Maximum number of forwarded requests from a single neighbour that may await an answer. */
@@ -34,7 +34,7 @@ export interface ForwardedRequest {
   readonly tried: Neighbour[]
   /** How often the request was rerouted because a neighbour did not answer, sent a forged record, or found nothing. */
   reroutes: number
-  /** 1 if this node stored the record itself. */
+  /** Number of copies that this node has stored itself. */
   copies: 0 | 1
   /** Number of neighbours that may still answer. */
   inFlight: number

@@ -12,22 +12,22 @@ import { type ForwardedRequest, type OwnPath, type PathAnswer, RequestTable } fr
 import type { RoutingEntry } from './routing-table.ts'
 import type { Neighbour, PublicationKind, VerifiedItem } from './types.ts'
 
-/** Each node subtracts this from the timeout that it passes on, to leave time for its own answer to travel back. */
+/** Each node subtracts this margin from the timeout that it passes on, to leave time for its own answer to travel back. */
 const MESH_HOP_MS = 250
-/** A request with less time left is not forwarded, because no answer could come back. */
+/** A request that has less than this time left is not forwarded, because no answer could come back in time. */
 const MESH_HOP_MS_MIN = 50
 /**
- * A node tries a second neighbour after waiting this long per remaining hop. As a result, nodes near the end of the path retry
- * first, while earlier nodes are still waiting.
+ * If a neighbour does not answer, a node waits for this time multiplied by the request's remaining hops, and then tries a second
+ * neighbour. As a result, nodes near the end of the path retry first, while earlier nodes are still waiting.
  */
 const MESH_SILENCE_MS = 150
 /** Maximum number of neighbours that a node tries for one request, including those that refuse at once. */
 const MESH_TRIES_MAX = 4
-/** Number of lookup ids that a node remembers in order to forward each lookup only once. */
+/** Number of lookup ids that a node remembers, so that it forwards each lookup only once. */
 const MESH_SEEN_MAX = 1_024
 /**
- * Maximum number of concurrent verifications on behalf of neighbours, at 2 ms each. Beyond this, writes are refused as `busy`
- * and records in answers are ignored.
+ * Maximum number of records that a node verifies for its neighbours at the same time. A verification takes about 2 ms. Beyond
+ * this, writes are refused as `busy` and records in answers are ignored.
  */
 const MESH_VERIFYING_MAX = 32
 
@@ -91,8 +91,8 @@ export class RequestRouter {
       this.#state.drop('rate-limited', entry.neighbour)
       return refuse('busy')
     }
-    // Answer from the local store even if this lookup was seen before. Otherwise an attacker could hide a record by sending
-    // the lookup here first.
+    // Answer from the local store even if this lookup was seen before. Otherwise an attacker who knows the lookup's id could hide
+    // a record by sending a request with that id here first.
     if (this.#answerLocally(entry, message)) return
     if (!this.#pending.canForward(entry)) return refuse('busy')
     if (this.#seen.has(message.lookup)) return refuse('served')

@@ -9,13 +9,13 @@ import { MESH_NEAREST_WANTED } from './limits.ts'
 import { byDistance, type Neighbour, type NodeId } from './types.ts'
 
 /**
- * Neighbours per bucket (Kademlia's k). When a bucket is full, its least recently seen neighbour is pinged, and replaced if it
- * does not answer.
+ * Maximum number of neighbours per bucket (Kademlia's k). When a bucket is full, its least recently seen neighbour is pinged, and
+ * replaced if it does not answer.
  */
 export const MESH_BUCKET_MAX = 20
 /**
  * Maximum number of neighbours in total; further links are reported as `spare`. Browsers have fewer links than this, so only
- * servers reach it.
+ * servers reach the limit.
  */
 export const MESH_NEIGHBOURS_MAX = 64
 /**
@@ -38,7 +38,7 @@ const REQUESTS: Rate = { perSecond: MESH_REQUESTS_PER_SECOND, burst: MESH_REQUES
 const MESSAGES: Rate = { perSecond: MESH_MESSAGES_PER_SECOND, burst: MESH_MESSAGES_BURST }
 const BYTES: Rate = { perSecond: MESH_BYTES_PER_SECOND, burst: MESH_BYTES_BURST }
 
-/** A neighbour with this many faults is used only if no other neighbour is available. */
+/** A neighbour that has accumulated this many faults (see `RoutingEntry.faults`) is used only if no other neighbour is available. */
 const FAULTS_MANY = 3
 const FAULTS_MAX = 6
 
@@ -169,7 +169,7 @@ export class RoutingTable {
     return times[times.length >>> 1]
   }
 
-  /** Empty buckets that are farther away than our nearest neighbours. */
+  /** The indexes of the empty buckets that are farther from this node than its MESH_NEAREST_WANTED nearest neighbours. */
   get empty(): number[] {
     const buckets = [...this.#entries.values()].map(({ bucket }) => bucket).sort((a, b) => b - a)
     const depth = buckets[MESH_NEAREST_WANTED - 1] ?? 0

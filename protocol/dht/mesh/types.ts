@@ -54,7 +54,7 @@ export type Wanted = 'nodes' | 'value' | 'providers'
 export type PublicationKind = 'record' | 'provided'
 
 export type MeshInput =
-  /** The host has verified the node id. It must not change the bytes of `node` afterwards. */
+  /** A peer has become a neighbour. The host has verified its node id, and must not modify `node` afterwards. */
   | {
       readonly kind: 'linked'
       readonly neighbour: Neighbour
@@ -63,7 +63,10 @@ export type MeshInput =
     }
   | { readonly kind: 'unlinked'; readonly neighbour: Neighbour }
   | { readonly kind: 'message'; readonly neighbour: Neighbour; readonly bytes: Uint8Array }
-  /** The host chooses the lookup's number. With `thorough`, nodes try further neighbours after an empty answer. */
+  /**
+   * Starts a search, which the host identifies by a number of its choice. With `thorough`, nodes try further neighbours after an
+   * empty answer.
+   */
   | {
       readonly kind: 'find'
       readonly lookup: number
@@ -71,7 +74,7 @@ export type MeshInput =
       readonly key: Key
       readonly thorough?: boolean
     }
-  /** The host has created or verified the item. */
+  /** Stores an item at the nodes nearest to its key. The host must have created or verified the item. */
   | {
       readonly kind: 'put'
       readonly lookup: number
@@ -92,7 +95,7 @@ export type MeshInput =
 
 export type MeshEffect =
   | { readonly kind: 'send'; readonly neighbour: Neighbour; readonly bytes: Uint8Array }
-  /** The host must reply with exactly one `verified` input, even if the item is invalid. */
+  /** The host must verify the item and reply with exactly one `verified` input, even if the item is invalid. */
   | {
       readonly kind: 'verify'
       readonly task: number
@@ -116,7 +119,7 @@ export interface LookupResult {
   readonly nodes: readonly NodeId[]
   /** Number of copies that other nodes reported storing. */
   readonly copies: number
-  /** Length of the first path that returned a result, or of the longest path if none did. */
+  /** Number of hops of the first path that returned a result, or of the longest path if none did. */
   readonly hops: number
   readonly paths: number
 }

@@ -1,5 +1,5 @@
 // Decides which of two records with the same key wins. The result does not depend on the order in which the records arrive, so
-// all replicas converge. Shards additionally detect records that were merely refreshed (see shard/request-handler.ts).
+// all replicas converge. Shards also recognize a record that was only signed again to extend its lifetime (see shard/request-handler.ts).
 
 import { compareBytes } from '../key-space.ts'
 import type { StoredRecord } from '../types.ts'

@@ -56,8 +56,8 @@ export function encodeValue({ code, ttlSeconds, value }: Omit<ReadValue, 'kind'>
 
 // ---- IPNS records
 //
-// The record itself is in libp2p's format and is not parsed here. Its name is stored with it, because the name is often the
-// only place that holds the public key.
+// The record itself is in libp2p's format and is not parsed here. The IPNS name is stored with the record, because the public key
+// is often contained only in the name.
 //
 //   1 tag (3) ‖ 1 length ‖ the name's multihash ‖ record
 
@@ -91,7 +91,7 @@ export function encodeIpns({ name, record }: Omit<ReadIpns, 'kind'>): Uint8Array
 
 export type ReadRecord = ReadValue | ReadSigned | ReadIpns
 
-/** Maximum size of a record of any kind, which limits how much is read before the kind is known. */
+/** Maximum size of a record of any kind. A reader applies this limit before it knows the record's kind. */
 export const RECORD_BYTES_MAX = VALUE_RECORD_BYTES_MAX
 
 /** Returns the maximum size of a record that begins with these bytes, or 0 if no record begins with them. */

@@ -21,12 +21,12 @@ export const SHARD_SETTINGS = {
     min: 1,
     max: 1_000_000,
   }),
-  // The default is what a Durable Object can sustain while it also writes.
+  // The default is the request rate that a Durable Object can sustain when some of the requests are writes.
   DHT_REQUESTS_PER_SECOND: integer(
     'Rate limit of a DHT shard, with a two-second burst. Excess requests get `busy`',
     { default: 1_000, min: 1, max: 1_000_000 },
   ),
-  // The default quota holds sixteen full provider lists, or 256 values of 64 KiB.
+  // The default quotas allow a peer sixteen full provider lists, or 256 values of 64 KiB, per shard.
   DHT_PEER_RECORDS: integer(
     'Maximum number of records that a peer may store in one shard. Further writes get `over-quota`',
     { default: 16_384, min: 1, max: 10_000_000 },

@@ -1,12 +1,15 @@
 // Deletes a shard's expired rows by sweeping its tables one page at a time. An index on the expiry time would double the
-// number of rows written, whereas reading all rows now and then costs a hundredth as much.
+// number of rows written, whereas an occasional scan of all rows costs about a hundredth of those extra writes.
 
 import { NEVER } from '../../core/base/units.ts'
 import type { ShardConfig } from './config.ts'
 import { Quota } from './quota.ts'
 import type { ShardStore, SweepCursor } from './types.ts'
 
-/** Rows per page of a sweep. A page takes a few milliseconds, during which the shard answers no requests. */
+/**
+ * Number of rows that a sweep examines at a time. Each such page takes a few milliseconds, during which the shard answers no
+ * requests.
+ */
 const SHARD_SWEEP_ROWS = 1_000
 /** Minimum time between sweeps. Expired records are never served, so deleting them is not urgent. */
 export const SHARD_SWEEP_REST_MS = 900_000
@@ -15,14 +18,14 @@ const START: SweepCursor = { table: 'records', after: undefined }
 
 export interface SweepResult {
   readonly gone: number
-  /** The number of rows that remain once the sweep is complete. Undefined until its last page. */
+  /** The number of rows that remain once the sweep is complete. It is undefined until the sweep has reached its last page. */
   readonly counted: number | undefined
 }
 
 export class ExpirySweeper {
   readonly #store: ShardStore
   readonly #config: ShardConfig
-  /** The next page. Undefined between two sweeps. */
+  /** The position of the next page, or undefined if no sweep is in progress. */
   #cursor: SweepCursor | undefined
   #counted = 0
   #earliestEndMs = NEVER

@@ -7,7 +7,7 @@
 // Invariants
 // 1. A record that was acknowledged with `stored` can be found until it expires, either in this shard or in its parent.
 // 2. An expired record is never served, even before it is deleted, and no older record reappears in its place.
-// 3. A shard accepts writes only if its parent has split and it has not, according to the splits that both have stored.
+// 3. A shard accepts writes only if its parent has stored a split and the shard itself has not.
 // 4. A shard that has split stores no new records, and answers requests that were still waiting for its parent with `moved`.
 //    Rows that a child has read from it therefore stay valid.
 // 5. The in-memory state mirrors the store. A failed write changes neither.
@@ -36,8 +36,8 @@ import type { ParentAnswer, ShardEffect, ShardInput, ShardLookup, ShardStore } f
 const SHARD_RATE_MS = 60_000
 
 /**
- * Number of provided keys that count as one request. Each key is a single row, which is cheap compared to the overhead of a
- * request.
+ * For rate limiting, this many keys in a provider list count as one extra request. Each key writes only a single row, which is
+ * cheap compared to the overhead of a request.
  */
 const KEYS_OF_A_REQUEST = 32
 
@@ -60,7 +60,7 @@ class Load {
     for (const request of requests)
       cost += request.kind === 'provide' ? 1 + request.keys.length / KEYS_OF_A_REQUEST : 1
     const taken = take(this.#paidUntilMs, this.#rate, cost, nowMs)
-    // Refused requests count towards the load too, because they show that the shard should split.
+    // Refused requests also count towards the measured load, because they are a sign that the shard should split.
     this.#perSecond = this.perSecond(nowMs) + cost / (SHARD_RATE_MS / 1_000)
     this.#atMs = nowMs
     if (!taken.ok) return taken.retryAfterMs
@@ -68,7 +68,7 @@ class Load {
     return undefined
   }
 
-  /** Returns an exponentially weighted average of the request rate. Setting the clock back does not inflate it. */
+  /** Returns an exponentially weighted average of the request rate. The average is not inflated if the clock jumps backwards. */
   perSecond(nowMs: number): number {
     return this.#perSecond * Math.exp(Math.min(0, this.#atMs - nowMs) / SHARD_RATE_MS)
   }
@@ -117,11 +117,13 @@ class SplitNotifier {
  * calls shards, so exceeding this throws a RangeError.
  */
 export const SHARD_CALL_REQUESTS_MAX = 256
-/** Maximum number of requests that may wait for the parent shard, at a few KiB each. Further requests get `busy`. */
+/**
+ * Maximum number of requests that may wait for an answer from the parent shard. Each takes a few KiB of memory. Further requests
+ * get `busy`.
+ */
 export const SHARD_HELD_MAX = 1_024
 /**
- * Maximum number of round trips to the parent for one call. A repeat is only needed if a record expired in the meantime, which
- * can happen once.
+ * Maximum number of round trips to the parent for one call. A second round trip is needed only if a record expired during the first.
  */
 const SHARD_ROUNDS_MAX = 3
 /**
@@ -426,7 +428,7 @@ export class ShardMachine<Origin, Child>
 
   #splitIfDue(nowMs: number): void {
     if (this.isSplit || this.#isAtMaxDepth || this.#parent === 'unknown') return
-    // Reading the size costs as much as a `get`, so it is read only after writes.
+    // Reading the database's size costs as much as a `get`, so the size is checked only after writes.
     const isTooBig = this.#hasGrown && this.#isTooBig
     this.#hasGrown = isTooBig
     if (isTooBig || this.#load.perSecond(nowMs) > this.#config.DHT_SPLIT_PER_SECOND)

@@ -7,8 +7,8 @@ import type { ShardConfig } from './config.ts'
 import type { HeadRow, ShardStore, ShardUsage } from './types.ts'
 
 /**
- * A local edge sees no client addresses, so all its IPNS records share one quota, and this constant is the size of that quota
- * as a multiple of the per-peer quota.
+ * A local edge sees no client addresses, so all of its IPNS records share one quota. That quota is this many times the quota of a
+ * single peer.
  */
 export const SHARD_ANONYMOUS_SHARES = 16
 /** Per-row overhead that counts against the quota, covering keys, timestamps and the index entry. */

@@ -56,7 +56,7 @@ export class View {
   readonly #records = new Map<string, RecordRow | undefined>()
   readonly #providerRows = new Map<string, ProviderRow | undefined>()
 
-  /** `hasParent` is true if the shard has a parent that may still hold rows. */
+  /** Pass true for `hasParent` if the shard has a parent that may still hold rows. */
   constructor(store: ShardStore, prefix: string, findings: Findings, hasParent: boolean, nowMs: number) {
     this.#store = store
     this.#prefix = prefix
@@ -101,7 +101,7 @@ export class View {
     }
   }
 
-  /** Returns the row even if it has expired. */
+  /** Returns this shard's own row for the key, even if the row has expired. */
   ownRecord(slot: Slot, key: Key): RecordRow | undefined {
     const text = slot + keyText(key)
     if (!this.#records.has(text)) this.#records.set(text, this.#store.record(slot, key))
@@ -147,7 +147,7 @@ export class View {
     }
   }
 
-  /** Returns undefined if the record has expired. */
+  /** Returns the record from this shard or its parent, or undefined if it is missing or has expired. */
   record(slot: Slot, key: Key): RecordRow | undefined {
     return this.#record({ kind: 'record', slot, key, withBytes: true })
   }
@@ -238,8 +238,8 @@ export class View {
 export const NOTHING: Finding = { records: [], providers: [], heads: [] }
 
 /**
- * A value's bytes are determined by its key, so only its timestamps are needed. A signed record's bytes are needed to detect a
- * refresh.
+ * Builds the lookup for the record that a `put` would replace. A value's bytes are determined by its key, so only its timestamps
+ * are fetched. For a signed record, the bytes are fetched too, in order to tell a renewal from a change.
  */
 function recordLookup(slot: Slot, key: Key): ShardLookup & { readonly kind: 'record' } {
   return { kind: 'record', slot, key, withBytes: slot !== 'value' }

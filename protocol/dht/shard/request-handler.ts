@@ -89,7 +89,10 @@ function hasSameContent(a: Uint8Array, b: Uint8Array): boolean {
 
 /** The retry delay for writes to a full shard that cannot split. */
 export const SHARD_FULL_RETRY_MS = 60_000
-/** Maximum number of providers stored per key, which is more than any client tries. Beyond this, a new provider evicts another. */
+/**
+ * Maximum number of providers stored per key, which is more than any client tries. When the list is full, adding a provider
+ * evicts an existing one.
+ */
 export const SHARD_PROVIDERS_MAX = 64
 
 export interface ShardContext {

@@ -21,7 +21,10 @@ export const SLOTS_OF: Readonly<Record<LookupKind, readonly Slot[]>> = {
 export interface RecordRow {
   readonly slot: Slot
   readonly key: Key
-  /** The peer or source whose quota this row counts against. Empty for IPNS records that have no source. */
+  /**
+   * The peer or client address (see client-source.ts) whose quota this row counts against. It is empty for an IPNS record from an
+   * unknown address.
+   */
   readonly owner: Uint8Array
   readonly sequence: bigint
   /** Empty for a value. */
@@ -36,7 +39,7 @@ export interface RecordRow {
 export interface ProviderRow {
   readonly key: Key
   readonly peer: Uint8Array
-  /** The id of the signed head. */
+  /** The id of the signed head of the provider list that contains this key. */
   readonly head: Uint8Array
   readonly index: number
   readonly path: Uint8Array
@@ -84,7 +87,7 @@ export interface SweepCursor {
 export interface Swept {
   /** Deleted rows. */
   readonly gone: readonly {
-    /** The peer or source whose quota the row counted against. */
+    /** The peer or client address whose quota the row counted against. */
     readonly owner: Uint8Array
     readonly bytes: number
     readonly head?: Uint8Array
@@ -119,11 +122,11 @@ export interface ShardStore {
 
   head(id: Uint8Array): (HeadRow & { readonly uses: number }) | undefined
   putHead(head: HeadRow, uses: number): void
-  /** Deletes the head if `uses` is 0. */
+  /** Sets the number of provider rows that refer to a head, and deletes the head if that number is 0. */
   setUses(id: Uint8Array, uses: number): void
 
   usage(owner: Uint8Array): ShardUsage
-  /** Deletes the row if both numbers are 0. */
+  /** Stores an owner's usage, or deletes its row if the owner has no records or bytes left. */
   setUsage(owner: Uint8Array, usage: ShardUsage): void
   /** Counts the records and providers by adding up the usage of all owners. */
   counted(): number
@@ -157,9 +160,9 @@ export interface Finding {
 }
 
 export type ParentAnswer =
-  /** The parent has split, so the asking child is active. There is one finding per lookup. */
+  /** The parent has split, so the child is in use. `findings` has one entry for each lookup. */
   | { readonly kind: 'split'; readonly isDrained: boolean; readonly findings: readonly Finding[] }
-  /** The parent has not split, so the asking child holds nothing and callers must be redirected. */
+  /** The parent has not split, so the child is not in use yet and must redirect its callers. */
   | Moved
 
 // ---- the machine ----------------------------------------------------------------------------------------------

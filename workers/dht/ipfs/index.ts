@@ -3,6 +3,7 @@
 
 import { base58btc } from 'multiformats/bases/base58'
 import { decode } from 'multiformats/hashes/digest'
+import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 import { ipnsKey } from '../../../protocol/dht/crypto/record-signature.ts'
 import {
   DHT_CLOSEST_MAX,
@@ -10,9 +11,9 @@ import {
   DHT_PROVIDERS_ANSWERED_MAX,
 } from '../../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../../protocol/dht/records/announcement.ts'
-import { readIpns } from '../../../protocol/dht/records/record.ts'
+import { encodeIpns, readIpns } from '../../../protocol/dht/records/record.ts'
 import { readSigned } from '../../../protocol/dht/records/signed-record.ts'
-import type { ShardRequest } from '../../../protocol/dht/types.ts'
+import type { IpnsRecord, ShardRequest, Verified } from '../../../protocol/dht/types.ts'
 import { admissionContext, passCheck } from '../../core/admission-context.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
@@ -21,7 +22,33 @@ import * as s from '../../core/schema.ts'
 import { cidOf, namedKey } from '../record-keys.ts'
 import { queryShards } from '../shard-client.ts'
 import { withSource } from '../verified-requests.ts'
-import { verifyIpns } from './ipns.ts'
+
+// ---- verifying IPNS records (the library is loaded on first use, because most edges never receive such a record)
+
+/** Returns undefined if the record is malformed, expired, or not signed with the name's key. */
+async function verifyIpns(
+  hash: Hash,
+  name: Uint8Array,
+  record: Uint8Array,
+): Promise<Verified<IpnsRecord> | undefined> {
+  const [{ ipnsValidator }, { multihashToIPNSRoutingKey, unmarshalIPNSRecord }, { decode }] =
+    await Promise.all([import('ipns/validator'), import('ipns'), import('multiformats/hashes/digest')])
+  try {
+    await ipnsValidator(multihashToIPNSRoutingKey(decode(name) as never), record)
+    const { sequence, validity } = unmarshalIPNSRecord(record)
+    const bytes = encodeIpns({ name, record })
+    return {
+      kind: 'ipns',
+      key: await ipnsKey(hash, name),
+      sequence,
+      digest: await hash.sha256(bytes),
+      expiresAtMs: Date.parse(validity),
+      bytes,
+    } as Verified<IpnsRecord>
+  } catch {
+    return undefined
+  }
+}
 
 // ---- peer lists, which are returned either as one JSON object or as newline-delimited JSON
 

@@ -25,12 +25,15 @@ export const DHT_NODE_PROOF_OF_WORK_BITS = 20
 
 const FIRST_PUZZLE = Uint8Array.of(0)
 
-/** Returns the era, which is the number of weeks since 1970. */
+/** Returns the era that a time falls in, which is the number of whole weeks since 1970. */
 export function eraOf(nowMs: number): number {
   return Math.floor(nowMs / DHT_NODE_ERA_MS)
 }
 
-/** Accepts the current and the previous week. To allow for clock skew, the next week is also accepted shortly before it begins. */
+/**
+ * Returns true if the era is the current or the previous week. To allow for clock skew, the next week is also accepted shortly
+ * before it begins.
+ */
 export function isEra(era: number, nowMs: number): boolean {
   return Number.isInteger(era) && era >= eraOf(nowMs) - 1 && era <= eraOf(nowMs + DHT_AHEAD_MS)
 }

@@ -1,8 +1,8 @@
 // Finds other mesh nodes through rooms at the edge, by deciding which rooms to join and which members to connect to.
 //
 // Each room is named after a prefix of node ids, and is the "neighbourhood" of the nodes with that prefix, its "residents". A
-// crowded room splits in two, and a few "markers" stay behind to signal the split to nodes that join later. To fill a distant
-// bucket of its routing table, a node briefly joins another room. README.md has the details.
+// crowded room splits in two, and a few nodes stay behind as "markers", whose presence tells nodes that join later that the room
+// has split. To fill a distant bucket of its routing table, a node briefly joins another room. README.md has the details.
 //
 // Invariants
 // 1. A node is in at most three rooms: its neighbourhood, a split room in which it is a marker, and a room that it has joined temporarily.
@@ -24,7 +24,7 @@ interface DiscoveryConfig {
   readonly random: Random
   /** Returns false while the pool of links is full. */
   readonly hasCapacity: () => boolean
-  /** Returns true if a recent link to the peer failed or turned out to be useless. */
+  /** Returns true if a recent link to the peer failed or was not needed by the mesh. */
   readonly isBackingOff: (peer: string) => boolean
 }
 
@@ -48,7 +48,7 @@ export type DiscoveryInput =
   /** The peer has become a neighbour in the mesh, whether or not it shares a room with us. */
   | { readonly kind: 'linked'; readonly peer: string; readonly node: Uint8Array }
   | { readonly kind: 'unlinked'; readonly peer: string }
-  /** Empty buckets of the routing table. */
+  /** The mesh needs neighbours in these empty buckets of its routing table. */
   | { readonly kind: 'wanted'; readonly buckets: readonly number[] }
   /** A `connect` failed, or the peer never sent its hello. */
   | { readonly kind: 'failed'; readonly peer: string }
@@ -57,7 +57,7 @@ export type DiscoveryInput =
 export type DiscoveryEffect =
   | { readonly kind: 'enter'; readonly room: Bits }
   | { readonly kind: 'leave'; readonly room: Bits }
-  /** Change this node's metadata in the room. */
+  /** The host should update this node's metadata in the room to say whether the node is a marker. */
   | { readonly kind: 'setMarker'; readonly room: Bits; readonly isMarker: boolean }
   | { readonly kind: 'connect'; readonly room: Bits; readonly peer: string }
 
@@ -65,7 +65,7 @@ export type DiscoveryEffect =
 
 const PREFIX = 'waypost/mesh'
 
-/** Applications cannot join rooms with such names (protocol/core/base/names.ts). */
+/** Returns the name of a neighbourhood's room. Applications cannot join rooms with such names (protocol/core/base/names.ts). */
 export function neighbourhoodRoom(bits: Bits): string {
   return bits === '' ? PREFIX : `${PREFIX}/${bits}`
 }
@@ -85,8 +85,8 @@ export function bucketRoom(self: Uint8Array, bucket: number, depth: number, rand
 // ---- this node's view of one room and its members
 
 /**
- * How long residents wait for a new member to connect before they initiate the connection themselves. This makes simultaneous
- * offers rare.
+ * How long existing members of a room wait for a new member to connect before they initiate the connection themselves. This makes
+ * simultaneous offers rare.
  */
 export const DISCOVERY_CONNECT_DELAY_MS = 3_000
 /** Maximum number of members of a room that a node tracks, including those that joined only temporarily. Further members are ignored. */
@@ -98,7 +98,7 @@ class RoomView {
   /** True if this node has tried to connect to a member. */
   hasTriedMember = false
   readonly #members = new Map<string, { readonly member: DiscoveryMember; readonly seenAtMs: number }>()
-  /** Cached until the membership changes, because every input needs these lists of about a hundred members. */
+  /** These two lists are cached until the membership changes, because the machine reads them for every input. */
   #residents: readonly DiscoveryMember[] | undefined
   #nearest: readonly DiscoveryMember[] | undefined
   enteredAtMs: number | undefined
@@ -145,7 +145,10 @@ class RoomView {
     if (this.#members.delete(peer)) this.#clearCache()
   }
 
-  /** Returns true if this node should connect to the peer now. The newer member connects first, while the older one waits for a moment. */
+  /**
+   * Returns true if this node should connect to the peer now. Of two members, the one that joined later connects immediately,
+   * while the other waits for DISCOVERY_CONNECT_DELAY_MS.
+   */
   shouldConnect(peer: string, nowMs: number): boolean {
     const seenAtMs = this.#members.get(peer)?.seenAtMs
     if (seenAtMs === undefined || this.enteredAtMs === undefined) return false
@@ -198,19 +201,24 @@ export function leastUsefulPeer<P>(
 }
 
 /**
- * A neighbourhood splits when it has more residents than this, counting this node. Each half then has about 64, as in the
- * simulation.
+ * A neighbourhood splits when it has more residents than this, counting this node. Each of the two new rooms then has about 64 residents.
  */
 export const DISCOVERY_RESIDENTS_MAX = 128
 /**
- * Number of residents that stay behind in a split room to direct joining nodes to its two child rooms. Eight are unlikely to
- * all leave at once.
+ * Number of residents that stay behind in a split room to direct joining nodes to its two child rooms. It is unlikely that all
+ * eight leave at the same time.
  */
 export const DISCOVERY_MARKERS = 8
-/** A node that has fewer than this many other residents for DISCOVERY_LONELY_MS moves back up to the parent neighbourhood. */
+/**
+ * If a node's neighbourhood has fewer than this many other residents for DISCOVERY_LONELY_MS, the node moves back to the parent
+ * neighbourhood.
+ */
 export const DISCOVERY_OTHERS_MIN = 4
 export const DISCOVERY_LONELY_MS = 120_000
-/** A node that has moved back up stays for this long even though the room is split, so that other isolated nodes can find it there. */
+/**
+ * A node that has moved back to the parent neighbourhood stays there for this long even though that room has split, so that other
+ * isolated nodes can find it there.
+ */
 export const DISCOVERY_RETURNED_MS = 600_000
 /**
  * Maximum length of a neighbourhood prefix, beyond which rooms no longer split. At 64 nodes per room, this is enough for four
@@ -219,7 +227,7 @@ export const DISCOVERY_RETURNED_MS = 600_000
 export const DISCOVERY_BITS_MAX = 16
 /** When a room splits, its members move at random times within this period, so that they do not all join the new rooms at once. */
 export const DISCOVERY_SPREAD_MS = 10_000
-/** Number of closest residents to connect to. With fewer, the nodes around a key would not know each other. */
+/** Number of nearest residents that a node connects to. With fewer links, the nodes around a key would not be connected to each other. */
 export const DISCOVERY_NEAREST = 4
 /** A node that cannot join its neighbourhood, or was removed from it, tries again after this time. */
 export const DISCOVERY_RETRY_MS = 30_000
@@ -266,7 +274,10 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     return this.#neighbourhood?.isIn === true ? this.#neighbourhood.bits : undefined
   }
 
-  /** Returns which of these links the pool should evict, or undefined if all lead to the nearest nodes. */
+  /**
+   * Returns the peer whose link the connection pool should close first, or undefined if all of these peers are among our nearest
+   * nodes.
+   */
   leastUseful(peers: readonly string[]): string | undefined {
     const linked = [...this.#linked.values()]
     return leastUsefulPeer(this.#config.self, linked, DISCOVERY_NEAREST, (peer) => peers.includes(peer))
@@ -400,8 +411,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   /**
-   * Connects to nodes that would fill empty buckets. Nodes for the closest buckets are residents of this room; the other
-   * buckets require joining another room temporarily.
+   * Connects to nodes that would fill empty buckets. The nearest buckets can be filled from this room's residents. For any other
+   * bucket, the node has to join another room temporarily.
    */
   #fillBuckets(neighbourhood: RoomView): void {
     this.#continueSearch()
@@ -413,7 +424,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
         this.#search = { bucket, room: this.#enter(bits) }
       }
     }
-    // Each bucket is tried once. The mesh reports it again if it stays empty.
+    // We make one attempt to fill each bucket. If the bucket stays empty, the mesh reports it again later.
     this.#wanted = this.#wanted.filter(
       (bucket) => bucket < neighbourhood.bits.length && bucket !== this.#search?.bucket,
     )

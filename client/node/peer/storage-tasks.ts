@@ -21,9 +21,9 @@ const TASKS_MAX = 500
 
 const FOLDER = 'requests/'
 /** Matches the end of an invite URL, which holds the document's id and the invite's secret. */
-const LINK = /#waypost=([\w-]{86}|[\w-]{43})$/
+const INVITE_SECRET = /#waypost=([\w-]{86}|[\w-]{43})$/
 
-export class Keeper {
+export class StorageTasks {
   readonly #waypost: Waypost
   readonly #host: FeatureHost
   readonly #tasks: Tasks
@@ -38,7 +38,7 @@ export class Keeper {
     this.#host = host
     this.#tasks = tasks
     this.#bytesMax = bytesMax
-    // Leave extra room, because content from an earlier run's tasks stays in the store until it expires.
+    // Give the DHT twice the limit, because content from an earlier run's tasks stays in its store until that content expires.
     extendDht(waypost, { storedBytesMax: 2 * bytesMax })
   }
 
@@ -83,9 +83,9 @@ export class Keeper {
     throw new WaypostError('too-large', problem, { hint: 'Raise --disk-mb.' })
   }
 
-  async #keepDocument(link: string, name: string): Promise<RunningTask> {
+  async #keepDocument(inviteUrl: string, name: string): Promise<RunningTask> {
     this.#checkSpace(name, this.#documentBytes.get(name) ?? 1)
-    const document = await openDocument(this.#waypost, link)
+    const document = await openDocument(this.#waypost, inviteUrl)
     if (document.problem === 'removed') {
       await document.close()
       throw new Error('an admin of the document has removed this peer')
@@ -113,7 +113,7 @@ export class Keeper {
 
   #inTurn(cid: string): Promise<RunningTask> {
     const keeping = this.#fetching.then(() => this.#keepContent(cid))
-    this.#fetching = keeping.catch(() => {}) // The task gets the error.
+    this.#fetching = keeping.catch(() => {}) // The task reports the error.
     return keeping
   }
 
@@ -142,7 +142,7 @@ export class Keeper {
 export function checkRequest(request: KeepRequest) {
   const { document, content } = (request ?? {}) as { readonly document?: unknown; readonly content?: unknown }
   if (typeof document === 'string') {
-    const [value, token] = LINK.exec(document.trim()) ?? []
+    const [value, token] = INVITE_SECRET.exec(document.trim()) ?? []
     if (value === undefined || token === undefined)
       throw new TypeError(
         "a document needs an invite URL from members.invite('read'), which ends in #waypost= and a secret",
