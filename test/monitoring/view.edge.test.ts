@@ -251,6 +251,7 @@ describe('GET /network/events', () => {
       await vi.waitFor(() => expect(vi.getTimerCount()).toBe(1))
       await events.cancel()
       expect(await waiting).toBe('over')
+      await vi.advanceTimersByTimeAsync(0)
       expect(vi.getTimerCount()).toBe(0)
       await vi.advanceTimersByTimeAsync(60_000)
     } finally {

@@ -201,7 +201,7 @@ describe('mesh republishing', () => {
       kind: 'publish',
       itemKind: 'record',
       key: KEY,
-      item: recordOf(KEY, 1, true, 3_600_000),
+      item: recordOf(KEY, 1, true, net.world.nowMs + 3_600_000),
     })
     net.passes(3_600_000)
     const stores = () => net.asked(holder).filter(({ ask }) => ask.kind === 'store').length
