@@ -54,13 +54,11 @@ export async function openAgreement<Value = unknown>(
   if (options.members !== undefined) checkMembers('openAgreement', options.members)
   if (typeof (options.approve ?? checkId) !== 'function')
     throw new TypeError('openAgreement: approve must be a function')
-  const room = typeof (of as Waypost | undefined)?.join === 'function' ? undefined : (of as AnyRoom)
-  const host = hostOf(
-    room === undefined && of ? of : accessOf(of as AnyRoom, 'openAgreement').waypost,
-    'agreement',
-  )
-  const password = room && accessOf(room, 'openAgreement').password
-  const tag = room && password !== undefined ? await tagOf(host, room.name, password) : ''
+  const isClient = typeof (of as Waypost | undefined)?.join === 'function'
+  const room = isClient ? undefined : (of as AnyRoom)
+  const access = isClient ? undefined : accessOf(of as AnyRoom, 'openAgreement')
+  const host = hostOf(access?.waypost ?? of, 'agreement')
+  const tag = room && access?.password !== undefined ? await tagOf(host, room.name, access.password) : ''
   host.signal.throwIfAborted()
   if (room?.state === 'closed') throw new WaypostError('closed', `the room '${room.name}' is closed`)
   const open = agreementsOf(host)

@@ -164,13 +164,8 @@ export class OpenAgreement {
     const expected = this.#parts?.member.machine.ledger.founding.id ?? this.#options.id
     if (welcome.founding.length === 0 && expected === undefined) {
       const value = [welcome.edge, ...checkMembers('openAgreement', this.#options.members ?? [self.id])]
-      const vertex = await signVertex(suite.hash, self.key, {
-        agreement: room,
-        timeMs: Date.now(),
-        seen: 0,
-        key: 'founding',
-        value,
-      })
+      const draft = { agreement: room, timeMs: Date.now(), seen: 0, key: 'founding', value }
+      const vertex = await signVertex(suite.hash, self.key, draft)
       return this.edge.send(encodeMessage({ kind: 'proposal', vertex }))
     }
     const founding = await decodeVertex(suite.hash, welcome.founding).catch(() => undefined)

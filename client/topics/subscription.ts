@@ -2,26 +2,103 @@
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
-import type { TopicFrame } from '../../protocol/topics/frames.ts'
+import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
 import { Gossip } from '../../protocol/topics/gossip/machine.ts'
 import { type Check, type GossipEffect, type GossipInput, RELAY } from '../../protocol/topics/gossip/types.ts'
+import { TOPIC_PING_MS } from '../../protocol/topics/limits.ts'
 import { timeOf } from '../../protocol/topics/message.ts'
 import {
   type FeatureHost,
+  type FeatureSocket,
+  type FeatureSocketOptions,
   hostOf,
   Listeners,
   MachineRunner,
   nowMs,
   type SendOptions,
   type Waypost,
+  wallClockMs,
 } from '../core/index.ts'
 import type { Topic, TopicEvents, TopicMessageInfo, TopicOptions } from './api.ts'
 import { type Checked, TopicCodec } from './codec.ts'
 import { Neighbours } from './neighbours.ts'
 import { Publisher } from './publisher.ts'
-import { RelaySocket } from './relay-socket.ts'
+
+// Keeps the socket to a topic's relay open.
+
+interface RelayListener extends Pick<FeatureSocketOptions, 'answered' | 'lost' | 'ended'> {
+  received(frames: readonly TopicFrame[]): void
+}
+
+/**
+ * If the wall clock and the monotonic clock drift apart by more than this, the device has probably been
+ * asleep.
+ */
+const SLEEP_MIN_MS = 5_000
+/** How long a publisher waits for the edge's time after a sleep, before it falls back on its own estimate. */
+const TIME_WAIT_MS = 10_000
+
+export class RelaySocket {
+  readonly socket: FeatureSocket
+  readonly #listener: RelayListener
+  /** The wall clock minus the monotonic clock, as of the last welcome. */
+  #skewMs = wallClockMs() - nowMs()
+  #endTimeWait: (() => void) | undefined
+
+  constructor(host: FeatureHost, name: string, tag: string, listener: RelayListener) {
+    this.#listener = listener
+    this.socket = host.edge.createSocket({
+      ...listener,
+      path: `v1/topics/${encodeURIComponent(name)}${tag && `?tag=${tag}`}`,
+      room: name,
+      received: (bytes) => this.receive(bytes),
+    })
+  }
+
+  /** Frames are dropped while the socket is not connected. */
+  send(frames: readonly TopicFrame[]): void {
+    if (this.socket.isAccepted) this.socket.send(encodeFrames(frames))
+  }
+
+  /**
+   * Resolves once it is safe to timestamp a message. The monotonic clock may stop while the device sleeps,
+   * and the relay would then refuse our messages as stale. After a sleep we therefore reconnect, because the
+   * welcome carries the edge's time. Calls must not overlap.
+   */
+  async checkTime(): Promise<void> {
+    const skewMs = wallClockMs() - nowMs()
+    if (Math.abs(skewMs - this.#skewMs) < SLEEP_MIN_MS) return
+    this.#skewMs = skewMs
+    const { promise, resolve } = Promise.withResolvers<void>()
+    this.#endTimeWait = resolve
+    this.socket.reconnect()
+    await withDeadline(promise, TIME_WAIT_MS, () => {})
+  }
+
+  close(): void {
+    this.#endTimeWait?.()
+    this.socket.close()
+  }
+
+  receive(bytes: Uint8Array): void {
+    // A relay sends a refusal only just before it closes the socket. If the client has never written to the
+    // socket, workerd 1.20261208.1 reports that close ten seconds late. Most subscribers never write, so we
+    // treat the refusal itself as the close.
+    if (this.socket.isAccepted && bytes[0] === FRAME.refusal) return this.socket.refused(bytes[1] ?? 0)
+    const frames = decodeFrames(bytes, 'relay')
+    if (frames?.[0]?.kind === 'welcome') this.#welcomed(frames[0])
+    if (frames) this.#listener.received(frames)
+  }
+
+  #welcomed(welcome: Extract<TopicFrame, { kind: 'welcome' }>): void {
+    this.#skewMs = wallClockMs() - nowMs()
+    this.#endTimeWait?.()
+    this.socket.accepted(TOPIC_PING_MS, welcome.pass)
+  }
+}
 
 /**
  * Maximum number of messages that are buffered until the first listener is added. Beyond that, the oldest is dropped and the topic emits

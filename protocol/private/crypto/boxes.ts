@@ -4,21 +4,31 @@
 //   delivery box   17,579   kind 1 ‖ mailbox 32 ‖ put header 26 ‖ envelope 16,384
 //   info                    "waypost/1 private" ‖ layer 1 ‖ tick 4
 
-import { concat, Reader, utf8, Writer } from '../../core/base/bytes.ts'
+import { concat, utf8, Writer } from '../../core/base/bytes.ts'
+import * as t from '../../core/base/codec.ts'
 import type { KemKeyPair, Suite } from '../../core/crypto/suite.ts'
-import { type PeerId, parsePeerId, peerIdCodec } from '../../core/identity/peer-id.ts'
+import { type PeerId, peerIdCodec } from '../../core/identity/peer-id.ts'
 import { open, seal } from '../../mail/crypto/hpke.ts'
 import { LAYERS, type Layer } from '../directory.ts'
 import { DELIVERY_BOX_BYTES, MIDDLE_BOX_BYTES, PUT_HEADER_BYTES, SEAL_BYTES } from '../frames.ts'
 
+/** A delivery box for a user has zeros in place of the put header, so that the envelope always starts at the same offset. */
+const BARE_ENVELOPE = t.mapped(
+  t.rest,
+  (put) => put.subarray(PUT_HEADER_BYTES),
+  (envelope) => concat([new Uint8Array(PUT_HEADER_BYTES), envelope]),
+)
 /** The content of a delivery box. `put` is the body of a request to the mailbox. */
-export type Payload =
-  | { readonly kind: 'cover' }
-  | { readonly kind: 'user'; readonly mailbox: PeerId; readonly envelope: Uint8Array }
-  | { readonly kind: 'mailbox'; readonly mailbox: PeerId; readonly put: Uint8Array }
+const PAYLOAD = t.union({
+  cover: {},
+  user: { mailbox: peerIdCodec, envelope: BARE_ENVELOPE },
+  mailbox: { mailbox: peerIdCodec, put: t.rest },
+})
+export type Payload = t.Infer<typeof PAYLOAD>
+/** The content of a middle box. */
+const FORWARD = t.record({ to: peerIdCodec, box: t.rest })
 
-/** The content of a middle box or a delivery box. */
-export type BoxContent = Payload | { readonly kind: 'forward'; readonly to: PeerId; readonly box: Uint8Array }
+export type BoxContent = Payload | ({ readonly kind: 'forward' } & t.Infer<typeof FORWARD>)
 
 export interface CellRoute {
   readonly tick: number
@@ -27,7 +37,6 @@ export interface CellRoute {
   readonly deliveryKey: Uint8Array
 }
 
-const KINDS = ['cover', 'user', 'mailbox'] as const
 const LABEL = utf8('waypost/1 private')
 
 function infoOf(layer: Layer, tick: number) {
@@ -38,12 +47,11 @@ function infoOf(layer: Layer, tick: number) {
 export async function sealBoxes(suite: Suite, route: CellRoute, payload: Payload) {
   const { tick, middleKey, delivery, deliveryKey } = route
   const plain = new Uint8Array(DELIVERY_BOX_BYTES - SEAL_BYTES)
-  const to = new Writer(plain).u8(KINDS.indexOf(payload.kind))
-  if (payload.kind !== 'cover') to.bytes(parsePeerId(payload.mailbox))
-  if (payload.kind === 'user') to.bytes(new Uint8Array(PUT_HEADER_BYTES)).bytes(payload.envelope)
-  if (payload.kind === 'mailbox') to.bytes(payload.put)
+  PAYLOAD.write(payload, new Writer(plain))
   const inner = await seal(suite, deliveryKey, plain, infoOf('delivery', tick))
-  return inner && seal(suite, middleKey, concat([parsePeerId(delivery), inner]), infoOf('middle', tick))
+  return (
+    inner && seal(suite, middleKey, t.encode(FORWARD, { to: delivery, box: inner }), infoOf('middle', tick))
+  )
 }
 
 /** Returns undefined if the box was tampered with, or was made for another key, layer or tick. */
@@ -56,13 +64,6 @@ export async function openBox(
   const sealed = box.subarray(0, layer === 'middle' ? MIDDLE_BOX_BYTES : DELIVERY_BOX_BYTES)
   const plain = await open(suite, key, sealed, infoOf(layer, tick))
   if (plain === undefined) return undefined
-  const from = new Reader(plain)
-  if (layer === 'middle') return { kind: 'forward', to: peerIdCodec.read(from), box: from.rest() }
-  const kind = KINDS[from.u8()]
-  if (kind === undefined || kind === 'cover') return kind && { kind }
-  const mailbox = peerIdCodec.read(from)
-  const put = from.rest()
-  return kind === 'user'
-    ? { kind, mailbox, envelope: put.subarray(PUT_HEADER_BYTES) }
-    : { kind, mailbox, put }
+  if (layer === 'middle') return { kind: 'forward', ...t.decode(FORWARD, plain) }
+  return t.tryDecode(t.extensible(PAYLOAD), plain)
 }

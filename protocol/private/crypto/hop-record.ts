@@ -2,23 +2,26 @@
 //
 //   X-Wing key 1216 ‖ period 4 ‖ identity key 1952 ‖ signature 3309 of key and period
 
-import { concat, Reader, utf8, Writer } from '../../core/base/bytes.ts'
+import { concat, utf8 } from '../../core/base/bytes.ts'
+import * as t from '../../core/base/codec.ts'
 import { SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { isKeyOf } from '../../core/identity/keys.ts'
 import { type PeerId, parsePeerId } from '../../core/identity/peer-id.ts'
 
-export interface HopKey {
-  readonly key: Uint8Array
-  /** The key's validity period: the tick divided by the number of ticks per key. */
-  readonly period: number
-}
+const HOP_KEY = t.record({
+  key: t.bytes(SIZES.kemPublicKey),
+  /** The period in which the key is valid, which is the tick divided by the number of ticks per key. */
+  period: t.u32,
+})
+export type HopKey = t.Infer<typeof HOP_KEY>
+const RECORD = t.record({ hopKey: HOP_KEY, identity: t.bytes(SIZES.signaturePublicKey), signature: t.rest })
 
 const CONTEXT = utf8('waypost/1 private hop')
 const SIGNED_BYTES = SIZES.kemPublicKey + 4
 export const HOP_RECORD_BYTES = SIGNED_BYTES + SIZES.signaturePublicKey + SIZES.signature
 
-export async function signHopRecord(identity: SigningKey, { key, period }: HopKey): Promise<Uint8Array> {
-  const signed = new Writer(SIGNED_BYTES).bytes(key).u32(period).done()
+export async function signHopRecord(identity: SigningKey, hopKey: HopKey): Promise<Uint8Array> {
+  const signed = t.encode(HOP_KEY, hopKey)
   return concat([signed, identity.publicKey, await identity.sign(CONTEXT, signed)])
 }
 
@@ -29,12 +32,10 @@ export async function readHopRecord(
   record: Uint8Array,
 ): Promise<HopKey | undefined> {
   if (record.length !== HOP_RECORD_BYTES) return undefined
-  const from = new Reader(record)
-  const hopKey = { key: from.bytes(SIZES.kemPublicKey), period: from.u32() }
-  const identity = from.bytes(SIZES.signaturePublicKey)
+  const { hopKey, identity, signature } = t.decode(RECORD, record)
   const isValid =
     (await isKeyOf(suite.hash, parsePeerId(hop), identity)) &&
-    (await suite.signatures.verify(identity, CONTEXT, record.subarray(0, SIGNED_BYTES), from.rest())) &&
+    (await suite.signatures.verify(identity, CONTEXT, record.subarray(0, SIGNED_BYTES), signature)) &&
     // An invalid key would make a user skip every tick whose route includes this hop, which would reveal its
     // routes.
     (await suite.kem.encapsulate(hopKey.key)) !== undefined

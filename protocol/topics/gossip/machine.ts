@@ -53,6 +53,8 @@ export interface GossipOptions {
 const CLOCK_STEP_MS = 1_000
 
 export class Gossip implements Machine<GossipInput, GossipEffect> {
+  /** True while we ask our neighbours to push full messages, instead of only announcing their ids. */
+  wantsBodies = false
   readonly #settings: GossipSettings
   readonly #random: Random
   readonly #neighbours = new Map<string, Neighbour>()
@@ -72,7 +74,6 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   #heartbeatAtMs = NEVER
   #probe: { readonly id: string; readonly atMs: number } | undefined
   #nextProbeAtMs = NEVER
-  #wantsBodies = false
   #stableAtMs = NEVER
   #isRelayPeer = true
   /** The edge's clock minus ours. */
@@ -98,10 +99,6 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       publisherKeyOf: (session) => this.#publisherKeys.get(session),
       share: (message, as) => this.#shareOwn(message, as),
     })
-  }
-
-  get wantsBodies(): boolean {
-    return this.#wantsBodies
   }
 
   get wakeAtMs(): number | undefined {
@@ -161,7 +158,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'moved':
         return this.#continuity.moved()
       case 'relayPeer':
-        return this.#setMode(this.#wantsBodies, input.isRelayPeer)
+        return this.#setMode(this.wantsBodies, input.isRelayPeer)
       case 'publish':
         if (this.#publisherKeys.get(input.publisherKey.session) === undefined)
           this.#publisherKeys.add(input.publisherKey)
@@ -298,7 +295,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   #announced(from: string, ids: readonly string[], nowMs: number): void {
-    const requestAtMs = this.#wantsBodies ? nowMs : nowMs + this.#settings.wantMs
+    const requestAtMs = this.wantsBodies ? nowMs : nowMs + this.#settings.wantMs
     for (const id of ids) {
       if (this.#store.has(id)) this.#outbox.seenByNeighbour(id)
       else if (this.#isTimely(id, nowMs) && this.#isSinceSubscription(id, nowMs))
@@ -445,14 +442,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   #setMode(wantsBodies: boolean, isRelayPeer: boolean): void {
-    if (wantsBodies === this.#wantsBodies && isRelayPeer === this.#isRelayPeer) return
-    this.#wantsBodies = wantsBodies
+    if (wantsBodies === this.wantsBodies && isRelayPeer === this.#isRelayPeer) return
+    this.wantsBodies = wantsBodies
     this.#isRelayPeer = isRelayPeer
     for (const to of this.#neighbours.keys()) this.#send(to, this.#modeFrame('bodies'))
   }
 
   #modeFrame(kind: 'hello' | 'bodies'): TopicFrame {
-    return { kind, wantsBodies: this.#wantsBodies, isRelayPeer: this.#isRelayPeer }
+    return { kind, wantsBodies: this.wantsBodies, isRelayPeer: this.#isRelayPeer }
   }
 
   #send(to: string, ...frames: readonly TopicFrame[]): void {
