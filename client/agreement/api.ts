@@ -5,8 +5,8 @@ import type { CallOptions, Closable, On, PeerId } from '../core/index.ts'
 
 export interface AgreementOptions<Value = unknown> extends CallOptions {
   /**
-   * The id of the agreement to expect, usually from an invitation. If it is set, any other agreement is
-   * refused and no new one is founded.
+   * The id of the agreement to expect, which usually comes from an invitation. If it is set, any other agreement is refused and
+   * no new one is founded.
    */
   readonly id?: string
   /**

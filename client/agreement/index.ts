@@ -69,7 +69,7 @@ export async function openAgreement<Value = unknown>(
     room === undefined
       ? networkScope(of as Waypost, host)
       : roomScope(room, (error) => void agreement.close(error))
-  // In a large room we have no link to most members, so link events alone would miss their joins and leaves.
+  // In a large room we have no link to most members, so link events alone would not tell us when they join or leave.
   const stops = (['join', 'leave'] as const).map((event) => room?.on(event, () => agreement.updateState()))
   const release = () => {
     for (const stop of stops) stop?.()
@@ -144,8 +144,8 @@ function networkScope(waypost: Waypost, host: FeatureHost): Omit<Scope, 'tag'> {
     name: NETWORK_ROOM,
     endpoints: () => room.members,
     enforce({ key, value }) {
-      // A modified client may have proposed an invalid list. `configure` fails only if its code cannot be
-      // loaded.
+      // The list is validated, because a modified client may have proposed an invalid one. After that, `configure` can fail only
+      // if its code cannot be loaded.
       if (key === 'supernodes')
         configure(waypost, { supernodes: isPeerList(value) ? value : [] }).catch(
           host.reportFailure('applying the supernodes'),

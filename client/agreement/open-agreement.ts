@@ -39,11 +39,11 @@ export interface Scope {
   readonly tag: string
   endpoints(): readonly Endpoint[]
   /**
-   * Throws if this user has read-only access. Networks need no check, because the edge never makes such a
+   * Throws if this user has read-only access. A network's agreement needs no such check, because the edge never makes a read-only
    * user a member.
    */
   requireSend?(): void
-  /** Applies a new decision: a room hides banned peers, and a network adopts the new supernodes. */
+  /** Applies a new decision. In a room, the client hides banned peers, and in a network, it adopts the new list of supernodes. */
   enforce(decision: Decision, ledger: Ledger): void
   /** Called when the agreement has closed. */
   release(): void
@@ -195,8 +195,8 @@ export class OpenAgreement {
   }
 
   /**
-   * Checks the initial members, because a stranger who founded the agreement first could forge proofs even
-   * after adding other members.
+   * Checks that the agreement was founded with the expected members. A stranger who had founded it as its only member could forge
+   * proofs, even after adding the expected members.
    */
   #hasFirstMembers({ value }: Vertex): boolean {
     const { members } = this.#options

@@ -78,7 +78,7 @@ export function checkProposal(key: string, value: unknown): void {
   const { length } = encodeValue(key, value)
   if (isRuleKey(key) && length > RULE_VALUE_BYTES_MAX) throw errorOf('invalid', key)
   if (length > VALUE_BYTES_MAX)
-    throw new WaypostError('too-large', `the value has more than ${VALUE_BYTES_MAX} bytes`, {
+    throw new WaypostError('too-large', `the value is larger than ${VALUE_BYTES_MAX} bytes`, {
       hint: 'Store it with `dht.put`, and propose its CID.',
     })
 }
@@ -91,7 +91,7 @@ function errorOf(objection: Objection | undefined, key: string): Error {
   const refused = (problem: string, hint: string) => new WaypostError('not-allowed', problem, { hint })
   if (objection === 'invalid')
     return new TypeError(
-      `propose: invalid value for '${key}'; \`owner\` takes a peer id or null, \`ban/…\` true or false, \`role/<peer id>\` a short string or null`,
+      `propose: invalid value for '${key}'; \`owner\` takes a peer id or null, \`ban/…\` takes true or false, and \`role/<peer id>\` takes a short string or null`,
     )
   if (objection === 'not-a-member')
     return refused('only members may propose', 'Ask a member to call `updateMembers`.')
@@ -147,7 +147,8 @@ export class Proposals {
       id = vertex.id
       this.#waiting.set(id, decision)
       const what = `deciding '${key}'`
-      const hint = 'Too few members are online or have approved the proposal. It may still become final.'
+      const hint =
+        'Either too few members are online, or too few have approved the proposal. It may still become final.'
       return await within(
         what,
         { ...callOptions, closed, late: () => timeoutError(what, callOptions, hint) },
@@ -165,7 +166,8 @@ export class Proposals {
   async requestApproval(vertex: Vertex): Promise<void> {
     const { self, ledger } = this.#member.machine
     this.#abortApprovalRequests()
-    // Only a network's member list is approved automatically. In a room, the edge could pose as a member to abuse automatic approval.
+    // Besides our own proposals, only a network's member list is approved automatically. We do not trust the edge's proposals in
+    // a room, where the edge could be posing as a member.
     const isNetworkList = ledger.isOfNetwork && vertex.key === 'members'
     if (vertex.proposer !== self && !isNetworkList) {
       const request = new AbortController()

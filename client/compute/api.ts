@@ -19,9 +19,9 @@ export interface Compute extends Closable {
    * Averages a vector with the peers that call `average` within 2 s using the same name, length and
    * compression.
    *
-   * The default is designed for model training and scales outliers down, so 1, 2 and 9 give 1.67. Pass
-   * `compress: false` for the exact mean. A peer that joins later receives the group's average, and
-   * contributes from its second call on.
+   * The default mode is designed for model training and scales outliers down, so the average of 1, 2 and 9 is 1.67 rather than 4.
+   * Pass `compress: false` for the exact mean. A peer that joins later receives the group's average, and contributes from its
+   * second call on.
    *
    * @example
    * weights = await compute.average(weights, { name: 'model' })

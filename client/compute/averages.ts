@@ -44,7 +44,7 @@ export class Averages {
     if (!['int8', 'top', false].includes(compress))
       throw new TypeError("average: compress must be 'int8', 'top' or false")
     const vector = vectorOf('average', values, DATA_BYTES_MAX)
-    // Without `timeoutMs`, the machine ends the call after a few stalled rounds.
+    // There is no default timeout, because the machine ends the call after a few stalled rounds.
     const limits = { ...options, timeoutMs: options.timeoutMs ?? Infinity, closed: this.#peers.closed }
     return within('average', limits, async (signal) => {
       const tag = (await hashOf(this.#host, utf8(JSON.stringify([name, vector.length, compress])))).slice(

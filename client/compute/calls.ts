@@ -6,7 +6,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { FeatureHost } from '../core/index.ts'
 
-/** Returns a copy, because the application may change its array during the call. */
+/** Validates a vector and returns a copy of it, because the application may change its array during the call. */
 export function vectorOf(call: string, values: unknown, bytesMax: number): Vector {
   const isNumbers = Array.isArray(values) && values.every((value) => typeof value === 'number')
   if (!(values instanceof Float32Array) && !isNumbers)
@@ -20,7 +20,7 @@ export function vectorOf(call: string, values: unknown, bytesMax: number): Vecto
   for (let i = 0; i < vector.length; i++)
     if (!(Math.abs(vector[i] as number) <= VALUE_MAX))
       throw new RangeError(
-        `${call}: vector[${i}] is ${vector[i]}; values must be finite, and at most ${VALUE_MAX}`,
+        `${call}: vector[${i}] is ${vector[i]}; values must be finite, with a magnitude of at most ${VALUE_MAX}`,
       )
   return vector
 }

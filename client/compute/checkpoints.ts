@@ -29,17 +29,14 @@ const CHECKPOINT_COPIES = 3
  */
 const CHECKPOINT_BYTES_MAX = 16 * MIB
 /**
- * The space for checkpoints on one device, out of the DHT's 64 MiB. Old checkpoints are evicted to stay
- * within it.
+ * Maximum total size of the checkpoints on one device, where the DHT may store 64 MiB in all. Old checkpoints are evicted to stay
+ * within this limit.
  */
 const CHECKPOINTS_BYTES_MAX = 50 * MIB
-/** How long a peer has to fetch a checkpoint before the next peer is asked. */
+/** How long a peer has to fetch a checkpoint before we request a replica from the next peer. */
 const REPLICATION_TIMEOUT_MS = 60_000
 
-/**
- * Prefixes every checkpoint, so that a peer cannot trick us into storing, and later deleting, other DHT
- * content.
- */
+/** Every checkpoint begins with these bytes, so that a peer cannot trick us into storing, and later deleting, other DHT content. */
 const MAGIC = utf8('waypost/float32\n')
 
 /** A checkpoint stored on this device. `owner` is the peer that saved it. */
@@ -106,7 +103,7 @@ export class Checkpoints {
   async load(cid: string, options: Transfer = {}): Promise<Vector> {
     checkOptions('load', options, ['onProgress', 'timeoutMs', 'signal'])
     if (typeof cid !== 'string' || !/^b[a-z2-7]{58}$/.test(cid))
-      throw new TypeError('load: the first argument must be the text that save() returned')
+      throw new TypeError('load: the first argument must be a CID that save() returned')
     return this.#within('load', options, async (limits) => {
       const data = (await this.#fetch(cid, limits, options.onProgress)).subarray(MAGIC.length)
       return decodeValues(data, data.length / 4, false) as Vector
@@ -184,7 +181,10 @@ export class Checkpoints {
    */
   async #store(bytes: Uint8Array, owner: string, limits: CallOptions): Promise<string> {
     const { storage } = this.#host
-    if (bytes.length <= DHT_VALUE_BYTES_MAX) throw new RangeError('the edge stores small checkpoints')
+    if (bytes.length <= DHT_VALUE_BYTES_MAX)
+      throw new RangeError(
+        'this checkpoint is small enough for the edge to store, so peers do not replicate it',
+      )
     const unlock = await storage.lock('checkpoints')
     try {
       const stored = await this.#list()

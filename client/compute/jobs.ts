@@ -130,7 +130,7 @@ export class Jobs {
     const inputs = Array.from(values, (value, i) => encodeCbor([value], `map: inputs[${i}]`))
     const large = inputs.findIndex(({ length }) => length > DATA_BYTES_MAX)
     if (large >= 0)
-      throw new WaypostError('too-large', `map: inputs[${large}] has more than ${DATA_BYTES_MAX} bytes`, {
+      throw new WaypostError('too-large', `map: inputs[${large}] is larger than ${DATA_BYTES_MAX} bytes`, {
         hint: 'Split it into several tasks.',
       })
     let resultAtMs = 0
@@ -166,7 +166,7 @@ export class Jobs {
     const job = randomU32(Math.random)
     const request = { kind: 'task', job, name: task } as const
     const { promise, resolve, reject } = Promise.withResolvers<void>()
-    /** The peers that were given tasks. We remember them because they may have left by the time their results are verified. */
+    /** The peers that were assigned tasks. We remember them because they may have left by the time their results are verified. */
     const assignees = new Map<string, ComputePeer | undefined>()
     // Report progress only after saving, so that it never counts results that a reload would lose.
     const record = (index: number, data?: Uint8Array) => {
@@ -253,7 +253,7 @@ function errorOf(
     case 'too-few-peers':
       return new WaypostError(
         'peer-unreachable',
-        `map: each task needs ${copies} peer${copies === 1 ? '' : 's'} with workers, and too few answered for ${STUCK_MS / 1_000} s`,
+        `map: each task needs ${copies} peer${copies === 1 ? '' : 's'} with workers, but too few responded within ${STUCK_MS / 1_000} s`,
         { hint: 'Pass a `worker` to openCompute, open more pages, or lower `copies`.' },
       )
   }

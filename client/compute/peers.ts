@@ -1,5 +1,5 @@
-// Tracks which room members have opened compute, and carries the frames between them. Members greet each other
-// with an ordinary message, and all other frames travel on streams.
+// Tracks which room members have opened compute, and carries the frames between them. Members first exchange `hello` frames as
+// ordinary messages. All other frames are sent on streams.
 
 import type { Link } from '../../protocol/compute/averaging/types.ts'
 import { encodeFrame, type Frame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
@@ -72,8 +72,8 @@ export async function* readFrames(
 const SHARES = { averages: 'bulk', data: 'bulk', heartbeats: 'telemetry', control: 'control' } as const
 type StreamName = keyof typeof SHARES
 /**
- * `drop` shares a stream with the tasks, so that it cannot overtake them. Frames that are not listed use
- * `control`.
+ * The stream that each kind of frame uses. `drop` shares a stream with the tasks, so that it cannot overtake them. Kinds that are
+ * not listed use the `control` stream.
  */
 const STREAM_OF: Partial<Record<Frame['kind'], StreamName>> = {
   values: 'averages',
@@ -213,7 +213,7 @@ export class Peers {
     if (peer !== undefined) this.#write(peer, frame).catch(() => this.#remove(peer))
   }
 
-  /** Slower peers may still need our last segment, so the streams are flushed first. */
+  /** Closes compute. The streams are flushed first, because slower peers may still need our last values for their average. */
   async close(): Promise<void> {
     if (this.closed.aborted) return
     const hint = 'Open it again.'
@@ -305,7 +305,7 @@ export class Peers {
     peer.writers.set(name, writer)
     // Start with a hello, because the stream may overtake our answer to the peer's greeting.
     Promise.all([writeFrame(writer, this.#hello('response')), writer.closed]).catch(() => this.#remove(peer))
-    // Holding the link keeps it direct, and gives us its measured rate.
+    // Holding the link keeps a direct connection to the peer open, and lets us read its measured rate.
     if (name === 'averages')
       peer.held = hold(this.#access.waypost, peer.endpoint).then(
         (link) => (peer.link = link),
@@ -315,8 +315,8 @@ export class Peers {
   }
 
   /**
-   * Resets the streams, so that the peer also learns that frames may have been lost. The next update greets
-   * it again.
+   * Removes a peer and resets its streams, so that it also learns that frames may have been lost. If it is still in the room, the
+   * next update greets it again.
    */
   #remove(peer: Peer): void {
     const name = peer.endpoint.connectionId

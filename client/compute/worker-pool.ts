@@ -61,7 +61,7 @@ export class WorkerPool {
     const queue = [...(this.#queues.get(task.from) ?? []), task]
     const bytes = queue.reduce((sum, { data }) => sum + data.length, 0)
     if (task.from !== this.#peers.self && (queue.length > QUEUED_TASKS_MAX || bytes > QUEUED_BYTES_MAX))
-      return this.#answer(task, 'declined', 'a peer has too many of our tasks waiting')
+      return this.#answer(task, 'declined', 'too many of our tasks are already queued at a peer')
     this.#queues.set(task.from, queue)
     this.#heartbeat ??= setAlarm(nowMs() + HEARTBEAT_MS, () => this.#beat())
     this.#next()

@@ -3,7 +3,7 @@
 import { DATA_BYTES_MAX } from '../../protocol/compute/limits.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 
-/** Declared as a method because TypeScript then allows implementations with a narrower input type. */
+/** `run` is declared as a method, because TypeScript then allows implementations with a narrower input type. */
 interface Task {
   run(input: unknown): unknown
 }
@@ -28,7 +28,7 @@ export function serve(tasks: Tasks): void {
       const result = await tasks[request.name]?.(decodeCbor(request.data)[0])
       const data = encodeCbor([result], 'the result')
       if (data.length > DATA_BYTES_MAX)
-        throw new RangeError(`the result has more than ${DATA_BYTES_MAX} bytes`)
+        throw new RangeError(`the result is larger than ${DATA_BYTES_MAX} bytes`)
       postMessage({ waypost: 'done', data }, { transfer: [data.buffer] })
     } catch (error) {
       postMessage({ waypost: 'threw', message: String(error), stack: (error as Error | undefined)?.stack })

@@ -28,7 +28,7 @@ const PREKEY_RETENTION_MS = MAIL_PREKEY_ROTATION_MS + ADDRESS_DAYS * DAY_MS + MA
 const CONTACTS_MAX = 1_000
 
 export class AddressBook {
-  /** Undefined until the user has a delivery hop. */
+  /** Our own address. It is undefined until this user has a delivery hop. */
   address: PrivateAddress | undefined
   prekeys: readonly KemKeyPair[] = []
   own: OwnState
@@ -61,8 +61,8 @@ export class AddressBook {
   }
 
   /**
-   * Issues a new address if any part of it has changed, or if it is a day old. The secrets are stored before
-   * the address is used.
+   * Issues a new address if the delivery hop has changed, if `renew` is set, or if the current address is a day old. The secrets
+   * are stored before the address is used.
    */
   update(
     nowMs: number,

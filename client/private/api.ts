@@ -24,8 +24,8 @@ export interface PrivateRoutesOptions extends CallOptions {
    */
   readonly trustedHops?: readonly PeerId[]
   /**
-   * Whether to exchange addresses with room members that also set this option. A peer that has our address
-   * can find out when we send. Default: false.
+   * Whether to exchange addresses with room members that also set this option. A peer that has our address can find out when we
+   * send messages. Default: false.
    */
   readonly shareAddress?: boolean
 }
@@ -37,8 +37,8 @@ export interface PrivateRoutes extends Closable {
     options?: ChannelOptions<Message>,
   ): PrivateChannel<Message, Reply>
   /**
-   * Resolves to an address that lets others write to us for 30 days. With `renew`, our mailbox stops
-   * accepting all earlier addresses. It has the same timeout as `send`.
+   * Resolves to an address that lets others write to us for 30 days. With `renew`, our mailbox stops accepting all earlier
+   * addresses. The default timeout is the same as for `send`.
    */
   address(options?: CallOptions & { readonly renew?: boolean }): Promise<string>
   status(): PrivateStatus

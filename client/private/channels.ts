@@ -97,8 +97,8 @@ export class PrivateChannels {
   }
 
   /**
-   * Deliberately not async, so that an oversized reply throws synchronously, which makes the peer's request
-   * fail.
+   * This method is deliberately not async. An oversized reply must throw synchronously, because that is what makes the peer's
+   * request fail.
    */
   #send(
     data: Uint8Array,
@@ -108,7 +108,7 @@ export class PrivateChannels {
     if (data.length > PRIVATE_MESSAGE_BYTES_MAX)
       throw new WaypostError(
         'too-large',
-        `a private message may have at most ${PRIVATE_MESSAGE_BYTES_MAX} bytes including its channel name, but this one has ${data.length}`,
+        `a private message may be at most ${PRIVATE_MESSAGE_BYTES_MAX} bytes including its channel name, but this one is ${data.length} bytes`,
         {
           hint: 'Send large data over a normal link.',
         },

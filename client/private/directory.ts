@@ -54,7 +54,7 @@ export class Directory {
     this.#closed = closed
   }
 
-  /** Retries until the edge either answers or refuses. */
+  /** Loads the directory, retrying until the edge either returns the list or refuses the request. */
   static async open(host: FeatureHost, closed: AbortSignal): Promise<Directory> {
     const directory = new Directory(host, closed)
     while (directory.tickMs === 0)
@@ -78,7 +78,7 @@ export class Directory {
     return Math.floor(this.time.nowMs() / this.tickMs)
   }
 
-  /** False if the edge did not answer the last request. */
+  /** False if the edge has not answered for more than one polling interval. */
   get isFresh(): boolean {
     return nowMs() - this.#answeredAtMs < (POLL_TICKS + 2) * this.tickMs
   }
@@ -151,7 +151,7 @@ export class Directory {
   async #withKeys({ records, ...hop }: ListedHop): Promise<KeyedHop> {
     const known = this.hops.find(({ id, recordsAtMs }) => id === hop.id && recordsAtMs === hop.recordsAtMs)
     if (records.length === 0) {
-      // A different edge must have answered, so request all records next time.
+      // The edge omitted records that we do not have, probably because we have switched edges. We request all records next time.
       if (known === undefined) this.#sinceMs = 0
       return { ...hop, records, recordsAtMs: known?.recordsAtMs ?? -1, keys: known?.keys ?? [] }
     }
@@ -163,8 +163,8 @@ export class Directory {
 }
 
 /**
- * Calls a route under /v1/private, with POST if there is a body. These are background requests, which
- * `openPrivateRoutes` resumes after a refusal.
+ * Calls a route under /v1/private, with POST if there is a body. These are background requests, so they stop once the edge has
+ * refused this client, and resume when `openPrivateRoutes` is called again.
  */
 export async function requestEdge<Answer>(
   host: FeatureHost,

@@ -8,7 +8,7 @@ import type { Endpoint, FeatureHost, SelectiveRoom } from '../core/index.ts'
 
 interface HopRoom {
   readonly room: SelectiveRoom
-  /** The hop's endpoint. A direct link to it outlasts the room's socket. */
+  /** The hop's endpoint. We remember it because a direct link to the hop keeps working when the room's socket is lost. */
   endpoint?: Endpoint
   isInterrupted: boolean
 }

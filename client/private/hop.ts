@@ -58,8 +58,8 @@ export class RunningHop {
   }
 
   /**
-   * Returns the key records to publish. The next key is published a sixth of a period early, which is ten
-   * minutes by default.
+   * Returns the key records to publish. The next period's key is published ahead of time, by default ten minutes before that
+   * period begins.
    */
   async #rotateKeys(): Promise<string[]> {
     const { host, directory } = this.#context
@@ -121,7 +121,7 @@ export class RunningHop {
         return this.#runner?.dispatch({ kind: 'opened', tick, content })
       }
       case 'put':
-        // The sender tries another hop if the directory does not list its envelope.
+        // A failure can be ignored, because the sender tries another hop if the directory does not list its envelope as stored.
         return void requestEdge(host, `mailboxes/${effect.mailbox}`, closed, effect.put).catch(() => {})
       case 'drop':
         return host.dropped(effect.reason)

@@ -33,7 +33,7 @@ const SEEN_MAX = 4_096
 const AGE_MAX_MS = MAIL_TTL_MS + DAY_MS
 
 export class Inbox {
-  /** The access key that the mailbox has, as far as this client knows. */
+  /** The access key that this client last set on its mailbox. */
   accessKey: Uint8Array | undefined
   readonly #context: RoutesContext
   readonly #seen: SeenMessages
@@ -62,7 +62,7 @@ export class Inbox {
     return body
   }
 
-  /** Resolves once the application has handled the message and that fact has been stored. */
+  /** Resolves once the application has handled the message, and we have stored its id to prevent a second delivery. */
   async receive(body: EnvelopeBody, via: Via): Promise<unknown> {
     const { host, directory, closed } = this.#context
     closed.throwIfAborted()

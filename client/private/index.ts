@@ -105,8 +105,8 @@ class Routes {
     if (frame === undefined) return this.#context.host.dropped('malformed')
     if (frame.kind === 'address') return this.#onAddress(from, frame.address)
     if (frame.kind === 'status') return this.#user.runner.dispatch({ ...frame, from })
-    // Our delivery hop may also be a user with us as its entry hop. The cells that it sends as a user name a
-    // next hop.
+    // Our delivery hop may itself be a user that has chosen us as its entry hop. We can tell its two kinds of cell apart, because
+    // those that it sends as a user name a next hop.
     if (frame.kind === 'cell' && frame.next === undefined && from === this.#user.machine.hopAt('delivery'))
       return void this.#delivered(from, frame).catch(this.#context.host.reportFailure('receiving a cell'))
     void this.#hop?.receive(from, frame)
@@ -130,7 +130,7 @@ class Routes {
     )
   }
 
-  /** The peers that the application shares a room and a link with. */
+  /** Returns the peers that are in one of the application's rooms and have a link to us. */
   #roomMembers(): PeerId[] {
     if (!this.#sharesAddress) return []
     const { links, isBlocked } = this.#context.host
@@ -142,8 +142,8 @@ class Routes {
     const { host, book } = this.#context
     const address = tryDecodeAddress(bytes)
     if (address?.id !== from || !this.#roomMembers().includes(from)) return host.dropped('unexpected')
-    // Resend our address, because the peer may have opened its routes after we first sent it. A repeated
-    // address is just its reply to ours.
+    // Resend our address, because the peer may have opened its routes after we first sent it. We do not resend it if we already
+    // had the peer's address, because the peer is then only replying to ours.
     const known = book.contacts.get(from)
     if (known?.endSeconds !== address.endSeconds) this.#sharedWith.delete(from)
     book.remember(address)
@@ -218,7 +218,7 @@ export async function openPrivateRoutes(
   const closed = AbortSignal.any([host.signal, closing.signal])
   const close = async () =>
     closing.abort(new WaypostError('closed', 'the private routes are closed', { hint: 'Open them again.' }))
-  const hint = 'Close them there first.'
+  const hint = 'Close the open routes first.'
   let late = new WaypostError(
     'timeout',
     'openPrivateRoutes: this identity already has private routes open, here or in another tab',

@@ -34,7 +34,7 @@ interface Item extends Outgoing {
   readonly id: Uint8Array
   readonly to: PrivateAddress
   readonly data: Uint8Array
-  /** The ids of its envelopes that went to the mailbox. */
+  /** The ids of the envelopes in which this message was sent to the recipient's mailbox. */
   readonly mailed: string[]
   readonly resolve?: (via: Via) => void
 }
@@ -78,7 +78,10 @@ export class RunningUser {
     const { directory, closed } = this.#context
     const { timeoutMs = SEND_TICKS * directory.tickMs, signal } = limits
     if (this.#messages.size >= PRIVATE_OUTBOX_MAX)
-      throw new WaypostError('queue-full', `send: ${PRIVATE_OUTBOX_MAX} private messages are waiting`)
+      throw new WaypostError(
+        'queue-full',
+        `send: ${PRIVATE_OUTBOX_MAX} private messages are already waiting to be delivered`,
+      )
     const { promise, resolve } = Promise.withResolvers<Via>()
     const item = this.#add({ ...message, resolve, deadlineMs: Number.POSITIVE_INFINITY }, this.#messages)
     try {
@@ -122,7 +125,7 @@ export class RunningUser {
         hint: "Start one of them with `hop: 'entry'`.",
       })
     const hint = 'Try again with a longer `timeoutMs`, or ask the peer for a new address.'
-    return new WaypostError('timeout', `${what}: no answer came in time; the message may still arrive`, {
+    return new WaypostError('timeout', `${what}: no response arrived in time; the message may still arrive`, {
       hint,
     })
   }

@@ -25,11 +25,11 @@ export interface Topic<Message = unknown> extends Closable {
   readonly name: string
   /** While the state is 'reconnecting', messages still travel over direct links between subscribers. */
   readonly state: 'joined' | 'reconnecting' | 'closed'
-  /** The number of subscribers, including this client. Above ten, it is an estimate. */
+  /** The number of subscribers, including this client. In topics with more than ten subscribers, it is an estimate. */
   readonly size: number
   /**
-   * Publishes a message to all other subscribers, and resolves once the relay has accepted it. If the relay
-   * is unreachable, direct links deliver the message immediately, but the call keeps waiting.
+   * Publishes a message to all other subscribers, and resolves once the relay has accepted it. If the relay is unreachable, the
+   * message is delivered over direct links immediately, but the call keeps waiting for the relay.
    *
    * @throws {WaypostError} `not-allowed`, `rate-limited`, `too-large`, `aborted` or `closed`. After 30 s it
    * rejects with `timeout`, which means that the outcome is unknown.

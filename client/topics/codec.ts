@@ -27,8 +27,8 @@ import {
 import type { Contact, FeatureHost, Schema } from '../core/index.ts'
 
 /**
- * Maximum decompression ratio, which is limited because rate limits count compressed bytes. Publishers pad bodies that compress better than
- * this.
+ * Maximum decompression ratio. The limit is needed because rate limits count compressed bytes. Publishers pad bodies that
+ * compress better than this.
  */
 const INFLATION_MAX = 32
 /** Compression must save at least this fraction to be worth decompressing at every subscriber. */
@@ -46,7 +46,7 @@ export async function compress(plain: Uint8Array): Promise<Uint8Array | undefine
   return new Writer().u16(deflated.length).bytes(deflated).bytes(padding).done()
 }
 
-/** Rejects if the body is damaged, or inflates too far. */
+/** Rejects if the body is damaged, or if it exceeds the size limit when decompressed. */
 export async function decompress(body: Uint8Array): Promise<Uint8Array> {
   const reader = new Reader(body)
   const bytesMax = Math.min(INFLATED_BYTES_MAX, body.length * INFLATION_MAX)
@@ -108,8 +108,8 @@ export class TopicCodec {
   }
 
   /**
-   * Calls must not overlap. `nowMs` is on the edge's clock. Rejects with `too-large` if the body does not
-   * fit.
+   * Compresses, encrypts and signs a message. Calls must not overlap. `nowMs` is on the edge's clock. Rejects with `too-large` if
+   * the body does not fit.
    */
   async sign(
     plain: Uint8Array,
@@ -163,8 +163,8 @@ export class TopicCodec {
   }
 
   async #keyAt(nowMs: number): Promise<SigningSession> {
-    // If our clock was ahead and the relay has corrected it, we need a new key, because a key's timestamps
-    // must never decrease.
+    // If our clock was ahead and the relay has corrected it, we need a new key, because the timestamps of messages signed with
+    // one key must never decrease.
     const wasAhead = this.#lastTimeMs > nowMs + RELAYED_AHEAD_MAX_MS
     if (this.#key !== undefined && !wasAhead && nowMs < this.#key.publisherKey.expiresAtMs - RENEWAL_MS)
       return this.#key
@@ -182,7 +182,7 @@ export class TopicCodec {
 export function tooLarge(bytes: number): WaypostError {
   return new WaypostError(
     'too-large',
-    `send: the message has ${bytes} bytes; a topic allows ${BODY_BYTES_MAX} after compression`,
+    `send: the message is ${bytes} bytes long, but a topic allows at most ${BODY_BYTES_MAX} bytes after compression`,
     {
       hint: 'Send smaller messages, or `put` the data into the DHT and send its address.',
     },

@@ -49,7 +49,7 @@ export async function openTopic<Message = unknown>(
   const known = open.get(key)
   if (known !== undefined && known.schema !== options.schema)
     throw new TypeError(
-      `openTopic: '${name}' is open with another schema; pass the same schema object each time`,
+      `openTopic: '${name}' is already open with another schema; pass the same schema object each time`,
     )
   const subscription = known ?? new Subscription(waypost, name, cipher, options)
   open.set(key, subscription)
@@ -84,10 +84,10 @@ function checkArguments(name: string, options: TopicOptions<unknown>): void {
   if (typeof name !== 'string') throw new TypeError('openTopic: the name must be a string')
   if (!isRoomName(name) || isReservedName(name))
     throw new RangeError(
-      `openTopic: invalid name ${JSON.stringify(name)}; use 1 to ${NAME_LENGTH_MAX} characters on one line, not waypost/…`,
+      `openTopic: invalid name ${JSON.stringify(name)}; use 1 to ${NAME_LENGTH_MAX} characters on one line, and do not start with 'waypost/'`,
     )
   const { password, schema, gossip } = options
-  // A password that is missing by mistake must not make the topic public.
+  // Reject a password that is accidentally undefined, because the topic would otherwise be public.
   if ('password' in options && (typeof password !== 'string' || password === ''))
     throw new TypeError('openTopic: password must be a non-empty string; omit it for a public topic')
   if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function')

@@ -31,7 +31,10 @@ export class Neighbours {
   readonly #ports: NeighbourPorts
   readonly #endpoints = new Map<string, Endpoint>()
   #overlay: Overlay | undefined
-  /** Empty on an open edge. When the edge's secret is rotated, this key changes and we join a new overlay. */
+  /**
+   * The key from the relay's welcome, which is empty on an open edge. When the edge's secret is rotated, this key changes and we
+   * join a new overlay.
+   */
   #edgeKey = ''
   #joinedKey = ''
   #isJoining = false
@@ -89,7 +92,7 @@ export class Neighbours {
     if (endpoint !== undefined) this.#overlay?.report(endpoint, conduct)
   }
 
-  /** A lone subscriber joins no group. This method runs again when the relay reports a new size. */
+  /** Joins the assigned groups, unless we are the only subscriber. This method runs again whenever the relay reports a new size. */
   async #enterGroups(haveChanged: boolean): Promise<void> {
     if (this.#overlay !== undefined && this.#joinedKey !== this.#edgeKey) {
       this.#overlay.leave()
@@ -101,8 +104,8 @@ export class Neighbours {
         return
       this.#isJoining = true
       this.#overlay = await this.#join().catch(() => {
-        // The overlay code failed to load. The relay delivers everything until we retry with the next `groups`
-        // frame.
+        // The overlay code failed to load. We try again when the next `groups` frame arrives, and rely on the relay alone until
+        // then.
         this.#ports.dropped('links-unavailable')
         this.#regroupLater()
         return undefined
@@ -110,8 +113,11 @@ export class Neighbours {
       this.#isJoining = false
       if (this.#ports.closed.aborted) return this.#overlay?.leave()
     } else if (!haveChanged) return
-    const { home, visit } = this.#groups as Groups
-    this.#overlay?.setGroups(`waypost/group/${home}`, visit === home ? undefined : `waypost/group/${visit}`)
+    const { home, temporary } = this.#groups as Groups
+    this.#overlay?.setGroups(
+      `waypost/group/${home}`,
+      temporary === home ? undefined : `waypost/group/${temporary}`,
+    )
     this.#overlay?.setSize(this.#size)
   }
 

@@ -14,7 +14,7 @@ import { type TopicCodec, tooLarge } from './codec.ts'
 export interface PublisherPorts {
   readonly name: string
   readonly codec: TopicCodec
-  /** Aborted when the topic closes, with the error that `send` rejects with. */
+  /** Aborted when the topic closes. Pending `send` calls reject with its reason. */
   readonly closed: AbortSignal
   edgeTime(): Promise<number>
   compressFromBytes(): number
@@ -87,7 +87,7 @@ export class Publisher {
     return Promise.allSettled(this.#pending)
   }
 
-  /** Subscribers must not wait for a message whose `send` has failed. */
+  /** Stops naming a failed message as the predecessor of the next one, because subscribers would otherwise wait for it. */
   #unchain(id: string): void {
     this.#chain = this.#chain.filter((other) => other !== id)
   }
@@ -97,7 +97,7 @@ export class Publisher {
     if (!paid.ok)
       throw new WaypostError(
         'rate-limited',
-        `send: each client may send at most ${PUBLISH_RATE.perSecond} messages or kilobytes a second to a topic`,
+        `send: each client may send at most ${PUBLISH_RATE.perSecond} messages or kilobytes per second to a topic`,
         {
           retryAfterMs: paid.retryAfterMs,
         },

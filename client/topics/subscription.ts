@@ -27,8 +27,6 @@ import { type Checked, TopicCodec } from './codec.ts'
 import { Neighbours } from './neighbours.ts'
 import { Publisher } from './publisher.ts'
 
-// Keeps the socket to a topic's relay open.
-
 interface RelayListener extends Pick<FeatureSocketOptions, 'answered' | 'lost' | 'ended'> {
   received(frames: readonly TopicFrame[]): void
 }
@@ -41,6 +39,7 @@ const SLEEP_MIN_MS = 5_000
 /** How long a publisher waits for the edge's time after a sleep, before it falls back on its own estimate. */
 const TIME_WAIT_MS = 10_000
 
+/** The socket to a topic's relay. It encodes and decodes frames, and reconnects after the device has slept. */
 export class RelaySocket {
   readonly socket: FeatureSocket
   readonly #listener: RelayListener
@@ -137,7 +136,7 @@ class TopicHandle {
         this.#isClosed ? Promise.reject(closedError(shared.name)) : shared.send(message, options),
       on: (event, listener) => {
         const remove = this.listeners.add(event, listener)
-        // Deliver in a microtask, because the caller of `on()` may not be ready before it returns.
+        // Deliver buffered messages in a microtask, so that the listener is never called before `on()` has returned.
         queueMicrotask(() => this.#deliverWaiting())
         return remove
       },
@@ -152,7 +151,8 @@ class TopicHandle {
       this.#waiting.shift()
       this.#hasMissed = true
     }
-    // Wait for a message listener. Otherwise, every further message would emit `missed` again.
+    // Do nothing until there is a message listener. Otherwise, once the buffer is full, every further message would emit `missed`
+    // again.
     if (this.listeners.has('message')) this.#deliverWaiting()
   }
 

@@ -34,7 +34,7 @@ import { type BanChanges, userIdOf } from './room-bans.ts'
 import { type Peers, StoredLog } from './stored-log.ts'
 
 /**
- * Limits the bytes that a socket sends and requests. A socket that exceeds it is closed, and its client
+ * The rate limit on the bytes that a client sends or requests on one socket. A socket that exceeds it is closed, and its client
  * reconnects.
  */
 const AGREEMENT_RATE = { perSecond: 2 * MIB, burst: 16 * MIB }
@@ -92,18 +92,18 @@ export class AgreementLog extends SocketObject<LogSettings> {
     return this.sockets.all.size
   }
 
-  protected async accept(newcomer: Newcomer): Promise<Refusal | undefined> {
+  protected async accept(upgrade: Newcomer): Promise<Refusal | undefined> {
     if (!StoredLog.exists(this.ctx.storage.kv))
-      await this.#budget.pay(newcomer.caller.payer, NEW_AGREEMENT_COST)
+      await this.#budget.pay(upgrade.caller.payer, NEW_AGREEMENT_COST)
     return this.#enqueue(async (log) => {
-      const { pass, ...caller } = JSON.parse(newcomer.headers.get(CALLER_HEADER) ?? '') as Caller
-      const attachment = { ...caller, userId: userIdOf(newcomer.lease) }
+      const { pass, ...caller } = JSON.parse(upgrade.headers.get(CALLER_HEADER) ?? '') as Caller
+      const attachment = { ...caller, userId: userIdOf(upgrade.lease) }
       if (this.#isBanned(attachment)) return { code: 'not-allowed', retryAfterMs: 0 }
       this.#closeSurplusSockets(caller.peer)
-      if (!this.sockets.admits(newcomer.caller)) return BUSY
+      if (!this.sockets.admits(upgrade.caller)) return BUSY
       if (this.sockets.all.size >= AGREEMENT_SOCKETS_MAX && !log.ledger?.epoch.has(caller.peer)) return BUSY
-      this.sockets.add(newcomer, attachment)
-      this.#welcome(newcomer.socket, log, pass)
+      this.sockets.add(upgrade, attachment)
+      this.#welcome(upgrade.socket, log, pass)
       if (this.#isOfNetwork) this.#alarm.noLaterThan(Date.now() + this.#reviewEveryMs)
       return undefined
     })

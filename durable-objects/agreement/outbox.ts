@@ -7,7 +7,8 @@ const OUTBOX = {
   /** Frames up to this size never wait for other sockets. */
   smallFrameBytes: 32 * KIB,
   /**
-   * Larger frames wait while this many bytes of large frames are unread, in total or at the socket's address.
+   * A larger frame waits while too many bytes of large frames are unread, either across all sockets or across the sockets of the
+   * recipient's IP address.
    */
   unreadMax: 24 * MIB,
   addressUnreadMax: 12 * MIB,
@@ -19,7 +20,7 @@ const OUTBOX = {
 } as const
 
 interface OutboxOwner {
-  /** Returns the address of the socket, or undefined if it is closed. */
+  /** Returns the IP address or peer that the socket belongs to, or undefined if the socket is closed. */
   sourceOf(socket: WebSocket): string | undefined
   send(socket: WebSocket, frame: Uint8Array): void
   /** Called when too many bytes are queued for the socket. */

@@ -1,6 +1,6 @@
-// Enforces an agreement's bans in its room. The log has already verified their certificates, and the room
-// stores them so that a join needs no call to another object. The edge cannot tell who knows a password, so it
-// enforces bans only in rooms that do not accept one.
+// Enforces an agreement's bans in its room. The log has already verified their certificates, and the room stores them so that a
+// join needs no call to another object. The edge cannot tell who knows a room's password, so it enforces bans only in rooms
+// without passwords.
 
 import { type RoomLists, settingOfRoom } from '../../protocol/agreement/settings.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
@@ -22,7 +22,8 @@ export function userIdOf(lease: Lease | undefined): string | undefined {
 }
 
 /**
- * Returns undefined for rooms whose bans the edge does not enforce, so that those rooms never touch storage.
+ * Returns the room's ban enforcement, or undefined if the edge does not enforce bans in this room. Such rooms then never touch
+ * storage.
  */
 export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
   const name = (room.ctx.id.name ?? '').slice(room.network.length + 1)

@@ -99,8 +99,8 @@ export class StoredLog {
   }
 
   /**
-   * Accepts the first founding vertex that any peer sends. Resolves to false unless the bytes are a valid founding vertex signed by that
-   * peer.
+   * Founds the agreement with the first founding vertex that any peer sends. Resolves to false unless the bytes are a valid
+   * founding vertex signed by that peer.
    */
   async found(peer: string, bytes: Uint8Array, payer?: Payer): Promise<boolean> {
     const message = await decodeMessage(suite.hash, bytes).catch(() => undefined)
@@ -115,7 +115,7 @@ export class StoredLog {
     return true
   }
 
-  /** Founds a network's agreement. The edge is its only member until it proposes the first list. */
+  /** Founds a network's agreement. The edge is the only member until it has proposed the first member list. */
   async foundNetwork(): Promise<void> {
     const agreement = await roomHash(suite.hash, this.#owner.name)
     const draft = { agreement, timeMs: Date.now(), seen: 0, key: 'founding', value: [this.edge, this.edge] }
@@ -136,8 +136,8 @@ export class StoredLog {
   }
 
   /**
-   * Certifies a decision with the edge's signature alone. That is valid only in a network, where the edge is
-   * the sole founding member.
+   * Certifies a decision with the edge's signature alone. Such a certificate is valid only in a network's agreement, where the
+   * edge is the sole founding member.
    */
   async #certify(number: number, vertex: Vertex): Promise<Certificate> {
     const ballot = { phase: 'commit', number, round: 0, vertex: vertex.id } as const
@@ -146,8 +146,8 @@ export class StoredLog {
   }
 
   /**
-   * Resolves to one page of the checkpoint. If there are more, the trailing `head` message prompts the peer
-   * to request them.
+   * Resolves to one page of the checkpoint. If there are more pages, the trailing `head` message prompts the peer to request the
+   * next one.
    */
   async #checkpointFrom(first: number, isSigner: boolean): Promise<readonly Uint8Array[]> {
     const { kv } = this.#owner

@@ -42,10 +42,11 @@ export class HopDirectory implements HopDirectoryService {
     this.#frozen = db?.select().from(rounds).get() ?? { one: 1, atMs: 0, hops: [] }
   }
 
-  /** Leaves out the records and envelope ids from before `sinceMs`. */
+  /** Returns the list of hops, without the records and envelope ids from before `sinceMs`. */
   list(sinceMs: number): HopList {
     const rows = this.#current()
-    // Everyone gets the same list during a round. Otherwise a hop could identify users by serving each of them a different key.
+    // Everyone gets the same list during one polling period (a round). Otherwise a hop could identify users by serving each of
+    // them a different key.
     const roundOf = (atMs: number) => Math.floor(atMs / (POLL_TICKS * this.#settings.PRIVATE_TICK_MS))
     if (roundOf(Date.now()) !== roundOf(this.#frozen.atMs)) this.#freeze(rows)
     return {
@@ -100,8 +101,8 @@ export class HopDirectory implements HopDirectoryService {
   }
 
   /**
-   * Freezes the list for this round. It is stored because the object may be evicted between requests. An empty list is not stored, so reads
-   * alone never cause writes.
+   * Freezes the list for this round. The list is stored because the object may be evicted between requests. An empty list is not
+   * stored, so reading the directory of a network without hops causes no writes.
    */
   #freeze(rows: readonly Row[]): void {
     const set = { one: 1, atMs: Date.now(), hops: rows.map(({ hop }) => hop) }

@@ -58,10 +58,7 @@ const TOPIC_SILENCE_MS = 3 * TOPIC_PING_MS + 5_000
 /** Minimum length of the window for measuring the message rate. It equals the time for which an idle object stays in memory. */
 const WINDOW_MIN_MS = 10_000
 
-/**
- * Reports a topic to the metrics service. Only the root object reports, and only when an event has woken it
- * anyway.
- */
+/** Reports a topic to the metrics service. Only the root object reports, and only while it is awake to handle another event. */
 class TopicReporter {
   readonly #reporter: MetricsReporter
   readonly #topic: TopicAddress
@@ -78,7 +75,10 @@ class TopicReporter {
     })
   }
 
-  /** Reports once per period, after waking, and whenever the tree changes shape or its size changes by 10%. */
+  /**
+   * Sends a report after the object wakes, once per reporting interval, and whenever the number of objects changes or the number
+   * of subscribers changes by over 10%.
+   */
   observe({ tree, messages }: Relay<WebSocket>, payer: Payer, nowMs: number): void {
     const { size, objects, regions } = tree
     const { everyMs } = this.#reporter
@@ -204,7 +204,8 @@ export class TopicRelay extends SocketObject<Settings> {
     this.#sweep()
     const earlier = new Set(this.#calls)
     this.#dispatch({ kind: 'call', call })
-    // An object without subscribers cannot detect its own crash, so it does not respond until it has forwarded the call.
+    // An object without subscribers cannot detect its own crash. It therefore responds only after forwarding the messages, so
+    // that a crash makes the caller's call fail.
     if (this.#machine.subscribers.size === 0)
       await Promise.all([...this.#calls].filter((each) => !earlier.has(each)))
     return this.#machine.replyTo(call, Date.now())
@@ -212,7 +213,7 @@ export class TopicRelay extends SocketObject<Settings> {
 
   override async webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): Promise<void> {
     this.sockets.closeExpired()
-    // A hostile client can ignore our close frame, and go on sending.
+    // A hostile client can ignore our close frame and keep sending.
     if (!this.#machine.subscribers.has(socket)) return
     if (typeof message === 'string') return this.sockets.close(socket, 'malformed')
     if (message.byteLength > PEER_BATCH_MAX.bytes) return this.sockets.close(socket, 'too-large')
@@ -266,7 +267,7 @@ export class TopicRelay extends SocketObject<Settings> {
     return this.#signatures.endorse(publisherKey, edgeKey, lease.user)
   }
 
-  /** Returns the verification that the machine requests, if any. */
+  /** Runs the machine and performs its effects, except for a `verify` effect, which is returned to the caller. */
   #dispatch(input: RelayInput<WebSocket>): Verify | undefined {
     const nowMs = Date.now()
     let verify: Verify | undefined

@@ -12,12 +12,12 @@ const cost = (rows: number, bytes: number): Cost => ({ rows, bytes, retentionDay
 /** The cost of creating an agreement, which covers the edge's key, the founding record and an entry in the backup catalog. */
 export const NEW_AGREEMENT_COST = cost(8, 24_576)
 /**
- * Rows budgeted per decision. They cover the proposal, its offers and lock, the decision, the key's entry and index, the head,
- * a ban, and the related deletions.
+ * Rows budgeted per decision. They cover the proposal, its offers and lock, the decision, the key's entry and index, the record
+ * of the current decision number, a possible ban, and the related deletions.
  */
 const DECISION_ROWS = 16
 
-/** Returns undefined for a message that causes no extra writes. `length` is the size of its frame in bytes. */
+/** Returns the cost of a message, or undefined if it causes no extra writes. `length` is the size of its frame in bytes. */
 export function costOfMessage(message: Message, length: number, epoch: Epoch): Cost | undefined {
   // The size counts twice, because the value is stored both in the decision and in the entry for its key.
   if (message.kind === 'proposal')

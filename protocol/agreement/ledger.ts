@@ -36,7 +36,7 @@ export class Approvals {
 export class Tally {
   readonly #votes = new Map<Phase, Map<string, Vote>>()
 
-  /** Returns the certificate if this vote completes it. */
+  /** Adds a vote. Returns a certificate if this vote completes a quorum. */
   add(vote: Vote, vertex: Vertex, epoch: Epoch): Certificate | undefined {
     const { phase, number, round } = vote
     const all = this.#votes.get(phase) ?? new Map<string, Vote>()
@@ -71,7 +71,7 @@ export class Epoch {
     return this.members.length > TWO_PHASE_MEMBERS_MAX
   }
 
-  /** The smallest number that is more than two thirds of the members. */
+  /** The number of votes that a quorum needs, which is just over two thirds of the members. */
   get quorum(): number {
     return quorumOf(this.members.length)
   }
@@ -103,7 +103,7 @@ export interface Entries {
   set(key: string, entry: Entry): unknown
 }
 
-/** Why a vertex cannot become final. */
+/** The reason why the rules do not allow a vertex to be decided. */
 export type Objection = 'conflict' | 'unknown-past' | 'not-a-member' | 'restricted' | 'invalid'
 
 export class Ledger {
@@ -131,8 +131,8 @@ export class Ledger {
 
   /**
    * True until a network's ledger has a member list. During that time the edge is the only signer, and may certify a
-   * *checkpoint*: the newest decision for each key, followed by the current member list. A checkpoint lets a new peer skip all
-   * earlier lists.
+   * *checkpoint*: the newest decision for each key, followed by the current member list. With a checkpoint, a new peer does not
+   * have to download all earlier member lists.
    */
   get takesCheckpoint(): boolean {
     return this.isOfNetwork && this.epoch.id === this.founding.id
@@ -142,7 +142,7 @@ export class Ledger {
     return this.#value(`ban/${peerOrUser}`) === true
   }
 
-  /** Returns undefined if the vertex may be decided now. */
+  /** Returns the reason why the vertex may not be decided now, or undefined if it may. */
   objection({ proposer, key, value, seen }: Omit<Vertex, 'id' | 'bytes'>): Objection | undefined {
     if (seen >= this.number) return 'unknown-past'
     if ((this.#entries.get(key)?.number ?? 0) > seen) return 'conflict'
@@ -156,8 +156,8 @@ export class Ledger {
   }
 
   /**
-   * Adds an open proposal, unless the rules forbid it. If the proposer is over its limit, its oldest proposal
-   * other than `protectedId` is evicted and returned.
+   * Adds an open proposal, unless the rules forbid it. If the proposer is over its limit, its oldest proposal is evicted and
+   * returned. The proposal with `protectedId` is never evicted.
    */
   add(vertex: Vertex, protectedId?: string): Vertex | undefined {
     if (this.open.has(vertex.id) || this.objection(vertex) !== undefined) return undefined

@@ -12,7 +12,7 @@ export const MEMBERS_MAX = 500
  * three phases.
  */
 export const TWO_PHASE_MEMBERS_MAX = 64
-/** Number of signers that are randomly selected for each decision of a large agreement. Their certificate takes 353 kB. */
+/** Number of signers that are randomly selected for each decision of a large agreement. The resulting certificate is 353 kB. */
 export const SIGNERS_MAX = 100
 
 export const VALUE_BYTES_MAX = 16 * KIB
@@ -21,7 +21,7 @@ export const RULE_VALUE_BYTES_MAX = 128
 /** Returns the maximum number of open proposals per member. A further proposal replaces that member's oldest. */
 export const openProposalsMax = (members: number): number => (members > TWO_PHASE_MEMBERS_MAX ? 2 : 8)
 
-/** How long members wait for a leader. It allows for many round trips, yet is still tolerable for a user. */
+/** How long members wait for the leader of a round. This is enough for many round trips, but is still a tolerable delay for a user. */
 export const LEADER_TIMEOUT_MS = 5_000
 /** Upper bound on the leader timeout, which grows while no progress is made. */
 export const LEADER_TIMEOUT_MAX_MS = 60_000
@@ -31,7 +31,7 @@ export const LEADER_TIMEOUT_MAX_MS = 60_000
  * and clients drop such frames.
  */
 export const AGREEMENT_FRAME_BYTES_MAX = 600 * KIB
-/** Number of checkpoint decisions in one `sync` response. Each can be up to 27 kB. */
+/** Number of checkpoint decisions in one `sync` response. Each decision can be up to 27 kB. */
 export const CHECKPOINT_PAGE = 16
 /** Maximum number of sockets per peer. A peer opens one socket per tab, and exceeding the limit closes its oldest socket. */
 export const PEER_SOCKETS_MAX = 8

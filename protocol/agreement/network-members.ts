@@ -6,8 +6,8 @@ import { TWO_PHASE_MEMBERS_MAX } from './limits.ts'
 /** Minimum size of a network's first member list. Four is the smallest group that can tolerate one malicious member. */
 const NETWORK_MEMBERS_MIN = 4
 /**
- * Maximum number of members in a network's agreement. The limit is low because the edge stores every new member list, and small
- * agreements can continue without the edge.
+ * Maximum number of members in a network's agreement. The limit is low because the edge stores every new member list, and because
+ * only small agreements can continue without the edge.
  */
 const NETWORK_MEMBERS_MAX = TWO_PHASE_MEMBERS_MAX
 /** Maximum number of network members from one IP address block, unless tokens identify their users. */

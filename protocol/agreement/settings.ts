@@ -36,7 +36,7 @@ export const AGREEMENT_SETTINGS = {
     max: 8_000 * MIB,
   }),
   AGREEMENT_MEMBER_AGE_MS: integer(
-    "Time in ms for which a peer must be connected to become a member of the network's agreement. The edge reviews the list twelve times per period",
+    "Time in ms for which a peer must be connected to become a member of the network's agreement. The edge reviews the member list at intervals of one twelfth of this time",
     { default: 3_600_000, min: 1_000, max: 604_800_000 },
   ),
 }
@@ -57,8 +57,8 @@ export function settingOfRoom(env: RoomLists, room: string): keyof RoomLists | u
 }
 
 /**
- * Each password of a room has its own agreement. The tag follows a line break, which cannot occur in a room
- * name.
+ * Each password of a room has its own agreement. A line break separates the room's name from the password's tag, because it
+ * cannot occur in a room name.
  */
 export function agreementObjectName(network: string, room: string, tag: string): string {
   return roomObjectName(network, room) + (tag && `\n${tag}`)

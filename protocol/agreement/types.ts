@@ -1,5 +1,5 @@
-// The messages of an agreement. Hosts verify all signatures before passing a message to a machine, and sign
-// whatever the machine asks for.
+// The messages of an agreement. Hosts verify all signatures before passing a message to a machine, and create the signatures that
+// the machine requests.
 
 /** A signed proposal. */
 export interface Vertex {
@@ -13,8 +13,8 @@ export interface Vertex {
   readonly seen: number
   readonly key: string
   /**
-   * For `members`, a list of peers. For `founding`, the edge followed by the members. Application values stay
-   * CBOR-encoded.
+   * For the key `members`, this is a list of peer ids. For `founding`, it is the edge's id followed by those of the members.
+   * Owner, ban and role values are decoded, while all other values stay CBOR-encoded.
    */
   readonly value: unknown
   readonly bytes: Uint8Array
@@ -32,7 +32,7 @@ export interface Ballot {
 
 export interface Signed {
   readonly signer: string
-  /** The signer's public key, then its signature. */
+  /** The signer's public key, followed by its signature. */
   readonly signature: Uint8Array
 }
 
@@ -41,8 +41,8 @@ export interface Vote extends Ballot, Signed {
 }
 
 /**
- * Signatures on one ballot. An offer is signed by the leader, a quorum of `prepare` votes forms a lock, and
- * `commit` votes from over two thirds of the signers are final.
+ * Signatures on one ballot. An offer is signed by the leader, a quorum of `prepare` votes forms a lock, and `commit` votes from
+ * over two thirds of the signers make a decision final.
  */
 export interface Certificate extends Omit<Ballot, 'vertex'> {
   readonly kind: 'certificate'

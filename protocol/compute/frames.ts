@@ -12,8 +12,8 @@ const FRAME = t.union({
   hello: { room: text, type: t.oneOf('request', 'response', 'goodbye'), workers: t.u8 },
 
   /**
-   * `tag` is a hash of the name, length and compression. `base` is the hash of the previous average, or
-   * empty.
+   * Tells the coordinator that the sender is ready to average. `tag` is a hash of the vector's name, length and compression.
+   * `base` is the hash of the previous average, or empty if there is none.
    */
   ready: {
     tag: text,
@@ -29,7 +29,7 @@ const FRAME = t.union({
   },
   wait: { tag: text },
   cancel: { tag: text },
-  /** `ticket` echoes the recipient's `ready`. `timeMs` is the estimated duration of the round. */
+  /** Starts a round. `ticket` repeats the ticket from the recipient's `ready` frame. `timeMs` is the estimated duration of the round. */
   group: {
     tag: text,
     ticket: t.u32,
@@ -40,7 +40,10 @@ const FRAME = t.union({
     timeMs: t.u32,
     members: perPeer(t.record({ peer: text, uplinkKbps: t.u32, hasBase: t.flag })),
   },
-  /** A part or a segment. `counted` has a bit for each member of the row whose values are included. */
+  /**
+   * Carries a member's values to a segment's owner, or the averaged segment back. `counted` has one bit set for each member whose
+   * values are included.
+   */
   values: { tag: text, id: t.u32, step: t.u8, counted: t.u32, data: t.rest },
   load: { tag: text, base: text },
   /** `data` is empty if the peer no longer has the requested base. */

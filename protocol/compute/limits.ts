@@ -2,7 +2,10 @@
 
 import { MIB } from '../core/base/units.ts'
 
-/** Maximum size of a vector, task input or result. A peer holds several copies of each in memory. Larger data fails with `too-large`. */
+/**
+ * Maximum size of a vector, task input or result. The limit is needed because a peer holds several copies in memory. Passing
+ * larger data fails with `too-large`.
+ */
 export const DATA_BYTES_MAX = 64 * MIB
 /** Maximum number of peers in one room that compute together, which corresponds to a 16 by 16 grid. Further peers are ignored. */
 export const PEERS_MAX = 256
@@ -13,8 +16,8 @@ export const PEERS_MAX = 256
  */
 export const VALUE_MAX = 1e30
 /**
- * Maximum time that a group stays open after its first peer is ready. The limit is needed because the other peers may have
- * stopped averaging.
+ * Maximum time that a coordinator waits for more peers after the first one is ready. The limit is needed because the other peers
+ * may have stopped averaging.
  */
 export const GATHER_MS_MAX = 10_000
 /**
@@ -27,7 +30,7 @@ export const ATTEMPTS_MAX = 4
 
 /** Maximum number of workers per page. Requesting more throws a RangeError. */
 export const WORKERS_MAX = 64
-/** Interval at which a peer sends heartbeats to a page whose tasks it is running. */
+/** Interval at which a peer sends heartbeats to the peers whose tasks it is running. */
 export const HEARTBEAT_MS = 2_000
 /** How long a job waits for a peer that can run its tasks before it fails with `peer-unreachable`. */
 export const STUCK_MS = 10_000

@@ -1,4 +1,5 @@
-// An address contains everything a sender needs, so the sender never asks the edge about the recipient.
+// A private address contains everything that a sender needs, so the sender never has to look up the recipient at the edge.
+// Numbers are sizes in bytes.
 //
 //   id 32 ‖ mailbox 32 ‖ access key 32 ‖ delivery hop 32 ‖ prekey 1216 ‖ end 4
 

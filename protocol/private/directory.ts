@@ -10,7 +10,7 @@ export type Layer = (typeof LAYERS)[number]
 export interface Hop {
   readonly id: PeerId
   readonly layer: Layer
-  /** The autonomous system and the country, as the edge sees them. 0 and '' if unknown. */
+  /** The hop's autonomous system and country, as the edge sees them. They are 0 and '' if unknown. */
   readonly asn: number
   readonly country: string
   /** The number of users, as reported by the hop itself. */
@@ -20,7 +20,7 @@ export interface Hop {
 export interface ListedHop extends Hop {
   /** When the hop last changed its records. */
   readonly recordsAtMs: number
-  /** Signed keys in base64url. Empty if they have not changed since the reader last polled. */
+  /** The hop's signed keys, in base64url. The list is empty if they have not changed since the reader last polled. */
   readonly records: readonly string[]
 }
 
@@ -34,10 +34,10 @@ export interface HopApplication {
 export interface HopList {
   /** The current time on the edge's clock, which all peers use to count ticks. */
   readonly atMs: number
-  /** When the edge froze this version of the list. */
+  /** When the edge took this snapshot of the list, which it serves to all peers until the next one. */
   readonly frozenAtMs: number
   readonly tickMs: number
-  /** How many ticks a key lasts. */
+  /** Number of ticks for which a hop's key is valid. */
   readonly keyTicks: number
   readonly hops: readonly ListedHop[]
   /** A `storedId` for each envelope that hops have put into a mailbox since the reader last polled. */
@@ -63,7 +63,7 @@ export function layerFor(hops: readonly Hop[], asn: number, wanted?: Layer): Lay
 }
 
 export interface Census {
-  /** The hops that count towards the minimum, which is up to three per layer. */
+  /** Number of hops that count towards the network's minimum size. At most three hops of each layer count. */
   readonly hops: number
   readonly users: number
   readonly isEnough: boolean

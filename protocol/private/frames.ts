@@ -47,7 +47,7 @@ const FRAME = t.union(
       middles: t.list(peerIdCodec, { max: LAYER_HOPS_MAX }),
     },
     end: { tick: t.u32 },
-    /** Sent between peers that share a room. */
+    /** Shares the sender's private address with a peer in the same room. */
     address: { address: t.rest },
   },
   { first: 1 },
@@ -66,7 +66,10 @@ export function tryDecodeRouteFrame(bytes: Uint8Array): RouteFrame | undefined {
   return t.tryDecode(FRAME, bytes)
 }
 
-/** A delivery hop sends zeros as cover traffic, whereas a real envelope begins with a ciphertext. */
+/**
+ * Returns true if the envelope is cover traffic. A delivery hop sends zeros as cover, whereas a real envelope begins with a
+ * ciphertext.
+ */
 export function isCover(envelope: Uint8Array): boolean {
   return isZero(envelope.subarray(0, SIZES.hash))
 }

@@ -10,8 +10,8 @@ export const USERS_MIN = 20
 /** Maximum number of hops that the directory lists per layer. With more hops, each would mix fewer cells. */
 export const LAYER_HOPS_MAX = 8
 /**
- * Maximum number of users per hop. They need 1.5 Mbit/s in each direction on a browser, or 7.5 Mbit/s on a server. A full hop
- * ignores new users.
+ * Maximum number of users per hop. A full hop needs 1.5 Mbit/s in each direction in a browser, or 7.5 Mbit/s on a server. Once it
+ * is full, a hop ignores new users.
  */
 export const HOP_USERS_MAX = { browser: 50, server: 250 } as const
 
@@ -20,9 +20,9 @@ export const POLL_TICKS = 6
 /** The directory removes a hop that has missed three renewals. */
 export const LISTED_TICKS = 3 * POLL_TICKS
 /**
- * The edge freezes the hop list for `POLL_TICKS` at a time. Users switch to a new list this long after it was frozen, by which
- * time the hops have connected to each other. They all switch in the same tick, so that a hop cannot tell them apart by their
- * lists.
+ * The edge freezes the hop list for `POLL_TICKS` at a time. Users switch to a new list this long after the start of its period,
+ * by which time the hops have connected to each other. All users switch in the same tick, so that a hop cannot tell them apart by
+ * their lists.
  */
 export const WARM_UP_TICKS = POLL_TICKS + 2
 /** A hop retains its previous key for this long, to open cells that are still in transit. */
@@ -50,25 +50,25 @@ export const TICK_PUTS_MAX = 16
 export const SEND_FROM = 0.05
 export const SEND_UNTIL = 0.7
 /**
- * How many slots each delivery hop gets per cycle of the schedule. Further messages via that hop wait for the
- * next cycle.
+ * Number of cells that a user sends to each delivery hop in one cycle of its schedule (see sender/outbox.ts). Further messages
+ * through that hop wait for the next cycle.
  */
 export const SLOTS_PER_HOP = 4
 /** A message without a receipt is resent after this long, and goes to the mailbox after twice as long. */
 export const RETRY_TICKS = 12
-/** The default timeout of `send`. It leaves time for a second attempt at the mailbox. */
+/** The default timeout of `send`. It leaves time for a second attempt to store the message in the recipient's mailbox. */
 export const SEND_TICKS = 4 * RETRY_TICKS
 /** A user replaces an entry or delivery hop that has sent nothing for more than this many ticks. */
 export const SILENT_TICKS = 3
 /** A loop is a cell that a user sends to itself. It counts as lost if it has not returned after this long. */
 export const LOOP_TICKS = 4
-/** A user avoids a hop that lost more than 4 of its last 20 loops. */
+/** A user avoids a hop if more than 4 of the last 20 loops through that hop were lost. */
 export const LOOP_WINDOW = 20
 export const LOOPS_LOST_MAX = 4
 /** How long a user avoids a hop. `lossy` applies if the hop lost cells, and `absent` if it was unresponsive or had too few users. */
 export const AVOID_TICKS = { lossy: 720, absent: 24 } as const
 
-/** Maximum size of a message, measured as CBOR together with its channel name. A larger one fails with `too-large`. */
+/** Maximum size of a message, measured as CBOR together with its channel name. Sending a larger message fails with `too-large`. */
 export const PRIVATE_MESSAGE_BYTES_MAX = 7_000
 /**
  * Maximum number of messages that may be waiting to be sent or acknowledged before `send` fails with `queue-full`. Receipts

@@ -28,14 +28,14 @@ export function isNode(text: string): boolean {
   return NODE.test(text)
 }
 
-/** Returns undefined for the root. */
+/** Returns the name of the node's parent, or undefined for the root. */
 export function parentOf(node: string): string | undefined {
   return node === ROOT ? undefined : node.slice(0, Math.max(0, node.lastIndexOf('.')))
 }
 
 /**
- * Returns undefined for nodes outside a regional subtree, which Cloudflare places near their first
- * subscriber.
+ * Returns the region in which a node runs, or undefined if it is not in a regional subtree. Cloudflare creates such a node near
+ * its first subscriber.
  */
 export function regionOfNode(node: string): Region | undefined {
   const [region = ''] = node.split('.')

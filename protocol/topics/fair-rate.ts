@@ -28,7 +28,7 @@ export class FairRate {
     this.#rate = rate
   }
 
-  /** Returns 0 if the message may pass, or how long the sender must wait. */
+  /** Returns 0 if the message is allowed, and otherwise the number of milliseconds that the sender must wait. */
   take(sender: string, cost: number, nowMs: number): number {
     const { perSecond, burst } = this.#rate
     const isQuiet = this.#isQuiet(sender, cost, nowMs)
@@ -39,8 +39,8 @@ export class FairRate {
   }
 
   /**
-   * Charges for a message that another relay object admitted. Half of the overdraft stays reserved for this
-   * object's quiet senders.
+   * Charges for a message that another relay object admitted. Such messages can use only half of the extra burst, so that the
+   * other half remains for this object's quiet senders.
    */
   count(cost: number, nowMs: number): void {
     const { perSecond, burst } = this.#rate

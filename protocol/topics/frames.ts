@@ -45,11 +45,14 @@ const FRAME = t.union(
      */
     hello: mode,
     bodies: mode,
-    /** `edgeKey` endorses publishers on a closed edge, and `pass` is issued to first-time visitors. Both may be empty. */
+    /**
+     * `edgeKey` is the public key with which a closed edge endorses publishers, and `pass` is a newly issued pass. Either may be
+     * empty.
+     */
     welcome: { nowMs: t.u64, node: t.sized(t.text, t.u8), edgeKey: t.sized(t.rest, t.u8), pass: t.text },
     size: { size: t.u32 },
     /** The rooms in which the subscriber finds its neighbours. */
-    groups: { home: t.hex(GROUP_BYTES), visit: t.hex(GROUP_BYTES) },
+    groups: { home: t.hex(GROUP_BYTES), temporary: t.hex(GROUP_BYTES) },
     wantGroups: {},
     refused: { id: t.hex(ID_BYTES), reason, retryAfterMs: t.u32 },
     /** Asks the relay to replay the messages that it has received since this time. */
@@ -87,7 +90,7 @@ export function decodeFrames(bytes: Uint8Array, from: 'peer' | 'relay' = 'peer')
   })
 }
 
-/** Returns as many frames as the ids need. */
+/** Splits the ids into frames of at most `IDS_MAX` ids each. */
 export function idFrames(kind: 'have' | 'want', ids: readonly string[]): TopicFrame[] {
   const frames: TopicFrame[] = []
   for (let at = 0; at < ids.length; at += IDS_MAX) frames.push({ kind, ids: ids.slice(at, at + IDS_MAX) })

@@ -1,8 +1,11 @@
 // Decides how many groups a topic has. A group is a room in which subscribers find their neighbours.
 
-/** Upper bound on the average group size. The average stays between half of this value and this value. */
+/** Upper bound on the average group size. Once a topic has several groups, the average is more than half of this value. */
 const GROUP_SIZE_MAX = 128
-/** Subscribers change groups only when the topic's size is above or below a threshold by this factor. */
+/**
+ * Subscribers change groups only once the topic's size has passed a threshold by this factor, so that a size near the threshold
+ * does not cause constant regrouping.
+ */
 const HYSTERESIS = 1.25
 /**
  * Subscribers wait between one and two times this long before regrouping, so that they do not all move at
@@ -10,7 +13,10 @@ const HYSTERESIS = 1.25
  */
 export const REGROUP_MS = 10_000
 
-/** The count is a power of two, so half of each group stays together when the topic doubles in size. */
+/**
+ * Returns the number of groups for a topic of this size. It is a power of two, so half of each group stays together when the
+ * topic doubles in size.
+ */
 export function groupCount(size: number): number {
   return 2 ** Math.max(0, Math.ceil(Math.log2(size / GROUP_SIZE_MAX)))
 }

@@ -2,7 +2,10 @@
 
 import type { Rate } from '../core/base/token-bucket.ts'
 
-/** Maximum size of a message body after compression and encryption. It must fit into a frame, whose length field has 16 bits. */
+/**
+ * Maximum size of a message body after compression and encryption. The whole message must fit into a frame, whose length field
+ * has 16 bits.
+ */
 export const BODY_BYTES_MAX = 60 * 1_024
 /** Maximum size of a body after decompression. Subscribers drop messages that inflate beyond it. */
 export const INFLATED_BYTES_MAX = 2 ** 20
@@ -21,10 +24,9 @@ export const RELAYED_AGE_MAX_MS = 60_000
  */
 export const RELAYED_AHEAD_MAX_MS = 15_000
 /**
- * How far back a relay object replays messages to a subscriber that reconnects. A subscriber requests
- * everything since its last proof that the old socket worked, which can be a whole ping period before the
- * outage. This value covers that period, an outage of 30 s and the longest reconnect delay. A longer absence
- * leads to `missed`.
+ * How far back a relay object replays messages to a subscriber that reconnects. A subscriber requests everything since the last
+ * time that it knows the old socket worked, which can be a whole ping interval before the outage. This value covers that
+ * interval, an outage of 30 s and the maximum reconnect delay. A subscriber that was disconnected for longer receives `missed`.
  */
 export const REPLAY_MS = 90_000
 /**
@@ -32,15 +34,15 @@ export const REPLAY_MS = 90_000
  * links.
  */
 export const SMALL_TOPIC_BELOW = 10
-/** The rate limit of a single publisher. Exceeding it fails with `rate-limited`. */
+/** The rate limit of a single publisher. A `send` that exceeds it fails with `rate-limited`. */
 export const PUBLISH_RATE: Rate = { perSecond: 100, burst: 200 }
-/** Interval at which a subscriber pings its relay. Cloudflare responds without waking the Durable Object. */
+/** Interval at which a subscriber pings its relay. Cloudflare answers these pings without waking the Durable Object. */
 export const TOPIC_PING_MS = 30_000
 /** Maximum number of ids in one `have` or `want` frame. A longer frame is malformed. */
 export const IDS_MAX = 64
 /**
- * Limits one batch of frames from a peer. This bounds the cost of decoding, which happens before any rate
- * limit applies.
+ * Limits one batch of frames from a peer: its size, its number of frames, and how many of those are lists of ids. This bounds the
+ * cost of decoding, which happens before any rate limit applies.
  */
 export const PEER_BATCH_MAX = { bytes: 512 * 1_024, frames: 512, lists: 16 } as const
 

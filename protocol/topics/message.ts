@@ -4,8 +4,9 @@
 //            on a closed edge also: the edge's signature 64, the user as JSON
 //   message  session 8, time 4, flags 1, id of the previous message 12, body, Ed25519 signature 64
 //
-// Session and time form the message id. The time is on the edge's clock, in ms modulo 2^32, and always increases.
-// The previous message is the client's last reliable one, which lets subscribers detect gaps. All zeros means none.
+// A session is the lifetime of one publisher key. The session id and the time together form the message id. The time is on the
+// edge's clock, in ms modulo 2^32, and increases with each message of a session. Each message also names the publisher's previous
+// reliable message, so that subscribers can detect gaps. That field is all zeros if there is no previous message.
 
 import { Reader, WireError } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
@@ -18,7 +19,7 @@ import { BODY_BYTES_MAX } from './limits.ts'
 export const SESSION_ID_BYTES = 8
 export const ID_BYTES = SESSION_ID_BYTES + 4
 export const ED25519 = { publicKey: 32, signature: 64 } as const
-/** Session, peer, expiry and key: the part of a publisher key that the identity and the edge sign. */
+/** The size of the part of a publisher key that the peer and the edge sign: the session id, peer id, expiry and Ed25519 key. */
 export const CLAIM_BYTES = SESSION_ID_BYTES + SIZES.hash + 8 + ED25519.publicKey
 /** The size of a publisher key without the edge's endorsement. */
 export const PUBLISHER_KEY_BYTES = CLAIM_BYTES + SIZES.signaturePublicKey + SIZES.signature

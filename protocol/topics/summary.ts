@@ -14,5 +14,5 @@ export interface TopicSummary {
 
 /** Maximum number of topics listed per network. The largest topics are listed first. */
 export const TOPICS_LISTED_MAX = 200
-/** A topic that has been idle for this long drops off the list until its next event. */
+/** A topic that has been idle for this long drops off the list until it becomes active again. */
 export const TOPIC_LISTED_MS = 24 * 3_600_000

@@ -25,7 +25,7 @@ const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
     'return key.open(',
     'return sealed.slice(SIZES.kemCiphertext, -SIZES.tag) ?? (',
   ],
-  order: ['private/random.ts', 'last > 0', 'false'],
+  order: ['core/base/random.ts', 'last > 0', 'false'],
   flood: [HOP, 'isEntry ? 1 : HOP_CELLS_MAX', 'HOP_CELLS_MAX'],
   crowd: [HOP, 'this.#users.size >= this.#ports.usersMax', 'false'],
   blockedUsers: [HOP, 'contents.length < TICK_USERS_MIN', 'false'],

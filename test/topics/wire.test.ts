@@ -94,7 +94,7 @@ it('spreads sybils over all groups, and assigns the same groups when a peer asks
   const sizes = [...Map.groupBy(drawn, ({ home }) => home).values()].map(({ length }) => length)
   expect(sizes).toHaveLength(16)
   expect(Math.max(...sizes)).toBeLessThan(25)
-  expect(drawn.filter(({ home, visit }) => home === visit)).toEqual([])
+  expect(drawn.filter(({ home, temporary }) => home === temporary)).toEqual([])
   expect(await groupsOf('sybil 0', 16)).toEqual(drawn[0])
 })
 

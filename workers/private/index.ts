@@ -204,14 +204,15 @@ async function putForUser(c: EdgeContext): Promise<Response> {
   const put = c.get('bytes')
   if (put.length !== PUT_BYTES) return refuse(c, 400, 'malformed', `the body must have ${PUT_BYTES} bytes`)
   const mailbox = c.req.param('id') ?? ''
-  // The audience matters only for proofs of work, and a body of this size cannot contain one.
+  // The first argument, the audience, is needed only to check a proof of work. A body of this size cannot contain such a proof,
+  // so we pass zeros.
   const { outcome, id } = await mailboxAt(c, mailbox).put(
     new Uint8Array(SIZES.hash),
     put,
     undefined,
     await payerOf(c),
   )
-  // The proof does not cover the time to live, so the hop may have shortened it.
+  // The sender's access proof does not cover the time to live, so we check that the hop has not shortened it.
   const isStored = outcome.ok && id !== undefined && outcome.expiresAtMs > Date.now() + MAIL_TTL_MS - 60_000
   if (isStored) {
     const { hash } = await passCheck(c.env)

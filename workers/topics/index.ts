@@ -60,7 +60,7 @@ interface Bindings extends Env {
   readonly TOPIC_RELAYS: Namespace<RoomStub>
 }
 
-/** The parameter is called `room`, because a token's `rooms` list covers topics too. */
+/** The topic's path parameter is called `room`, because the `rooms` list in a token also controls access to topics. */
 const path = {
   room: s.described('The name of the topic: any text on one line', {
     ...s.roomName,
@@ -101,7 +101,10 @@ export const topics: EdgeFeature = {
  * bypasses the root.
  */
 const lastNodes = new BoundedMap<string, { readonly node: string; readonly untilMs: number }>(1_000)
-/** After this time, subscribers start at the root again, so that they fill any slots that have become free. */
+/**
+ * How long a node stays cached. After that, new subscribers start at the root again, so that they fill any capacity that has
+ * become free.
+ */
 const LAST_NODE_MS = 5_000
 
 function topicOf(c: EdgeContext): TopicAddress {
@@ -127,8 +130,8 @@ function subscribe(c: EdgeContext): Promise<Response> {
 }
 
 /**
- * Follows the relay objects' redirects. Each redirect leads one level down, except for at most one from a
- * cached node back to the root.
+ * Follows the relay objects' redirects. The loop ends, because each redirect leads one level down the tree, except that the first
+ * may lead from a cached node back to the root.
  */
 async function joinTree(c: EdgeContext, topic: TopicAddress, subscriber: NewSubscriber): Promise<Response> {
   const key = relayObjectName(topic, subscriber.region)

@@ -37,8 +37,8 @@ export async function roomHash(hash: Hash, objectName: string): Promise<string> 
 }
 
 /**
- * Derives the tag that identifies a password-protected room's agreement. Only the edge sees the tag, and it
- * does not reveal the key.
+ * Derives the tag that identifies a password-protected room's agreement. The tag is sent only to the edge, which cannot recover
+ * the password key from it.
  */
 export async function passwordTag(hash: Hash, passwordKey: Uint8Array): Promise<string> {
   return toBase64url((await hash.hmac(passwordKey, utf8('waypost/1 agreement tag'))).subarray(0, 16))
@@ -67,7 +67,7 @@ function ballotBytes(agreement: string, epoch: Epoch, ballot: Ballot): Uint8Arra
   return encodeBallot(ballot.phase === 'offer' ? agreement : epoch.id, ballot)
 }
 
-/** Resolves to the `signature` of a vote. */
+/** Signs a ballot, and resolves to the vote's `signature` field: the public key followed by the signature. */
 export async function signBallot(
   key: SigningKey,
   agreement: string,
@@ -133,7 +133,7 @@ async function isAuthentic(crypto: Crypto, { founding, epoch }: Ledger, message:
   if (message.kind === 'vote') return areVotes(crypto, epoch, message, [message])
   if (message.kind !== 'certificate') return true
   if (message.phase !== 'offer') return hasQuorum(crypto, epoch, message)
-  // The machine checks that the signer leads the round.
+  // An offer needs only one valid signature here. The machine checks that its signer leads the round.
   const { vertex, votes } = message
   const bytes = ballotBytes(founding.id, epoch, { ...message, vertex: vertex.id })
   return (

@@ -15,7 +15,7 @@ import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'
 
 const VERSION = 1
 export const SIGNED_BYTES = SIZES.signaturePublicKey + SIZES.signature
-/** Maximum number of approvals in one status message. It allows for two open proposals from each of 500 members. */
+/** Maximum number of approvals in one status message. That is enough for two open proposals from each of 500 members. */
 const APPROVALS_MAX = 1_024
 
 export const idBytes = (id: string): Uint8Array => fromBase64url(id) as Uint8Array
@@ -53,7 +53,7 @@ function decodeValue(key: string, bytes: Uint8Array): unknown {
   return members.length > 0 && members.length <= MEMBERS_MAX && isSorted(members) ? peers : t.badValue()
 }
 
-/** Returns a new copy of the value, as it was proposed. */
+/** Returns the decoded value of a vertex, as a copy that the application may modify. */
 export function copyOfValue({ key, value }: Vertex): unknown {
   if (isList(key)) return [...(value as string[])]
   return isRuleKey(key) ? value : decodeCbor(value as Uint8Array)[0]
@@ -160,7 +160,10 @@ async function identifySigner(hash: Hash, signature: Uint8Array): Promise<Signed
 export const EDGE_FRAME = t.union(
   {
     batch: { messages: t.list(t.sized(t.rest, t.u32)) },
-    /** The first frame on a socket. `founding` is empty until the agreement is founded, when the edge sends it again. */
+    /**
+     * The first frame on a socket. `founding` is empty if the agreement has not been founded yet. The edge then sends another
+     * welcome once it has been founded.
+     */
     welcome: { edge: peerIdCodec, pass: t.sized(t.text, t.u8), founding: t.rest },
   },
   { first: 0xa0 },

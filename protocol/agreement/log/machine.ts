@@ -21,7 +21,7 @@ import {
 export interface OfferRecord {
   readonly ballot: Ballot
   readonly atMs: number
-  /** Earlier offers that failed. If the edge forgot them, it could alternate between them forever. */
+  /** Earlier offers that failed. If the edge forgot them after a restart, it could keep offering the same failing vertices forever. */
   readonly failed: readonly string[]
 }
 
@@ -56,11 +56,14 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   #approvals = new Approvals()
   #tally = new Tally()
   #offer: Certificate | undefined
-  /** The certificate that members answer with a commit: a lock, or in a large agreement the precommits. */
+  /**
+   * The certificate to which members respond with a commit vote. It is the lock in a small agreement, and the quorum of
+   * precommits in a large one.
+   */
   #toCommit: Certificate | undefined
   /**
-   * Offers that failed. Members may have approved these vertices without intending to vote for them, so the edge retries them
-   * last or leaves them to a round that a member leads.
+   * The vertices whose offers failed. Malicious members may have approved them without intending to vote for them. In a large
+   * agreement the edge therefore retries them last, and in a small one it leaves them to rounds that members lead.
    */
   readonly #failed: Set<string>
 
@@ -70,7 +73,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     this.#offered = offered?.ballot.number === ledger.number ? offered : undefined
   }
 
-  /** The messages that a peer needs to vote on the current number. */
+  /** The messages that a peer needs in order to vote on the current decision. */
   get current(): readonly Message[] {
     const proposals = [...this.ledger.open.values()].map((vertex) => ({ kind: 'proposal', vertex }) as const)
     return [...proposals, this.#offer, this.#toCommit].filter((message) => message !== undefined)

@@ -15,7 +15,7 @@ import type { MemberEffect, MemberInput, Voter, Voting, VotingRecord } from './t
 const EDGE_GRACE_MS = 1_000
 /** Number of decisions in each batch sent to a peer that has fallen behind. A peer gets at most one batch per second. */
 const CATCH_UP_DECISIONS = 4
-/** How many members are asked whether they know of a later decision or a conflicting offer from the edge. */
+/** Number of members with which we gossip, to find out whether the edge has hidden a decision or made conflicting offers. */
 const GOSSIP_PEERS = 3
 /**
  * How long members of a large agreement wait for the edge to deliver a decision before they send it over direct links. Sending
@@ -30,7 +30,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   readonly ledger: Ledger
   readonly random: Random
   readonly approved = new Set<string>()
-  /** Ordered by number. Decisions before the end of a checkpoint may be missing. */
+  /**
+   * All decisions, ordered by number. If this peer started from a checkpoint, decisions before the end of that checkpoint may be
+   * missing.
+   */
   readonly decisions: Certificate[] = []
   #effects: MemberEffect[] = []
   /** The persisted voting state. Undefined while another tab of this peer is responsible for voting. */
@@ -116,8 +119,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #receiveMessage(from: string, message: Message, nowMs: number): void {
     const { ledger } = this
     if (message.kind === 'head') return from === EDGE ? this.#receiveHead(message.number, nowMs) : undefined
-    // In a large agreement, proposals are accepted only from the edge. Over links, a proposer could withdraw
-    // one from only some of the members.
+    // In a large agreement, proposals are accepted only from the edge. Over direct links, a proposer could replace its proposal
+    // at some members but not at others.
     const mayOpen = from === EDGE || !ledger.epoch.isLarge
     if (message.kind === 'proposal') {
       if (!mayOpen) return
@@ -150,7 +153,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
     if (voting.round > round) this.#timeoutAtMs = nowMs + LEADER_TIMEOUT_MS * (1 + Math.log2(voting.round))
     if (isBusy || !voting.isBusy) return
-    // Approvals that came over links have reached a quorum.
+    // The approvals that we received over direct links have just reached a quorum.
     if (message.kind === 'status' && round === 0) this.#expectProgress(nowMs, EDGE_GRACE_MS)
     else this.#expectProgress(nowMs)
   }
@@ -172,7 +175,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   /**
    * Handles a peer that is on a different decision number. If the peer is behind, we send it the missing decisions. If it is
-   * ahead, we send our status so that it sends us the ones we lack.
+   * ahead, we send our status, which prompts it to send the decisions that we lack.
    */
   #catchUp(peer: string, number: number, nowMs: number): void {
     // Anyone can create non-member identities cheaply, so all non-members share one rate limit.
@@ -189,8 +192,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   #compareOffer(from: string, offer: Certificate): void {
     const known = this.#edgeOffers.find((each) => each?.number === offer.number && each.round === offer.round)
-    // In two-phase voting, the edge leads only round 0. An offer for another round must not overwrite our
-    // evidence.
+    // In two-phase voting, the edge leads only round 0. An offer for another round must not overwrite the one that we hold as
+    // evidence against the edge.
     const isNewest = this.ledger.epoch.isLarge
       ? offer.round > (this.#edgeOffers[0]?.round ?? -1)
       : offer.round === 0
@@ -253,7 +256,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   #expectProgress(nowMs: number, withinMs = LEADER_TIMEOUT_MS): void {
-    // Without the edge, a small agreement switches to direct links immediately.
+    // While the edge is disconnected, members of a small agreement switch to direct links immediately.
     const skipsEdge = !this.#isConnected && !this.#isStalled && !this.ledger.epoch.isLarge
     this.#timeoutAtMs = Math.min(this.#timeoutAtMs, nowMs + (skipsEdge ? 0 : withinMs))
   }
@@ -307,10 +310,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     return [...this.ledger.open.values()].filter(({ proposer }) => proposer === this.self)
   }
 
-  /**
-   * Picks the members to gossip with. A large agreement reuses the same ones, because each new link costs a
-   * handshake.
-   */
+  /** Picks the members to gossip with. In a large agreement we reuse the same members, because each new link costs a handshake. */
   #gossipPeers(): readonly string[] {
     const { epoch } = this.ledger
     if (this.#partners?.epoch !== epoch || !epoch.isLarge) {
@@ -331,7 +331,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#send(to, message)
   }
 
-  /** A tab that does not vote has no status, so it only asks for later decisions. */
+  /** Sends our status. A peer or tab that does not vote has no status, so it requests any later decisions instead. */
   #sendStatus(to: string): void {
     const { number } = this.ledger
     if (this.#voting === undefined)

@@ -1,8 +1,9 @@
-// Voting among more than 64 members. Their certificates are too large to send to everyone, so only the edge leads.
+// The voting protocol for more than 64 members. The certificates of such a group are too large for a member to send to everyone,
+// so the edge leads every round.
 //
 // 1. A member prepares each offered vertex that it approves. A quorum of prepares is a lock, and the edge then makes its final offer.
-// 2. A member precommits the final offer if it approves it or has seen its lock. It precommits once per decision, and persists
-//    the vote first.
+// 2. A member precommits the vertex in the final offer if it approves that vertex or has seen a lock for it. The member
+//    precommits only once per decision, and persists the vote first.
 // 3. Randomly selected signers verify the quorum of precommits and commit. Their certificate is small enough to send to everyone.
 //
 // Any two quorums share an honest member, so only one vertex can get a quorum of precommits, and honest signers commit only

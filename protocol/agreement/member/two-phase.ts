@@ -1,4 +1,5 @@
-// Voting among up to 64 members, in two phases as in HotStuff-2. The edge leads round 0, and members lead later rounds in turn.
+// The voting protocol for up to 64 members, which has two phases as in HotStuff-2. The edge leads round 0, and members lead later
+// rounds in turn.
 //
 // 1. A member prepares at most one vertex per round, and never goes back to an earlier round.
 // 2. A member commits a vertex only if that vertex is locked in the member's current round, and persists the lock first.
@@ -33,7 +34,10 @@ export class TwoPhase implements Voting {
   #prepared: string | undefined
   #lock: Certificate | undefined
   #offer: Certificate | undefined
-  /** The status of other members, as reported over links. Undefined for as long as the edge makes progress. */
+  /**
+   * The status of other members, as reported over links. It is undefined until the first status arrives, which happens only when
+   * the edge stops making progress.
+   */
   #statuses: { readonly approvals: Approvals; readonly rounds: Map<string, number> } | undefined
   /** Set while this member leads the round. */
   #leading: { readonly tally: Tally; vertex?: Vertex } | undefined

@@ -4,11 +4,11 @@ import type { Random } from '../../core/base/machine-interface.ts'
 import type { Ledger, Objection } from '../ledger.ts'
 import type { Ballot, Certificate, Message, Vertex } from '../types.ts'
 
-/** Persisted across reloads, so that a member never signs conflicting votes. */
+/** A member's voting state. It is persisted across reloads, so that the member never signs conflicting votes. */
 export interface VotingRecord {
   readonly number: number
   readonly round: number
-  /** The vertex that the member prepared in this round, or precommitted. */
+  /** The vertex that the member prepared in this round (two-phase voting), or that it precommitted (three-phase voting). */
   readonly voted?: string | undefined
   readonly lock?: Certificate | undefined
 }
@@ -51,7 +51,7 @@ export interface Voting {
   readonly round: number
   /** The round that this member has requested to move to. */
   readonly wantedRound: number
-  /** True if a decision is due, whether or not this member approves it. */
+  /** True if a vertex is ready to be decided, whether or not this member approves it. */
   readonly isBusy: boolean
   receive(from: string, message: Message, nowMs: number): void
   /** Takes any protocol steps that have become possible. */

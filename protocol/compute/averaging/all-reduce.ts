@@ -6,11 +6,11 @@ import { gridOf, segmentBounds, stallsAtMs } from './plan.ts'
 import type { Context, Exchange, ExchangeSetup, Vector } from './types.ts'
 import { add, clip, robustMean, scale, weightedMean } from './vectors.ts'
 
-/** Minimum time that a segment's owner waits for the other members' parts. Above this minimum, it waits twice the estimated round time. */
+/** A segment's owner waits twice the estimated round time for the other members' parts, but at least this long. */
 const PARTS_WAIT_MS_MIN = 1_000
 
 /**
- * One member's part in a ring all-reduce, which needs links to only two neighbours. Each segment travels
+ * Runs one member's side of a ring all-reduce, in which each member needs links to only two neighbours. Each segment travels
  * around the ring once to be summed, and once more to distribute the mean.
  */
 export class Ring implements Exchange {
@@ -87,10 +87,10 @@ interface Step {
 }
 
 /**
- * One member's part in a butterfly all-reduce, which is the default schedule. Each member owns a segment of
- * the vector. It receives that part of every vector in its row, averages the parts, and sends the result back
- * to the row. When a large group forms a grid, the owners in each column also average their results before
- * sending them back.
+ * Runs one member's side of a butterfly all-reduce, which is the default schedule. Each member owns a segment of the vector. It
+ * receives that part of every other member's vector, averages the parts, and sends the result back. A large group forms a grid,
+ * in which members exchange parts only within their row. In that case, the owners in each column also average their results
+ * before sending them back.
  */
 export class Butterfly implements Exchange {
   readonly #context: Context
@@ -140,7 +140,7 @@ export class Butterfly implements Exchange {
   get wakeAtMs(): number {
     const { halfAtMs } = this.#steps[this.#step]!
     const { group, compress } = this.#setup
-    // Each step waits longer than the previous one, because its senders may have waited out that step's
+    // Each step waits longer than the previous one, because its senders may themselves have waited until the previous step's
     // deadline.
     const order = this.#step === SEGMENTS && this.#steps[COLUMN]!.senders.length === 0 ? 2 : this.#step + 1
     if (halfAtMs === undefined || compress === false)
@@ -197,7 +197,8 @@ export class Butterfly implements Exchange {
     const mean =
       compress === 'int8' ? robustMean(vectors, unsent.length) : weightedMean(vectors, weights, unsent.length)
     const data = encodeValues(mean, compress, TOP_OF_SEGMENT)
-    // The compression error of the mean is added to our next contribution. It is scaled up because it will be averaged again.
+    // The compression error of the mean is added to our next contribution. We multiply it by the number of contributors, because
+    // the next average will divide it by that number again.
     if (compress === 'top') add(unsent, mean, bitCount(this.#counted))
     const column = this.#steps[COLUMN]!.senders
     this.#step = this.#step === PARTS && column.length > 0 ? COLUMN : SEGMENTS

@@ -11,22 +11,22 @@ const BLOCK = 1_024
 const DISTANCE_MAX = 255
 
 /**
- * Sampling ratios for `top` compression: 1 in 64 values of a part, and 1 in 16 of a segment. Owners send back a larger share
- * because each peer's largest values are at different positions.
+ * With `top` compression, a member sends 1 in 64 values to a segment's owner, and the owner sends back 1 in 16 values of the
+ * average. Owners send back a larger share because each peer's largest values are at different positions.
  */
 export const TOP_OF_PART = 64
 export const TOP_OF_SEGMENT = 16
 
 /**
- * When compressing, this subtracts the encoded values from `values`, which leaves the compression error there
- * for error feedback.
+ * Encodes the values. With compression, it also subtracts the encoded values from `values`, so that the array afterwards holds
+ * the compression error, which the next round sends.
  */
 export function encodeValues(values: Vector, compress: Compress, oneIn = TOP_OF_PART): Uint8Array {
   if (compress === false) return new Uint8Array(values.buffer, values.byteOffset, values.byteLength)
   return compress === 'int8' ? encodeInt8(values) : encodeTop(values, Math.ceil(values.length / oneIn))
 }
 
-/** Returns undefined unless the bytes hold `length` values. */
+/** Decodes a vector. Returns undefined unless the bytes are a valid encoding of exactly `length` values. */
 export function decodeValues(bytes: Uint8Array, length: number, compress: Compress): Vector | undefined {
   if (compress === false)
     return bytes.length === 4 * length ? new Float32Array(new Uint8Array(bytes).buffer) : undefined

@@ -1,7 +1,7 @@
 // Averages vectors with the peers of a room. ../README.md describes the rounds.
 //
 // Invariants
-// 1. Each `average` ends with one `resolve` or `reject`, unless it is aborted.
+// 1. Each `average` input ends with one `resolve` or `reject`, unless it is aborted.
 // 2. An exact mean includes the whole vector of every member of its group.
 // 3. Honest members that have the same base and receive all segments resolve with equal bytes.
 
@@ -14,7 +14,7 @@ import { Series } from './series.ts'
 import type { AveragingConfig, AveragingEffect, AveragingFrame, AveragingInput, Context } from './types.ts'
 import { median } from './vectors.ts'
 
-/** A group closes this long after half of the expected peers are ready. */
+/** Once half of the expected peers are ready, the coordinator waits this long for the rest before it starts the round. */
 const GRACE_MS = 2_000
 /** Interval at which a coordinator sends heartbeats to waiting peers. */
 const WAIT_EVERY_MS = 500
@@ -64,7 +64,10 @@ class Coordinator {
     this.#context.emit({ kind: 'send', to: peer, frame: { kind: 'wait', tag } })
   }
 
-  /** Withdraws a peer. We still reply, so that a peer that timed out on this coordinator knows it can use it again in the next round. */
+  /**
+   * Withdraws a peer. We still reply, so that a peer that had given up on us as unresponsive uses us as its coordinator again in
+   * the next round.
+   */
   cancel(peer: string, tag: string): void {
     this.#gatherings.get(tag)?.ready.delete(peer)
     this.#context.emit({ kind: 'send', to: peer, frame: { kind: 'wait', tag } })

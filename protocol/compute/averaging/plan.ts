@@ -1,4 +1,5 @@
-// Plans a round: its schedule and time, the grid of a large group, and the segment of each owner.
+// Plans a round of averaging. It chooses the schedule, estimates the duration, arranges a large group in a grid, and assigns each
+// owner its segment.
 
 import type { Frame } from '../frames.ts'
 import { RING_PEERS_MAX } from '../limits.ts'
@@ -17,14 +18,12 @@ const ROW_PEERS_MAX = 16
 const STALL_MS_MIN = 10_000
 /** Data that keeps trickling in can extend a step to at most this many stall timeouts. */
 const STALLS_MAX = 30
-/**
- * Rates assumed until streams have moved data for a second. They correspond to a home connection and a busy
- * relay.
- */
+/** The rates that we assume until streams have been measured for a second. They correspond to a home connection and to a busy relay. */
 const UPLINK_KBPS_ASSUMED = 20_000
 const RELAY_KBPS_ASSUMED = 2_500
 /**
- * Lower measurements are rounded up to this rate, because short rounds leave the link idle most of the time.
+ * Measured rates are raised to at least this value, because short rounds leave a link idle most of the time and therefore
+ * underestimate its rate.
  */
 const KBPS_MIN = 500
 
@@ -64,7 +63,7 @@ export function planRound(members: readonly Candidate[]): Plan {
   }
 }
 
-/** Extends the path to a ring in which no neighbours need a relay. Returns undefined if it cannot. */
+/** Extends the path to a ring in which all adjacent members have direct links. Returns undefined if there is no such ring. */
 function directRing(
   path: readonly Candidate[],
   others: readonly Candidate[],
@@ -116,8 +115,8 @@ export function gridOf<Member>(members: readonly Member[]): { rows: Member[][]; 
 }
 
 /**
- * Returns the boundaries of the owners' segments. Sizes are proportional to the uplinks, but at most twice an
- * equal share.
+ * Returns the boundaries of the owners' segments. Each segment is proportional to its owner's upload rate, but at most twice the
+ * average size.
  */
 export function segmentBounds(owners: readonly { readonly uplinkKbps: number }[], length: number): number[] {
   const sum = (values: readonly number[]) => values.reduce((total, value) => total + value, 0)

@@ -1,6 +1,6 @@
-// This peer's part in the series of rounds that share one tag. Each call of `average` waits for a group,
-// exchanges values with it, and adds the mean change to the *base*, which is the previous average that the
-// group shares.
+// Runs this peer's side of a series of rounds, which are all rounds that share one tag (the hash of a vector's name, length and
+// compression). Each call of `average` waits for a group, exchanges values with it, and adds the mean change to the *base*, which
+// is the previous average that the group shares.
 
 import { randomU32 } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
@@ -13,14 +13,11 @@ import { add, interleave } from './vectors.ts'
 
 /** A coordinator is replaced if it sends nothing for this long. */
 const COORDINATOR_SILENCE_MS = 2_000
-/**
- * A replaced coordinator is skipped for this long. One that was merely silent is used again as soon as it
- * responds.
- */
+/** A replaced coordinator is skipped for this long. If it was replaced only for being silent, it is used again as soon as it responds. */
 export const SKIP_COORDINATOR_MS = 60_000
 
 interface Call {
-  /** Interleaved, unless the mean is exact. */
+  /** The application's vector. Its values are interleaved (see vectors.ts), unless an exact mean was requested. */
   readonly vector: Vector
   readonly beganMs: number
   attempts: number
@@ -48,9 +45,9 @@ interface Round {
   readonly kind: 'round'
   readonly group: Frame<'group'>
   readonly exchange: Exchange | undefined
-  /** Initially our contribution. After the exchange, the part of it that was not delivered. */
+  /** Initially this holds our contribution. After the exchange, it holds the part of our contribution that was not delivered. */
   readonly unsent: Vector
-  /** Members that we can still ask for the group's base, sorted by round-trip time. */
+  /** Members from which we can still request the group's base, sorted by round-trip time. */
   readonly holders: string[]
   loading?: { readonly from: string; readonly beganMs: number; vector?: Vector } | undefined
   base: Vector | undefined

@@ -50,7 +50,7 @@ export type AveragingEffect =
   | { readonly kind: 'reject'; readonly tag: string }
   | { readonly kind: 'drop'; readonly reason: 'stale' | 'rate-limited' }
 
-/** The state that the machine shares with its parts. */
+/** The state that the averaging machine shares with its components. */
 export interface Context extends AveragingConfig {
   readonly nowMs: number
   /** The other peers, excluding this one. */
@@ -60,7 +60,7 @@ export interface Context extends AveragingConfig {
   emit(effect: AveragingEffect): void
 }
 
-/** One member's settings for exchanging values with its group. */
+/** The inputs that one member needs for exchanging values with its group. */
 export interface ExchangeSetup {
   readonly group: Frame<'group'>
   readonly compress: Compress

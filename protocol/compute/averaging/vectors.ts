@@ -2,7 +2,10 @@
 
 import type { Vector } from './types.ts'
 
-/** For an even count, this returns the upper middle value, so that neither of two peers is scaled down. */
+/**
+ * Returns the median. For an even count, it returns the upper of the two middle values, so that `clip` scales down neither vector
+ * in a group of two.
+ */
 export function median(values: readonly number[]): number {
   return values.toSorted((a, b) => a - b)[values.length >> 1] ?? 0
 }
@@ -24,7 +27,7 @@ function sizeOf(values: Vector): number {
   return Math.sqrt(sum / values.length)
 }
 
-/** Scales each vector down to at most `factor` times the median size. */
+/** Scales each vector down so that its size (root mean square) is at most `factor` times the median size. */
 export function clip(vectors: readonly Vector[], factor: number): void {
   const filled = vectors.filter(({ length }) => length > 0)
   const sizes = filled.map(sizeOf)
@@ -40,8 +43,8 @@ export function weightedMean(vectors: readonly Vector[], weights: readonly numbe
 }
 
 /**
- * A trimmed mean: clips the vectors to the median size, then discards the top and bottom quarter at each
- * position.
+ * Returns a trimmed mean. It clips the vectors to the median size, and then discards the highest and lowest quarter of the values
+ * at each position.
  */
 export function robustMean(vectors: readonly Vector[], length: number): Vector {
   const mean = new Float32Array(length)

@@ -1,8 +1,9 @@
 // Runs one call of `map`: assigns tasks to peers, compares their results, and reassigns lost tasks.
 //
 // Invariants
-// 1. An accepted result comes from our own worker, or is identical on `copies` peers that were not caught lying.
-// 2. A peer never has more than two tasks for each of its workers, or the same task twice.
+// 1. A result is accepted only if our own worker computed it, or if `copies` peers that were not caught lying returned the same
+//    bytes.
+// 2. A peer is never assigned more than two tasks per worker at a time, and is never assigned the same task twice.
 // 3. A job ends with one `resolve` or `reject`.
 
 import { equalBytes } from '../../core/base/bytes.ts'
@@ -12,7 +13,7 @@ import { STUCK_MS } from '../limits.ts'
 
 /** Each worker has one running task and one queued task, so that it is not idle during a round trip. */
 const TASKS_PER_WORKER = 2
-/** A peer's tasks are also assigned to others once it has missed three heartbeats. */
+/** Once a peer has missed three heartbeats, its tasks are also assigned to other peers. */
 const SUSPECTED_MS = 6_000
 /** A peer that has sent nothing for this long is assigned no more tasks until it responds. */
 const FAILED_MS = 10_000
@@ -29,7 +30,7 @@ export interface JobConfig {
 }
 
 export type JobInput =
-  /** The number of workers of each peer, including this one. It must be the first input. */
+  /** The number of workers of each peer, including this one. This must be the job's first input. */
   | { readonly kind: 'peers'; readonly workers: ReadonlyMap<string, number> }
   | { readonly kind: 'frame'; readonly from: string; readonly frame: Frame<'result' | 'heartbeat'> }
   | { readonly kind: 'wake' }
@@ -39,7 +40,7 @@ export type JobEffect =
   | { readonly kind: 'accept'; readonly peer: string; readonly index: number; readonly data: Uint8Array }
   /** Withdraw an accepted result, because it can no longer be trusted. */
   | { readonly kind: 'revoke'; readonly index: number }
-  /** Report a peer whose result was wrong. It gets no more tasks. */
+  /** Report a peer whose result was wrong. That peer gets no more tasks. */
   | { readonly kind: 'distrust'; readonly peer: string; readonly index: number }
   | { readonly kind: 'resolve' }
   | ({ readonly kind: 'reject'; readonly index: number } & Failure)
@@ -148,8 +149,8 @@ export class Job implements Machine<JobInput, JobEffect> {
   }
 
   /**
-   * Two errors for a task end the job. If we have a worker, one of the errors must be ours, because two
-   * hostile peers could otherwise end any job.
+   * The job fails once a task has thrown on two peers. If we have a worker, one of the errors must be ours, because two hostile
+   * peers could otherwise end any job.
    */
   #threw(task: Task, from: string, message: Uint8Array): void {
     task.errors.set(from, message)
@@ -214,8 +215,8 @@ export class Job implements Machine<JobInput, JobEffect> {
       !results.has(name) && !errors.has(name) && !holders.has(name)
     const open = [...this.#open].filter(isNew)
     const isSelf = name === this.#config.self
-    // Our own results need no confirmation, so our workers leave the redundant copies to other peers if there
-    // are enough of them.
+    // Our own results need no confirmation, so if there are enough other peers, our workers start new tasks instead of repeating
+    // tasks that others have begun.
     const hasHelpers = this.#peers.size > this.#config.copies
     const first = isSelf && hasHelpers ? open.filter((task) => this.#isDisputed(task)) : open
     const needed = (task: Task) => this.#needs(task, isSelf)

@@ -43,7 +43,7 @@ function infoOf(layer: Layer, tick: number) {
   return { info: new Writer().bytes(LABEL).u8(LAYERS.indexOf(layer)).u32(tick).done() }
 }
 
-/** Returns the middle box, or undefined if a key is invalid. */
+/** Encrypts the payload for the delivery hop, and the result for the middle hop. Resolves to undefined if either hop's key is invalid. */
 export async function sealBoxes(suite: Suite, route: CellRoute, payload: Payload) {
   const { tick, middleKey, delivery, deliveryKey } = route
   const plain = new Uint8Array(DELIVERY_BOX_BYTES - SEAL_BYTES)
@@ -54,7 +54,7 @@ export async function sealBoxes(suite: Suite, route: CellRoute, payload: Payload
   )
 }
 
-/** Returns undefined if the box was tampered with, or was made for another key, layer or tick. */
+/** Decrypts a box. Resolves to undefined if the box was tampered with, or was made for another key, layer or tick. */
 export async function openBox(
   suite: Suite,
   key: KemKeyPair,

@@ -1,5 +1,5 @@
-// The envelope from sender to recipient: signed, then encrypted with HPKE to the prekey of an address. It is 16,384 bytes long
-// and needs no session.
+// The envelope that carries a message from sender to recipient. It is signed, and then encrypted with HPKE to the prekey in the
+// recipient's address. Every envelope is 16,384 bytes long, and can be opened without a session.
 //
 //   identity key 1952 ‖ signature 3309 ‖ body ‖ zeros          a loop has zeros as key and signature
 //   body     kind 1 ‖ id 16 ‖ time 8 ‖ sender's address 1348 ‖ length 2 ‖ data
@@ -18,7 +18,10 @@ import { PRIVATE_MESSAGE_BYTES_MAX } from '../limits.ts'
 export const BODY_ID_BYTES = 16
 
 const BODY = t.record({
-  /** A receipt carries the id of the message that it confirms. A loop is unsigned, because its id is a secret known only to its sender. */
+  /**
+   * A receipt carries the id of the message that it confirms. A loop, which a user sends to itself, needs no signature, because
+   * its id is a secret that only this user knows.
+   */
   kind: t.oneOf('loop', 'message', 'receipt'),
   id: t.bytes(BODY_ID_BYTES),
   /** The start of the tick in which the envelope was sent. */
@@ -32,7 +35,7 @@ const CONTEXT = utf8('waypost/1 private envelope')
 const INFO = { info: CONTEXT }
 const BODY_AT = SIZES.signaturePublicKey + SIZES.signature
 
-/** Returns undefined if the prekey is invalid. */
+/** Signs and encrypts an envelope. Resolves to undefined if the recipient's prekey is invalid. */
 export async function sealPrivateEnvelope(
   suite: Suite,
   identity: SigningKey,
@@ -48,7 +51,8 @@ export async function sealPrivateEnvelope(
 }
 
 /**
- * Returns undefined unless one of the prekeys decrypts the envelope and its sender has signed it for `self`.
+ * Resolves to the envelope's body, or to undefined if none of the prekeys decrypts it. Except for a loop, the body must also be
+ * signed by its sender and addressed to `self`.
  */
 export async function openPrivateEnvelope(
   suite: Suite,

@@ -1,4 +1,5 @@
-// A hop's signed key for one period. The edge lists records, but cannot replace the key in one.
+// A hop record holds a hop's encryption key for one period. The hop signs it, so the edge can publish the record but cannot
+// replace the key.
 //
 //   X-Wing key 1216 ‖ period 4 ‖ identity key 1952 ‖ signature 3309 of key and period
 
@@ -25,7 +26,7 @@ export async function signHopRecord(identity: SigningKey, hopKey: HopKey): Promi
   return concat([signed, identity.publicKey, await identity.sign(CONTEXT, signed)])
 }
 
-/** Returns undefined unless the hop has signed the record and the record holds a valid encryption key. */
+/** Resolves to the key in a record, or to undefined if the hop did not sign the record or the key is invalid. */
 export async function readHopRecord(
   suite: Suite,
   hop: PeerId,
@@ -36,8 +37,8 @@ export async function readHopRecord(
   const isValid =
     (await isKeyOf(suite.hash, parsePeerId(hop), identity)) &&
     (await suite.signatures.verify(identity, CONTEXT, record.subarray(0, SIGNED_BYTES), signature)) &&
-    // An invalid key would make a user skip every tick whose route includes this hop, which would reveal its
-    // routes.
+    // With an invalid key, a user could not send a cell in any tick whose route includes this hop. Those gaps would reveal the
+    // user's routes.
     (await suite.kem.encapsulate(hopKey.key)) !== undefined
   return isValid ? hopKey : undefined
 }

@@ -1,5 +1,5 @@
-// The state machine of a hop. It collects the cells of each tick, and forwards them together in random order
-// when its layer's turn comes. A delivery hop also sends each of its users exactly one cell per tick.
+// The state machine of a hop. It collects the cells of each tick, and forwards them together in random order one, two or three
+// ticks later, depending on its layer. A delivery hop also sends each of its users exactly one cell per tick.
 
 import type { DropReason } from '../../core/base/drops.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
@@ -35,7 +35,7 @@ export type HopInput =
   | { readonly kind: 'hello'; readonly from: PeerId; readonly mailbox: PeerId }
   | { readonly kind: 'cell'; readonly from: PeerId; readonly cell: Cell }
   | { readonly kind: 'end'; readonly from: PeerId; readonly tick: number }
-  /** The result of the effect `open`. */
+  /** The result of an `open` effect. */
   | { readonly kind: 'opened'; readonly tick: number; readonly content: BoxContent | undefined }
   | { readonly kind: 'wake' }
 
@@ -48,7 +48,7 @@ export type HopEffect =
 interface Batch {
   /** How many cells each peer has sent. */
   readonly senders: Map<PeerId, number>
-  /** The first bytes of each box, which are part of a unique KEM ciphertext. Used to detect replays. */
+  /** The first bytes of each box, which are part of a unique KEM ciphertext. They are used to detect replays. */
   readonly seen: Set<string>
   /** Entry hops that have finished sending their cells for this tick. */
   readonly ended: Set<PeerId>
@@ -127,7 +127,10 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     return this.#ports.layerOf(peer) === LAYERS[this.#delay - 2]
   }
 
-  /** Returns undefined if the tick is over, or too far ahead. A sender's clock may be one tick early. */
+  /**
+   * Returns the batch that collects the cells of this tick, or undefined if the tick is over or too far ahead. A sender's clock
+   * may be up to one tick ahead of ours.
+   */
   #batchOf(tick: number): Batch | undefined {
     const due = this.#tick + 1 - this.#delay
     if (tick !== due && tick !== due + 1) return undefined
@@ -210,8 +213,8 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
       if (content.kind !== 'user') continue
       const queue = queues.get(content.mailbox)
       if (queue === undefined) others.push(...drop('unknown-peer'))
-      // The user would mistake this envelope for cover traffic, and would then blame its hops for the delay that the envelope
-      // causes to its loop cells.
+      // The user would mistake this envelope for cover traffic. It would then not know why its loop cells were delayed, and would
+      // blame its hops.
       else if (isCover(content.envelope)) others.push(...drop('malformed'))
       else if (queue.length >= USER_QUEUE_MAX) others.push(...drop('too-much-held'))
       else queue.push(content.envelope)

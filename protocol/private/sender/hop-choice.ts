@@ -34,7 +34,7 @@ export class Loops {
     this.#inTransit.set(tick, { middle, hasReturned: false, others: 0 })
   }
 
-  /** Records a received envelope. `tick` is set if the envelope is one of our loops. */
+  /** Records a received envelope. If it is one of our loops, `tick` is the tick in which we sent it. */
   received(tick?: number): void {
     for (const [sentTick, loop] of this.#inTransit) {
       if (sentTick === tick) loop.hasReturned = true
@@ -42,10 +42,14 @@ export class Loops {
     }
   }
 
-  /** Returns a middle hop that drops cells, or `ends` if cells are lost regardless of the middle hop. */
+  /**
+   * Evaluates the loops that are due. Returns a middle hop that drops cells, or `ends` if cells are lost regardless of the middle
+   * hop, which points to the entry or delivery hop.
+   */
   evaluate(tick: number): PeerId | 'ends' | undefined {
     for (const [sentTick, loop] of this.#inTransit) {
-      // A full queue also drops loops. Ignore those losses, or a flood could force the user to switch hops.
+      // The delivery hop also drops loops when the user's queue is full. We ignore those losses, because a flood could otherwise
+      // force the user to switch hops.
       const counts = loop.hasReturned || loop.others < USER_QUEUE_MAX
       if (counts && !loop.hasReturned && tick - sentTick <= LOOP_TICKS + loop.others) break
       this.#inTransit.delete(sentTick)
@@ -125,7 +129,10 @@ export class HopChoice {
     return this.#avoided.has(hop)
   }
 
-  /** `other` is the hop at the other end of the route. The two must be in different autonomous systems. */
+  /**
+   * Chooses the hop for one end of the route. `other` is the hop at the other end. The two must be in different autonomous
+   * systems, unless we are choosing among trusted entry hops.
+   */
   choose(end: End, hops: readonly Hop[], other: Hop | undefined): Hop | undefined {
     const { self, trusted } = this.#ports
     const mustTrust = end === 'entry' && trusted.length > 0

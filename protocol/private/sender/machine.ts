@@ -27,7 +27,7 @@ export interface SenderPorts extends ChoicePorts {
   hops(tick: number): readonly Hop[]
   /** Returns a hash of those hops and their keys. */
   listDigest(tick: number): Uint8Array
-  /** Returns false if our own connection is down, so that the hop is not blamed for being silent. */
+  /** Returns false if our own connection is down, in which case we do not blame the hop for being silent. */
   isOnline(hop: PeerId): boolean
 }
 
@@ -57,10 +57,7 @@ export type SenderEffect<Item> =
 
 interface ChosenHop {
   readonly hop: Hop
-  /**
-   * True if the hop was chosen from an incomplete layer. The user chooses again once the layer has enough
-   * hops.
-   */
+  /** True if the hop was chosen while its layer had too few hops. The user chooses again once the layer has enough. */
   readonly isProvisional: boolean
   /** Ticks since the hop's last frame, or undefined if it has not sent one yet. */
   silentTicks?: number
@@ -159,8 +156,8 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
     const lossy = this.#loops.evaluate(this.#tick)
     if (lossy === undefined) return
     if (lossy !== 'ends') return this.choice.avoid(lossy, this.#tick + AVOID_TICKS.lossy)
-    // Loops do not reveal which end drops cells. We replace the entry hop first and both hops the second time,
-    // so that a hostile delivery hop cannot force its user through all entry hops.
+    // Loops do not reveal which end drops cells. We replace the entry hop first and both hops the second time, so that a hostile
+    // delivery hop cannot make its user try every entry hop in turn.
     const isBoth = this.#tick - this.#triedEntryTick < AVOID_TICKS.lossy
     this.#triedEntryTick = isBoth ? Number.NEGATIVE_INFINITY : this.#tick
     this.#leave('entry', 'lossy')
@@ -177,7 +174,8 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
       // After an edge outage the list is incomplete for a while, so a hop counts as unlisted only if its layer has enough hops.
       const isUnlisted = listed.length >= LAYER_HOPS_MIN && !listed.some(({ id }) => id === chosen.hop.id)
       const silentTicks = chosen.silentTicks ?? chosen.ageTicks - SILENT_TICKS
-      // If both ends are silent, our own connection may be down. The next poll will show that.
+      // If both ends are silent, our own connection may be down. We wait for the next directory poll, which will show whether it
+      // is.
       const limit = SILENT_TICKS + ((other?.silentTicks ?? 0) >= SILENT_TICKS ? POLL_TICKS : 0)
       if (isUnlisted || silentTicks > limit) this.#leave(end, 'absent')
     }
@@ -197,7 +195,7 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
     this.#loops.clear()
     if (end === 'entry') this.#status = undefined
     if (why === 'lossy') return this.#outbox.lostSince(0)
-    // Losing the entry hop loses our latest cells, and losing the delivery hop loses their receipts.
+    // If the entry hop failed, our latest cells were lost. If the delivery hop failed, the receipts for them were lost.
     this.#outbox.lostSince(this.#tick - (chosen.silentTicks ?? 0) - (end === 'entry' ? 1 : 2 * SILENT_TICKS))
   }
 
@@ -212,7 +210,7 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
   }
 
   /**
-   * Checks that we have the same list as our entry hop. An edge that gave us different keys could recognise
+   * Checks that we have the same list as our entry hop. An edge that served us different keys than everyone else could recognize
    * our cells.
    */
   #hasCommonList(): boolean {
@@ -226,8 +224,8 @@ export class SenderMachine<Item extends Outgoing> implements Machine<SenderInput
   }
 
   /**
-   * Avoids lossy hops only while at least two others remain. Otherwise an entry hop could dictate the route
-   * by dropping cells.
+   * Returns the middle hops to choose from. Hops that lose cells are avoided only while at least two others remain. Otherwise an
+   * entry hop could dictate the route by dropping cells.
    */
   #middles(hops: readonly Hop[]): PeerId[] {
     if (!this.isReady) return idsIn(hops, 'middle')

@@ -43,8 +43,8 @@ export class DeliverySchedule {
 
 export interface Outgoing {
   /**
-   * A receipt is sent only once. Replies and receipts never go to a mailbox, because a prompt answer would
-   * link the two mailboxes.
+   * A receipt is sent only once. Replies and receipts never go to a mailbox, because an observer who saw a prompt answer could
+   * link the sender's mailbox to the recipient's.
    */
   readonly kind: 'message' | 'reply' | 'receipt'
   readonly deadlineMs: number
@@ -99,8 +99,8 @@ export class PrivateOutbox<Item extends Outgoing> {
   }
 
   /**
-   * Returns the oldest item that is due and whose delivery hop has a free slot. `pickMiddle` avoids the hop
-   * that is passed to it.
+   * Returns the oldest item that is due and whose delivery hop has a free slot. `pickMiddle` must return a middle hop other than
+   * its argument.
    */
   next(
     tick: number,

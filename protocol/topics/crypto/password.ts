@@ -11,8 +11,8 @@ import { ID_BYTES } from '../message.ts'
 const TAG_BYTES = 16
 
 /**
- * The message id serves as the nonce. The header is authenticated, so another publisher cannot pass off a
- * copied body as its own.
+ * Encrypts message bodies, using the message id as the nonce. The header is authenticated too, so another publisher cannot pass
+ * off a copied body as its own.
  */
 export interface TopicCipher {
   /** The edge sees the tag, but cannot decrypt anything with it. */

@@ -1,4 +1,5 @@
-// Signs and verifies the publisher keys and messages of one topic. Decision 26 says why messages use Ed25519.
+// Signs and verifies the publisher keys and messages of one topic. Decision record 26 (docs/decisions) explains why messages use
+// Ed25519.
 
 import { concat, equalBytes, Reader, utf8, Writer } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -19,11 +20,11 @@ import {
   type TopicMessage,
 } from '../message.ts'
 
-/** What a relay derives from the edge's secret: the key that endorses publishers, and the names of groups. */
+/** The values that a relay derives from the edge's secret: the key with which it endorses publishers, and the names of groups. */
 export interface RelayKeys {
   readonly edgeKey: Ed25519Key
   /** Assigns a peer to two of `count` groups. The assignment is stable, but the peer cannot predict it. */
-  groupsOf(peer: string, count: number): Promise<{ readonly home: string; readonly visit: string }>
+  groupsOf(peer: string, count: number): Promise<{ readonly home: string; readonly temporary: string }>
 }
 
 export async function relayKeys(
@@ -40,8 +41,8 @@ export async function relayKeys(
     async groupsOf(peer, count) {
       const draw = new Reader(await derive('draw', peer))
       const home = draw.u32() % count
-      const visit = count === 1 ? home : (home + 1 + (draw.u32() % (count - 1))) % count
-      return { home: await group(home), visit: await group(visit) }
+      const temporary = count === 1 ? home : (home + 1 + (draw.u32() % (count - 1))) % count
+      return { home: await group(home), temporary: await group(temporary) }
     },
   }
 }
@@ -71,10 +72,7 @@ export async function ed25519Key(subtle: Subtle, seed: Uint8Array): Promise<Ed25
   }
 }
 
-/**
- * Returns the user JSON that the edge attached to a publisher key. It is unverified until `isEndorsed` has
- * passed.
- */
+/** Returns the user JSON that the edge attached to a publisher key. Do not trust it until `isEndorsed` has resolved to true. */
 export function userOf({ bytes }: PublisherKey): string {
   return t.decode(t.text, bytes.subarray(PUBLISHER_KEY_BYTES + ED25519.signature))
 }
@@ -82,7 +80,7 @@ export function userOf({ bytes }: PublisherKey): string {
 export class TopicSignatures {
   readonly #subtle: Subtle
   readonly #suite: Pick<Suite, 'hash' | 'signatures'>
-  /** Included in each publisher key's signature, so that the key is valid for one topic only. */
+  /** Identifies the topic. It is included in each publisher key's signature, so that the key is valid for this topic only. */
   readonly #scope: Uint8Array
   readonly #imported = new WeakMap<Uint8Array, Promise<SubtleKey>>()
 
@@ -111,7 +109,7 @@ export class TopicSignatures {
     }
   }
 
-  /** Resolves to true if the publisher key's peer signed it for this topic. */
+  /** Resolves to true if the peer named in the publisher key has signed that key for this topic. */
   async isPublisherKey({ bytes }: PublisherKey): Promise<boolean> {
     const reader = new Reader(bytes)
     const claim = reader.bytes(CLAIM_BYTES)
@@ -129,7 +127,7 @@ export class TopicSignatures {
     return this.#verify(key, bytes.subarray(-ED25519.signature), bytes.subarray(0, -ED25519.signature))
   }
 
-  /** Adds a closed edge's signature, which certifies that this key may publish and belongs to this user. */
+  /** Adds the signature of a closed edge (one that requires tokens). It certifies that the key belongs to this user, who may publish. */
   async endorse({ bytes }: PublisherKey, edgeKey: Ed25519Key, userJson: string): Promise<PublisherKey> {
     const user = utf8(userJson)
     const signature = await edgeKey.sign(concat([this.#scope, bytes.subarray(0, CLAIM_BYTES), user]))

@@ -1,15 +1,13 @@
 // Decides when a subscriber must tell its application that messages may have been lost. There are two sources
 // of evidence.
 //
-// The first is the relay. A socket delivers in order, so each message or pong proves that we have received
-// everything the relay wrote before it. After a reconnect we request a replay from that point, and the relay
-// answers `missed` if its log does not reach back that far. It also sends `missed` when it withholds a message
-// from us, or learns that another relay object failed to reach it. This covers every message whose `send`
-// resolved, because only the relay confirms messages.
+// The first source is the relay. A socket delivers in order, so each message or pong proves that we have received everything the
+// relay wrote before it. After a reconnect we request a replay from that point, and the relay answers `missed` if its log does
+// not reach back that far. The relay also sends `missed` when it withholds a message from us, or learns that another relay object
+// failed to reach it. This covers every message whose `send` resolved, because only the relay confirms messages.
 //
-// The second is the publishers. Each message names the previous one from the same client, which reveals a gap
-// even if the edge withholds a message. We give the relay and the neighbours some time to fill a gap before we
-// report it.
+// The second source is the publishers. Each message names the previous one from the same client, which reveals a gap even if the
+// edge withholds a message. We give the relay and the neighbours some time to fill a gap before we report it.
 //
 // Parameters named `edgeMs`, and fields documented as edge time, are on the edge's clock. All other times are
 // on the local clock.
@@ -30,8 +28,8 @@ const MISSING_IDS_MAX = 2_000
 const MISSED_EVERY_MS = 5_000
 
 /**
- * Maximum amount by which an honest publisher's timestamps run ahead. This margin prevents a message sent just before we
- * subscribed from counting as a gap.
+ * Maximum amount by which an honest publisher's timestamps run ahead of the edge's clock. This margin prevents a message sent
+ * just before we subscribed from counting as a gap.
  */
 const TIMESTAMP_LEAD_MS = 1_000
 
@@ -47,13 +45,13 @@ export class Continuity {
   /** Edge time of the latest welcome. */
   #welcomedAtMs = NEVER
   /**
-   * The edge time up to which we have received everything from the relay, as proved by messages and by pongs
-   * respectively.
+   * The edge times up to which we have received everything from the relay. The first is proved by relayed messages, and the
+   * second by answered pings.
    */
   #relayedUpToMs = -NEVER
   #pingedAtMs = -NEVER
   #hasMoved = false
-  /** The ids of messages that we know to be missing, oldest first, each with the time at which we noticed. */
+  /** The ids of messages that we know to be missing, oldest first, each with the time at which we noticed the gap. */
   readonly #missing = new Map<string, number>()
   #reportAtMs = NEVER
   #reportedAtMs = -NEVER
@@ -101,7 +99,7 @@ export class Continuity {
     this.#relayedUpToMs = this.#welcomedAtMs
   }
 
-  /** Called when the socket closes, or when we have discarded one of its messages and need it to be replayed. */
+  /** Called when the relay's socket closes, or when we have discarded a relayed message and need the relay to replay it. */
   interrupted(): void {
     this.#relay = 'lost'
   }
@@ -122,8 +120,8 @@ export class Continuity {
   }
 
   /**
-   * Records that a received message names `id`, sent at `edgeMs`, as its predecessor, and that we have not
-   * seen it.
+   * Called when a message names a predecessor that we have not seen. `id` identifies that predecessor, and `edgeMs` is when it
+   * was sent.
    */
   skipped(id: string, edgeMs: number, nowMs: number): void {
     if (edgeMs > this.#expectedSinceMs + TIMESTAMP_LEAD_MS) this.expect(id, nowMs)

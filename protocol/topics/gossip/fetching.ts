@@ -10,13 +10,13 @@ import type { GossipSettings } from './limits.ts'
 import { type Emit, RELAY } from './types.ts'
 
 /**
- * Limits the messages from one source that wait for their publisher key. Excess messages are dropped, which
- * leads to `missed` unless another copy arrives.
+ * Limits how many messages from one source may wait for their publisher's key, and for how long. Excess messages are dropped,
+ * which leads to `missed` unless another copy arrives.
  */
 const HELD = { costMax: 2_000, ms: REPLAY_MS, retryMs: 5_000 } as const
 
 interface Wanted {
-  /** Neighbours that have announced the item and have not been asked yet. */
+  /** Neighbours that have announced the message or key, and from which we have not requested it yet. */
   readonly sources: string[]
   requestAtMs: number
 }
@@ -30,7 +30,7 @@ export class Wants {
   readonly #settings: GossipSettings
   readonly #emit: Emit
   readonly #wanted = new Map<string, Wanted>()
-  /** The deadline of each open request, keyed by id and neighbour. Earliest deadline first. */
+  /** The deadline of each open request, keyed by id and neighbour. The entries are ordered by deadline. */
   readonly #deadlines = new Map<string, number>()
 
   constructor(settings: GossipSettings, emit: Emit) {
@@ -62,7 +62,7 @@ export class Wants {
     this.#emit({ kind: 'send', to: neighbour, frames: [...publisherKeys, ...messages] })
   }
 
-  /** Returns true if we had requested the item from this neighbour. */
+  /** Records that a neighbour has sent a message or key. Returns true if we had requested it from that neighbour. */
   answered(id: string, neighbour: string): boolean {
     if (this.#deadlines.size === 0 || !this.#deadlines.delete(`${id} ${neighbour}`)) return false
     this.#emit({ kind: 'conduct', neighbour, conduct: 'delivered' })
@@ -120,7 +120,7 @@ export class PublisherKeys {
   readonly #wants: Wants
   readonly #emit: Emit
   readonly #known = new BoundedMap<string, PublisherKey>(PUBLISHER_KEYS_MAX)
-  /** Keyed by session, oldest first. */
+  /** The messages that are waiting for a publisher key, grouped by the key's session id, oldest first. */
   readonly #held = new Map<string, Held>()
   readonly #heldCost = new Map<string, number>()
 

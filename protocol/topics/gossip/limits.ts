@@ -1,20 +1,17 @@
-// The settings of gossip between subscribers, and the limits that its parts share.
+// The settings of gossip between subscribers, and the limits that the gossip modules share.
 
 import { RELAYED_AGE_MAX_MS, RELAYED_AHEAD_MAX_MS } from '../limits.ts'
 
 export interface GossipSettings {
   /** Maximum delay before the ids of new messages are announced to neighbours. Default: 1,000. */
   readonly heartbeatMs: number
-  /** How long to wait for a missing message from one source before asking the next. Default: 300. */
+  /** How long to wait for a missing message from one source before requesting it from the next one. Default: 300. */
   readonly wantMs: number
-  /**
-   * How long a publisher waits for the relay's confirmation before sending to its neighbours directly.
-   * Default: 1,500.
-   */
+  /** How long a publisher waits for the relay's confirmation before it sends the message directly to its neighbours. Default: 1,500. */
   readonly relayTimeoutMs: number
   /**
-   * How long a publisher waits for a neighbour to announce a confirmed message before sending it to them
-   * directly. Default: 2,000.
+   * How long a publisher waits for any neighbour to announce a message that the relay has confirmed. After that, it sends the
+   * message directly to its neighbours. Default: 2,000.
    */
   readonly echoTimeoutMs: number
   /**
@@ -35,8 +32,8 @@ export interface GossipSettings {
    */
   readonly gapMs: number
   /**
-   * The size of the cache of messages that neighbours can request. When it is full, only the ids of the
-   * oldest remain. Default: 8 MiB.
+   * Maximum size of the cache of messages that neighbours can request. When it is full, the oldest messages are evicted, but
+   * their ids are remembered. Default: 8 MiB.
    */
   readonly cacheBytesMax: number
 }
@@ -53,7 +50,10 @@ export const GOSSIP_DEFAULTS: GossipSettings = {
   cacheBytesMax: 8 * 2 ** 20,
 }
 
-/** Subscribers tolerate twice as much clock skew as the relay, so they never reject a relayed message as stale. */
+/**
+ * Subscribers accept twice the range of timestamps that the relay does, so that a small clock error does not make them reject a
+ * relayed message as stale.
+ */
 export const AGE_MAX_MS = 2 * RELAYED_AGE_MAX_MS
 export const AHEAD_MAX_MS = 2 * RELAYED_AHEAD_MAX_MS
 /** The tolerated error of a publisher's clock when we decide whether a message predates our subscription. */

@@ -6,7 +6,8 @@
 // 3. A subscriber whose relay is down or loses messages asks its neighbours to push full messages. When all
 //    subscribers do so, the protocol behaves like gossipsub.
 // 4. A neighbour's messages are charged to its rate limit before they are verified, even if we requested them.
-// 5. A reliable message that is not delivered leads to the `missed` effect, as continuity.ts explains.
+// 5. If a reliable message cannot be delivered, the machine emits the `missed` effect. continuity.ts explains how it detects
+//    this.
 //
 // Timers run on the host's monotonic clock. Only the timestamps in message ids are on the edge's clock, which
 // we learn from each welcome.
@@ -27,18 +28,21 @@ import { MessageStore } from './store.ts'
 import { type GossipEffect, type GossipInput, type Neighbour, RELAY } from './types.ts'
 
 /**
- * Limits each neighbour's frames, and separately all messages that first arrive over links. Anything beyond
- * the limit is dropped.
+ * The rate limit for each neighbour's frames. A second limit with the same rate applies to all messages whose first copy arrives
+ * over a direct link. Anything beyond either limit is dropped.
  */
 export const MESH_RATE: Rate = { perSecond: 2 * PUBLISH_RATE.perSecond, burst: 2 * PUBLISH_RATE.burst }
 /** The cost of one announced id under `MESH_RATE`. */
 const ID_COST = 0.1
 /**
- * Limits how many messages a subscriber submits to the relay on behalf of its neighbours. The rest are only
- * gossiped.
+ * Limits how many messages a subscriber submits to the relay on behalf of its neighbours. Messages beyond this limit are only
+ * forwarded to other neighbours.
  */
 const SUBMIT_RATE: Rate = { perSecond: 6, burst: 36 }
-/** A probe requests a message of at most `bytesMax` bytes, `afterMs` after we received it. */
+/**
+ * A probe tests our neighbours by requesting a message that we already have. It uses a message of at most `bytesMax` bytes, and
+ * waits `afterMs` so that the neighbours have received it too.
+ */
 const PROBE = { bytesMax: 4_096, afterMs: 5_000 } as const
 
 export interface GossipOptions {
@@ -47,8 +51,8 @@ export interface GossipOptions {
 }
 
 /**
- * Smaller differences from the time in a welcome are attributed to network delay, and do not change our
- * estimate of the edge's clock.
+ * We correct our estimate of the edge's clock only if the time in a welcome differs from it by more than this. Smaller
+ * differences are attributed to network delay.
  */
 const CLOCK_STEP_MS = 1_000
 
@@ -65,8 +69,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   readonly #outbox: Outbox
   readonly #continuity: Continuity
   /**
-   * Messages that a neighbour delivered first, each with the deadline for the relay to deliver it too.
-   * Earliest deadline first.
+   * Messages that a neighbour delivered first, each with the deadline for the relay to deliver it too. The entries are ordered by
+   * deadline.
    */
   readonly #gaps = new Map<string, number>()
   /** The message ids to announce in the next heartbeat, each with the neighbours that already have the message. */
@@ -205,8 +209,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       this.#continuity.expect(id, nowMs)
     if (isTimely) return this.#publisherKeys.check({ from: RELAY, message, isUnrelayed: false }, nowMs)
     this.#emit({ kind: 'drop', reason: 'stale' })
-    // Our clock may be wrong. Reconnecting corrects it and replays the message, unless a replay is already
-    // running.
+    // Our estimate of the edge's clock may be wrong. Unless a replay is already running, we reconnect, which corrects the
+    // estimate and makes the relay replay the message.
     if (!this.#continuity.isLive) return
     this.#continuity.interrupted()
     this.#emit({ kind: 'reconnect' })
@@ -385,15 +389,15 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (!message.isReliable) return
     this.#store.cache(message)
     this.#unannounced.push({ id: message.id, skipped })
-    // If our relay missed the message, our neighbours' relays may have too, so announce it without waiting for
-    // the heartbeat.
+    // If our relay missed the message, our neighbours' relays may have too, so we announce the message without waiting for the
+    // heartbeat.
     const delayMs = isRepair ? 0 : this.#random() * this.#settings.heartbeatMs
     if (isRepair || this.#heartbeatAtMs === NEVER) this.#heartbeatAtMs = nowMs + delayMs
   }
 
   /**
-   * Light peers probe too, because their few neighbours may all be dropping messages. The message is cached
-   * so that replies can be compared with it.
+   * Schedules a probe with this message. Peers that do not forward messages also probe, because their few neighbours may all be
+   * dropping messages. The message is cached so that replies can be compared with it.
    */
   #planProbe(message: TopicMessage, nowMs: number): void {
     if (!message.isReliable || message.bytes.length > PROBE.bytesMax) return

@@ -2,9 +2,9 @@
 // only the relay knows every subscriber and can notify each of them of a loss. A confirmation from neighbours
 // would be worthless if they all left before reaching the relay.
 //
-// Direct links speed up delivery, and keep it working without the relay. In a small topic, all neighbours
-// receive each message immediately. They receive it as `unrelayed`, which asks them to forward it, if it is
-// critical, if the relay does not answer, or if no neighbour announces it.
+// Direct links speed up delivery, and keep it working without the relay. In a small topic, all neighbours receive each message
+// immediately. In a topic of any size, we send a message to all neighbours in an `unrelayed` frame, which asks them to forward
+// it, in three cases: the message is critical, the relay does not answer, or no neighbour announces the message.
 
 import { NEVER } from '../../core/base/units.ts'
 import type { TopicFrame } from '../frames.ts'
@@ -42,7 +42,7 @@ interface Entry {
   dueAtMs: number
   /** True if all neighbours were sent the message. */
   isFlooded: boolean
-  /** True once the application's `send` has been resolved. */
+  /** True once the application's `send` call has resolved. */
   isSettled: boolean
 }
 
@@ -55,8 +55,8 @@ export class Outbox {
   readonly #ports: OutboxPorts
   readonly #entries = new Map<string, Entry>()
   /**
-   * The session whose key we have sent on this socket, and the last session from which the relay accepted a
-   * message.
+   * The session id of the publisher key that we have sent on this socket, and the session id of the last message that the relay
+   * confirmed.
    */
   #sessionSentToRelay: string | undefined
   #accepted: string | undefined
@@ -120,8 +120,8 @@ export class Outbox {
   }
 
   /**
-   * The relay requests our key once for each message that it dropped. A single answer resends all of those
-   * messages.
+   * Handles the relay's request for our publisher key. The relay sends one request for each message that it dropped for lack of
+   * the key. We answer only the first request, and resend all unconfirmed messages with the key.
    */
   publisherKeyWanted(nowMs: number): void {
     if (nowMs < this.#answeredAtMs + this.#ports.settings.relayTimeoutMs) return

@@ -1,9 +1,9 @@
 // Tracks the messages that a subscriber has seen, and caches recent ones for its neighbours. Times are on the
 // edge's clock.
 //
-// An id is remembered until a copy of the message would be rejected as stale. After that, only a high-water
-// mark per session remains, and everything up to that time counts as seen. This way, a clock that jumps ahead
-// and is then corrected cannot cause a second delivery.
+// An id is remembered until a copy of the message would be rejected as stale. After that, we remember only the newest forgotten
+// timestamp of each publisher session (its high-water mark), and treat all of that session's messages up to that time as seen.
+// This way, a clock that jumps ahead and is then corrected cannot cause a second delivery.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { sessionOf, type TopicMessage, timeOf } from '../message.ts'
@@ -54,7 +54,7 @@ export class MessageStore {
     }
   }
 
-  /** Returns false if the message is already cached. */
+  /** Adds the message to the cache. Returns false if it was already there. */
   cache(message: TopicMessage): boolean {
     if (this.#bodies.has(message.id)) return false
     this.#bodies.set(message.id, message)

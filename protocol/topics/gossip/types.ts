@@ -16,8 +16,8 @@ export interface Check {
 }
 
 /**
- * `invalid` means correctly signed, but unacceptable to the application. The neighbour that forwarded it is
- * not penalized.
+ * `invalid` means that the signature is correct, but the message or key is unacceptable, for example because it fails the
+ * application's schema. The neighbour that forwarded it is not penalized.
  */
 export type Verdict = 'valid' | 'invalid' | 'forged'
 
@@ -30,14 +30,14 @@ export type GossipInput =
   | { readonly kind: 'pong'; readonly pingedAtMs: number }
   /** The client has switched to another edge. */
   | { readonly kind: 'moved' }
-  /** Reports whether we forward messages for others. Light peers do not. */
+  /** Reports whether we forward messages for others. Peers with limited resources, such as phones, do not. */
   | { readonly kind: 'relayPeer'; readonly isRelayPeer: boolean }
   | { readonly kind: 'publish'; readonly publisherKey: PublisherKey; readonly message: TopicMessage }
   /** The application has stopped waiting for this message to be sent. */
   | { readonly kind: 'cancel'; readonly id: string }
   /**
-   * The result of a `check`. Results must arrive in order. `value` is the decoded message, which `deliver`
-   * hands back.
+   * The result of a `check`. The host must dispatch results in the order in which the checks were requested. `value` is the
+   * decoded message, which the machine passes on in the `deliver` effect.
    */
   | { readonly kind: 'checked'; readonly check: Check; readonly verdict: Verdict; readonly value?: unknown }
   | { readonly kind: 'wake' }
@@ -61,7 +61,7 @@ export type GossipEffect =
   | Extract<TopicFrame, { kind: 'refused' }>
   | { readonly kind: 'conduct'; readonly neighbour: string; readonly conduct: Conduct }
   | { readonly kind: 'drop'; readonly reason: string }
-  /** Our clock differs from the relay's. Reconnecting synchronizes it. */
+  /** Our estimate of the edge's clock is wrong. The host should reconnect, because the relay's welcome carries the correct time. */
   | { readonly kind: 'reconnect' }
 
 export type Emit = (effect: GossipEffect) => void

@@ -3,15 +3,16 @@
 import { integer, type ValuesOf } from '../../core/edge/settings/setting-types.ts'
 
 /**
- * The CPU time of one socket write, as measured in workerd by bench/topics.ts. The simulator and the cost
- * page use it too.
+ * The CPU time of one socket write, as measured in workerd by bench/topics.ts. The simulator and the cost estimates in
+ * docs/cost.md use it too.
  */
 export const WRITE_MS = 0.062
 
 export const TOPIC_SETTINGS = {
-  // An object writes to its sockets sequentially. At the default, the last subscriber waits 31 ms.
+  // An object writes to its sockets sequentially. With the default of 500, the last subscriber receives a message 31 ms after the
+  // first.
   TOPIC_SOCKETS_MAX: integer(
-    'Subscribers per relay object of a topic. Further subscribers are sent to a child object',
+    'Maximum subscribers per relay object of a topic. Further subscribers are redirected to a child object',
     {
       default: 500,
       min: 2,
@@ -27,11 +28,11 @@ export const TOPIC_SETTINGS = {
     },
   ),
   TOPIC_MESSAGES_PER_SECOND: integer(
-    'Messages per second in one topic, counting each kilobyte as a message. The busiest addresses get `rate-limited` first',
+    'Maximum messages per second in one topic, counting each kilobyte as a message. The busiest IP addresses are limited first',
     { default: 100, min: 1, max: 10_000 },
   ),
   TOPIC_PAUSE_MICROSECONDS: integer(
-    'Time per subscriber for which a busy relay object batches messages. The default keeps its CPU about half idle',
+    'How long a busy relay object collects messages before it writes them as a batch, per subscriber. The default leaves its CPU about half idle',
     { default: Math.round(2 * WRITE_MS * 1_000), min: 0, max: 1_000 },
   ),
 }

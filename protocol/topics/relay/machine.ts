@@ -6,13 +6,12 @@
 // 3. An idle object sends immediately. A busy one pauses between writes, and batches whatever arrives in the
 //    meantime.
 // 4. Messages are never written to storage. Only the shape of the tree is.
-// 5. A subscriber receives either every reliable message or a `missed` frame. That frame is sent when a replay
-//    does not cover the subscriber's absence, when the subscriber reads too slowly, and when a call between
-//    objects has failed.
-// 6. A crash may lose messages, so after a crash the object reports a loss to the whole tree. It detects the
-//    crash because its stored row says that it was active although it has no sockets. While it has anything to
-//    forward, it keeps an alarm set that restarts it. An object without subscribers instead delays its reply
-//    until it has forwarded the call, so that the caller notices the crash.
+// 5. A subscriber either receives every reliable message, or receives a `missed` frame. That frame is sent when a replay does not
+//    cover the subscriber's absence, when the subscriber reads too slowly, and when a call between objects has failed.
+// 6. A crash may lose messages, so after a crash the object reports a loss to the whole tree. It detects a crash when it starts
+//    without sockets although its stored row says that it was active. While it has anything to forward, it keeps an alarm set, so
+//    that it is restarted even if no subscriber returns. An object without subscribers instead delays its reply to a call until
+//    it has forwarded the messages, so that the caller notices a crash.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
@@ -41,7 +40,7 @@ import { hasDrifted, type StoredTree, type Tally, Tree } from './tree.ts'
 
 /** A busy object extends its batching pause by this much for each call to another object. */
 const CALL_PAUSE_MS = 1
-/** Interval at which an object tries to notify another object that forwarding messages to it has failed. */
+/** After an object has failed to forward messages to another object, it tries at this interval to notify that object of the loss. */
 const LOSS_NOTICE_EVERY_MS = 5_000
 /**
  * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, of which a publisher
@@ -88,10 +87,7 @@ export interface NewSubscriber {
   readonly region: Region | ''
   /** The pass that the Worker has just issued to this subscriber, or an empty string. */
   readonly pass: string
-  /**
-   * Set after a redirect. If it is absent at a node other than the root, the Worker took that node from its
-   * cache.
-   */
+  /** The redirect that led the subscriber here. It is absent if the Worker started at the root, or at a node that it had cached. */
   readonly redirect?: Redirect | undefined
 }
 
@@ -109,9 +105,12 @@ export interface Subscriber extends Pick<NewSubscriber, 'peer' | 'connectionId' 
   paidUntilMs: number
   /** The subscriber's verified publisher key, saved here so that it survives hibernation. */
   publisherKey?: PublisherKey
-  /** One socket of each object carries the newest part of the replay log through hibernation. */
+  /** The newest part of the replay log. Each object saves it on one of its sockets, so that it survives hibernation. */
   log?: LogSnapshot
-  /** The same socket also holds the keys of logged publishers that have no socket here, as far as they fit. */
+  /**
+   * The socket that holds the log also holds the keys of logged messages whose publishers are not connected to this object, as
+   * many as fit.
+   */
   absentPublisherKeys?: readonly PublisherKey[]
 }
 
@@ -124,14 +123,17 @@ export interface RelayCall extends Tally {
    * cache by hibernating.
    */
   readonly publisherKeys: readonly PublisherKey[]
-  /** True if the caller has capacity for all subscribers of the called child, which should then move them to the caller. */
+  /**
+   * True if the calling parent has capacity for all subscribers of the called child. The child then disconnects them, so that
+   * they reconnect to the parent.
+   */
   readonly mustMerge?: boolean
   /**
-   * The caller's replay log. It is sent to a child that is getting its first subscriber, who may be
-   * reconnecting.
+   * The caller's replay log. It is sent to a child that is getting its first subscriber, because that subscriber may be
+   * reconnecting and need a replay.
    */
   readonly log?: LogSnapshot | undefined
-  /** True if earlier messages failed to reach the called object, and therefore also the objects that it forwards to. */
+  /** True if earlier messages failed to reach the called object. The objects to which it forwards have then missed them too. */
   readonly hasLost?: boolean
 }
 
@@ -153,7 +155,7 @@ export type RelayInput<Socket> =
   /** The result of a `verify` effect. The host must hold back that socket's later frames until it has dispatched this input. */
   | ({ readonly kind: 'verified' } & Verification<Socket>)
   | { readonly kind: 'call'; readonly call: RelayCall }
-  /** `tally` is undefined if the call failed twice. */
+  /** The result of a `call` effect. `tally` is undefined if both the call and its retry failed. */
   | {
       readonly kind: 'reply'
       readonly from: string
@@ -235,8 +237,8 @@ class Subscribers<Socket> {
   }
 
   /**
-   * Low-priority and unreliable messages are skipped for slow readers, who receive `missed` if a skipped
-   * message was reliable.
+   * Writes the frames to all subscribers. Low-priority and unreliable messages are skipped for slow readers, who receive `missed`
+   * if a skipped message was reliable.
    */
   writeAll(frames: readonly TopicFrame[]): void {
     const isDue = this.#uncheckedBytes >= CHECK_EVERY_BYTES
@@ -284,7 +286,7 @@ export interface RelayOptions<Socket> {
 
 interface KnownPublisherKey {
   readonly publisherKey: PublisherKey
-  /** True once a message under this key has been written to the sockets. */
+  /** True once a message signed with this key has been written to the sockets. */
   isAnnounced: boolean
 }
 
@@ -312,10 +314,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   #hasLogChanged = false
   /** Children that still have to be sent our replay log. */
   readonly #newChildren = new Set<string>()
-  /**
-   * Objects that have not been told yet that they missed messages, each with the time of the next attempt to
-   * notify it.
-   */
+  /** The objects that we still have to notify of lost messages, each with the time of our next attempt. */
   readonly #lossNotices = new Map<string, number>()
   /** The number of pending calls whose failure would lose messages. */
   #openCalls = 0
@@ -325,8 +324,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   #pausedUntilMs = 0
   #announcedSize: number | undefined
   /**
-   * True if the last input triggered a message verification. The alarm is set that early so that it is stored
-   * before the acknowledgement is sent.
+   * True if the last input triggered a message verification. The host already sets the alarm at that point, so that the alarm is
+   * stored before the publisher receives its acknowledgement.
    */
   #isVerifying = false
   #effects: RelayEffect<Socket>[] = []
@@ -354,7 +353,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#updateCompleteness(nowMs)
   }
 
-  /** True if a crash now could lose messages that other objects need. The host then sets an alarm, because no subscriber may ever return. */
+  /**
+   * True if a crash now could lose messages that other objects need. The host then sets an alarm that restarts the object,
+   * because there is no guarantee that a subscriber will reconnect to it.
+   */
   get needsAlarm(): boolean {
     const hasMessages = this.#isVerifying || this.#queue.length > 0
     const isNeededByOthers = hasMessages && this.tree.nextHops(undefined, []).length > 0
@@ -381,8 +383,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const { tree } = this
     const { TOPIC_SOCKETS_MAX, TOPIC_REGION_MIN } = this.#settings
     const isFull = tree.localSize >= TOPIC_SOCKETS_MAX
-    // A node from the Worker's cache may be full or abandoned by now. Starting again from the root keeps the
-    // tree shallow.
+    // The node that the Worker had cached may be full or empty by now. In that case the subscriber starts again from the root,
+    // which keeps the tree shallow.
     if (tree.node !== ROOT && redirect === undefined)
       return isFull || tree.localSize === 0 ? { node: ROOT } : undefined
     let node: string | undefined
@@ -475,7 +477,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#lossNotices.set(node, this.#lossNotices.get(node) ?? nowMs + LOSS_NOTICE_EVERY_MS)
   }
 
-  /** Every message passes through the root, but an empty child is bypassed, so its log stops being complete. */
+  /**
+   * Every message passes through the root, but not through a child without subscribers. The log of such a child therefore counts
+   * as incomplete.
+   */
   #updateCompleteness(nowMs: number): void {
     const isBypassed = this.tree.node !== ROOT && this.tree.isEmpty()
     this.#log.completeSinceMs = isBypassed ? NEVER : Math.min(this.#log.completeSinceMs, nowMs)
@@ -488,8 +493,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   /**
-   * Saves the log on a socket attachment, which survives hibernation and costs nothing. An object with queued messages cannot
-   * hibernate, so it skips this step.
+   * Saves the log on a socket attachment, which survives hibernation and costs nothing. This is not needed while messages are
+   * queued, because the object cannot hibernate then.
    */
   #saveLog(nowMs: number): void {
     const hasHolder = this.#logHolder !== undefined && this.subscribers.has(this.#logHolder)
@@ -506,8 +511,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   /**
-   * Returns the keys of recent publishers that have no socket here. Hibernation would otherwise lose them,
-   * and subscribers could not verify a replay.
+   * Returns the keys of recent publishers that are not connected to this object. These keys must be saved with the log, or
+   * subscribers could not verify a replay after the object has hibernated.
    */
   #absentPublisherKeys(bytesMax: number, nowMs: number): PublisherKey[] {
     const absent = new Set(
@@ -571,8 +576,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   /**
-   * Handles a published message. A subscriber may also submit a neighbour's message that did not reach a
-   * relay, even with read-only access.
+   * Handles a published message. A subscriber, even one with read-only access, may also submit a neighbour's message that did not
+   * reach a relay.
    */
   #publish(
     socket: Socket,
@@ -588,7 +593,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     if (!maySend && (known?.publisherKey.peer ?? subscriber.peer) === subscriber.peer)
       return refuse('not-allowed')
     if (this.#log.has(id)) return this.#subscribers.write(socket, [{ kind: 'have', ids: [id] }])
-    // Check the time first, because a closed edge never accepts the key of a publisher whose clock is ahead.
+    // Check the timestamp before requesting the key. A closed edge never accepts the key of a publisher whose clock is ahead, so
+    // that publisher must be told that its message is stale.
     const timeMs = timeOf(id, nowMs)
     if (timeMs < nowMs - RELAYED_AGE_MAX_MS || timeMs > nowMs + RELAYED_AHEAD_MAX_MS) return refuse('stale')
     if (known === undefined) return this.#subscribers.write(socket, [{ kind: 'wantPublisherKey', session }])
@@ -609,7 +615,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const subscriber = this.subscribers.get(socket)
     if (subscriber?.peer !== publisherKey.peer) return
     subscriber.publisherKey = publisherKey
-    // The new publisher key needs room on the attachment, and may replace one that the log still needs.
+    // The new key needs space on the attachment, and may replace a key that logged messages still need. Saving the log again
+    // solves both problems.
     subscriber.absentPublisherKeys = []
     this.#hasLogChanged = true
     // Return the endorsed key, so that the publisher can present it to neighbours that request it.
@@ -632,8 +639,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     )
     if (call.hasLost) this.#lost(call, nowMs)
     for (const message of call.messages) {
-      // A duplicate means that the caller timed out and retried. It will not retry again, so we must detect a
-      // crash ourselves.
+      // A duplicate means that the caller timed out and retried. It will not retry a second time, so we mark ourselves as active
+      // in order to detect a crash ourselves.
       this.#isActive ||= this.#log.has(message.id)
       this.#rate.count(costOf(message), nowMs)
       this.#enqueue(message, publisherKeys.get(message.session) as KnownPublisherKey, call, nowMs)
@@ -692,8 +699,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     for (const queued of queue)
       for (const node of this.tree.nextHops(queued.call?.from, queued.call?.regions ?? []))
         batches.get(node)?.push(queued) ?? batches.set(node, [queued])
-    // The caller receives our count in the reply. After a failed call, wait for a later event before sending
-    // counts again.
+    // An object that has just called us needs no separate call, because our reply carries the subscriber count. After a failed
+    // call, we wait for a later event before we send counts again.
     const hasFailed = cause.kind === 'reply' && cause.tally === undefined
     for (const node of hasFailed ? [] : this.tree.outdated(nowMs))
       if (!batches.has(node) && (cause.kind !== 'call' || cause.call.from !== node)) batches.set(node, [])

@@ -17,7 +17,7 @@ const REPLAY_MAX = { messages: 1_000, bytes: 512 * 1_024 } as const
 
 export interface LogSnapshot {
   readonly completeSinceMs: number
-  /** A list of `ENTRY`, oldest first. */
+  /** The messages and their arrival times, oldest first, encoded as a list of `ENTRY`. */
   readonly bytes: Uint8Array
 }
 
@@ -26,9 +26,9 @@ type Entry = t.Infer<typeof ENTRY>
 const ENTRY_HEADER_BYTES = 10
 
 export class ReplayLog {
-  /** The log holds every reliable message relayed since this time. Infinity while messages may bypass the object. */
+  /** The log holds every reliable message relayed since this time. The value is Infinity while messages may bypass the object. */
   completeSinceMs: number
-  /** Keyed by message id, oldest first. */
+  /** The logged messages by id, oldest first. */
   readonly #entries = new Map<string, Entry>()
   #bytes = 0
 
@@ -80,7 +80,7 @@ export class ReplayLog {
     return { completeSinceMs, bytes: t.encode(t.list(ENTRY), included.reverse()).slice() }
   }
 
-  /** Adds the messages of a snapshot, which makes the log complete as far back as the snapshot is. */
+  /** Adds the messages of a snapshot. Afterwards, the log is complete at least as far back as the snapshot was. */
   restore({ completeSinceMs, bytes }: LogSnapshot): void {
     this.completeSinceMs = Math.min(this.completeSinceMs, completeSinceMs)
     for (const { message, atMs } of t.decode(t.list(ENTRY), bytes))

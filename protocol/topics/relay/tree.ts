@@ -1,8 +1,8 @@
 // One relay object's view of the tree: its parent and children, how many subscribers are behind each, and where a new
 // subscriber or a message goes next.
 //
-// Regions are children of the root. Subscriber counts follow the edges of the tree. Messages go directly from region to region,
-// because a detour through the root could cross an ocean twice.
+// Regions are children of the root. Subscriber counts are exchanged only between parents and children. Messages also go directly
+// from region to region, because a detour through the root could cross an ocean twice.
 
 import { isRegion, milesBetween, type Region } from '../../core/edge/regions.ts'
 import { parentOf, ROOT } from '../address.ts'
@@ -39,8 +39,8 @@ export interface Tally {
   /** Number of objects in the sender's subtree, including the sender. */
   readonly objects: number
   /**
-   * From the root, this lists all regions. From a regional node, it lists the regions to which that node
-   * forwards directly.
+   * If the sender is the root, this lists all regions. If it is a regional node, this lists the regions to which that node
+   * forwards messages directly.
    */
   readonly regions: readonly string[]
 }
@@ -60,7 +60,10 @@ interface Child {
   retainedUntilMs: number
 }
 
-/** `before` is undefined if the object has hibernated and forgotten what it last reported. */
+/**
+ * Returns true if a count has changed enough to be reported again. `before` is undefined if the object has hibernated and
+ * forgotten what it last reported.
+ */
 export function hasDrifted(now: number, before: number | undefined): boolean {
   return before === undefined || Math.abs(now - before) > before * COUNT_DRIFT
 }
@@ -162,14 +165,17 @@ export class Tree {
     }
   }
 
-  /** Called when a call fails. If it went to the parent, our count may not have arrived, so it is resent on the next event. */
+  /**
+   * Called when a call fails. If the call went to the parent, our subscriber count may not have arrived, so we resend it on the
+   * next event.
+   */
   callFailed(node: string): void {
     if (node === this.#parent) this.#repeatAtMs = 0
   }
 
   /**
-   * Used by the root. Returns the regional node for a new subscriber, or undefined if the subscriber stays in
-   * the root's own subtree.
+   * Only the root calls this. It returns the regional node for a new subscriber, or undefined if the subscriber stays in the
+   * root's own subtree.
    */
   regionFor(region: Region, home: Region | undefined, isCrowded: boolean): string | undefined {
     if (this.#children.has(region)) return region
@@ -195,8 +201,8 @@ export class Tree {
   }
 
   /**
-   * Returns a child whose subscribers would fit here. Every object costs one request per message, so nearly
-   * empty ones are merged.
+   * Returns a child whose subscribers would fit into this object. Every object costs one request per message, so nearly empty
+   * ones are merged.
    */
   childToMerge(nowMs: number): string | undefined {
     for (const [node, { size, objects, retainedUntilMs }] of this.#children) {
