@@ -8,7 +8,7 @@ import { CommandError } from './command-error.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
 
 const LOOPBACK = ['localhost', '127.0.0.1', '[::1]']
-const ANSWER_TIMEOUT_MS = 120_000
+const RESPONSE_TIMEOUT_MS = 120_000
 /** How many times a failing request is tried. Rate-limit responses do not count. */
 const TRIES_MAX = 5
 const RETRY_MS = 250
@@ -16,6 +16,16 @@ const RETRY_MS = 250
 type Query = Readonly<Record<string, string | number | boolean | undefined>>
 
 export const isLocal = ({ hostname }: URL) => LOOPBACK.includes(hostname)
+
+/** Parses the address of an edge, and makes its path end with a slash. `example` shows the correct command if the address is invalid. */
+export function edgeUrl(text: string | undefined, example: string): URL {
+  if (text !== undefined && /^https?:/.test(text) && URL.canParse(text))
+    return new URL(text.replace(/\/*$/, '/'))
+  throw new CommandError(
+    'This command needs the address of an edge, as in `connect()`.',
+    `For example: ${example}`,
+  )
+}
 
 /** Finds the admin token. The one in .dev.vars is only ever sent to an edge on this machine. */
 export function findAdminToken(edge: URL): string | undefined {
@@ -35,10 +45,8 @@ export class AdminApi {
 
   /** `usage` is the command with an example of its arguments. */
   constructor(edge: string | undefined, usage: string) {
-    const hint = `For example: ADMIN_TOKEN=… npx waypost ${usage}`
-    if (edge === undefined || !/^https?:/.test(edge) || !URL.canParse(edge))
-      throw new CommandError('This command needs the address of an edge, as in `connect()`.', hint)
-    this.url = new URL(edge.replace(/\/*$/, '/'))
+    const example = `ADMIN_TOKEN=… npx waypost ${usage}`
+    this.url = edgeUrl(edge, example)
     if (this.url.protocol === 'http:' && !isLocal(this.url))
       throw new CommandError(
         'The admin token must not be sent over an unencrypted connection.',
@@ -46,7 +54,10 @@ export class AdminApi {
       )
     const token = findAdminToken(this.url)
     if (token === undefined)
-      throw new CommandError('This command needs the admin token that the first deploy printed.', hint)
+      throw new CommandError(
+        'This command needs the admin token that the first deploy printed.',
+        `For example: ${example}`,
+      )
     this.#token = token
   }
 
@@ -56,7 +67,7 @@ export class AdminApi {
       if (value !== undefined && value !== false) url.searchParams.set(name, `${value}`)
     const headers = { Authorization: `Bearer ${this.#token}` }
     const send = () =>
-      fetch(url, { method, headers, body: body ?? null, signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) })
+      fetch(url, { method, headers, body: body ?? null, signal: AbortSignal.timeout(RESPONSE_TIMEOUT_MS) })
     return withRetries(this.url, send)
   }
 }
@@ -67,13 +78,13 @@ export async function withRetries<Answer>(edge: URL, send: () => Promise<Respons
     const response = await send().catch(() => undefined)
     const answer = response?.status === 204 ? {} : response && (await readJson(response))
     if (response?.ok && answer !== undefined) return answer
-    const { message, retryAfterMs = RETRY_MS * 2 ** failures } = answer?.error ?? {}
+    const { code, message, retryAfterMs = RETRY_MS * 2 ** failures } = answer?.error ?? {}
     const status = response?.status ?? 500
-    const mayPass =
+    const isTransient =
       status >= 500 ? status !== 501 : response?.ok && response.headers.get('Content-Type')?.includes('json')
-    if (status === 429 || (mayPass && ++failures < TRIES_MAX)) await sleep(retryAfterMs)
-    else if (message !== undefined) throw new CommandError(`The edge refused: ${message}.`)
-    else if (mayPass)
+    if (status === 429 || (isTransient && ++failures < TRIES_MAX)) await sleep(retryAfterMs)
+    else if (message !== undefined) throw new CommandError(`The edge refused: ${message}.`, '', code)
+    else if (isTransient)
       throw new CommandError(
         `${edge.origin} does not answer.`,
         'Check the address. Then run the command again.',

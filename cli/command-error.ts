@@ -2,10 +2,13 @@
 
 export class CommandError extends Error {
   readonly hint: string
+  /** The edge's error code, if the edge refused a request. */
+  readonly code: string | undefined
 
-  constructor(message: string, hint = '') {
+  constructor(message: string, hint = '', code?: string) {
     super(message)
     this.name = 'CommandError'
     this.hint = hint
+    this.code = code
   }
 }

@@ -4,9 +4,9 @@
 import { get as httpGet } from 'node:http'
 import { connect } from 'node:http2'
 import { get as httpsGet } from 'node:https'
-import { AdminApi, findAdminToken, QUOTA_ADVICE } from './admin-api.ts'
+import { AdminApi, edgeUrl, findAdminToken, QUOTA_ADVICE } from './admin-api.ts'
 import { CommandError } from './command-error.ts'
-import { fetchBootstrap, fetchHealth, meet, turnState } from './doctor.ts'
+import { checkTurn, fetchBootstrap, fetchHealth, meet } from './doctor.ts'
 
 interface Row {
   readonly name: string
@@ -39,17 +39,17 @@ async function siteRows(base: URL, isDeployed: boolean): Promise<Row[]> {
     ([, path]) => new URL(path ?? '', start),
   )
   const files = paths.filter(({ origin }) => origin === start.origin)
-  const answers: Headers[] = []
+  const responses: Headers[] = []
   for (let at = 0; files.length > 0 && at < FILE_REQUESTS; at++)
-    answers.push((await load(files[at % files.length] as URL)).headers)
-  const hits = answers.filter((headers) => headers.get('CF-Cache-Status') === 'HIT').length
-  const encoding = answers.map((headers) => headers.get('Content-Encoding')).find(Boolean)
-  const judged = (isMet: boolean, measured: string) =>
+    responses.push((await load(files[at % files.length] as URL)).headers)
+  const hits = responses.filter((headers) => headers.get('CF-Cache-Status') === 'HIT').length
+  const encoding = responses.map((headers) => headers.get('Content-Encoding')).find(Boolean)
+  const resultOf = (isMet: boolean, measured: string) =>
     isDeployed
       ? ({ measured, state: isMet ? 'met' : 'missed' } as const)
       : ({ measured: '', state: 'deploy' } as const)
-  const ofFiles = (isMet: boolean, measured: string) =>
-    isDeployed && files.length === 0 ? NO_SITE : judged(isMet, measured)
+  const resultForFiles = (isMet: boolean, measured: string) =>
+    isDeployed && files.length === 0 ? NO_SITE : resultOf(isMet, measured)
   const hasHttp3 = page.headers.get('Alt-Svc')?.includes('h3') === true
   const hasHints = isDeployed && page.headers.has('Link') && (await hasEarlyHints(start))
   return [
@@ -57,25 +57,25 @@ async function siteRows(base: URL, isDeployed: boolean): Promise<Row[]> {
       name: 'cache hits',
       goal: `above ${HITS_GOAL * 100} % of the site's files`,
       advice: 'Files must not pass the Worker. Check `run_worker_first` in wrangler.toml.',
-      ...ofFiles(hits > HITS_GOAL * FILE_REQUESTS, `${hits} of ${answers.length} requests`),
+      ...resultForFiles(hits > HITS_GOAL * FILE_REQUESTS, `${hits} of ${responses.length} requests`),
     },
     {
       name: 'compression',
       goal: 'scripts and styles are compressed',
       advice: 'Check the compression rules of your domain at Cloudflare.',
-      ...ofFiles(Boolean(encoding), encoding ?? 'none'),
+      ...resultForFiles(Boolean(encoding), encoding ?? 'none'),
     },
     {
       name: 'HTTP/3',
       goal: 'the site offers it',
       advice: 'Switch it on in the speed settings of your domain at Cloudflare.',
-      ...judged(hasHttp3, hasHttp3 ? 'offered' : 'not offered'),
+      ...resultOf(hasHttp3, hasHttp3 ? 'offered' : 'not offered'),
     },
     {
       name: 'early hints',
       goal: 'status 103 comes before the start page',
       advice: 'They need a site on your own domain, with Early Hints switched on in its speed settings.',
-      ...ofFiles(hasHints, hasHints ? 'received' : 'not received'),
+      ...resultForFiles(hasHints, hasHints ? 'received' : 'not received'),
       ...(isDeployed &&
         (!page.headers.has('Link') || start.hostname.endsWith('.workers.dev')) && { state: 'unknown' }),
     },
@@ -100,16 +100,11 @@ const LATENCY_MS = 50
 const MESSAGE_MS = 1_000
 const STATES = { met: 'ok', missed: 'MISSED', unknown: 'no data', deploy: 'needs a real deploy' }
 /** This goal can be measured only on Cloudflare, which reports each client's round-trip time to the edge. */
-const OF_CLOUDFLARE = 'edge latency'
+const CLOUDFLARE_ONLY_GOAL = 'edge latency'
 
 /** Throws a CommandError after the last row if a goal is missed. */
 export async function doctorDeployed(url: string | undefined): Promise<void> {
-  if (url === undefined || !/^https?:/.test(url) || !URL.canParse(url))
-    throw new CommandError(
-      'doctor --deployed needs the address of an edge.',
-      'For example: npx waypost doctor --deployed https://my-app.example/edge',
-    )
-  const base = new URL(url.replace(/\/*$/, '/'))
+  const base = edgeUrl(url, 'npx waypost doctor --deployed https://my-app.example/edge')
   const timings = await timeConnections(base)
   const { bootstrap } = await fetchBootstrap(base)
   const isDeployed = timings.some(({ isCloudflare }) => isCloudflare)
@@ -171,14 +166,14 @@ function latencyRows(timings: readonly Timing[], isDeployed: boolean): Row[] {
   const [median = 0, p95 = 0, slowest = 0] = [0.5, 0.95, 1].map(
     (share) => sorted[Math.ceil(sorted.length * share) - 1],
   )
-  const judge = (isMet: boolean) =>
+  const stateOf = (isMet: boolean) =>
     !isDeployed ? 'deploy' : isMet && sorted.length === CONNECTIONS ? 'met' : 'missed'
   return [
     {
       name: 'cold start',
       goal: `below ${COLD_START_MS} ms`,
       measured: `the slowest of ${sorted.length} new connections took ${slowest - median} ms longer than the median`,
-      state: judge(slowest - median < COLD_START_MS),
+      state: stateOf(slowest - median < COLD_START_MS),
       advice:
         'Run this right after a deploy, when isolates are cold. `npx wrangler check startup` shows where the time goes.',
     },
@@ -186,7 +181,7 @@ function latencyRows(timings: readonly Timing[], isDeployed: boolean): Row[] {
       name: 'latency from here',
       goal: `p95 below ${LATENCY_MS} ms`,
       measured: `p95 is ${p95} ms, the median ${median} ms`,
-      state: judge(p95 < LATENCY_MS),
+      state: stateOf(p95 < LATENCY_MS),
       advice: 'Compare with another network. A VPN or a mobile network adds its own delay.',
     },
   ]
@@ -218,9 +213,7 @@ async function peerRows(base: URL, access: string): Promise<Row[]> {
     }))
   try {
     const met = await meet(base)
-    const measured = `TURN ${await turnState(met.turn)}`
-    const state =
-      measured === 'TURN works' ? 'met' : /not set up|over UDP/.test(measured) ? 'unknown' : 'missed'
+    const { works, text } = await checkTurn(met.turn)
     return [
       {
         ...meeting,
@@ -230,8 +223,8 @@ async function peerRows(base: URL, access: string): Promise<Row[]> {
       },
       {
         ...turn,
-        measured,
-        state,
+        measured: `TURN ${text}`,
+        state: works === undefined ? 'unknown' : works ? 'met' : 'missed',
         advice: 'Calls behind strict NATs need TURN. docs/operations.md says how to set it up.',
       },
     ]
@@ -256,7 +249,7 @@ async function metricRows(base: URL, isDeployed: boolean): Promise<Row[]> {
     const goal = { ...rest, measured }
     const name = `${goal.name}, last day`
     if (goal.state !== 'unknown') return { ...goal, name }
-    const state = goal.name === OF_CLOUDFLARE && !isDeployed ? 'deploy' : 'unknown'
+    const state = goal.name === CLOUDFLARE_ONLY_GOAL && !isDeployed ? 'deploy' : 'unknown'
     return { ...goal, name, state, advice: 'Run this again once the edge has had some traffic.' }
   })
   const alerts = { name: 'alerts', goal: 'a webhook gets them', advice: 'Set the secret ALERT_URL.' }

@@ -3,7 +3,7 @@
 import { hostOf } from '../client/core/host/feature-registry.ts'
 import { connect } from '../client/index.ts'
 
-import { quotaFailure, readJson, tokenFor } from './admin-api.ts'
+import { edgeUrl, isLocal, quotaFailure, readJson, tokenFor } from './admin-api.ts'
 import { CommandError } from './command-error.ts'
 import { type Credentials, type Nat, natKind, stunServers, tryTurn } from './stun.ts'
 
@@ -25,17 +25,16 @@ interface Bootstrap {
 
 /** Throws a CommandError for the first problem that would prevent peers from connecting. */
 export async function doctor(url: string): Promise<void> {
-  const base = new URL(url.endsWith('/') ? url : `${url}/`)
+  const base = edgeUrl(url, 'npx waypost doctor https://my-app.example/edge')
   const { bootstrap, roundTripMs, clockOffMs } = await fetchBootstrap(base)
   say('Edge', `answers in ${roundTripMs} ms, version ${bootstrap.version.software}`)
   say('Clock', clockState(clockOffMs))
   await checkQuota(base)
   const { messageMs, turn } = await meet(base)
   say('Message', `arrived in ${messageMs} ms, from one client here to another`)
-  say('TURN', await turnState(turn))
+  say('TURN', (await checkTurn(turn)).text)
   say('NAT', await natState(bootstrap.iceServers))
-  const isHere = ['localhost', '127.0.0.1', '[::1]'].includes(new URL(base).hostname)
-  const next = isHere ? '' : ` On another device, open ${new URL('#doctor', base)}`
+  const next = isLocal(base) ? '' : ` On another device, open ${new URL('#doctor', base)}`
   process.stdout.write(`\nPeers can connect from here.${next}\n`)
 }
 
@@ -101,14 +100,14 @@ export async function fetchBootstrap(base: URL) {
   return { bootstrap: body, roundTripMs, clockOffMs: Number.isNaN(date) ? 0 : startedAtMs - date }
 }
 
-function unreachable({ origin, hostname }: URL, error: Error): CommandError {
+function unreachable(base: URL, error: Error): CommandError {
+  const { origin, hostname } = base
   const { code } = (error.cause ?? {}) as { readonly code?: string }
   if (code === 'ENOTFOUND')
     return new CommandError(`There is no host ${hostname}.`, 'Check the address for typing errors.')
-  const isLocal = ['localhost', '127.0.0.1', '[::1]'].includes(hostname)
   return new CommandError(
     `No answer from ${origin}${code === undefined ? '' : ` (${code})`}.`,
-    isLocal
+    isLocal(base)
       ? 'Is the edge running? Start one with `npx waypost dev`.'
       : 'Do other sites load? A firewall or VPN may block this one.',
   )
@@ -136,18 +135,23 @@ export async function meet(base: URL) {
   }
 }
 
-export async function turnState({ iceServers = [], error }: TurnAnswer): Promise<string> {
-  if (error !== undefined) return `has no credentials: ${error.message}`
+/** Tests the TURN credentials that the edge issued. `works` is undefined if there is nothing to test. */
+export async function checkTurn({
+  iceServers = [],
+  error,
+}: TurnAnswer): Promise<{ works?: boolean; text: string }> {
+  if (error !== undefined) return { works: false, text: `has no credentials: ${error.message}` }
   const servers = iceServers.flatMap(({ urls, ...credentials }) =>
     [urls].flat().map((url) => ({ url, credentials })),
   )
   const turn = servers.filter(({ url }) => url.startsWith('turn'))
-  if (turn.length === 0) return 'is not set up. Peers that cannot connect directly use the relay'
+  if (turn.length === 0) return { text: 'is not set up. Peers that cannot connect directly use the relay' }
   const server = turn.find(({ url }) => /^turn:(?!.*transport=tcp)/.test(url))
   const [address] = server === undefined ? [] : await stunServers(server.url)
   if (server === undefined || address === undefined)
-    return 'issues credentials, but there is no server to test them with over UDP'
-  return TURN_STATES[await tryTurn(address, server.credentials)]
+    return { text: 'issues credentials, but there is no server to test them with over UDP' }
+  const result = await tryTurn(address, server.credentials)
+  return { works: result === 'works', text: TURN_STATES[result] }
 }
 
 const TURN_STATES = {

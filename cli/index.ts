@@ -62,13 +62,13 @@ async function run(): Promise<void> {
   const [command, argument] = positionals
   if (values.version) return void process.stdout.write(`${VERSION}\n`)
   if (values.help || command === undefined) return void process.stdout.write(USAGE)
+  if (command !== 'init') requireNode()
   switch (command) {
     case 'init': {
       const { init } = await import('./init.ts')
       return init(new Project(argument ?? '.'), values.example ?? (values.react ? 'chat-react' : 'chat'))
     }
     case 'dev': {
-      requireNode()
       const { dev } = await import('./dev.ts')
       return dev(new Project('.'), {
         folder: argument,
@@ -78,7 +78,6 @@ async function run(): Promise<void> {
       })
     }
     case 'deploy': {
-      requireNode()
       const { deploy } = await import('./deploy.ts')
       return deploy(new Project('.'), argument, values['dry-run'] === true)
     }
@@ -87,7 +86,6 @@ async function run(): Promise<void> {
       return drain(argument, values.undo === true)
     }
     case 'doctor': {
-      requireNode()
       if (values.deployed) return (await import('./doctor-deployed.ts')).doctorDeployed(argument)
       const { doctor } = await import('./doctor.ts')
       return doctor(argument ?? 'http://localhost:8787')
@@ -95,7 +93,6 @@ async function run(): Promise<void> {
     case 'backup':
     case 'restore':
     case 'drill': {
-      requireNode()
       // The feature can be deleted, so the path is computed.
       const { runRecoveryCommand } = await import(`./admin/recovery/index${extname(import.meta.url)}`)
       return runRecoveryCommand(positionals, values)

@@ -3,14 +3,11 @@
 import { spawnSync } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { delimiter, join, relative, resolve } from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { CommandError } from './command-error.ts'
 import { ensureDevVars } from './dev-vars.ts'
 import { EXAMPLES, EXAMPLES_FOLDER } from './examples.ts'
 import { BUILT_EDGE } from './local-edge.ts'
-import type { Project } from './project.ts'
-
-const PACKAGE = fileURLToPath(new URL('../../', import.meta.url))
+import { OWN_PACKAGE, type PackageJson, type Project, readPackageJson, testedVersion } from './project.ts'
 
 /** Installed in the versions that Waypost itself is tested with. Exact versions, because npm on an old Node would choose older packages. */
 const TOOLS = ['miniflare', 'node', 'vite', 'wrangler']
@@ -19,13 +16,6 @@ const TOOLS = ['miniflare', 'node', 'vite', 'wrangler']
 const INSTALL_SCRIPTS = { node: true, workerd: true, esbuild: true }
 
 const IGNORED = ['node_modules/', 'dist/', '.waypost/', '.wrangler/', '.dev.vars']
-
-interface PackageJson {
-  scripts?: Record<string, string>
-  dependencies?: Record<string, string>
-  devDependencies?: Record<string, string>
-  allowScripts?: Record<string, boolean>
-}
 
 /** Writes the files of the example, then installs what they need. Never replaces a file. */
 export function init(project: Project, example: string): void {
@@ -69,38 +59,29 @@ function packagesImportedBy(example: string): string[] {
 }
 
 function writePackageJson({ folder, name }: Project, packages: readonly string[]): void {
-  const path = join(folder, 'package.json')
-  const own: PackageJson = existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')) : { private: true }
-  const { version, devDependencies: tested } = JSON.parse(
-    readFileSync(join(PACKAGE, 'package.json'), 'utf8'),
-  ) as {
-    readonly version: string
-    readonly devDependencies: Readonly<Record<string, string>>
-  }
+  const own: PackageJson & { private?: true } = readPackageJson(folder) ?? { private: true }
   const versionsOf = (names: readonly string[]) =>
-    Object.fromEntries(names.map((name) => [name, tested[name]]))
-  const made = {
+    Object.fromEntries(names.map((name) => [name, testedVersion(name)]))
+  const merged = {
     name,
     ...own,
     type: 'module',
     scripts: { dev: 'waypost dev', deploy: 'waypost deploy', ...own.scripts },
     dependencies: {
-      waypost: ownSource(folder) ?? `^${version}`,
+      waypost: ownSource(folder) ?? `^${readPackageJson(OWN_PACKAGE)?.version}`,
       ...versionsOf(packages),
       ...own.dependencies,
     },
     devDependencies: { ...versionsOf(TOOLS), ...own.devDependencies },
     allowScripts: { ...INSTALL_SCRIPTS, ...own.allowScripts },
   }
-  writeFileSync(path, `${JSON.stringify(made, null, 2)}\n`)
+  writeFileSync(join(folder, 'package.json'), `${JSON.stringify(merged, null, 2)}\n`)
 }
 
 /** Returns the tarball that this package was installed from. Undefined if it came from a registry. */
 function ownSource(folder: string): string | undefined {
-  const installedIn = join(PACKAGE, '..', '..')
-  const path = join(installedIn, 'package.json')
-  if (!existsSync(path)) return undefined
-  const { dependencies, devDependencies } = JSON.parse(readFileSync(path, 'utf8')) as PackageJson
+  const installedIn = join(OWN_PACKAGE, '..', '..')
+  const { dependencies, devDependencies } = readPackageJson(installedIn) ?? {}
   const [, file] = /^file:(.+)$/.exec(dependencies?.waypost ?? devDependencies?.waypost ?? '') ?? []
   return file && `file:${relative(folder, resolve(installedIn, file))}`
 }

@@ -5,16 +5,13 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { networkInterfaces, tmpdir } from 'node:os'
-import { dirname, join, relative } from 'node:path'
+import { join, relative } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { CommandError } from './command-error.ts'
 import type { ClassConfig } from './edge-classes.ts'
+import { OWN_PACKAGE } from './project.ts'
 
-export const BUILT_EDGE = join(
-  dirname(createRequire(import.meta.url).resolve('waypost/package.json')),
-  'dist',
-  'edge',
-)
+export const BUILT_EDGE = join(OWN_PACKAGE, 'dist', 'edge')
 
 /** workerd normally starts listening within 250 ms, so after this long we assume that it never will. */
 const START_TIMEOUT_MS = 20_000

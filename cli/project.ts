@@ -2,8 +2,8 @@
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { basename, join, resolve, sep } from 'node:path'
-import { fileURLToPath, pathToFileURL } from 'node:url'
+import { basename, dirname, join, resolve, sep } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { CommandError } from './command-error.ts'
 
 const WRANGLER_CONFIGS = ['wrangler.json', 'wrangler.jsonc', 'wrangler.toml']
@@ -32,14 +32,26 @@ export interface Vite {
   }>
 }
 
-/** Returns the tools with the versions that Waypost is tested with. */
-function toolsToInstall(): readonly string[] {
-  const path = fileURLToPath(new URL('../../package.json', import.meta.url))
-  const { devDependencies } = JSON.parse(readFileSync(path, 'utf8')) as {
-    readonly devDependencies: Readonly<Record<string, string>>
-  }
-  return ['node', 'vite', 'wrangler'].map((name) => `${name}@${devDependencies[name]}`)
+/** The folder in which Waypost itself is installed. */
+export const OWN_PACKAGE = dirname(createRequire(import.meta.url).resolve('waypost/package.json'))
+
+export interface PackageJson {
+  readonly name?: string
+  readonly version?: string
+  readonly scripts?: Readonly<Record<string, string>>
+  readonly dependencies?: Readonly<Record<string, string>>
+  readonly devDependencies?: Readonly<Record<string, string>>
+  readonly allowScripts?: Readonly<Record<string, boolean>>
 }
+
+/** Returns undefined if the folder has no package.json. */
+export function readPackageJson(folder: string): PackageJson | undefined {
+  const path = join(folder, 'package.json')
+  return existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')) : undefined
+}
+
+/** Returns the version of a package that Waypost itself is tested with. */
+export const testedVersion = (name: string) => readPackageJson(OWN_PACKAGE)?.devDependencies?.[name]
 
 export class Project {
   readonly folder: string
@@ -78,17 +90,17 @@ export class Project {
 
   /** True if Vite runs the application's Worker too. */
   get hasWorkerPlugin(): boolean {
-    const { dependencies, devDependencies } = this.#packageJson()
+    const { dependencies, devDependencies } = readPackageJson(this.folder) ?? {}
     return '@cloudflare/vite-plugin' in { ...dependencies, ...devDependencies }
   }
 
   /** The name of the Worker. There is no fixed default, because two applications with the same name would overwrite each other. */
   get name(): string {
-    const given = (this.#packageJson().name ?? basename(this.folder)).replace(/^@.*\//, '')
-    const words = given.toLowerCase().match(/[a-z\d]+/g)
+    const rawName = (readPackageJson(this.folder)?.name ?? basename(this.folder)).replace(/^@.*\//, '')
+    const words = rawName.toLowerCase().match(/[a-z\d]+/g)
     if (words !== null) return words.join('-')
     throw new CommandError(
-      `"${given}" cannot name a Worker.`,
+      `"${rawName}" cannot name a Worker.`,
       'Put a `name` of letters and digits into package.json.',
     )
   }
@@ -125,23 +137,15 @@ export class Project {
       return require.resolve(name)
     } catch {
       const [pkg = name] = name.split('/')
+      const tools = ['node', 'vite', 'wrangler'].map((tool) => `${tool}@${testedVersion(tool)}`)
       throw new CommandError(
         'Waypost needs these tools in your application.',
-        `Run \`npm install --save-dev ${toolsToInstall().join(' ')}\`. The missing package is ${pkg}.`,
+        `Run \`npm install --save-dev ${tools.join(' ')}\`. The missing package is ${pkg}.`,
       )
     }
   }
 
   #find(names: readonly string[]): string | undefined {
     return names.map((name) => join(this.folder, name)).find((path) => existsSync(path))
-  }
-
-  #packageJson(): {
-    readonly name?: string
-    readonly dependencies?: object
-    readonly devDependencies?: object
-  } {
-    const path = join(this.folder, 'package.json')
-    return existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')) : {}
   }
 }

@@ -65,7 +65,7 @@ export function prepareSite(source: string, target: string): void {
   writeFileSync(join(target, '_headers'), headersOf(read('/_headers'), folders, preloads))
   if (files.includes('/sw.js') || !files.includes('/index.html')) return
   const hashed = files.filter((file) => folders.some((folder) => file.startsWith(folder)))
-  const isKept = (file: string) =>
+  const isPrecached = (file: string) =>
     !/\.(map|html)$/.test(file) && statSync(join(target, file)).size <= OFFLINE_FILE_BYTES_MAX
   const others = preloadsOf(read('/index.html'), '/index.html', files)
     .map(({ file }) => file)
@@ -73,7 +73,7 @@ export function prepareSite(source: string, target: string): void {
   const version = createHash('sha256')
     .update(['/index.html', ...others].map(read).join())
     .update(hashed.join())
-  const paths = (list: readonly string[]) => list.filter(isKept).map(encodeURI)
+  const paths = (list: readonly string[]) => list.filter(isPrecached).map(encodeURI)
   writeFileSync(
     join(target, 'sw.js'),
     serviceWorker(version.digest('hex').slice(0, 16), paths(hashed), ['/', ...paths(others)]),

@@ -30,29 +30,31 @@ export async function tryTurn(
   credentials: Credentials,
 ): Promise<'works' | 'refused' | 'silent'> {
   // A nonce is valid only for the port that it was given to.
+  return withSocket((socket) => allocate(socket, server, credentials))
+}
+
+function withSocket<Result>(use: (socket: Socket) => Promise<Result>): Promise<Result> {
+  // A socket error, such as an unreachable port, has the same effect as a server that does not respond.
   const socket = createSocket('udp4')
-  socket.on('error', () => {}) // An unreachable server is a silent one.
-  return allocate(socket, server, credentials).finally(() => socket.close())
+    .on('error', () => {})
+    .setMaxListeners(0)
+  return use(socket).finally(() => socket.close())
 }
 
 async function allocate(socket: Socket, server: Server, { username, credential }: Credentials) {
   // The server always rejects the first request, and tells us the realm and nonce to sign with.
-  const challenge = await exchange(socket, server, [[REQUESTED_TRANSPORT, UDP]])
+  const challenge = await exchange(socket, server, allocateRequest([[REQUESTED_TRANSPORT, UDP]]))
   if (challenge === undefined) return 'silent'
   const { [REALM]: realm, [NONCE]: nonce } = Object.fromEntries(stunAttributes(challenge))
   if (realm === undefined || nonce === undefined) return 'refused'
   const key = createHash('md5').update(`${username}:${realm}:${credential}`).digest()
-  const answer = await exchange(
-    socket,
-    server,
-    [
-      [REQUESTED_TRANSPORT, UDP],
-      [USERNAME, Buffer.from(username)],
-      [REALM, realm],
-      [NONCE, nonce],
-    ],
-    key,
-  )
+  const attributes: [number, Buffer][] = [
+    [REQUESTED_TRANSPORT, UDP],
+    [USERNAME, Buffer.from(username)],
+    [REALM, realm],
+    [NONCE, nonce],
+  ]
+  const answer = await exchange(socket, server, allocateRequest(attributes, key))
   if (answer === undefined) return 'silent'
   return answer.readUInt16BE(0) === ALLOCATED && !stunAttributes(answer).has(ERROR_CODE) ? 'works' : 'refused'
 }
@@ -61,11 +63,10 @@ async function allocate(socket: Socket, server: Server, { username, credential }
 function exchange(
   socket: Socket,
   { host, port }: Server,
-  attributes: [number, Buffer][],
-  key?: Buffer,
+  message: Buffer,
+  timeoutMs = TIMEOUT_MS,
 ): Promise<Buffer | undefined> {
-  const id = randomBytes(12).toString('hex')
-  const message = allocateRequest(id, attributes, key)
+  const idOf = (each: Buffer) => each.subarray(8, HEADER_BYTES)
   return new Promise((resolve) => {
     const end = (answer?: Buffer) => {
       clearInterval(repeat)
@@ -74,17 +75,17 @@ function exchange(
     }
     const send = () => socket.send(message, port, host, () => {})
     const repeat = setInterval(send, REPEAT_MS)
-    const timeout = setTimeout(end, TIMEOUT_MS)
+    const timeout = setTimeout(end, timeoutMs)
     socket.on('message', (answer) => {
-      if (answer.toString('hex', 8, 20) === id) end(answer)
+      if (idOf(answer).equals(idOf(message))) end(answer)
     })
     send()
   })
 }
 
-function allocateRequest(id: string, attributes: readonly [number, Buffer][], key?: Buffer): Buffer {
+function allocateRequest(attributes: readonly [number, Buffer][], key?: Buffer): Buffer {
   const encoded = attributes.map(([type, value]) => encodeAttribute(type, value))
-  const message = Buffer.concat([stunMessage(ALLOCATE, id), ...encoded])
+  const message = Buffer.concat([stunMessage(ALLOCATE), ...encoded])
   if (key === undefined) return withLength(message, 0)
   // The signed length field must already include the signature itself.
   const signature = createHmac('sha1', key).update(withLength(message, 24)).digest()
@@ -137,36 +138,15 @@ export async function natKind(servers: readonly Server[], timeoutMs = TIMEOUT_MS
 }
 
 /** Returns our public `address:port` as seen by each server that responds in time. */
-function publicAddresses(servers: readonly Server[], timeoutMs: number): Promise<string[]> {
-  const requests = new Map(servers.map((server) => [randomBytes(12).toString('hex'), server]))
-  const seen: string[] = []
-  const socket = createSocket('udp4')
-  return new Promise((resolve) => {
-    const end = () => {
-      clearInterval(repeat)
-      clearTimeout(timeout)
-      socket.close()
-      resolve(seen)
-    }
-    const request = () => {
-      for (const [id, { host, port }] of requests)
-        socket.send(stunMessage(BINDING_REQUEST, id), port, host, () => {})
-    }
-    const repeat = setInterval(request, REPEAT_MS)
-    const timeout = setTimeout(end, timeoutMs)
-    socket.on('error', () => {}) // An unreachable server is one that does not answer.
-    socket.on('message', (message) => {
-      const address = mappedAddress(message)
-      if (address === undefined || !requests.delete(message.toString('hex', 8, HEADER_BYTES))) return
-      seen.push(address)
-      if (requests.size === 0) end()
-    })
-    request()
-  })
+async function publicAddresses(servers: readonly Server[], timeoutMs: number): Promise<string[]> {
+  const responses = await withSocket((socket) =>
+    Promise.all(servers.map((server) => exchange(socket, server, stunMessage(BINDING_REQUEST), timeoutMs))),
+  )
+  return responses.flatMap((response) => (response && mappedAddress(response)) ?? [])
 }
 
 /** Builds a STUN message without attributes. `id` is the transaction id, as 24 hexadecimal digits. */
-export function stunMessage(type: number, id: string): Buffer {
+export function stunMessage(type: number, id = randomBytes(12).toString('hex')): Buffer {
   const message = Buffer.alloc(HEADER_BYTES)
   message.writeUInt16BE(type, 0)
   message.writeUInt32BE(MAGIC_COOKIE, 4)

@@ -189,7 +189,7 @@ import type { Access, AccessRequest } from '../protocol/core/access/access.js'
 
 export type { Access }
 
-export interface Ask extends AccessRequest {
+export interface AuthorizeRequest extends AccessRequest {
   /** For its headers and cookies. Do not read its body. */
   readonly request: Request
 }
@@ -198,7 +198,7 @@ export interface EdgeOptions<Env = unknown> {
   /** Where the edge is mounted. Default: '/edge'. */
   readonly path?: string
   /** Decides who may enter. The edge asks for each request, and twice a minute for each socket. */
-  authorize?(ask: Ask, env: Env): Access | false | Promise<Access | false>
+  authorize?(request: AuthorizeRequest, env: Env): Access | false | Promise<Access | false>
   /** Your partyserver classes, by the names of their bindings. The edge serves them at /parties. */
   readonly parties?: Readonly<Record<string, abstract new (...args: never[]) => object>>
 }

@@ -22,14 +22,14 @@ export function site(edge: Handler, functions?: Handler) {
     async fetch(request: Request, env: SiteEnv, context: ExecutionContext): Promise<Response> {
       const { pathname } = new URL(request.url)
       if (EDGE_PATH.test(pathname)) {
-        const answer = await edge.fetch(request, env as never, context)
+        const response = await edge.fetch(request, env as never, context)
         // A response served from Cloudflare's cache would bypass the edge's access checks.
-        return withDefaults(answer, { ...NO_STORE, 'Cloudflare-CDN-Cache-Control': 'no-store' })
+        return withDefaults(response, { ...NO_STORE, 'Cloudflare-CDN-Cache-Control': 'no-store' })
       }
-      const answer = (await functions?.fetch(request, env as never, context)) ?? notFound()
-      const isUnanswered = answer.status === 404 && !API_PATH.test(pathname) && !isHtml(answer)
+      const response = (await functions?.fetch(request, env as never, context)) ?? notFound()
+      const isUnanswered = response.status === 404 && !API_PATH.test(pathname) && !isHtml(response)
       // Cloudflare may cache a response that has no Cache-Control header.
-      return (isUnanswered && (await fallbackOf(request, env))) || withDefaults(answer, NO_STORE)
+      return (isUnanswered && (await fallbackOf(request, env))) || withDefaults(response, NO_STORE)
     },
   }
 }
@@ -52,17 +52,17 @@ async function fallbackOf(request: Request, { ASSETS }: SiteEnv): Promise<Respon
   ] as const) {
     const page = await ASSETS.fetch(new Request(new URL(path, url), { method }))
     if (!page.ok) continue
-    const answer = new Response(page.body, { status, headers: page.headers })
+    const response = new Response(page.body, { status, headers: page.headers })
     // The same path returns a 404 when a script requests it, so this page must not be cached.
-    answer.headers.set('Cache-Control', 'no-store')
-    return answer
+    response.headers.set('Cache-Control', 'no-store')
+    return response
   }
   return undefined
 }
 
-function withDefaults(answer: Response, defaults: Readonly<Record<string, string>>): Response {
-  if (answer.status === 101) return answer
-  const copy = new Response(answer.body, answer)
+function withDefaults(response: Response, defaults: Readonly<Record<string, string>>): Response {
+  if (response.status === 101) return response
+  const copy = new Response(response.body, response)
   for (const [name, value] of Object.entries(defaults))
     if (!copy.headers.has(name)) copy.headers.set(name, value)
   return copy

@@ -27,7 +27,7 @@ import { type RawValuesOf, readSettings } from '../../protocol/core/edge/setting
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
-import { BUSY, LeasedSockets, type Newcomer, SocketObject, type SocketSettings } from '../core/sockets.ts'
+import { BUSY, LeasedSockets, type Upgrade, SocketObject, type SocketSettings } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { Outbox } from './outbox.ts'
 import { type BanChanges, userIdOf } from './room-bans.ts'
@@ -92,7 +92,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     return this.sockets.all.size
   }
 
-  protected async accept(upgrade: Newcomer): Promise<Refusal | undefined> {
+  protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
     if (!StoredLog.exists(this.ctx.storage.kv))
       await this.#budget.pay(upgrade.caller.payer, NEW_AGREEMENT_COST)
     return this.#enqueue(async (log) => {
@@ -126,13 +126,13 @@ export class AgreementLog extends SocketObject<LogSettings> {
       await this.#notifyRoom(this.#bansUnder(DECIDED).map(([key]) => [key, false]))
       for (const socket of this.sockets.all.keys()) this.sockets.close(socket, 'edge-busy')
       await deleteEverything(this.ctx.storage)
-      this.#alarm.rang()
+      this.#alarm.fired()
       this.#log = undefined
     })
   }
 
   override async alarm(): Promise<void> {
-    this.#alarm.rang()
+    this.#alarm.fired()
     this.sockets.closeExpired()
     if (this.#bansUnder(UNSENT).length > 0) await this.#enqueue(() => this.#sendBans())
     if (this.#isOfNetwork && this.sockets.all.size > 0) await this.#reviewMembers()

@@ -22,18 +22,14 @@ import {
 } from '../../protocol/agreement/log/machine.ts'
 import type { Ballot, Certificate, Message, Vertex, Vote } from '../../protocol/agreement/types.ts'
 import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
-import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { SIZES, type SigningKey } from '../../protocol/core/crypto/suite.ts'
-import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { suite } from '../core/native-suite.ts'
 
 /** The edge adds decisions to a `sync` response until the response reaches this size. */
 const SYNC_BYTES = 512 * KIB
-
-const subtle = crypto.subtle as unknown as Subtle
-const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }
 
 export type Peers = Pick<Epoch, 'has'>
 

@@ -21,7 +21,7 @@ export class Alarm {
     void this.#storage.setAlarm(atMs)
   }
 
-  rang(): void {
+  fired(): void {
     this.#atMs = Number.POSITIVE_INFINITY
   }
 }

@@ -30,7 +30,7 @@ interface Stored {
   readonly savedAtMs: number
 }
 
-class BudgetKeeper implements BudgetService {
+class StoredBudget implements BudgetService {
   readonly #kv: SyncKvStorage
   readonly #ledger: Ledger
   #savedAtMs: number
@@ -74,7 +74,7 @@ class BudgetKeeper implements BudgetService {
 
 type Methods = Readonly<Record<string, ((...args: readonly unknown[]) => unknown) | undefined>>
 
-export const CORE: ObjectFeature = { name: 'core', services: { audit: AuditLog, budget: BudgetKeeper } }
+export const CORE: ObjectFeature = { name: 'core', services: { audit: AuditLog, budget: StoredBudget } }
 
 export class Bookkeeper extends EdgeObject<unknown> {
   #service: Methods | undefined

@@ -8,7 +8,7 @@ import { type JsonFields, parseJsonFields } from '../../protocol/core/edge/compa
 import { COPIES_RATE, FLOOD, type SocketLimits } from '../../protocol/core/edge/compat/limits.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
-import { type Closure, type Newcomer, type SocketSettings, Sockets } from './sockets.ts'
+import { type Closure, type SocketSettings, Sockets, type Upgrade } from './sockets.ts'
 import { answerClose } from './websocket.ts'
 
 export interface CompatState<Saved> {
@@ -52,14 +52,14 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   }
 
   /** Returns a response with status 503 if the object or the client's address has too many sockets. */
-  accept(newcomer: Newcomer, onOpen?: (socket: WebSocket) => void): Response | undefined {
-    if (!this.admits(newcomer.caller)) {
+  accept(upgrade: Upgrade, onOpen?: (socket: WebSocket) => void): Response | undefined {
+    if (!this.admits(upgrade.caller)) {
       for (const socket of this.all.keys()) this.isAlive(socket)
-      if (!this.admits(newcomer.caller)) return new Response(null, { status: 503 })
+      if (!this.admits(upgrade.caller)) return new Response(null, { status: 503 })
     }
-    this.add(newcomer, { activeAtMs: Date.now() })
-    onOpen?.(newcomer.socket)
-    void this.closeIfBanned(newcomer.socket)
+    this.add(upgrade, { activeAtMs: Date.now() })
+    onOpen?.(upgrade.socket)
+    void this.closeIfBanned(upgrade.socket)
     return undefined
   }
 

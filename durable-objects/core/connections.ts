@@ -14,7 +14,7 @@ import {
 import { REGION_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { slotOf } from '../../protocol/core/wire/member-address.ts'
-import { type Closure, LeasedSockets, type Newcomer, type SocketSettings } from './sockets.ts'
+import { type Closure, LeasedSockets, type SocketSettings, type Upgrade } from './sockets.ts'
 
 export interface Connection {
   readonly member: Member
@@ -112,17 +112,17 @@ export class Connections implements Members {
   }
 
   /** Accepts the member's socket, and closes the member's previous socket if there is one. */
-  add(member: Member, newcomer: Newcomer): Connection {
+  add(member: Member, upgrade: Upgrade): Connection {
     const before = this.connectionOf(member)
     if (before !== undefined) this.sockets.remove(before.socket, 'superseded')
-    const connection = this.#connect(member, newcomer.socket)
+    const connection = this.#connect(member, upgrade.socket)
     const tags = {
       slot: slotOf(member.address),
       peer: toBase64url(member.peer),
-      region: newcomer.headers.get(REGION_HEADER) || undefined,
+      region: upgrade.headers.get(REGION_HEADER) || undefined,
       leaseId: toBase64url(member.session),
     }
-    this.sockets.add(newcomer, connection, tags, [packMember(member)])
+    this.sockets.add(upgrade, connection, tags, [packMember(member)])
     return connection
   }
 

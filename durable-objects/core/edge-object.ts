@@ -33,7 +33,7 @@ export function tracedFetch(
       traceId: parent.traceId,
       spanId: newSpanId((length) => crypto.getRandomValues(new Uint8Array(length))),
       parentSpanId: parent.spanId,
-      name: `${of} takes a socket`,
+      name: `${of} accepts a socket`,
       kind: 'server',
       beganAtMs,
       endedAtMs: Date.now(),
@@ -88,11 +88,11 @@ interface Timed {
 
 async function post(collector: string, headers: string | undefined, body: string): Promise<void> {
   try {
-    const given =
+    const configured =
       headers === undefined || headers === '' ? {} : (JSON.parse(headers) as Record<string, string>)
     const answer = await fetch(collector, {
       method: 'POST',
-      headers: { ...given, 'Content-Type': 'application/json' },
+      headers: { ...configured, 'Content-Type': 'application/json' },
       body,
       redirect: 'manual',
       signal: AbortSignal.timeout(EXPORT_TIMEOUT_MS),

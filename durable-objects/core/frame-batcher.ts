@@ -74,13 +74,13 @@ export class FrameBatcher {
 
   /** Sends a frame to every member but `except`. Returns how many members were skipped because they had too many unread bytes. */
   sendAll(except: Connection | undefined, frame: Uint8Array, lossy: boolean): number {
-    let passedOver = 0
+    let skipped = 0
     for (const connection of this.#connections.every().values()) {
       if (connection === except) continue
-      if (lossy && connection.unreadBytes + frame.length > UNREAD_BYTES_MAX) passedOver++
+      if (lossy && connection.unreadBytes + frame.length > UNREAD_BYTES_MAX) skipped++
       else this.send(connection, frame)
     }
-    return passedOver
+    return skipped
   }
 
   /** Marks the member's record to be saved at the next flush, so that several changes cost one write. */

@@ -3,7 +3,6 @@
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { PassSecrets } from '../../protocol/core/admission/keys.ts'
-import { GRANT_BYTES } from '../../protocol/core/admission/pass.ts'
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
@@ -12,7 +11,7 @@ import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import { ROOM_SETTINGS, type RoomSettings, roomConfig } from '../../protocol/core/room/server/config.ts'
 import { type RoomEffect, type RoomInput, RoomMachine } from '../../protocol/core/room/server/machine.ts'
 import type { Member } from '../../protocol/core/room/server/member.ts'
-import { GRANT_HEADER, JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
+import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { CLOSE_RECONNECTING } from '../../protocol/core/wire/frame-registry.ts'
 import { encode, type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'
@@ -20,15 +19,15 @@ import { type Connection, Connections } from './connections.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { Refusal, RoomObserver } from './feature.ts'
 import { FrameBatcher } from './frame-batcher.ts'
-import { PassRenewal } from './pass-renewal.ts'
+import { renewedPassFrame } from './pass-renewal.ts'
 import {
   BAD_REQUEST,
   BUSY,
   type Closure,
   type LeasedSockets,
-  type Newcomer,
   SocketObject,
   type SocketSettings,
+  type Upgrade,
 } from './sockets.ts'
 
 interface Settings extends RoomSettings, PassSecrets, SocketSettings {}
@@ -42,7 +41,6 @@ export class SignalingRoom extends SocketObject<Settings> {
   readonly #machine: RoomMachine
   readonly #batcher: FrameBatcher
   readonly #drops = new DropCounts()
-  readonly #renewal: PassRenewal
   /** Keyed by feature name. */
   readonly #observers = new Map<string, RoomObserver>()
 
@@ -57,7 +55,6 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#batcher = new FrameBatcher(this.#connections, (connection) =>
       this.#receive({ kind: 'slowReader', member: connection.member }),
     )
-    this.#renewal = new PassRenewal(env)
     const connections = this.#connections
     const room = {
       ctx,
@@ -84,27 +81,21 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
   }
 
-  protected accept(newcomer: Newcomer): Refusal | undefined {
-    const { headers, lease } = newcomer
+  protected accept(upgrade: Upgrade): Refusal | undefined {
+    const { headers, lease } = upgrade
     const join = joinOf(headers)
-    const grant = fromBase64url(headers.get(GRANT_HEADER) ?? '')
-    if (join === undefined || grant?.length !== GRANT_BYTES) return BAD_REQUEST
-    if (!this.sockets.admits(newcomer.caller)) return BUSY
+    if (join === undefined) return BAD_REQUEST
+    if (!this.sockets.admits(upgrade.caller)) return BUSY
     for (const observer of this.#observers.values()) {
       const refusal = observer.admit?.(join, lease)
       if (refusal !== undefined) return refusal
     }
-    this.#receive({ kind: 'join', join, grant }, newcomer)
+    this.#receive({ kind: 'join', join }, upgrade)
     return undefined
   }
 
   protected override onRefused({ code }: Refusal): void {
     this.#observe([{ kind: 'refuseJoin', code }], Date.now())
-  }
-
-  /** Called by other objects of a feature. */
-  close(peer: Uint8Array, refusal: Refusal): void {
-    this.sockets.closePeer(peer, refusal)
   }
 
   /** Called by other objects of a feature. */
@@ -124,11 +115,11 @@ export class SignalingRoom extends SocketObject<Settings> {
    * Existing members must learn a new member's rights before they see it join, and the new member must learn theirs before it gets the
    * roster.
    */
-  #announceAccess(newcomer: Connection, lease: Lease): void {
-    this.#batcher.sendAll(newcomer, accessFrame(newcomer.member, lease), false)
+  #announceAccess(joiner: Connection, lease: Lease): void {
+    this.#batcher.sendAll(joiner, accessFrame(joiner.member, lease), false)
     for (const [socket, { member }] of this.sockets.all) {
       const known = this.sockets.leaseOf(socket)
-      if (known !== undefined) this.#batcher.send(newcomer, accessFrame(member, known))
+      if (known !== undefined) this.#batcher.send(joiner, accessFrame(member, known))
     }
   }
 
@@ -151,7 +142,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     return { members: this.#connections.count, drops: this.#drops.all() }
   }
 
-  #receive(input: RoomInput, joining?: Newcomer): void {
+  #receive(input: RoomInput, joining?: Upgrade): void {
     const nowMs = Date.now()
     this.#batcher.begin(nowMs)
     const effects = this.#machine.receive(input, nowMs)
@@ -198,7 +189,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   /** Renews a member's pass. The member may leave while the pass is being signed. */
   async #renewPass(member: Member): Promise<void> {
     if (!this.sockets.areCurrent) return
-    const answer = await this.#renewal.answer(member.peer, member.grant)
+    const answer = await renewedPassFrame(this.env, networkOfRoom(this.ctx.id.name ?? ''), member.peer)
     const connection = this.#connections.connectionOf(member)
     if (connection?.member !== member) return
     this.#batcher.begin(Date.now())
@@ -206,7 +197,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#batcher.end()
   }
 
-  #perform(effect: RoomEffect, nowMs: number, joining: Newcomer | undefined): void {
+  #perform(effect: RoomEffect, nowMs: number, joining: Upgrade | undefined): void {
     switch (effect.kind) {
       case 'send': {
         const connection = this.#connections.connectionOf(effect.to)
@@ -214,12 +205,12 @@ export class SignalingRoom extends SocketObject<Settings> {
         return
       }
       case 'sendAll': {
-        const passedOver = this.#batcher.sendAll(
+        const skipped = this.#batcher.sendAll(
           this.#connections.connectionOf(effect.except),
           effect.frame,
           effect.lossy,
         )
-        if (passedOver > 0) this.#drop('slow-receiver', passedOver, nowMs)
+        if (skipped > 0) this.#drop('slow-receiver', skipped, nowMs)
         return
       }
       case 'save': {

@@ -93,7 +93,7 @@ const NUMERIC_TAGS = ['version', 'openedAtMs', 'untilMs', 'payer']
 const SWEEP_EVERY_MS = 1_000
 
 /** An upgrade request that the Worker has admitted, and that the object has yet to accept or refuse. */
-export class Newcomer {
+export class Upgrade {
   readonly socket: WebSocket
   readonly headers: Headers
   readonly caller: SocketCaller
@@ -214,13 +214,13 @@ export class Sockets<State> {
   }
 
   /** Accepts a socket. The platform allows ten tags, and `tags` may use three of them. */
-  add({ socket, caller }: Newcomer, state: State, tags: Tags = {}, attachment: unknown = state): void {
+  add({ socket, caller }: Upgrade, state: State, tags: Tags = {}, attachment: unknown = state): void {
     const { version } = this.#options
     const all = { ...caller, fingerprint: this.#fingerprint, version, openedAtMs: Date.now(), ...tags }
-    const given = Object.entries(all).filter(([, value]) => value !== undefined)
+    const defined = Object.entries(all).filter(([, value]) => value !== undefined)
     this.ctx.acceptWebSocket(
       socket,
-      given.map(([name, value]) => `${name}:${value}`),
+      defined.map(([name, value]) => `${name}:${value}`),
     )
     this.attach(socket, attachment)
     this.track(socket, state)
@@ -430,11 +430,11 @@ export class LeasedSockets<State> extends Sockets<State> {
     answerKeepAlives(ctx)
   }
 
-  override add(newcomer: Newcomer, state: State, tags: Tags = {}, attachment: unknown = state): void {
-    const { lease, socket } = newcomer
+  override add(upgrade: Upgrade, state: State, tags: Tags = {}, attachment: unknown = state): void {
+    const { lease, socket } = upgrade
     if (lease !== undefined) this.#grant(socket, lease)
     super.add(
-      newcomer,
+      upgrade,
       state,
       { ...tags, leaseId: lease && (tags.leaseId ?? crypto.randomUUID()) },
       attachment,
@@ -516,7 +516,7 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
   protected abstract readonly className: string
 
   /** Accepts the new socket, or returns a refusal. Subclasses can also return a custom response. */
-  protected abstract accept(newcomer: Newcomer): Answer | Promise<Answer>
+  protected abstract accept(upgrade: Upgrade): AcceptResult | Promise<AcceptResult>
 
   /** Called when a new socket is refused for any reason. */
   protected onRefused(_refusal: Refusal): void {}
@@ -525,18 +525,18 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
   override fetch(request: Request): Response | Promise<Response> {
     return tracedFetch(this.ctx, this.env, this.className, request, () => {
       this.sockets.closeExpired?.()
-      const newcomer = new Newcomer(request)
-      const peer = newcomer.caller.peer && fromBase64url(newcomer.caller.peer)
+      const upgrade = new Upgrade(request)
+      const peer = upgrade.caller.peer && fromBase64url(upgrade.caller.peer)
       // Clients of other libraries cannot read a refusal frame. They are accepted first, and then closed if they are banned.
-      const ban = peer && newcomer.isWaypost ? this.sockets.admissions.admit(peer) : undefined
+      const ban = peer && upgrade.isWaypost ? this.sockets.admissions.admit(peer) : undefined
       return andThen(ban, (refusal) =>
-        andThen(refusal ?? this.accept(newcomer), (answer) => {
+        andThen(refusal ?? this.accept(upgrade), (answer) => {
           if (answer instanceof Response) return answer
           if (answer !== undefined) {
             this.onRefused(answer)
-            newcomer.refuse(answer)
+            upgrade.refuse(answer)
           }
-          return newcomer.response()
+          return upgrade.response()
         }),
       )
     })
@@ -557,7 +557,7 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
   }
 }
 
-export type Answer = Response | Refusal | undefined
+export type AcceptResult = Response | Refusal | undefined
 
 function andThen<In, Out>(
   value: In | Promise<In>,

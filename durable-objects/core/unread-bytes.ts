@@ -30,7 +30,7 @@ interface AddressBacklogs {
   /** The sockets that may have unread bytes, because a frame was sent to them after their buffer was last seen empty. */
   readonly backlogs: Set<Backlog>
   /** An upper bound: the unread bytes at the last recount, plus everything sent since. */
-  atMost: number
+  upperBound: number
 }
 
 /** Added to each frame's size, so that small frames also trigger recounts, which release the sockets that have caught up. */
@@ -61,7 +61,7 @@ export class UnreadBytes {
     const backlog = this.#backlogOf.get(socket) ?? this.#track(socket, address)
     if (socket.bufferedAmount > this.#socketMax + backlog.largestFrame) return false
     backlog.largestFrame = Math.max(backlog.largestFrame, length)
-    backlog.address.atMost += length
+    backlog.address.upperBound += length
     this.#sentSinceCount += length + FRAME_OVERHEAD
     return true
   }
@@ -69,12 +69,14 @@ export class UnreadBytes {
   isAtAddressLimit(name: string | undefined): boolean {
     const address = name === undefined ? undefined : this.#addresses.get(name)
     return (
-      address !== undefined && address.atMost > this.#addressMax && this.#countOf(address) > this.#addressMax
+      address !== undefined &&
+      address.upperBound > this.#addressMax &&
+      this.#countOf(address) > this.#addressMax
     )
   }
 
   #track(socket: WebSocket, name: string | undefined): Backlog {
-    const address = this.#addresses.get(name) ?? { name, backlogs: new Set(), atMost: 0 }
+    const address = this.#addresses.get(name) ?? { name, backlogs: new Set(), upperBound: 0 }
     const backlog = { socket: new WeakRef(socket), address, largestFrame: 0 }
     address.backlogs.add(backlog)
     this.#addresses.set(name, address)
@@ -93,16 +95,16 @@ export class UnreadBytes {
   }
 
   #countOf(address: AddressBacklogs): number {
-    address.atMost = 0
+    address.upperBound = 0
     for (const backlog of address.backlogs) {
       const socket = backlog.socket.deref()
-      if (socket !== undefined && socket.bufferedAmount > 0) address.atMost += socket.bufferedAmount
+      if (socket !== undefined && socket.bufferedAmount > 0) address.upperBound += socket.bufferedAmount
       else {
         address.backlogs.delete(backlog)
         if (socket !== undefined) this.#backlogOf.delete(socket)
       }
     }
     if (address.backlogs.size === 0) this.#addresses.delete(address.name)
-    return address.atMost
+    return address.upperBound
   }
 }

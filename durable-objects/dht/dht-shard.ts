@@ -87,7 +87,7 @@ export class DhtShard extends EdgeObject<Settings> {
   }
 
   override async alarm(): Promise<void> {
-    this.#alarm.rang()
+    this.#alarm.fired()
     for (let page = 0; page < SHARD_SWEEP_PAGES; page++) {
       this.#receive({ kind: 'wake' })
       if ((this.#machine.wakeAtMs ?? Number.POSITIVE_INFINITY) > Date.now()) break

@@ -7,8 +7,6 @@ import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { KIB, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
-import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
-import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
 import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
@@ -20,7 +18,8 @@ import {
 } from '../../protocol/documents/limits.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
-import { BUSY, LeasedSockets, type Newcomer, SocketObject, type SocketSettings } from '../core/sockets.ts'
+import { suite } from '../core/native-suite.ts'
+import { BUSY, LeasedSockets, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { type LogClient, LogServer, type SocketRecord } from './log-server.ts'
 
@@ -52,8 +51,6 @@ interface LogSettings extends SocketSettings, BookkeeperEnv {
 }
 
 const EXPIRY = 'expiresAtMs'
-const subtle = crypto.subtle as unknown as Subtle
-const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }
 
 export class DocumentLog extends SocketObject<LogSettings> {
   protected readonly className = 'DocumentLog'
@@ -98,17 +95,17 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return request.version !== log.roster.version || request.seq !== log.head.seq || !log.has(request)
   }
 
-  protected async accept(newcomer: Newcomer): Promise<Refusal | undefined> {
+  protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
     const { sockets } = this
     sockets.sweep()
-    if (!sockets.admits(newcomer.caller)) return BUSY
+    if (!sockets.admits(upgrade.caller)) return BUSY
     if (sockets.all.size >= DOCUMENT_SOCKETS_MAX) this.#evict()
     if (sockets.all.size >= DOCUMENT_SOCKETS_MAX) return BUSY
-    const bytesIn = (header: string) => fromBase64url(newcomer.headers.get(header) ?? '') ?? NO_BYTES
+    const bytesIn = (header: string) => fromBase64url(upgrade.headers.get(header) ?? '') ?? NO_BYTES
     const record = { id: bytesIn(DOCUMENT_HEADERS.id), address: randomU32(Math.random) }
-    this.#isOpenEdge = newcomer.lease === undefined
-    sockets.add(newcomer, this.#connect(newcomer.socket, record), {}, record)
-    await this.#receive(newcomer.socket, bytesIn(DOCUMENT_HEADERS.read))
+    this.#isOpenEdge = upgrade.lease === undefined
+    sockets.add(upgrade, this.#connect(upgrade.socket, record), {}, record)
+    await this.#receive(upgrade.socket, bytesIn(DOCUMENT_HEADERS.read))
     return undefined
   }
 
@@ -117,7 +114,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
   }
 
   override async alarm(): Promise<void> {
-    this.#alarm.rang()
+    this.#alarm.fired()
     this.sockets.closeExpired()
     if (this.#idleMs === 0 || [...this.sockets.all.values()].some(({ record }) => record.isPresent))
       this.#postponeExpiry()

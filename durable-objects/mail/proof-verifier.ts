@@ -3,12 +3,12 @@
 import { type KeyRing, keyRing, type PassSecrets } from '../../protocol/core/admission/keys.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { mailResource, type Proven, senderSource, verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
 import type { MailRefusal, PutRequest } from '../../protocol/mail/frames.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import type { AccessRules } from '../../protocol/mail/mailbox/types.ts'
+import { subtle } from '../core/native-suite.ts'
 
 /** An edge normally has one origin, and perhaps a few former ones. */
 const CACHED_AUDIENCES_MAX = 8
@@ -16,7 +16,6 @@ const CACHED_AUDIENCES_MAX = 8
 /** Large enough for the owner's access keys and four challenge keys: today's and yesterday's, for the current and the previous secret. */
 const CACHED_KEYS_MAX = MAILBOX_ACCESS_KEYS_MAX + 4
 
-const subtle = crypto.subtle as unknown as Subtle
 const NO_RESOURCE = new Uint8Array()
 
 export class ProofVerifier {

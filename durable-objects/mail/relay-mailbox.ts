@@ -8,9 +8,7 @@
 // disk.
 
 import type { PassSecrets } from '../../protocol/core/admission/keys.ts'
-import { GRANT_BYTES } from '../../protocol/core/admission/pass.ts'
 import { DropCounts } from '../../protocol/core/base/drops.ts'
-import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
@@ -23,7 +21,6 @@ import {
   TOKENS_BURST,
   TOKENS_PER_SECOND,
 } from '../../protocol/core/room/server/limits.ts'
-import { GRANT_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { messagesOf } from '../../protocol/core/wire/batch.ts'
 import { FRAME, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
@@ -60,14 +57,14 @@ import type { Subscription } from '../../protocol/mail/push.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
-import { PassRenewal } from '../core/pass-renewal.ts'
+import { renewedPassFrame } from '../core/pass-renewal.ts'
 import {
   BAD_REQUEST,
   BUSY,
   LeasedSockets,
-  type Newcomer,
   SocketObject,
   type SocketSettings,
+  type Upgrade,
 } from '../core/sockets.ts'
 import { sendTo } from '../core/websocket.ts'
 import {
@@ -96,8 +93,6 @@ const configOf = memoized(Object.keys(MAILBOX_SETTINGS) as (keyof MailboxSetting
 
 /** The attachment of the owner's socket. */
 interface OwnerState {
-  /** The grant of the owner's pass, which is needed to renew it. */
-  readonly grant: Uint8Array
   /** The machine's state for this socket, which is handed back to it after hibernation. */
   state: Uint8Array
 }
@@ -133,7 +128,6 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   readonly #alarm: Alarm
   readonly #proofs: ProofVerifier
   readonly #prekeys: PrekeyDraws
-  readonly #renewal: PassRenewal
   readonly #reporter: MetricsReporter
   readonly #budget = new Budget(this.env, Date.now)
   readonly #pusher = new Pusher(this.ctx, this.env)
@@ -158,7 +152,6 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       onClose: (socket) => this.#ownerLeft(this.sockets.tagsOf(socket).payer),
     })
     this.#prekeys = new PrekeyDraws(ctx.storage, this.#owner, (frame) => this.#sendToOwner([frame]))
-    this.#renewal = new PassRenewal(env)
     const source = {
       kind: 'mailbox',
       network: this.#mailbox?.network ?? '',
@@ -171,16 +164,14 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   // ---- the owner's socket -----------------------------------------------------------------------------------
 
-  protected async accept(newcomer: Newcomer): Promise<Refusal | undefined> {
-    const hello = helloOf(newcomer.headers.get(HELLO_HEADER) ?? '')
-    const grant = fromBase64url(newcomer.headers.get(GRANT_HEADER) ?? '')
-    if (this.#mailbox === undefined || hello === undefined || grant?.length !== GRANT_BYTES)
-      return BAD_REQUEST
-    await this.#open(newcomer.caller.payer)
-    if (!this.sockets.admits(newcomer.caller)) return BUSY
+  protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
+    const hello = helloOf(upgrade.headers.get(HELLO_HEADER) ?? '')
+    if (this.#mailbox === undefined || hello === undefined) return BAD_REQUEST
+    await this.#open(upgrade.caller.payer)
+    if (!this.sockets.admits(upgrade.caller)) return BUSY
     for (const before of this.sockets.all.keys()) this.sockets.close(before, 'superseded')
     const machine = this.#machine
-    this.sockets.add(newcomer, { grant, state: new Uint8Array() }, { leaseId: 'owner' })
+    this.sockets.add(upgrade, { state: new Uint8Array() }, { leaseId: 'owner' })
     const ready = {
       kind: 'ready',
       version: WIRE_VERSION,
@@ -210,7 +201,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     if (!this.sockets.spend(socket, OWNER_RATE, wantsPass ? TOKEN_COST.pass : TOKEN_COST.message)) {
       this.sockets.noteDropped(socket, 'flooding')
       this.sockets.close(socket, 'flooding')
-    } else if (wantsPass) this.ctx.waitUntil(this.#renewPass(socket, owner))
+    } else if (wantsPass) this.ctx.waitUntil(this.#renewPass(socket))
     else if (frame?.kind !== 'ack') {
       const code = isTooLarge ? 'too-large' : frame === undefined ? 'malformed' : 'unexpected'
       this.#drops.count(code)
@@ -220,7 +211,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   override async alarm(): Promise<void> {
-    this.#alarm.rang()
+    this.#alarm.fired()
     this.sockets.closeExpired()
     this.#receive({ kind: 'wake' })
     // A mailbox that still has envelopes is not abandoned, and has an alarm set for their expiry.
@@ -381,9 +372,9 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return socket === undefined || this.sockets.isSilent(socket, Date.now())
   }
 
-  async #renewPass(socket: WebSocket, { grant }: OwnerState): Promise<void> {
+  async #renewPass(socket: WebSocket): Promise<void> {
     if (this.#mailbox !== undefined && this.sockets.areCurrent)
-      sendTo(socket, await this.#renewal.answer(this.#mailbox.id, grant))
+      sendTo(socket, await renewedPassFrame(this.env, this.#mailbox.network, this.#mailbox.id))
   }
 
   /** No backpressure is needed here, because the flow control window bounds the unread bytes. */

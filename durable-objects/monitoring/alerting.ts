@@ -71,7 +71,7 @@ export class Alerting {
   }
 
   async sendDue(): Promise<void> {
-    this.#alarm.rang()
+    this.#alarm.fired()
     const { state } = this.#backlog
     state.alarmsPaidUntilMs = Math.max(state.alarmsPaidUntilMs, Date.now()) + 1_000 / ALARM_RATE.perSecond
     // Check again, so that an alert does not end merely because no report has arrived.

@@ -5,8 +5,6 @@
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { type PassSecrets, requiredSecret } from '../../protocol/core/admission/keys.ts'
 import { lazy, withDeadline } from '../../protocol/core/base/promises.ts'
-import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
-import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { NOBODY } from '../../protocol/core/edge/budget/limits.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
@@ -41,14 +39,15 @@ import { hasDrifted, type StoredTree, type Tally } from '../../protocol/topics/r
 import { TOPIC_LISTED_MS, type TopicSummary } from '../../protocol/topics/summary.ts'
 import { Alarm } from '../core/alarm.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
+import { subtle, suite } from '../core/native-suite.ts'
 import { OrderedCalls } from '../core/object-calls.ts'
 import {
-  type Answer,
+  type AcceptResult,
   BUSY,
   LeasedSockets,
-  type Newcomer,
   SocketObject,
   type SocketSettings,
+  type Upgrade,
 } from '../core/sockets.ts'
 import { sendTo } from '../core/websocket.ts'
 
@@ -113,8 +112,6 @@ interface RelayStub {
 type Verify = Extract<RelayEffect<WebSocket>, { kind: 'verify' }>
 
 const TREE_KEY = 'tree'
-const subtle = crypto.subtle as unknown as Subtle
-const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }
 
 export class TopicRelay extends SocketObject<Settings> {
   protected readonly className = 'TopicRelay'
@@ -169,7 +166,7 @@ export class TopicRelay extends SocketObject<Settings> {
   }
 
   /** Responds with 307 if the new subscriber should connect to another relay object. */
-  protected async accept(upgrade: Newcomer): Promise<Answer> {
+  protected async accept(upgrade: Upgrade): Promise<AcceptResult> {
     const { headers, caller, lease, socket } = upgrade
     const keys = await this.#loadKeys()
     const joining = JSON.parse(
@@ -227,7 +224,7 @@ export class TopicRelay extends SocketObject<Settings> {
   }
 
   override alarm(): void {
-    this.#alarm.rang()
+    this.#alarm.fired()
     this.sockets.closeExpired()
     this.#dispatch({ kind: 'wake' })
   }

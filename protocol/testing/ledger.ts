@@ -1,11 +1,12 @@
 // Cloudflare's billing meters and the Free plan's daily limits, for the production-like mode of `waypost/test`.
 // Sources, as of 2026-12-26: developers.cloudflare.com/durable-objects/platform/pricing and /workers/platform/limits.
 
+import { DAY_MS } from '../core/base/units.ts'
+
 /** Number of incoming socket messages that Cloudflare bills as one request. Outgoing messages are free. */
 const MESSAGES_PER_REQUEST = 20
 /** The amount of memory that an awake object is billed for, regardless of its actual use. */
 const OBJECT_GB = 0.128
-const DAY_MS = 86_400_000
 
 /** The amounts that Cloudflare bills. */
 export interface Usage {

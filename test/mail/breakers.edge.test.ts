@@ -1,5 +1,6 @@
 // Tests the circuit breakers for mailbox objects that fail or hang, and load shedding while the edge is busy.
 
+import { shedder } from '../../workers/core/middleware/load-shedding.ts'
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { describe, expect, it, vi } from 'vitest'
 import { RelayMailbox } from '../../durable-objects/mail/relay-mailbox.ts'
@@ -94,7 +95,9 @@ describe('load shedding', () => {
       .mockImplementation(
         () => held.then(() => ({ envelopes: [], cursor: new Uint8Array(), more: false })) as never,
       )
-    await deployedWith({ IN_FLIGHT_MAX: 15 }, async () => {
+    // Lowers the limit of requests in flight from 1,024 to 15.
+    const enter = shedder.enter.bind(shedder)
+    const lowered = vi.spyOn(shedder, 'enter').mockImplementation((priority, isSlow, nowMs) => enter(priority, isSlow, nowMs, 15))
       const reading = Array.from({ length: 30 }, () => reads(owner))
       const shed = await Promise.race(reading)
       expect([shed.status, shed.body.error]).toMatchObject([503, { code: 'overloaded', retryAfterMs: 5_000 }])
@@ -106,7 +109,7 @@ describe('load shedding', () => {
       const ends = (await Promise.all(reading)).map(({ status }) => status)
       expect(ends.filter((status) => status === 200).length).toBeGreaterThanOrEqual(7)
       expect(ends.filter((status) => status === 503).length).toBeGreaterThanOrEqual(15)
-    })
+    lowered.mockRestore()
     waiting.mockRestore()
     const after = await Metrics.read()
     const grown = (priority: string) =>

@@ -2,7 +2,6 @@
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
-import { CAPABILITY } from '../../protocol/core/admission/pass.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { HEAD_BYTES, ONE_TIME_BYTES } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { encodePutRequest } from '../../protocol/mail/frames.ts'
@@ -157,7 +156,6 @@ describe('a mailbox that gets an unauthorized request', () => {
       [`Bearer ${await passFor(owner.id, { secret: 'A'.repeat(43) })}`, 401, 'pass-forged'],
       [`Bearer ${await passFor(owner.id, { network: 'elsewhere' })}`, 403, 'pass-foreign'],
       [`Bearer ${await passFor(other.id)}`, 403, 'pass-foreign'],
-      [`Bearer ${await passFor(owner.id, { capabilities: CAPABILITY.rooms })}`, 403, 'pass-foreign'],
     ]
     const requests: readonly [string, string][] = [
       ['GET', '/messages'],

@@ -4,24 +4,15 @@
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
 import type { RelayMailbox } from '../../durable-objects/mail/relay-mailbox.ts'
-import { readPass } from '../../protocol/core/admission/pass.ts'
+import { readPass, passFor } from '../support/passes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
 import { fetchEdge } from '../support/edge/request.ts'
-import { passFor } from '../support/passes.ts'
 import { allows, asOwner, publishes, put } from './http.edge.ts'
 import { letEnd, mailboxObject, onDisk } from './mailbox-objects.edge.ts'
-import {
-  contactPut,
-  idOf,
-  KIB,
-  type MailOwner,
-  newEnvelope,
-  newOwner,
-  publicationOf,
-} from './participants.ts'
+import { contactPut, idOf, KIB, type MailOwner, newEnvelope, newOwner, publicationOf } from './participants.ts'
 import { MailSocket, pathOf } from './socket.edge.ts'
 
 async function openOwner(network?: string): Promise<MailOwner> {
@@ -156,11 +147,7 @@ describe('a mailbox owner', () => {
       (owner: MailOwner) => MailSocket.owner(owner, {}, { network: 'x' }),
       'pass-foreign',
     ],
-    [
-      'a pass without the mail right',
-      (owner: MailOwner) => MailSocket.owner(owner, {}, { capabilities: 1 }),
-      'pass-foreign',
-    ],
+
     [
       'an expired pass',
       (owner: MailOwner) => MailSocket.owner(owner, {}, { expiresAtMs: 1_000 }),

@@ -58,9 +58,10 @@ export function requestOf(at: string, { path, query = {}, headers = {}, body }: 
     .replace('/*', '')
     .replace(/:(\w+)/g, (_, name) => encodeURIComponent(path[name] ?? ''))
   const upgrade = isSocket(ROUTES[at] as Route) ? { Upgrade: 'websocket' } : {}
+  const [type = 'application/json'] = Object.keys(ROUTES[at]?.body?.content ?? {})
   return new Request(`https://edge.example${filled}?${new URLSearchParams(query)}`, {
     method,
-    headers: { 'Content-Type': 'application/json', ...upgrade, ...headers },
+    headers: { 'Content-Type': type, ...upgrade, ...headers },
     body: body ?? null,
   })
 }

@@ -1,6 +1,6 @@
 // The edge in the simulation. Each room runs the unchanged room machine in memory.
 
-import { DEFAULT_ROOM_CONFIG, type RoomConfig } from '../../protocol/core/room/server/config.ts'
+import { type RoomConfig, roomConfig } from '../../protocol/core/room/server/config.ts'
 import { KEEP_ALIVE_PING, KEEP_ALIVE_PONG } from '../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 import { Connection, type ConnectionEnd, type Network } from './network.ts'
@@ -17,7 +17,7 @@ export class EdgeNode {
 
   constructor(network: Network, config: Partial<RoomConfig> = {}) {
     this.network = network
-    this.#config = { ...DEFAULT_ROOM_CONFIG, ...config }
+    this.#config = { ...roomConfig({}), ...config }
   }
 
   room(name: string): RoomHost {

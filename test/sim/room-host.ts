@@ -1,7 +1,6 @@
 // Runs the unchanged room machine in memory. Plain values replace the sockets and attachments of
 // durable-objects/. The simulator and the tests of the room share it.
 
-import { GRANT_BYTES } from '../../protocol/core/admission/pass.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { DropCounts } from '../../protocol/core/base/drops.ts'
 import type { RoomConfig } from '../../protocol/core/room/server/config.ts'
@@ -46,7 +45,7 @@ export class RoomHost implements Members {
   }
 
   connect(socket: RoomSocketPort, join: JoinFrame, nowMs: number): void {
-    this.#receive({ kind: 'join', join, grant: new Uint8Array(GRANT_BYTES) }, nowMs, socket)
+    this.#receive({ kind: 'join', join }, nowMs, socket)
   }
 
   /** The room takes ownership of these bytes, and modifies them in place. */

@@ -3,8 +3,9 @@
 
 import { type EdgeKeys, edgeKeys, parseSecret } from '../../protocol/core/admission/keys.ts'
 import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
-import { audienceOf, EVERY_CAPABILITY, mintPass } from '../../protocol/core/admission/pass.ts'
+import { audienceOf, mintPass, type Pass } from '../../protocol/core/admission/pass.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
@@ -18,7 +19,6 @@ export const TEST_SECRET = 'a-secret-of-no-deployment-used-in-tests-only'
 export interface TestPass {
   readonly network?: string | undefined
   readonly secret?: string
-  readonly capabilities?: number
   readonly expiresAtMs?: number
 }
 
@@ -26,13 +26,21 @@ export const hash = nativeHash(crypto.subtle as unknown as Subtle)
 const keysOf = new Map<string, EdgeKeys>()
 
 export async function passFor(subject: Uint8Array, options: TestPass = {}): Promise<string> {
-  const { network = 'default', secret = TEST_SECRET, capabilities = EVERY_CAPABILITY } = options
+  const { network = 'default', secret = TEST_SECRET } = options
   const { expiresAtMs = Date.now() + PASS_LIFETIME_MS } = options
   const bytes = parseSecret(secret)
   if (bytes === undefined) throw new Error('a secret of no use')
   const keys = keysOf.get(secret) ?? (await edgeKeys(hash, bytes))
   keysOf.set(secret, keys)
-  return mintPass(hash, keys, network, { subject, capabilities, expiresAtMs })
+  return mintPass(hash, keys, network, { subject, expiresAtMs })
+}
+
+/** Returns the claims of a pass without verifying it. */
+export function readPass(text: string): Pass | undefined {
+  const bytes = fromBase64url(text)
+  if (bytes?.length !== 63) return undefined
+  const expiryS = new DataView(bytes.buffer, bytes.byteOffset).getUint32(43)
+  return { subject: bytes.slice(1, 33), expiresAtMs: expiryS * 1_000 }
 }
 
 export async function offerOf(join: JoinFrame, options?: TestPass): Promise<string[]> {

@@ -1,25 +1,18 @@
 // Checks the deployment's ADMIN_TOKEN in constant time. Wrong tokens never lock an address out, because 32 random bytes cannot be guessed
 // and the administrator might share that address.
 
-import { utf8 } from '../../protocol/core/base/bytes.ts'
-import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { equalMacs } from '../../protocol/core/crypto/suite.ts'
-import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
+import { sha256Of } from './admission-context.ts'
 import { recordAdminRequest } from './audit.ts'
 import type { EdgeContext } from './feature.ts'
 import { isPublicPageAtLocalEdge } from './middleware/own-origin.ts'
-import { refuse } from './refusal.ts'
-
-const BEARER = { headers: { 'WWW-Authenticate': 'Bearer' } }
-
-const { sha256 } = nativeHash(crypto.subtle as unknown as Subtle)
+import { BEARER, bearerOf, refuse } from './refusal.ts'
 
 export async function refuseUnlessAdmin(c: EdgeContext): Promise<Response | undefined> {
-  const wanted = c.get('settings').ADMIN_TOKEN
-  if (wanted === undefined)
+  if (c.get('settings').ADMIN_TOKEN === undefined)
     return refuse(c, 501, 'admin-off', 'the admin routes are disabled; set the secret ADMIN_TOKEN')
-  const [scheme, shown, ...more] = (c.req.header('Authorization') ?? '').split(' ')
-  if (scheme?.toLowerCase() !== 'bearer' || shown === undefined || more.length > 0)
+  const presented = bearerOf(c.req.raw)
+  if (presented === undefined)
     return refuse(
       c,
       401,
@@ -27,17 +20,16 @@ export async function refuseUnlessAdmin(c: EdgeContext): Promise<Response | unde
       'only an administrator may do this; send Authorization: Bearer <ADMIN_TOKEN>',
       BEARER,
     )
-  if (!(await isAdminToken(c, shown)))
+  if (!(await isAdminToken(c, presented)))
     return refuse(c, 403, 'admin-wrong', 'this is not the ADMIN_TOKEN of this edge')
   await recordAdminRequest(c)
   return undefined
 }
 
-export async function isAdminToken(c: EdgeContext, shown: string): Promise<boolean> {
-  const wanted = c.get('settings').ADMIN_TOKEN
-  if (wanted === undefined) return false
-  const [is, should] = await Promise.all([sha256(utf8(shown)), sha256(utf8(wanted))])
-  return equalMacs(is, should)
+export async function isAdminToken(c: EdgeContext, presented: string): Promise<boolean> {
+  const expected = c.get('settings').ADMIN_TOKEN
+  if (expected === undefined) return false
+  return equalMacs(await sha256Of(presented), await sha256Of(expected))
 }
 
 /**

@@ -5,9 +5,9 @@ import { type KeyRing, keyRing } from '../../protocol/core/admission/keys.ts'
 import { PASSES_PER_SECOND_CALM, PROOF_OF_WORK_BITS_MAX } from '../../protocol/core/admission/limits.ts'
 import { type PassIssuer, ReplayCache } from '../../protocol/core/admission/pass-issuer.ts'
 import { difficulty, PassLoad } from '../../protocol/core/admission/proof-of-work.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { type PlatformSuite, platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
-import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import type { Env } from './feature.ts'
 import { Misconfigured } from './refusal.ts'
@@ -35,16 +35,13 @@ interface CachedRing {
 }
 let cached: CachedRing | undefined
 
-export interface PassCheck {
-  readonly hash: Hash
-  readonly ring: KeyRing
-}
-
 const subtle = crypto.subtle as unknown as Subtle
 /** Caches two imported keys: the current secret's and the previous one's. */
 const hash = nativeHash(subtle, cachedHmacKeys(subtle, 2))
 
-export async function passCheck(env: Env): Promise<PassCheck> {
+export const sha256Of = (text: string) => hash.sha256(utf8(text))
+
+export async function passCheck(env: Env): Promise<Pick<PassIssuer, 'hash' | 'ring'>> {
   const { PASS_SECRET: secret, PASS_SECRET_PREVIOUS: previous } = env
   let known = cached
   if (known === undefined || known.secret !== secret || known.previous !== previous) {
@@ -84,7 +81,7 @@ export function prepareSuite(): void {
 
 async function nativeSuite(): Promise<PlatformSuite> {
   try {
-    return await platformSuite(crypto.subtle as unknown as Subtle)
+    return await platformSuite(subtle)
   } catch {
     throw new Misconfigured(
       'this runtime has no ML-DSA-65: wrangler.toml must set the flag webcrypto_modern_algorithms',

@@ -3,7 +3,7 @@
 // A pass always travels in a header and never in a URL, because URLs end up in logs and browser histories.
 
 import { type AdmissionRefusal, makeChallenge, SCOPE } from '../../protocol/core/admission/challenge.ts'
-import { audienceOf, CAPABILITY, type CheckedPass, checkPass } from '../../protocol/core/admission/pass.ts'
+import { audienceOf, checkPass, type Pass } from '../../protocol/core/admission/pass.ts'
 import { decidePass, type IssuedPass, PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
 import { socketOfRoom } from '../../protocol/core/admission/pass-request.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -12,18 +12,16 @@ import { offeredJoin, offeredPass, offersWaypost } from '../../protocol/core/roo
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { splitCredentials } from './access/authorization.ts'
 import { admissionContext, passCheck } from './admission-context.ts'
-import { admitNewcomer, type EdgeContext, minProofOfWorkBits, type PeerAccess } from './feature.ts'
+import { admitNewPeer, type EdgeContext, minProofOfWorkBits } from './feature.ts'
 import { limitedAddress } from './middleware/client-address.ts'
 import { extraBits, hasFreePass, takeFreePass } from './middleware/rate-limit.ts'
-import type { HttpRefusal } from './refusal.ts'
+import { BEARER, bearerOf, type HttpRefusal } from './refusal.ts'
 
 /** An authenticated peer, together with the access token that it presented, which has not been verified yet. */
 export interface Caller {
-  readonly pass: CheckedPass
+  readonly pass: Pass
   readonly token: string | undefined
 }
-
-type Right = PeerAccess['right']
 
 const PASS_CODES = {
   malformed: 'pass-malformed',
@@ -85,23 +83,22 @@ export async function issuePass(
  */
 export async function authenticateSocket(
   c: EdgeContext,
-  right: Right,
   owner: Uint8Array | undefined,
   room: string | undefined,
 ): Promise<Caller | HttpRefusal> {
   const offered = c.req.header('Sec-WebSocket-Protocol')
   if (!offersWaypost(offered)) return [400, 'version-mismatch', 'the client speaks another wire version']
   const { pass, token } = splitCredentials(offeredPass(offered) ?? '')
-  if (room === undefined) return authenticate(c, pass, token, right, owner)
+  if (room === undefined) return authenticate(c, pass, token, owner)
   const join = offeredJoin(offered)
   if (join === undefined) return [400, 'bad-request', 'the upgrade offers no valid join']
   const session = await sessionOf((await passCheck(c.env)).hash, join.peer, join.session)
   c.set('join', { ...join, session })
-  if (pass.length !== PASS_REQUEST_LENGTH) return authenticate(c, pass, token, right, join.peer)
+  if (pass.length !== PASS_REQUEST_LENGTH) return authenticate(c, pass, token, join.peer)
   const issued = await firstPass(c, pass, socketOfRoom(room, session))
   if (typeof issued !== 'string') return issued
   c.set('newPass', issued)
-  return authenticate(c, issued, token, right, join.peer)
+  return authenticate(c, issued, token, join.peer)
 }
 
 const PASS_REQUEST_LENGTH = Math.ceil((PASS_REQUEST_BYTES * 8) / 6)
@@ -115,10 +112,7 @@ async function firstPass(
   const body = fromBase64url(presented)
   if (body === undefined) return passRefusal('pass-malformed')
   const issued = await issuePass(c, body, socket)
-  if (typeof issued !== 'string') {
-    const [, full, message = '', options] = (await admitNewcomer(c)) ?? []
-    return full === undefined ? issued.pass : [429, 'edge-busy', message, options ?? {}]
-  }
+  if (typeof issued !== 'string') return (await admitNewPeer(c)) ?? issued.pass
   const code = passCode(issued)
   if (code !== 'pass-expired' && code !== 'pass-forged') return passRefusal(code)
   // The refusal includes a fresh challenge, so that the client can retry without another round trip.
@@ -129,12 +123,8 @@ const PASS_ERRORS = {
   'pass-malformed': 'the Authorization header has no valid pass; get one from POST /v1/passes',
   'pass-expired': 'the pass has expired; get a new one from POST /v1/passes',
   'pass-forged': 'the pass was not issued by this edge; get a new one from POST /v1/passes',
-  'pass-foreign': 'the pass is for another network or peer, or does not allow this',
+  'pass-foreign': 'the pass is for another network or peer',
 } as const
-
-const CAPABILITY_OF = { join: 'rooms', mail: 'mail', dht: 'records' } as const
-
-const BEARER = { headers: { 'WWW-Authenticate': 'Bearer' } }
 
 function passRefusal(code: keyof typeof PASS_ERRORS): HttpRefusal {
   return code === 'pass-foreign' ? [403, code, PASS_ERRORS[code]] : [401, code, PASS_ERRORS[code], BEARER]
@@ -143,27 +133,22 @@ function passRefusal(code: keyof typeof PASS_ERRORS): HttpRefusal {
 /** Checks the pass in the Authorization header. If there is an `owner`, the pass must belong to that peer. */
 export async function authenticateRequest(
   c: EdgeContext,
-  right: Right,
   owner: Uint8Array | undefined,
 ): Promise<Caller | HttpRefusal> {
-  const [scheme, presented, ...more] = (c.req.header('Authorization') ?? '').split(' ')
-  if (scheme?.toLowerCase() !== 'bearer' || presented === undefined || more.length > 0)
+  const presented = bearerOf(c.req.raw)
+  if (presented === undefined)
     return [401, 'pass-missing', 'this needs a pass; send Authorization: Bearer <pass>', BEARER]
   const { pass, token } = splitCredentials(presented)
-  return authenticate(c, pass, token, right, owner)
+  return authenticate(c, pass, token, owner)
 }
 
 async function authenticate(
   c: EdgeContext,
   presented: string,
   token: string | undefined,
-  right: Right,
   subject: Uint8Array | undefined,
 ): Promise<Caller | HttpRefusal> {
   const { hash, ring } = await passCheck(c.env)
-  const terms = { network: c.get('network'), ...(subject && { subject }) }
-  const pass = await checkPass(hash, ring, presented, terms, Date.now())
-  if (typeof pass === 'string') return passRefusal(passCode(pass))
-  if ((pass.capabilities & CAPABILITY[CAPABILITY_OF[right]]) === 0) return passRefusal('pass-foreign')
-  return { pass, token }
+  const pass = await checkPass(hash, ring, presented, { network: c.get('network'), subject }, Date.now())
+  return typeof pass === 'string' ? passRefusal(passCode(pass)) : { pass, token }
 }

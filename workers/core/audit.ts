@@ -7,6 +7,7 @@
 
 import type { Next } from 'hono'
 import { routePath } from 'hono/route'
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import {
   AUDIT_PAGE_MAX,
   AUDIT_READS_EVERY_MS,
@@ -24,8 +25,7 @@ import * as s from './schema.ts'
 /** The audit entries of write requests that are still being handled. */
 const changes = new WeakMap<EdgeContext, { readonly atMs: number; details: AuditDetails }>()
 /** When each kind of read was last recorded, keyed by its audit entry. This saves an object call for every repeated read. */
-const recordedReads = new Map<string, number>()
-const RECORDED_READS_MAX = 256
+const recordedReads = new BoundedMap<string, number>(256)
 
 const auditLog = (c: EdgeContext) => bookkeeper<AuditService>(c.env, 'audit')
 
@@ -38,7 +38,6 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
     return void changes.set(c, { atMs: await auditLog(c).record(entry, false), details })
   const key = JSON.stringify(entry)
   if (Date.now() - (recordedReads.get(key) ?? 0) < AUDIT_READS_EVERY_MS) return
-  if (recordedReads.size >= RECORDED_READS_MAX) recordedReads.clear()
   const recorded = auditLog(c)
     .record(entry, true)
     .then((atMs) => void recordedReads.set(key, atMs))

@@ -16,6 +16,7 @@ import { checkAccess } from './access/route-access.ts'
 import { prepareSuite } from './admission-context.ts'
 import { completeAudit } from './audit.ts'
 import type { Authorize, Edge, EdgeContext, EdgeFeature, Env, Exchange, Route } from './feature.ts'
+import { firstRefusal } from './feature.ts'
 import { breakersOf } from './metrics/counters.ts'
 import { measure } from './metrics/middleware.ts'
 import { meterObjects } from './metrics/object-calls.ts'
@@ -48,7 +49,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
   const problemOf = settingsChecker(features)
 
   const notifyFeatures = (exchange: Exchange) => {
-    for (const feature of features) feature.answered?.(exchange)
+    for (const feature of features) feature.onResponse?.(exchange)
     return exchange.response
   }
 
@@ -61,7 +62,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
     const route = routes[`${method} ${pattern}`]
     const { env } = c
     if (route?.socketRefusal !== undefined) setSocketRefusal(c.req.raw, route.socketRefusal)
-    if (authorize !== undefined) c.set('authorize', (ask) => authorize(ask, env))
+    if (authorize !== undefined) c.set('authorize', (request) => authorize(request, env))
     c.set('features', features)
     c.set('bareEnv', env)
     c.set('route', route)
@@ -79,7 +80,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
   const check = async (c: EdgeContext, next: Next) => {
     const problem = problemOf(c.env)
     if (problem !== undefined) return refuse(c, 500, 'misconfigured', problem)
-    return (await firstRefusal(c)) ?? shedLoad(c, next)
+    return (await firstRefusal(REQUEST_CHECKS, (each) => each(c))) ?? shedLoad(c, next)
   }
 
   app.use(nameRequest, enter, responseHeaders, check, completeAudit)
@@ -95,7 +96,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
       }),
     )
   app.notFound((c) => refuse(c, 404, 'not-found', `nothing is served at ${c.req.path}`))
-  app.onError(answerError)
+  app.onError(errorResponse)
   warmUp(app, problemOf)
 
   return {
@@ -116,23 +117,11 @@ function warmUp(app: Hono<Edge>, checkSettings: (env: Env) => unknown): void {
   prepareSuite()
 }
 
-async function firstRefusal(c: EdgeContext): Promise<Response | undefined> {
-  for (const check of REQUEST_CHECKS) {
-    const refusal = await check(c)
-    if (refusal !== undefined) return refusal
-  }
-  return undefined
+function applyFeatureFilters(c: EdgeContext): Promise<Response | undefined> {
+  return firstRefusal(c.get('features'), (feature) => feature.filter?.(c))
 }
 
-async function applyFeatureFilters(c: EdgeContext): Promise<Response | undefined> {
-  for (const feature of c.get('features')) {
-    const refused = feature.filter && (await feature.filter(c))
-    if (refused !== undefined) return refused
-  }
-  return undefined
-}
-
-function answerError(error: Error, c: EdgeContext): Response {
+function errorResponse(error: Error, c: EdgeContext): Response {
   const quota = quotaProblemOf(error)
   if (quota !== undefined)
     return refuse(c, 429, 'quota', quota, { retryAfterMs: untilTomorrowMs(Date.now()), detail: quota })

@@ -28,7 +28,7 @@ const COMMON_ERRORS: Codes = {
   500: ['misconfigured', 'internal'],
   503: ['unavailable', 'overloaded'],
 }
-const ADMIN_ERRORS: Codes = { 401: ['admin-missing'], 403: ['admin-wrong'], 501: ['admin-off'] }
+export const ADMIN_ERRORS: Codes = { 401: ['admin-missing'], 403: ['admin-wrong'], 501: ['admin-off'] }
 const PASS_ERRORS: Codes = {
   401: ['pass-missing', 'pass-malformed', 'pass-expired', 'pass-forged'],
   403: ['pass-foreign', 'blacklisted', 'not-allowed', 'token-expired'],

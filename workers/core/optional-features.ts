@@ -36,8 +36,8 @@ export const FEATURES = text<readonly string[]>(
   `[Optional features](guides/deploy.md#optional-features) to enable, separated by commas. \`*\` enables all of them`,
   '',
   `must be * or some of ${NAMES.join(', ')}, separated by commas`,
-  (given) => {
-    const names = given === '*' ? NAMES : (given.match(/[^\s,]+/g) ?? [])
+  (raw) => {
+    const names = raw === '*' ? NAMES : (raw.match(/[^\s,]+/g) ?? [])
     return names.every((name) => NAMES.includes(name)) ? names : undefined
   },
 )

@@ -3,6 +3,7 @@
 // reason in a frame, and close it.
 
 import type { Context } from 'hono'
+import type { ClientErrorStatusCode, ServerErrorStatusCode } from 'hono/utils/http-status'
 import {
   CLOSE_CODE_BASE,
   closeReason,
@@ -12,24 +13,7 @@ import {
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { countRefusal } from './metrics/counters.ts'
 
-export type ErrorStatus =
-  | 400
-  | 401
-  | 403
-  | 404
-  | 405
-  | 409
-  | 410
-  | 413
-  | 415
-  | 422
-  | 426
-  | 429
-  | 500
-  | 501
-  | 502
-  | 503
-  | 507
+export type ErrorStatus = ClientErrorStatusCode | ServerErrorStatusCode
 
 export interface RefusalOptions {
   readonly retryAfterMs?: number
@@ -88,14 +72,22 @@ export function refuse(c: Context, ...[status, code, message, options = {}]: Htt
   return c.json({ error: { code, message, retryAfterMs } }, status, { ...headers, ...retryAfter })
 }
 
+/** The options of a refusal with status 401. */
+export const BEARER: RefusalOptions = { headers: { 'WWW-Authenticate': 'Bearer' } }
+
+/** Returns the credentials in a request's `Authorization: Bearer` header. */
+export function bearerOf(request: Request): string | undefined {
+  return /^Bearer (\S+)$/i.exec(request.headers.get('Authorization') ?? '')?.[1]
+}
+
 export function isUpgrade(request: Request): boolean {
   return request.headers.get('Upgrade')?.toLowerCase() === 'websocket'
 }
 
 /** Remembers the responses of `refuseUpgrade`, which look like successful upgrades from the outside. */
 const refusedUpgrades = new WeakMap<Response, RefusalCode>()
-export const wasRefused = (answer: Response) => refusedUpgrades.has(answer)
-export const socketRefusalOf = (answer: Response) => refusedUpgrades.get(answer)
+export const wasRefused = (response: Response) => refusedUpgrades.has(response)
+export const socketRefusalOf = (response: Response) => refusedUpgrades.get(response)
 
 /**
  * Accepts the socket, sends the reason, and closes it. The response selects the first offered subprotocol, because a browser would
@@ -116,9 +108,9 @@ export function refuseUpgrade(
   if (how === undefined) server.send(encode({ kind: 'refusal', code, refusedType: 0, retryAfterMs }))
   else if (typeof how === 'function') server.send(how(detail === undefined ? code : `${code}: ${detail}`))
   server.close(CLOSE_CODE_BASE + REFUSAL[code], closeReason(code, detail))
-  const answer = new Response(null, { status: 101, webSocket: client, headers })
-  refusedUpgrades.set(answer, code)
-  return answer
+  const response = new Response(null, { status: 101, webSocket: client, headers })
+  refusedUpgrades.set(response, code)
+  return response
 }
 
 export class Misconfigured extends Error {

@@ -4,10 +4,8 @@ import type { Region } from '../../protocol/core/edge/regions.ts'
 
 export { REGIONS } from '../../protocol/core/edge/regions.ts'
 
-/** The location that Cloudflare attaches to a request. It is absent on a local edge. */
-interface Located {
-  readonly cf?: { readonly continent?: unknown; readonly longitude?: unknown }
-}
+/** Returns what Cloudflare knows about the client, such as its country. On a local edge, the result may be empty. */
+export const cfOf = (request: Request) => (request as { cf?: Readonly<Record<string, unknown>> }).cf ?? {}
 
 const CONTINENTS: Readonly<Record<string, readonly [west: Region, east: Region, from: number]>> = {
   NA: ['wnam', 'enam', -100],
@@ -20,7 +18,7 @@ const CONTINENTS: Readonly<Record<string, readonly [west: Region, east: Region, 
 
 /** Returns '' if the region is unknown. */
 export function regionOf(request: Request): Region | '' {
-  const { continent, longitude } = (request as unknown as Located).cf ?? {}
+  const { continent, longitude } = cfOf(request)
   const regions = CONTINENTS[String(continent)]
   if (regions === undefined) return ''
   const [west, east, from] = regions

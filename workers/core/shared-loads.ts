@@ -1,7 +1,8 @@
 // A cache of values that are expensive to load, shared by all requests of an isolate, including those that arrive during the load.
 
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import { Unavailable } from './refusal.ts'
-import { sleep } from './sleep.ts'
 
 /** Maximum time that a request waits for a value that another request is loading. It polls every `LOAD_CHECK_MS`. */
 const LOAD_MS_MAX = 10_000
@@ -20,25 +21,21 @@ interface Entry<T> {
 }
 
 export class SharedLoads<T> {
-  readonly #entries = new Map<string, Entry<T>>()
+  readonly #entries: BoundedMap<string, Entry<T>>
   readonly #source: string
-  readonly #sizeMax: number
 
   /** `source` names the origin of the values in error messages. When the cache exceeds `sizeMax` values, the oldest is evicted. */
   constructor(source: string, sizeMax: number) {
     this.#source = source
-    this.#sizeMax = sizeMax
+    this.#entries = new BoundedMap(sizeMax)
   }
 
   /** Returns a recent result of `load`. Failures are cached too, so that a failing source is not called more often than a healthy one. */
   async get(key: string, maxAgeMs: number, load: () => Promise<Loaded<T>>): Promise<T> {
-    const entries = this.#entries
-    let entry = entries.get(key)
+    let entry = this.#entries.get(key)
     if (entry === undefined || Math.abs(Date.now() - entry.atMs) >= maxAgeMs) {
       entry = { atMs: Date.now() }
-      entries.delete(key)
-      entries.set(key, entry)
-      for (const oldest of entries.keys()) if (entries.size > this.#sizeMax) entries.delete(oldest)
+      this.#entries.set(key, entry)
       try {
         const { atMs, value } = await load()
         Object.assign(entry, { atMs, outcome: { value } })

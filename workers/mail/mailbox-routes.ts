@@ -3,7 +3,6 @@
 import { makeChallenge, SCOPE } from '../../protocol/core/admission/challenge.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
-import { GRANT_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { PREKEY_DRAW_COST } from '../../protocol/mail/cost.ts'
 import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
@@ -178,10 +177,7 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
   const hello = offeredHello(c.req.header('Sec-WebSocket-Protocol'))
   if (hello === undefined) return refuseUpgrade(c.req.raw, 'bad-request')
   if (hello.version !== WIRE_VERSION) return refuseUpgrade(c.req.raw, 'version-mismatch')
-  const headers = {
-    [HELLO_HEADER]: toBase64url(encodeMail(hello)),
-    [GRANT_HEADER]: toBase64url(c.get('pass').grant),
-  }
+  const headers = { [HELLO_HEADER]: toBase64url(encodeMail(hello)) }
   const stub = await registerDevice(c)
   if (stub === undefined) return refuseUpgrade(c.req.raw, 'bad-request')
   return stub.fetch(await socketRequest(c, headers))

@@ -73,7 +73,7 @@ export const monitoring: EdgeFeature = {
   name: 'monitoring',
   settings: { REPORT_EVERY_MS: REPORT_SETTING, ALERT_URL },
   routes: { ...healthRoutes, ...topologyRoutes, ...eventRoutes, ...attemptRoutes, ...operationRoutes },
-  answered: countExchange,
+  onResponse: countExchange,
   async roomsOf(c, network, peer) {
     const { rooms } = await metricsService(c.env).peer(network, peerIdText(peer))
     return rooms.map(({ name }) => name)

@@ -2,6 +2,7 @@
 // clients have reported. An isolate may be evicted after any request, so the first request that has something to report stays alive
 // through `waitUntil` for a while, and then sends everything that has been collected. No response waits for that.
 
+import { sleep } from '../../protocol/core/base/promises.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { NOBODY } from '../../protocol/core/edge/budget/limits.ts'
 import { addMetric } from '../../protocol/core/edge/metrics.ts'
@@ -17,7 +18,6 @@ import { logFailure } from '../core/metrics/log.ts'
 import { failedRouteOf } from '../core/metrics/middleware.ts'
 import { wasRefused } from '../core/refusal.ts'
 import { regionOf } from '../core/region.ts'
-import { sleep } from '../core/sleep.ts'
 
 /** Cloudflare ends `waitUntil` 30 s after the response, which leaves 10 s for the call. A short reporting period shortens this wait. */
 export const FLUSH_AFTER_MS = 20_000

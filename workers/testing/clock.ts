@@ -4,7 +4,7 @@
 // timer checks the clock at short intervals.
 
 const POLL_MS = 10
-const JUMPS_KEPT = 1_000
+const JUMPS_MAX = 1_000
 
 export const system = {
   now: Date.now,
@@ -39,7 +39,7 @@ export const clock = {
   /** Moves the clock forward, and waits for the timers that are now due to fire. */
   async jumpTo(atMs: number): Promise<void> {
     clock.aheadMs = Math.max(clock.aheadMs, atMs - system.now())
-    if (jumps.push({ systemMs: system.now(), aheadMs: clock.aheadMs }) > JUMPS_KEPT) jumps.shift()
+    if (jumps.push({ systemMs: system.now(), aheadMs: clock.aheadMs }) > JUMPS_MAX) jumps.shift()
     const due = () => [...timers].filter(([, { dueAtMs }]) => dueAtMs <= atMs)
     for (let polls = 0; polls < 3 && due().length > 0; polls++) await system.sleep(POLL_MS)
     // Any timers still due will never fire, because their request has ended or their object was reset.

@@ -32,7 +32,7 @@ const HIBERNATE_AFTER_MS = 10_000
 const UPDATE_DELAY_MS = 300_000
 /** Timeout for calls to settle. A call that takes longer is blocked on something, or belongs to a cancelled request. */
 const SETTLE_MS = 2_000
-const REQUESTS_KEPT = 1_000
+const REQUESTS_MAX = 1_000
 
 type EdgeModule = Readonly<Record<string, unknown>> & {
   readonly default: { fetch(request: Request, env: object, context: ExecutionContext): Promise<Response> }
@@ -94,7 +94,7 @@ export class Platform implements Controls, Housekeeping {
     const { module, env } = this.#chooseIsolate()
     const response = await invocations.run(invocation, () => module.default.fetch(request, env, context))
     const { chain, calls } = invocation
-    if (this.#requests.push({ method, path, status: response.status, chain, calls }) > REQUESTS_KEPT)
+    if (this.#requests.push({ method, path, status: response.status, chain, calls }) > REQUESTS_MAX)
       this.#requests.shift()
     return response
   }

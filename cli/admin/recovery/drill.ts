@@ -179,8 +179,8 @@ export async function drill(edge: string | undefined, countText = '10000'): Prom
     throw new CommandError(`--count must be a whole number from 2 to ${COUNT_MAX}.`)
   const network = `drill-${randomBytes(16).toString('hex')}`
   // Checks the token and the network before anything is written.
-  await listObjects(api, network).catch((error: Error) => {
-    if (!error.message.includes('NETWORKS')) throw error
+  await listObjects(api, network).catch((error: CommandError) => {
+    if (error.code !== 'network-denied') throw error
     throw new CommandError(
       'The drill uses a network of its own, which this edge does not serve.',
       'Add NETWORKS = "drill-*" to the [vars] in wrangler.toml, and deploy.',

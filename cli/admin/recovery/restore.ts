@@ -28,16 +28,16 @@ export async function restore(
   if (options.at !== undefined || file === undefined)
     throw new CommandError('restore needs either a file or --at.', `For example: npx waypost ${USAGE}`)
   const startMs = performance.now()
-  const { restored, kept, keptStores } = await restoreFile(api, file, options)
+  const { restored, skipped, skippedStores } = await restoreFile(api, file, options)
   say(`Restored ${counted(restored, 'object')} in ${secondsSince(startMs)}.`)
-  if (kept > 0)
+  if (skipped > 0)
     say(
-      `Skipped ${counted(kept, 'object')} with data, in ${[...keptStores].join(', ')}.\n--replace overwrites them, and loses what they stored since the backup. --only limits that to one of these names.`,
+      `Skipped ${counted(skipped, 'object')} with data, in ${[...skippedStores].join(', ')}.\n--replace overwrites them, and loses what they stored since the backup. --only limits that to one of these names.`,
     )
 }
 
 export async function restoreFile(api: AdminApi, file: string, { network, replace, only }: RestoreOptions) {
-  const counts = { restored: 0, kept: 0, keptStores: new Set<string>() }
+  const counts = { restored: 0, skipped: 0, skippedStores: new Set<string>() }
   const restore = crypto.randomUUID()
   const write = async ({ content, ...page }: FilePage) => {
     const query = { ...page, restore, replace }
@@ -48,7 +48,7 @@ export async function restoreFile(api: AdminApi, file: string, { network, replac
         throw new CommandError(`${page.binding} ${page.name}: ${error.message}`, hint)
       })
     if (page.last && outcome !== 'staged') counts[outcome]++
-    if (outcome === 'kept') counts.keptStores.add(storeOf(page))
+    if (outcome === 'skipped') counts.skippedStores.add(storeOf(page))
     showProgress(`Restored ${counted(counts.restored, 'object')}`)
   }
   /** The pages of an object must arrive in order, so only its last page runs in parallel with others. */
@@ -75,9 +75,9 @@ async function rewind(api: AdminApi, time: string, { network, only }: RestoreOpt
   const problems: string[] = []
   let done = 0
   await inParallel(objects, async (object) => {
-    await api.request('POST', STORAGE, { ...object, at }).catch((error: Error) => {
+    await api.request('POST', STORAGE, { ...object, at }).catch((error: CommandError) => {
       // One object that cannot be rolled back must not leave the others half done.
-      if (!error.message.includes('the object refused')) throw error
+      if (error.code !== 'object-refused') throw error
       problems.push(`${object.binding} ${object.name}: ${error.message}`)
     })
     showProgress(`Object ${++done} of ${objects.length}`)

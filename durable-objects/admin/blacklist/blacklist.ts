@@ -83,7 +83,7 @@ export class Blacklist implements BlacklistService {
 
   #receive(input: BlacklistInput): readonly BlacklistEffect[] {
     const effects = this.#machine.receive(input, Date.now())
-    if (!effects.some(({ kind }) => kind === 'keep' || kind === 'forget')) return effects
+    if (!effects.some(({ kind }) => kind === 'store' || kind === 'forget')) return effects
     if (input.kind !== 'offended' || this.#mayStore()) {
       if (effects.some(({ kind }) => kind === 'listed' || kind === 'unlisted'))
         this.#unstored.delete(input.id)
@@ -107,7 +107,7 @@ export class Blacklist implements BlacklistService {
     const db = this.#tables.write()
     for (const effect of effects) {
       if (effect.kind === 'forget') db.delete(offenders).where(eq(offenders.id, effect.id)).run()
-      if (effect.kind !== 'keep') continue
+      if (effect.kind !== 'store') continue
       const row = { id: effect.offender.id, offender: effect.offender }
       db.insert(offenders).values(row).onConflictDoUpdate({ target: offenders.id, set: row }).run()
     }

@@ -1,8 +1,109 @@
-// The blacklist in Durable Objects: the service that stores it, and its enforcement on sockets.
+// Enforces the blacklist in every object that peers connect to, and reports their offences.
+//
+// A join must not wait for a second object, so peers are checked against the isolate's copy of the list, and the copy is refreshed in the
+// background. Whenever the copy changes, the object closes the sockets of all banned peers. There is no timer, which would keep the object
+// awake: a refresh happens only during a join or a message. docs/decisions/0017-blacklist.md lists the resulting delays.
 
-import type { ObjectFeature } from '../../core/feature.ts'
-import { BlacklistAdmission } from './admission.ts'
+import {
+  BlacklistCache,
+  type BlacklistCopy,
+  blacklistClient,
+  retryAfterMsOf,
+} from '../../../protocol/admin/blacklist/blacklist-cache.ts'
+import {
+  COPY_FRESH_MS,
+  COPY_QUIET_MS,
+  FETCH_PAUSE_MS,
+  MESSAGES_PER_CHECK,
+} from '../../../protocol/admin/blacklist/limits.ts'
+import { OffenceCounter, type OffenceReport, offenceOf } from '../../../protocol/admin/blacklist/offences.ts'
+import type { BookkeeperEnv } from '../../../protocol/core/edge/bookkeeper.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id.ts'
+import type { ConnectedObject, ObjectFeature, PeerAdmission, Refusal } from '../../core/feature.ts'
 import { Blacklist } from './blacklist.ts'
+
+/** Shared by all objects of the isolate, so it usually outlasts an object's hibernation. */
+const copies = new BlacklistCache()
+
+class BlacklistAdmission implements PeerAdmission {
+  readonly #object: ConnectedObject
+  readonly #copy: BlacklistCopy
+  readonly #offences = new OffenceCounter()
+  /** The version of the list whose bans this object has applied to its sockets. */
+  #enforced: string | undefined
+  /** Number of messages since this object last fetched the list. */
+  #messages = 0
+  /** No fetch starts before this time. It is set while a fetch is in progress, and stays set if the fetch fails. */
+  #pausedUntilMs = 0
+
+  constructor(object: ConnectedObject) {
+    this.#object = object
+    this.#copy = copies.of(object.network)
+  }
+
+  admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
+    const refusal = this.#refusalOf(peer)
+    if (!this.#needsFetch(COPY_FRESH_MS)) {
+      // The peer may have been banned since the copy was made, so the object checks again as soon as the copy is no longer fresh.
+      this.#messages = MESSAGES_PER_CHECK
+      return refusal
+    }
+    const refreshed = this.refresh()
+    // Only a peer that is listed as banned waits for the refresh, because its ban may have been lifted.
+    return refusal && refreshed.then(() => this.#refusalOf(peer))
+  }
+
+  peerActive(): void {
+    const ageMsMax = ++this.#messages >= MESSAGES_PER_CHECK ? COPY_FRESH_MS : COPY_QUIET_MS
+    if (this.#needsFetch(ageMsMax)) void this.refresh()
+    // Another object of the isolate has fetched a new list. The caller finishes its message before any socket is closed.
+    else if (this.#enforced !== this.#copy.version) queueMicrotask(() => this.#enforce())
+  }
+
+  dropped(peer: Uint8Array, reason: string): void {
+    const offence = offenceOf(reason)
+    const report = offence && this.#offences.count(peer, offence)
+    if (report !== undefined) void this.refresh(report)
+  }
+
+  /** Fetches the list and applies it. If that fails, the old copy stays in force, and the next report replaces the lost one. */
+  async refresh(report?: OffenceReport): Promise<void> {
+    const copy = this.#copy
+    const blacklist = blacklistClient(this.#object.env as BookkeeperEnv, this.#object.network)
+    this.#pausedUntilMs = Date.now() + FETCH_PAUSE_MS
+    try {
+      const list = await (report
+        ? blacklist.offended(report, copy.version)
+        : blacklist.listedSince(copy.version))
+      copy.update(list, Date.now())
+      this.#messages = 0
+      this.#pausedUntilMs = 0
+    } catch (error) {
+      // biome-ignore lint/suspicious/noConsole: nobody waits for this call, so only the platform's log can show the failure
+      console.warn(`the blacklist could not be read: ${error}`)
+    }
+    this.#enforce()
+  }
+
+  #needsFetch(ageMsMax: number): boolean {
+    return Date.now() >= this.#pausedUntilMs && this.#copy.needsFetch(ageMsMax, Date.now())
+  }
+
+  #enforce(): void {
+    if (this.#enforced === this.#copy.version) return
+    this.#enforced = this.#copy.version
+    for (const id of this.#copy.ids()) {
+      const peer = parsePeerId(id)
+      const refusal = this.#refusalOf(peer)
+      if (refusal !== undefined) this.#object.close(peer, refusal)
+    }
+  }
+
+  #refusalOf(peer: Uint8Array): Refusal | undefined {
+    const ban = this.#copy.banOf(peer, Date.now())
+    return ban && { code: 'blacklisted', retryAfterMs: retryAfterMsOf(ban.untilMs, Date.now()) }
+  }
+}
 
 export const blacklist: ObjectFeature = {
   name: 'blacklist',

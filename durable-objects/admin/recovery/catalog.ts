@@ -26,7 +26,7 @@ export class CatalogEntry implements StorageListener {
   settled: Promise<unknown> = Promise.resolve()
   readonly #ctx: DurableObjectState
   readonly #note: (isDeleted: boolean) => Promise<void>
-  #state: 'unlisted' | 'asking' | 'listed'
+  #state: 'unlisted' | 'registering' | 'listed'
   #deletions = 0
 
   constructor(ctx: DurableObjectState, env: BookkeeperEnv, object: StoredObject) {
@@ -35,24 +35,24 @@ export class CatalogEntry implements StorageListener {
       retryOnce(() => bookkeeper<CatalogService>(env, 'catalog').note(object, isDeleted))
     const { storage } = ctx
     this.#state = storage.kv.get(LISTED_KEY) === undefined ? 'unlisted' : 'listed'
-    if (this.#state === 'unlisted' && hasData(storage)) this.#enter()
+    if (this.#state === 'unlisted' && hasData(storage)) this.#register()
     listenToStorage(storage, this)
   }
 
   /** Registers a restored object again, because the catalog may have it marked as deleted. Resolves to false if that fails. */
   async renew(): Promise<boolean> {
     if (!hasData(this.#ctx.storage)) return true
-    if (this.#state !== 'asking') this.#enter()
+    if (this.#state !== 'registering') this.#register()
     await this.settled
     return this.#state === 'listed'
   }
 
   stored(): void {
-    if (this.#state === 'unlisted') this.#enter()
+    if (this.#state === 'unlisted') this.#register()
   }
 
-  #enter(): void {
-    this.#state = 'asking'
+  #register(): void {
+    this.#state = 'registering'
     const deletions = this.#deletions
     this.#notify(false, (isNoted) => {
       if (deletions !== this.#deletions) return

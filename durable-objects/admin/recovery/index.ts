@@ -40,7 +40,7 @@ function bindingOf(id: DurableObjectId, name: string, env: object): string | und
 class Recovery implements ObjectPart {
   readonly #ctx: DurableObjectState
   readonly #entry: CatalogEntry
-  #life: string | undefined
+  #instanceId: string | undefined
 
   constructor(ctx: DurableObjectState, entry: CatalogEntry) {
     this.#ctx = ctx
@@ -51,11 +51,11 @@ class Recovery implements ObjectPart {
     const { storage } = this.#ctx
     switch (query.kind) {
       case 'read': {
-        this.#life ??= crypto.randomUUID()
+        this.#instanceId ??= crypto.randomUUID()
         const alarmAtMs = await storage.getAlarm()
         // SQLite counts every write since the object started, including those to key-value storage.
         const { writes } = storage.sql.exec('SELECT total_changes() AS writes').one()
-        return readPage(storage, query.cursor, alarmAtMs, `${this.#life}.${writes}`)
+        return readPage(storage, query.cursor, alarmAtMs, `${this.#instanceId}.${writes}`)
       }
       case 'write':
         return this.#write(query)

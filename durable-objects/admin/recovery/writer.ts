@@ -24,9 +24,9 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
   const { sql } = storage
   const { restore, number, bytes } = write
   return storage.transactionSync((): Written => {
-    const isKept = !write.mayReplace && hasData(storage)
-    if (number === 0 || isKept) sql.exec(`DROP TABLE IF EXISTS ${STAGE}`)
-    if (isKept) return { outcome: 'kept' }
+    const isSkipped = !write.mayReplace && hasData(storage)
+    if (number === 0 || isSkipped) sql.exec(`DROP TABLE IF EXISTS ${STAGE}`)
+    if (isSkipped) return { outcome: 'skipped' }
     if (number > 0) prepareStage(sql, write)
     if (!write.isLast) {
       sql.exec(STAGE_TABLE)

@@ -28,11 +28,11 @@ import { CompatSockets } from '../../core/compat-sockets.ts'
 import { Shards } from '../../core/object-calls.ts'
 import {
   ABNORMAL_CLOSURE,
-  type Answer,
+  type AcceptResult,
   type Closure,
-  type Newcomer,
   SocketObject,
   type SocketSettings,
+  type Upgrade,
 } from '../../core/sockets.ts'
 
 // `Reservations` holds the id of a disconnected client for its owner, so that an attacker cannot take it after a crash or a forced close.
@@ -127,12 +127,12 @@ export class PeerjsShard extends SocketObject<Bindings> {
       this.#socketOf.set(this.sockets.savedOf(socket)?.id ?? '', socket)
   }
 
-  protected async accept(newcomer: Newcomer): Promise<Answer> {
-    const isPaid = await new Budget(this.env, Date.now).tryToPay(newcomer.caller.payer, RESERVATION_COST)
-    const id = newcomer.headers.get(PEERJS_ID_HEADER) ?? ''
-    const owner = newcomer.headers.get(PEERJS_OWNER_HEADER) ?? ''
+  protected async accept(upgrade: Upgrade): Promise<AcceptResult> {
+    const isPaid = await new Budget(this.env, Date.now).tryToPay(upgrade.caller.payer, RESERVATION_COST)
+    const id = upgrade.headers.get(PEERJS_ID_HEADER) ?? ''
+    const owner = upgrade.headers.get(PEERJS_OWNER_HEADER) ?? ''
     if ((this.#ownerOf(id) ?? owner) !== owner) return idTaken()
-    return this.sockets.accept(newcomer, (socket) => {
+    return this.sockets.accept(upgrade, (socket) => {
       const previous = this.#socketOf.get(id)
       if (previous !== undefined) this.sockets.close(previous, 'superseded')
       this.#socketOf.set(id, socket)

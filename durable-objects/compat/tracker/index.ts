@@ -12,7 +12,7 @@ import { type SocketId, type SwarmCounts, Swarms } from '../../../protocol/compa
 import { shardOf } from '../../../protocol/core/base/names.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
 import { Shards } from '../../core/object-calls.ts'
-import { type Answer, type Newcomer, SocketObject, type SocketSettings } from '../../core/sockets.ts'
+import { type AcceptResult, SocketObject, type SocketSettings, type Upgrade } from '../../core/sockets.ts'
 
 /** An object that stays awake rebuilds its swarms at this interval. That drops the entries left by silent sockets and crashed objects. */
 const TRACKER_REBUILD_MS = 60_000
@@ -66,8 +66,8 @@ export class Tracker extends SocketObject<Bindings> {
       this.#socketOf.set(this.sockets.savedOf(socket)?.id ?? '', socket)
   }
 
-  protected accept(newcomer: Newcomer): Answer {
-    return this.sockets.accept(newcomer, (socket) => {
+  protected accept(upgrade: Upgrade): AcceptResult {
+    return this.sockets.accept(upgrade, (socket) => {
       const id = `${this.#shards.index} ${crypto.randomUUID().slice(-12)}`
       this.sockets.saveValue(socket, { id, joined: new Map() })
       this.#socketOf.set(id, socket)

@@ -10,7 +10,7 @@ import {
   Y_WEBRTC_PONG,
 } from '../../../protocol/compat/y-webrtc/frames.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
-import { type Answer, type Newcomer, SocketObject, type SocketSettings } from '../../core/sockets.ts'
+import { type AcceptResult, SocketObject, type SocketSettings, type Upgrade } from '../../core/sockets.ts'
 
 export class YWebrtcHub extends SocketObject<SocketSettings> {
   protected readonly className = 'YWebrtcHub'
@@ -28,8 +28,8 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
     for (const socket of this.sockets.all.keys()) this.#index(socket, this.sockets.savedOf(socket) ?? [])
   }
 
-  protected accept(newcomer: Newcomer): Answer {
-    return this.sockets.accept(newcomer)
+  protected accept(upgrade: Upgrade): AcceptResult {
+    return this.sockets.accept(upgrade)
   }
 
   override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {

@@ -17,7 +17,7 @@ import { RETENTION_DAYS_MAX } from '../../../protocol/core/edge/budget/limits.ts
 import { type Amount, NOTHING, plus } from '../../../protocol/core/edge/budget/machine.ts'
 import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
-import { type Answer, type Newcomer, SocketObject, type SocketSettings } from '../../core/sockets.ts'
+import { type AcceptResult, SocketObject, type SocketSettings, type Upgrade } from '../../core/sockets.ts'
 import { deleteEverything } from '../../core/storage-events.ts'
 import { StoredYDoc } from './stored-y-doc.ts'
 
@@ -134,8 +134,8 @@ export class YWebsocketRoom extends SocketObject<Settings> {
       this.#awareness.restore(socket, this.sockets.savedOf(socket) ?? [])
   }
 
-  protected accept(newcomer: Newcomer): Answer {
-    return this.sockets.accept(newcomer, (socket) => {
+  protected accept(upgrade: Upgrade): AcceptResult {
+    return this.sockets.accept(upgrade, (socket) => {
       // Only sockets on a closed edge have an expiry time. Opening an empty document must not write anything.
       if (this.sockets.tagsOf(socket).untilMs !== undefined) this.#expiry.cancel()
       else if (!this.#document.isEmpty) this.#expiry.start()

@@ -14,7 +14,7 @@ import type { PeerId } from '../../core/identity/peer-id.ts'
 import { OFFENCE_LISTED_AT } from './limits.ts'
 import {
   addOffenceCounts,
-  gravest,
+  mostSevere,
   type Offence,
   type OffenceCounts,
   type OffenceReport,
@@ -74,7 +74,7 @@ export type BlacklistEffect =
   /** The listing is refused, because administrators have listed as many peers as the blacklist can store. */
   | { readonly kind: 'full' }
   /** Store this record on disk, replacing the previous record for the peer. */
-  | { readonly kind: 'keep'; readonly offender: Offender }
+  | { readonly kind: 'store'; readonly offender: Offender }
   | { readonly kind: 'forget'; readonly id: PeerId }
 
 export type Ban = Pick<Listing, 'id' | 'untilMs'>
@@ -142,7 +142,7 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
     const strikes = strikesLeft(before, nowMs)
     const listing: Listing = {
       id,
-      reason: gravest(offences),
+      reason: mostSevere(offences),
       source: 'automatic',
       sinceMs: nowMs,
       untilMs: nowMs + termMs(strikes),
@@ -173,10 +173,10 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
     ]
   }
 
-  #set(offender: Offender, keep: boolean, nowMs: number): readonly BlacklistEffect[] {
+  #set(offender: Offender, shouldStore: boolean, nowMs: number): readonly BlacklistEffect[] {
     this.#known.delete(offender.id)
     this.#known.set(offender.id, offender)
-    const stored: readonly BlacklistEffect[] = keep ? [{ kind: 'keep', offender }] : []
+    const stored: readonly BlacklistEffect[] = shouldStore ? [{ kind: 'store', offender }] : []
     return [...stored, ...this.#makeRoom(nowMs)]
   }
 

@@ -6,12 +6,16 @@ import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { OFFENCE_LISTED_AT } from './limits.ts'
 
 export const OFFENCE_WEIGHTS = {
+  /** The peer went on sending after hundreds of refusals, over a socket or HTTP. */
   flooding: 10,
+  /** The peer wrote a record with a wrong signature, or under a key that does not match it. */
   forged: 2,
+  /** The peer sent a frame that cannot be decoded. */
   malformed: 0.25,
+  /** The peer sent a frame that is not allowed on that socket. */
   unexpected: 0.25,
   'too-large': 0.25,
-  // A ban takes a thousand refused writes. An honest client stops writing when its quota is full.
+  /** The peer wrote to the DHT although its quota was full. It takes a thousand such writes to be banned. */
   'over-quota': 0.01,
 } as const
 /** An object reports a peer once its offences reach this weight. A ban takes at most four reports, and one malformed frame causes none. */
@@ -19,16 +23,8 @@ export const OFFENCE_REPORTED_AT = OFFENCE_LISTED_AT / 4
 /** Maximum number of peers whose offences an object tracks. Beyond that, the peer whose last offence is oldest is evicted. */
 export const OFFENDERS_COUNTED_MAX = 1_024
 
-export const OFFENCES = [
-  'flooding', // kept sending after hundreds of refusals, over a socket or HTTP
-  'forged', // wrote a record that another peer signed, or whose key does not match
-  'malformed', // sent frames that cannot be decoded
-  'unexpected', // sent frames that are not allowed on that socket
-  'too-large', // sent frames above a size limit
-  'over-quota', // kept writing to the DHT although its quota is full
-] as const
-
-export type Offence = (typeof OFFENCES)[number]
+export type Offence = keyof typeof OFFENCE_WEIGHTS
+export const OFFENCES = Object.keys(OFFENCE_WEIGHTS) as readonly Offence[]
 
 export type OffenceCounts = Readonly<Partial<Record<Offence, number>>>
 
@@ -47,7 +43,7 @@ export function weightOf(counts: OffenceCounts): number {
   return OFFENCES.reduce((sum, offence) => sum + (counts[offence] ?? 0) * OFFENCE_WEIGHTS[offence], 0)
 }
 
-export function gravest(counts: OffenceCounts): Offence {
+export function mostSevere(counts: OffenceCounts): Offence {
   const weight = (offence: Offence) => (counts[offence] ?? 0) * OFFENCE_WEIGHTS[offence]
   return OFFENCES.reduce((worst, offence) => (weight(offence) > weight(worst) ? offence : worst))
 }

@@ -92,7 +92,7 @@ export type RecoveryRequest =
   /** Returns the id of the last restore, or 'empty'. */
   | { readonly kind: 'confirm' }
 
-export const OUTCOMES = ['staged', 'restored', 'kept'] as const
+export const OUTCOMES = ['staged', 'restored', 'skipped'] as const
 export type Outcome = (typeof OUTCOMES)[number]
 
 export function isEmptyPage({ rows, entries }: PageContent): boolean {

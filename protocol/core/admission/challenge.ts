@@ -105,10 +105,10 @@ export async function checkChallenge(
   if (challenge.scope !== scope || !equalBytes(tag, resource.subarray(0, TAG_BYTES))) return 'foreign'
   const ageMs = nowMs - challenge.timeMs
   if (ageMs < -CHALLENGE_EARLY_MS || ageMs > CHALLENGE_LIFETIME_MS) return 'expired'
-  const [prefix, given] = [bytes.subarray(0, PREFIX_BYTES), bytes.subarray(PREFIX_BYTES)]
+  const [prefix, presented] = [bytes.subarray(0, PREFIX_BYTES), bytes.subarray(PREFIX_BYTES)]
   for (const keys of ringOf(ring)) {
-    const wanted = await mac(hash, await keys.challenge(challenge.timeMs), prefix, resource)
-    if (equalMacs(wanted, given)) return challenge
+    const expected = await mac(hash, await keys.challenge(challenge.timeMs), prefix, resource)
+    if (equalMacs(expected, presented)) return challenge
   }
   return 'forged'
 }

@@ -14,7 +14,7 @@ import {
 } from './challenge.ts'
 import type { KeyRing } from './keys.ts'
 import { CHALLENGE_LIFETIME_MS, PASS_LIFETIME_MS } from './limits.ts'
-import { audienceOf, EVERY_CAPABILITY, mintPass } from './pass.ts'
+import { audienceOf, mintPass } from './pass.ts'
 import { NO_SOCKET } from './pass-request.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from './proof-of-work.ts'
 
@@ -127,6 +127,5 @@ export async function decidePass(
   const signed = concat([bytes, audience, socket ?? NO_SOCKET])
   if (!(await signatures.verify(publicKey, CONTEXTS.pass, signed, signature))) return 'wrong-signature'
   const expiresAtMs = Math.floor((nowMs + PASS_LIFETIME_MS) / 1_000) * 1_000
-  const granted = { subject, capabilities: EVERY_CAPABILITY, expiresAtMs }
-  return { pass: await mintPass(hash, ring.current, network, granted), expiresAtMs, subject }
+  return { pass: await mintPass(hash, ring.current, network, { subject, expiresAtMs }), expiresAtMs, subject }
 }

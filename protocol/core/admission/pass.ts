@@ -1,7 +1,7 @@
 // A pass is a short-lived ticket in which the edge certifies that a peer holds the key of its peer id. It is the only
 // credential that rooms, mailboxes and the DHT check.
 //
-//   version 1 ‖ subject 32 ‖ network tag 8 ‖ capabilities 2 ‖ expiry 4 ‖ HMAC(pass key, these 47)[0..16)
+//   version 1 ‖ subject 32 ‖ network tag 10 ‖ expiry 4 ‖ HMAC(pass key, these 47)[0..16)
 //
 // These 63 bytes are exactly 84 characters of base64url, so a pass has only one spelling. The expiry is in seconds.
 
@@ -12,7 +12,7 @@ import { checkSize, equalMacs, type Hash, SIZES } from '../crypto/suite.ts'
 import type { AdmissionRefusal } from './challenge.ts'
 import { type EdgeKeys, type KeyRing, MAC_BYTES, mac, ringOf } from './keys.ts'
 
-const NETWORK_TAG_BYTES = 8
+const NETWORK_TAG_BYTES = 10
 
 /** Returns the hash of `label ‖ length 2 ‖ origin ‖ length 2 ‖ network`, which identifies the edge and the network that a pass is for. */
 export function audienceOf(hash: Hash, origin: string, network: string): Promise<Uint8Array> {
@@ -22,8 +22,8 @@ export function audienceOf(hash: Hash, origin: string, network: string): Promise
 }
 
 /**
- * Returns the short hash that identifies the network in a pass. Eight bytes are enough: matching the tag of a given
- * network takes 2^64 attempts, and a collision between two networks that the attacker chose gains nothing.
+ * Returns the short hash that identifies the network in a pass. Ten bytes are enough: matching the tag of a given
+ * network takes 2^80 attempts, and a collision between two networks that the attacker chose gains nothing.
  */
 async function networkTag(hash: Hash, network: string): Promise<Uint8Array> {
   if (lastTag?.network !== network) {
@@ -37,65 +37,32 @@ async function networkTag(hash: Hash, network: string): Promise<Uint8Array> {
 let lastTag: { readonly network: string; readonly tag: Uint8Array } | undefined
 
 const VERSION = 1
-const CLAIMS_BYTES = 1 + SIZES.hash + NETWORK_TAG_BYTES + 2 + 4
+const CLAIMS_BYTES = 1 + SIZES.hash + NETWORK_TAG_BYTES + 4
 export const PASS_LENGTH = ((CLAIMS_BYTES + MAC_BYTES) * 8) / 6
-
-/** The rights of a pass, as bits. Numbers are never reused. Unknown bits are ignored. */
-export const CAPABILITY = {
-  rooms: 1,
-  mail: 2,
-  records: 4,
-} as const
-
-/** A grant is the network tag and the capabilities of a pass. A room stores it in order to issue the next pass. */
-export const GRANT_BYTES = NETWORK_TAG_BYTES + 2
-const GRANT_AT = 1 + SIZES.hash
-
-export const EVERY_CAPABILITY = CAPABILITY.rooms | CAPABILITY.mail | CAPABILITY.records
 
 export interface Pass {
   /** The peer id of the owner, or the id of a mailbox that has its own key. */
   readonly subject: Uint8Array
-  readonly capabilities: number
   readonly expiresAtMs: number
 }
 
-export interface CheckedPass extends Pass {
-  /** A room or mailbox stores the grant in order to issue the next pass. */
-  readonly grant: Uint8Array
-}
-
-/** Rounds the expiry down to a second. */
+/** Issues a pass. Its expiry is rounded down to a second. */
 export async function mintPass(
   hash: Hash,
   keys: EdgeKeys,
   network: string,
-  { subject, capabilities, expiresAtMs }: Pass,
-): Promise<string> {
-  const tag = await networkTag(hash, network)
-  const grant = new Writer(GRANT_BYTES).bytes(tag).u16(capabilities).done()
-  return mintGranted(hash, keys, subject, grant, expiresAtMs)
-}
-
-/** Issues a pass with the grant of an earlier pass that has been verified. */
-export async function mintGranted(
-  hash: Hash,
-  keys: EdgeKeys,
-  subject: Uint8Array,
-  grant: Uint8Array,
-  expiresAtMs: number,
+  { subject, expiresAtMs }: Pass,
 ): Promise<string> {
   checkSize(subject, SIZES.hash)
-  checkSize(grant, GRANT_BYTES)
-  const writer = new Writer(CLAIMS_BYTES + MAC_BYTES).u8(VERSION).bytes(subject).bytes(grant)
-  writer.u32(Math.floor(expiresAtMs / 1_000))
+  const writer = new Writer(CLAIMS_BYTES + MAC_BYTES).u8(VERSION).bytes(subject)
+  writer.bytes(await networkTag(hash, network)).u32(Math.floor(expiresAtMs / 1_000))
   const claims = writer.done().slice()
   return toBase64url(writer.bytes(await mac(hash, keys.pass, claims)).done())
 }
 
 export interface PassFor {
   readonly network: string
-  /** The peer that presents the pass. Omit it if the pass is the only source of the peer's id. */
+  /** The peer that must own the pass. Omit it if the pass is the only source of the peer's id. */
   readonly subject?: Uint8Array | undefined
 }
 
@@ -106,31 +73,18 @@ export async function checkPass(
   text: string,
   { network, subject }: PassFor,
   nowMs: number,
-): Promise<CheckedPass | AdmissionRefusal> {
-  const parsed = parsePass(text)
-  if (parsed === undefined) return 'malformed'
-  if (!equalBytes(parsed.networkTag, await networkTag(hash, network))) return 'foreign'
-  if (parsed.pass.expiresAtMs <= nowMs) return 'expired'
+): Promise<Pass | AdmissionRefusal> {
+  const bytes = text.length === PASS_LENGTH ? fromBase64url(text) : undefined
+  if (bytes?.[0] !== VERSION) return 'malformed'
+  const reader = new Reader(bytes.subarray(1))
+  const [owner, tag, expiryS] = [reader.bytes(SIZES.hash), reader.bytes(NETWORK_TAG_BYTES), reader.u32()]
+  const [claims, presentedMac] = [bytes.subarray(0, CLAIMS_BYTES), reader.rest()]
+  if (!equalBytes(tag, await networkTag(hash, network))) return 'foreign'
+  if (expiryS * 1_000 <= nowMs) return 'expired'
   for (const keys of ringOf(ring)) {
-    if (!equalMacs(await mac(hash, keys.pass, parsed.claims), parsed.mac)) continue
-    if (subject !== undefined && !equalBytes(subject, parsed.pass.subject)) return 'wrong-key'
-    return { ...parsed.pass, grant: parsed.claims.slice(GRANT_AT, GRANT_AT + GRANT_BYTES) }
+    if (!equalMacs(await mac(hash, keys.pass, claims), presentedMac)) continue
+    if (subject !== undefined && !equalBytes(subject, owner)) return 'wrong-key'
+    return { subject: owner, expiresAtMs: expiryS * 1_000 }
   }
   return 'forged'
-}
-
-/** Parses a pass without verifying it. */
-export function readPass(text: string): Pass | undefined {
-  return parsePass(text)?.pass
-}
-
-function parsePass(text: string) {
-  const bytes = text.length === PASS_LENGTH ? fromBase64url(text) : undefined
-  if (bytes === undefined) return undefined
-  const reader = new Reader(bytes)
-  if (reader.u8() !== VERSION) return undefined
-  const subject = reader.bytes(SIZES.hash)
-  const networkTag = reader.bytes(NETWORK_TAG_BYTES)
-  const pass: Pass = { subject, capabilities: reader.u16(), expiresAtMs: reader.u32() * 1_000 }
-  return { pass, networkTag, claims: bytes.subarray(0, CLAIMS_BYTES), mac: reader.rest() }
 }

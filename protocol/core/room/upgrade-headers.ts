@@ -1,7 +1,7 @@
 // Defines how a join travels in the WebSocket upgrade request, from the client to the Worker and on to the room.
 //
 // A client offers its `join` frame and its pass as WebSocket subprotocols. A client without a pass offers a signed pass request instead.
-// The Worker checks that the pass belongs to the peer in the frame. It then forwards the frame and the pass's grant to the room, in headers
+// The Worker checks that the pass belongs to the peer in the frame. It then forwards the frame to the room, in a header
 // that only the Worker can set, so the room never has to trust the client.
 
 import { fromBase64url, toBase64url } from '../base/encoding.ts'
@@ -15,8 +15,6 @@ export function joinSubprotocols(join: JoinFrame, pass: string): string[] {
 
 /** The admitted `join` frame in base64url. */
 export const JOIN_HEADER = 'x-waypost-join'
-/** The capabilities of the peer's pass. */
-export const GRANT_HEADER = 'x-waypost-grant'
 /** A pass that the Worker has just issued to the peer, which the room sends along with the welcome. */
 export const NEW_PASS_HEADER = 'x-waypost-new-pass'
 

@@ -13,7 +13,7 @@ import {
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { GRANT_HEADER, JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
+import { JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
 import { CLOSE_CODE_BASE, REFUSAL, SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { deployedWith, roomObject } from '../../core/signaling-room/rooms.edge.ts'
@@ -141,7 +141,6 @@ describe('a peer that an administrator has banned', () => {
         Upgrade: 'websocket',
         'Sec-WebSocket-Protocol': SUBPROTOCOL,
         [JOIN_HEADER]: toBase64url(encode(joinOf(peer))),
-        [GRANT_HEADER]: toBase64url(new Uint8Array(10)),
       }
       const url = new URL('https://edge.example/')
       setSocketCaller(url, { peer: toBase64url(peer) })

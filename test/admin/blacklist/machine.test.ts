@@ -10,7 +10,7 @@ import {
   type Offender,
 } from '../../../protocol/admin/blacklist/machine.ts'
 import {
-  gravest,
+  mostSevere,
   OFFENCE_REPORTED_AT,
   OFFENCES,
   OFFENDERS_COUNTED_MAX,
@@ -129,9 +129,9 @@ describe('stored peers', () => {
     const machine = new BlacklistMachine()
     expect(offends(machine, NOW, { malformed: 1 })).toEqual([])
     const kept = offends(machine, NOW, { flooding: 1 }).flatMap((effect) =>
-      effect.kind === 'keep' ? [JSON.parse(JSON.stringify(effect.offender)) as Offender] : [],
+      effect.kind === 'store' ? [JSON.parse(JSON.stringify(effect.offender)) as Offender] : [],
     )
-    expect(lists(machine, NOW, null, idOf(2)).map(({ kind }) => kind)).toEqual(['listed', 'keep'])
+    expect(lists(machine, NOW, null, idOf(2)).map(({ kind }) => kind)).toEqual(['listed', 'store'])
     machine.receive({ kind: 'unlist', id: idOf(2) }, NOW)
     const again = new BlacklistMachine(kept)
     expect(again.listings(NOW)).toEqual(machine.listings(NOW))
@@ -154,7 +154,7 @@ describe('stored peers', () => {
     const before = new BlacklistMachine()
     const kept = [1, 2].flatMap((n) =>
       lists(before, NOW, null, idOf(n)).flatMap((effect) =>
-        effect.kind === 'keep' ? [effect.offender] : [],
+        effect.kind === 'store' ? [effect.offender] : [],
       ),
     )
     const machine = new BlacklistMachine(kept, 1)
@@ -181,8 +181,8 @@ describe('stored peers', () => {
 describe('offences', () => {
   it('weighs each offence, and reports the most serious one as the reason', () => {
     for (const reason of OFFENCES) expect(weightOf({ [reason]: 1 })).toBeGreaterThan(0)
-    expect(gravest({ malformed: 7, forged: 1 })).toBe('forged')
-    expect(gravest({ malformed: 9, forged: 1 })).toBe('malformed')
+    expect(mostSevere({ malformed: 7, forged: 1 })).toBe('forged')
+    expect(mostSevere({ malformed: 9, forged: 1 })).toBe('malformed')
     expect(['rate-limited', 'slow-receiver', 'toString', 'stale'].map(offenceOf)).toEqual(
       Array(4).fill(undefined),
     )

@@ -53,7 +53,7 @@ it('a backup copies unknown tables, indexes, values and the alarm over several p
     const pages = await read('n/source')
     expect(pages.map(({ rows, entries }) => rows.length + entries.length)).toEqual([32, 88])
     await inside('n/copy', ({ kv }) => kv.put('newer', 1))
-    expect(await put('n/copy', pages[0], '&restore=a')).toBe('kept')
+    expect(await put('n/copy', pages[0], '&restore=a')).toBe('skipped')
     expect(await put('n/copy', pages[0], '&restore=b&replace=true')).toBe('staged')
     expect(await put('n/copy', pages[1], '&restore=c&replace=true&page=1&last=true')).toMatch(
       /page 0 is missing/,

@@ -4,7 +4,6 @@
 import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
 import { PASS_LIFETIME_MS } from '../../../protocol/core/admission/limits.ts'
-import { CAPABILITY, readPass } from '../../../protocol/core/admission/pass.ts'
 import { TOKEN_COST, TOKENS_BURST } from '../../../protocol/core/room/server/limits.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import {
@@ -16,7 +15,7 @@ import {
 } from '../../../protocol/core/wire/frame-registry.ts'
 import type { JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import { newPeer, RoomSocket, refusedFor, upgrade } from '../../support/edge/socket.ts'
-import { offerOf, passFor } from '../../support/passes.ts'
+import { offerOf, passFor, readPass } from '../../support/passes.ts'
 import { deployedWith, roomObject } from '../signaling-room/rooms.edge.ts'
 
 const SECRETS = ['A', 'B', 'C'].map((letter) => letter.repeat(44)) as [string, string, string]
@@ -73,11 +72,6 @@ describe('admission to a room', () => {
     ).welcomed()
   })
 
-  it('refuses a pass that does not allow rooms', async () => {
-    const capabilities = CAPABILITY.mail | CAPABILITY.records
-    await expectRefused(await offerOf(joinOf(), { capabilities }), 'pass-foreign')
-  })
-
   it('refuses an expired pass', async () => {
     const join = joinOf()
     await expectRefused(await offerOf(join, { expiresAtMs: Date.now() - 1 }), 'pass-expired')
@@ -88,12 +82,11 @@ describe('admission to a room', () => {
     await expectRefused(await offerOf(joinOf(), { secret: SECRETS[0] }), 'pass-forged')
     const join = joinOf()
     const pass = await passFor(join.peer)
-    // Changes one character in each field in turn: version, subject, network, capabilities, expiry and MAC.
+    // Changes one character in each field in turn: version, subject, network, expiry and MAC.
     for (const [at, code] of [
       [0, 'pass-malformed'],
       [20, 'pass-forged'],
       [48, 'pass-foreign'],
-      [56, 'pass-forged'],
       [61, 'pass-forged'],
       [83, 'pass-forged'],
     ] as const) {
@@ -152,19 +145,18 @@ describe('rotation of PASS_SECRET', () => {
 })
 
 describe('a renewed pass', () => {
-  it('keeps its subject, network and rights, and lasts a full lifetime', async () => {
+  it('keeps its subject and network, and lasts a full lifetime', async () => {
     const join = joinOf()
-    const capabilities = CAPABILITY.rooms | CAPABILITY.records
     const expiresAtMs = Date.now() + 60_000
     const path = '/v1/rooms/renewal?network=other'
-    const options = { network: 'other', capabilities, expiresAtMs }
+    const options = { network: 'other', expiresAtMs }
     const member = await enters(join, await offerOf(join, options), path)
     await member.welcomed()
     const began = Date.now()
     member.send({ kind: 'passWanted' })
     const { pass } = await member.next('pass')
     const says = readPass(pass)
-    expect(says).toMatchObject({ subject: join.peer, capabilities })
+    expect(says).toMatchObject({ subject: join.peer })
     expect(says?.expiresAtMs).toBeGreaterThan(began + PASS_LIFETIME_MS - 2_000)
     expect(says?.expiresAtMs).toBeLessThanOrEqual(Date.now() + PASS_LIFETIME_MS)
     await expectRefused(joinSubprotocols(join, pass), 'pass-foreign')
@@ -179,15 +171,6 @@ describe('a renewed pass', () => {
     const { pass } = await member.next('pass')
     expect(readPass(pass)?.subject).toEqual(member.peer)
     await (await enters(joinOf(member.peer), joinSubprotocols(joinOf(member.peer), pass))).welcomed()
-  })
-
-  it('has the rights of the newest socket if a session reconnects with fewer rights', async () => {
-    const join = joinOf()
-    await (await enters(join, await offerOf(join))).welcomed()
-    const again = await enters(join, await offerOf(join, { capabilities: CAPABILITY.rooms }))
-    expect((await again.welcomed()).resumed).toBe(true)
-    again.send({ kind: 'passWanted' })
-    expect(readPass((await again.next('pass')).pass)?.capabilities).toBe(CAPABILITY.rooms)
   })
 
   it('cannot be requested faster than the rate limit', async () => {

@@ -8,7 +8,7 @@ import {
   readChallenge,
 } from '../../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
-import { audienceOf, readPass } from '../../../protocol/core/admission/pass.ts'
+import { audienceOf } from '../../../protocol/core/admission/pass.ts'
 import {
   encodePassRequest,
   makeClientChallenge,
@@ -23,6 +23,7 @@ import { peerIdOf, sessionOf } from '../../../protocol/core/identity/keys.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import type { JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import { joinOf, newPeer, RoomSocket, refusedFor } from '../../support/edge/socket.ts'
+import { readPass } from '../../support/passes.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'
 
 const ORIGIN = 'https://edge.example'
@@ -92,7 +93,7 @@ describe('a first-time visitor', () => {
     const { join, request } = await newVisitor()
     const first = await enter(join, await request())
     const { pass } = await first.next('pass')
-    expect(readPass(pass)).toMatchObject({ subject: join.peer, capabilities: 7 })
+    expect(readPass(pass)).toMatchObject({ subject: join.peer })
     await first.welcomed()
     await (await enter(join, pass)).welcomed()
   })

@@ -5,7 +5,7 @@ import { createHash, createHmac } from 'node:crypto'
 import { expect, it } from 'vitest'
 import { makeChallenge, readChallenge, SCOPE } from '../../../protocol/core/admission/challenge.ts'
 import { edgeKeys } from '../../../protocol/core/admission/keys.ts'
-import { audienceOf, EVERY_CAPABILITY, mintPass } from '../../../protocol/core/admission/pass.ts'
+import { audienceOf, mintPass } from '../../../protocol/core/admission/pass.ts'
 import { encodePassRequest } from '../../../protocol/core/admission/pass-request.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { identityFromRoot, peerIdOf } from '../../../protocol/core/identity/keys.ts'
@@ -103,14 +103,12 @@ it('a pass matches its documented layout', async () => {
   const claims = Buffer.concat([
     Uint8Array.of(1),
     id,
-    sha256('waypost/1 network', NETWORK).subarray(0, 8),
-    u16(EVERY_CAPABILITY),
+    sha256('waypost/1 network', NETWORK).subarray(0, 10),
     u32(expiresAtMs / 1_000),
   ])
   const mac = hmac(expand(root, 'waypost/1 pass key'), claims).subarray(0, 16)
   const pass = await mintPass(hash, keys, NETWORK, {
     subject: id,
-    capabilities: EVERY_CAPABILITY,
     expiresAtMs,
   })
   expect(pass).toBe(Buffer.concat([claims, mac]).toString('base64url'))

@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { makeChallenge, readChallenge, SCOPE } from '../../../protocol/core/admission/challenge.ts'
 import { edgeKeys, parseSecret } from '../../../protocol/core/admission/keys.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
-import { audienceOf, checkPass, readPass } from '../../../protocol/core/admission/pass.ts'
+import { audienceOf, checkPass } from '../../../protocol/core/admission/pass.ts'
 import { CHALLENGE_TRIES_MAX, PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import { encodePassRequest, makeClientChallenge } from '../../../protocol/core/admission/pass-request.ts'
 import { isValidProofOfWork } from '../../../protocol/core/admission/proof-of-work.ts'
@@ -15,7 +15,7 @@ import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { peerIdOf } from '../../../protocol/core/identity/keys.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
-import { bidForPass } from '../../support/passes.ts'
+import { bidForPass, readPass } from '../../support/passes.ts'
 import { askWith, deployedWith } from '../signaling-room/rooms.edge.ts'
 
 const ORIGIN = 'https://edge.example'
@@ -79,7 +79,7 @@ describe('POST /v1/passes', () => {
       expect([status, body]).toEqual([200, { pass: expect.any(String), expiresAt: expect.any(Number) }])
       expect(headers.get('Cache-Control')).toBe('no-store')
       const pass = readPass(body.pass)
-      expect(pass).toEqual({ subject: id, capabilities: 7, expiresAtMs: body.expiresAt })
+      expect(pass).toEqual({ subject: id, expiresAtMs: body.expiresAt })
       expect(body.expiresAt - began).toBeGreaterThan(3_598_000)
       expect(body.expiresAt - Date.now()).toBeLessThanOrEqual(3_600_000)
     }))
@@ -134,10 +134,10 @@ describe('POST /v1/passes', () => {
     const body = new Uint8Array(PASS_REQUEST_BYTES)
     await expectRefusal(post(null), 400, 'malformed')
     await expectRefusal(post(body.subarray(1)), 400, 'malformed')
-    await expectRefusal(post(new Uint8Array(PASS_REQUEST_BYTES + 1)), 400, 'malformed')
+    await expectRefusal(post(new Uint8Array(PASS_REQUEST_BYTES + 1)), 413, 'too-large')
     await expectRefusal(post(new Uint8Array(1_000_000)), 413, 'too-large')
     const endless = new ReadableStream<Uint8Array>({ pull: (to) => to.enqueue(new Uint8Array(1_024)) })
-    await expectRefusal(post(endless), 400, 'malformed')
+    await expectRefusal(post(endless), 413, 'too-large')
     await expectRefusal(post(body, 'demo', ORIGIN, 'application/json'), 415, 'unsupported-media-type')
     await expectRefusal(post(body, '%20'), 400, 'bad-name')
     const { status, headers } = await fetchEdge('/v1/passes')

@@ -9,15 +9,10 @@ import {
   SCOPE,
 } from '../../../protocol/core/admission/challenge.ts'
 import { edgeKeys, parseSecret } from '../../../protocol/core/admission/keys.ts'
-import {
-  audienceOf,
-  CAPABILITY,
-  checkPass,
-  mintPass,
-  readPass,
-} from '../../../protocol/core/admission/pass.ts'
+import { audienceOf, checkPass, mintPass } from '../../../protocol/core/admission/pass.ts'
 import { CHALLENGE_TRIES_MAX } from '../../../protocol/core/admission/pass-issuer.ts'
 import { isKeyOf, peerIdOf } from '../../../protocol/core/identity/keys.ts'
+import { readPass } from '../../support/passes.ts'
 import { random } from '../crypto/suites.ts'
 import {
   counting,
@@ -112,16 +107,15 @@ describe('a challenge', () => {
 describe('a pass', () => {
   const subject = counting(32)
   const expiresAtMs = NOW_MS + 3_600_000
-  const mint = (of = keys) =>
-    mintPass(hash, of, NETWORK, { subject, capabilities: CAPABILITY.rooms, expiresAtMs })
+  const mint = (of = keys) => mintPass(hash, of, NETWORK, { subject, expiresAtMs })
   const check = (
     text: string,
     nowMs = NOW_MS,
     asked: { network: string; subject?: Uint8Array } = { network: NETWORK },
   ) => checkPass(hash, { current: keys }, text, asked, nowMs)
 
-  it('carries its subject, rights and expiry, and is valid until it expires', async () => {
-    const said = { subject, capabilities: 1, expiresAtMs }
+  it('carries its subject and expiry, and is valid until it expires', async () => {
+    const said = { subject, expiresAtMs }
     expect(await check(await mint())).toMatchObject(said)
     expect(await check(await mint(), expiresAtMs - 1)).toMatchObject(said)
     expect(await check(await mint(), expiresAtMs)).toBe('expired')
@@ -182,7 +176,7 @@ describe('a pass request', () => {
     expect(given).toEqual({ pass: expect.any(String), expiresAtMs: NOW_MS + 3_600_000, subject })
     const pass = typeof given === 'string' ? '' : given.pass
     const asked = { network: NETWORK, subject }
-    expect(await checkPass(hash, { current: keys }, pass, asked, NOW_MS)).toMatchObject({ capabilities: 7 })
+    expect(await checkPass(hash, { current: keys }, pass, asked, NOW_MS)).toMatchObject({ subject })
   })
 
   it('is malformed if it has the wrong length', async () => {

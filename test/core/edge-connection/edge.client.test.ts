@@ -11,10 +11,11 @@ import { PassStore } from '../../../client/core/identity/pass-store.ts'
 import { makeChallenge, readChallenge, SCOPE } from '../../../protocol/core/admission/challenge.ts'
 import { edgeKeys } from '../../../protocol/core/admission/keys.ts'
 import { PASS_LIFETIME_MS, PASS_RENEWAL_MS } from '../../../protocol/core/admission/limits.ts'
-import { mintPass, readPass } from '../../../protocol/core/admission/pass.ts'
+import { mintPass } from '../../../protocol/core/admission/pass.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
+import { readPass } from '../../support/passes.ts'
 
 const suite = await openSuite()
 const { hash, random } = suite
@@ -32,7 +33,7 @@ const edgeAt = (url: string, storage = memoryStorage()) =>
   })
 
 const passOf = (subject: Uint8Array, expiresAtMs = Date.now() + PASS_LIFETIME_MS) =>
-  mintPass(hash, keys, 'demo', { subject, capabilities: 1, expiresAtMs })
+  mintPass(hash, keys, 'demo', { subject, expiresAtMs })
 
 const challengeIn = (request: string) => readChallenge((fromBase64url(request) as Uint8Array).slice(0, 32))
 
@@ -104,7 +105,7 @@ describe('a client of a real edge', () => {
     const [one, two] = await Promise.all([edge.pass(), edge.pass()])
     expect(two).toBe(one)
     expect(await edge.pass()).toBe(one)
-    expect(readPass(one)).toMatchObject({ subject: identity.bytes, capabilities: 7 })
+    expect(readPass(one)).toMatchObject({ subject: identity.bytes })
   })
 })
 

@@ -6,7 +6,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
-import { GRANT_HEADER, JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
+import { JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { counters } from '../../../workers/core/metrics/counters.ts'
 import { addressOf } from '../../../workers/core/middleware/client-address.ts'
@@ -114,7 +114,6 @@ describe('an IP address', () => {
         const headers = {
           Upgrade: 'websocket',
           [JOIN_HEADER]: toBase64url(encode(join)),
-          [GRANT_HEADER]: toBase64url(new Uint8Array(10)),
         }
         const url = new URL('https://edge.example/')
         setSocketCaller(url, { address })
@@ -190,7 +189,7 @@ describe('Cloudflare’s rate limiter', () => {
 describe('the request filter', () => {
   it('refuses an invalid or too large Content-Length without reading the body', async () => {
     const put = (length: string) =>
-      ask('/v1/passes', { method: 'POST', headers: { 'Content-Length': length } })
+      ask('/v1/rooms/lobby/lease', { method: 'POST', headers: { 'Content-Length': length } })
     expect((await put(`${REQUEST_BYTES_MAX + 1}`)).code).toBe('too-large')
     expect((await put(`${REQUEST_BYTES_MAX}`)).code).not.toBe('too-large')
     expect((await put('-5')).code).toBe('malformed')

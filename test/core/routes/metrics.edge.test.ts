@@ -115,7 +115,6 @@ describe('GET /metrics', () => {
     [{ TRACE_COLLECTOR: 'collector' }, 'TRACE_COLLECTOR'],
     [{ TRACE_HEADERS: '{"A b":"secret"}' }, 'TRACE_HEADERS'],
     [{ TRACE_HEADERS: '["secret"]' }, 'TRACE_HEADERS'],
-    [{ IN_FLIGHT_MAX: '0' }, 'IN_FLIGHT_MAX'],
   ])(
     'with the settings %j, the edge reports a configuration error that names the setting',
     async (vars, name) => {

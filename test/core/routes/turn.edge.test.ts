@@ -4,12 +4,11 @@
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
-import { CAPABILITY } from '../../../protocol/core/admission/pass.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { TurnCredentials } from '../../../protocol/core/edge/bootstrap.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
 import { TURN_REQUESTS_BURST, TURN_REQUESTS_PER_SECOND } from '../../../protocol/core/edge/turn/limits.ts'
-import type { GivenSettings } from '../../../workers/core/settings/settings.ts'
+import type { RawCoreSettings } from '../../../workers/core/settings/settings.ts'
 import { coturnServer, hmac, rankTurnServers } from '../../../workers/core/turn/provider.ts'
 import { passFor, type TestPass } from '../../support/passes.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'
@@ -100,7 +99,6 @@ describe('GET /v1/turn', () => {
     expect(await code({ secret: 'A'.repeat(44) })).toEqual([401, 'pass-forged'])
     expect(await code({ expiresAtMs: Date.now() - 1_000 })).toEqual([401, 'pass-expired'])
     expect(await code({ network: 'elsewhere' })).toEqual([403, 'pass-foreign'])
-    expect(await code({ capabilities: CAPABILITY.mail | CAPABILITY.records })).toEqual([403, 'pass-foreign'])
     expect(await code({}, '/v1/turn?network=a%2Fb')).toEqual([400, 'bad-name'])
     expect((await ask(someone(), { network: 'demo' }, '/v1/turn?network=demo')).status).toBe(200)
   })
@@ -117,7 +115,7 @@ describe('GET /v1/turn', () => {
     })
   })
 
-  it.each<[GivenSettings, RegExp]>([
+  it.each<[RawCoreSettings, RegExp]>([
     [{ TURN_URLS: 'turn:turn.example' }, /TURN_SECRET is not/],
     [{ TURN_KEY_ID: 'key' }, /TURN_KEY_API_TOKEN is not/],
     [{ ...COTURN, TURN_KEY_ID: 'key', TURN_KEY_API_TOKEN: 'hush-hush' }, /both set/],
@@ -141,7 +139,7 @@ describe('GET /v1/turn', () => {
 })
 
 describe('a TURN secret without its companion setting', () => {
-  it.each<GivenSettings>([{ TURN_SECRET: 'hush-hush' }, { TURN_KEY_API_TOKEN: 'hush-hush' }])(
+  it.each<RawCoreSettings>([{ TURN_SECRET: 'hush-hush' }, { TURN_KEY_API_TOKEN: 'hush-hush' }])(
     'TURN secret without its other setting: does not stop the edge (%j)',
     (settings) =>
       deployedWith(settings, async () => {

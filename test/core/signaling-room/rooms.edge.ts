@@ -3,14 +3,14 @@
 import { createExecutionContext } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
-import { type GivenSettings, settings as readSettings } from '../../../workers/core/settings/settings.ts'
+import { type RawCoreSettings, settings as readSettings } from '../../../workers/core/settings/settings.ts'
 import edge from '../../../workers/index.ts'
 
 interface TestEnv {
   readonly ROOMS: DurableObjectNamespace
 }
 const bindings = env as unknown as TestEnv & Record<string, unknown>
-const DEPLOYED = { ...env } as GivenSettings
+const DEPLOYED = { ...env } as RawCoreSettings
 
 export function roomObject(room: string, network = 'default'): DurableObjectStub {
   return bindings.ROOMS.getByName(roomObjectName(network, room))

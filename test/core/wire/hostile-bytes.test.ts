@@ -3,7 +3,6 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { GRANT_BYTES } from '../../../protocol/core/admission/pass.ts'
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -37,9 +36,7 @@ function outcome(read: (bytes: Uint8Array) => unknown, given: Uint8Array): unkno
 const records = fc.oneof(
   frameLike,
   fc.tuple(member, fc.nat(), bytes).map(([entry, nowMs, more]) => {
-    const record = packMember(
-      newMember(entry, new Uint8Array(GRANT_BYTES), newestDepartures([], nowMs), nowMs),
-    )
+    const record = packMember(newMember(entry, newestDepartures([], nowMs), nowMs))
     return Uint8Array.from([...record, ...more])
   }),
 )

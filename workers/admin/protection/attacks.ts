@@ -14,7 +14,8 @@ import { isAdminToken } from '../../core/admin-token.ts'
 import type { EdgeContext, Env, Exchange } from '../../core/feature.ts'
 import { limitedAddress } from '../../core/middleware/client-address.ts'
 import { passHolderOf } from '../../core/middleware/load-shedding.ts'
-import { refuse, socketRefusalOf } from '../../core/refusal.ts'
+import { bearerOf, refuse, socketRefusalOf } from '../../core/refusal.ts'
+import { cfOf } from '../../core/region.ts'
 import { raiseAlert } from '../../monitoring/index.ts'
 import { wasOverCap } from './cap.ts'
 import { protectionSettings } from './settings.ts'
@@ -84,7 +85,7 @@ async function refuseUnlessExempt(c: EdgeContext, retryAfterMs: number): Promise
   // Preflights and tunnel requests carry no pass. The socket inside a tunnel is checked separately, as its own request.
   if (method === 'OPTIONS' || path.startsWith('/v1/tunnels')) return undefined
   if ((await passHolderOf(raw, c.env)) !== undefined) return undefined
-  const [, token] = c.req.header('Authorization')?.split(' ') ?? []
+  const token = bearerOf(raw)
   if (token !== undefined && (await isAdminToken(c, token))) return undefined
   if (allowances.take(limitedAddress(raw, c.env) ?? '', BLOCKED_ADDRESS_RATE, Date.now()).ok) return undefined
   const message = 'requests like this one are part of an attack; send a pass, or try again later'
@@ -111,14 +112,9 @@ function patternOf(request: Request): Pattern {
   return { client: clientOf(request), route: ROUTE.exec(request.url)?.[1] ?? 'other paths' }
 }
 
-function clientOf({ cf, headers }: Request): string {
-  const {
-    country = '?',
-    asn = '?',
-    tlsCipher = '?',
-    httpProtocol = '?',
-  } = (cf ?? {}) as Readonly<Record<string, unknown>>
-  const agent = headers.get('User-Agent')?.slice(0, USER_AGENT_LENGTH_MAX) ?? '?'
+function clientOf(request: Request): string {
+  const { country = '?', asn = '?', tlsCipher = '?', httpProtocol = '?' } = cfOf(request)
+  const agent = request.headers.get('User-Agent')?.slice(0, USER_AGENT_LENGTH_MAX) ?? '?'
   return `country ${country}, ASN ${asn}, cipher ${tlsCipher}, ${httpProtocol}, agent ${agent}`
 }
 

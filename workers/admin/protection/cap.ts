@@ -23,7 +23,7 @@ const SUMS_MAX = 1_024
 interface Sum {
   readonly connections: number
   readonly atMs: number
-  askedAtMs: number
+  requestedAtMs: number
 }
 
 /** Cached connection counts by network, oldest first. Shared by all requests of this isolate. */
@@ -32,7 +32,7 @@ const overCap = new WeakSet<Request>()
 
 export const wasOverCap = (request: Request) => overCap.has(request)
 
-export async function admitNewcomer(c: EdgeContext): Promise<HttpRefusal | undefined> {
+export async function admitNewPeer(c: EdgeContext): Promise<HttpRefusal | undefined> {
   const { CONNECTIONS_MAX: cap } = protectionSettings(c.env)
   if (cap === 0) return undefined
   if (reportPeriodMs(c.env) === 0)
@@ -49,12 +49,12 @@ async function connectionsOf(c: EdgeContext, cap: number): Promise<number | unde
   const network = c.get('network')
   const known = sums.get(network)
   const usable = known !== undefined && Date.now() - known.atMs < SUM_MAX_AGE_MS ? known : undefined
-  if (usable !== undefined && Date.now() - usable.askedAtMs < SUM_EVERY_MS) return usable.connections
-  if (usable !== undefined) usable.askedAtMs = Date.now()
+  if (usable !== undefined && Date.now() - usable.requestedAtMs < SUM_EVERY_MS) return usable.connections
+  if (usable !== undefined) usable.requestedAtMs = Date.now()
   const count = async () => metricsService(c.env).connections(network)
   const connections = await withDeadline(count(), SUM_TIMEOUT_MS).catch(logFailure('counting connections'))
   if (connections === undefined) return usable?.connections
-  sums.set(network, { connections, atMs: Date.now(), askedAtMs: Date.now() })
+  sums.set(network, { connections, atMs: Date.now(), requestedAtMs: Date.now() })
   if (connections >= cap * CAP_ALERT_SHARE) {
     const text = `The network \`${network}\` has ${connections} of ${cap} connections. At the cap, new users are refused. Raise CONNECTIONS_MAX.`
     raiseAlert(

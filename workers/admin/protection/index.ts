@@ -5,7 +5,7 @@ import { PROTECTION_SETTINGS } from '../../../protocol/admin/protection/limits.t
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import { countRequest, proofOfWorkBits, refuseAttack } from './attacks.ts'
-import { admitNewcomer } from './cap.ts'
+import { admitNewPeer } from './cap.ts'
 import { protectionSettings } from './settings.ts'
 
 export const protection: EdgeFeature = {
@@ -13,9 +13,9 @@ export const protection: EdgeFeature = {
   settings: PROTECTION_SETTINGS,
   // The health route is exempt, because uptime monitors can be anywhere.
   filter: (c) => (c.req.path === '/health' ? undefined : (refuseAddress(c) ?? refuseAttack(c))),
-  answered: countRequest,
+  onResponse: countRequest,
   proofOfWorkBits,
-  admitNewcomer,
+  admitNewPeer,
 }
 
 function refuseAddress(c: EdgeContext): Response | undefined {

@@ -8,11 +8,11 @@ import {
 } from '../../../protocol/core/edge/settings/setting-types.ts'
 import type { Env } from '../../core/feature.ts'
 
-type GivenProtection = RawValuesOf<typeof PROTECTION_SETTINGS>
+type RawProtectionSettings = RawValuesOf<typeof PROTECTION_SETTINGS>
 
-const read = memoized(['CONNECTIONS_MAX', 'ADDRESSES', 'ATTACK_SENSITIVITY'], (given: GivenProtection) =>
-  readSettings(PROTECTION_SETTINGS, given),
+const read = memoized(['CONNECTIONS_MAX', 'ADDRESSES', 'ATTACK_SENSITIVITY'], (raw: RawProtectionSettings) =>
+  readSettings(PROTECTION_SETTINGS, raw),
 )
 
 /** Throws RangeError if a setting is invalid. */
-export const protectionSettings = (env: Env) => read(env as GivenProtection)
+export const protectionSettings = (env: Env) => read(env as RawProtectionSettings)

@@ -96,10 +96,16 @@ function objectRoute(
       return await handle(c, (query) => objects.getByName(name).requestFeature('recovery', query))
     } catch (error) {
       if (!isInvalid(error)) throw error
-      return refuse(c, 400, 'malformed', `the object refused: ${error.message}`)
+      return refuse(c, 400, 'object-refused', `the object refused: ${error.message}`)
     }
   }
-  return { ...admin, ...route, query: { ...ofObject, ...route.query }, handler }
+  return {
+    ...admin,
+    ...route,
+    query: { ...ofObject, ...route.query },
+    errors: { 400: ['object-refused'], ...route.errors },
+    handler,
+  }
 }
 
 /** The catalog may still list objects of a class that a later deploy has deleted. */
@@ -132,7 +138,7 @@ async function writePage(c: EdgeContext, send: Send): Promise<Response> {
   const write = { restore, number: Number(page), isLast: !!last, mayReplace: !!replace, bytes: content }
   const response = await change(c, send, { kind: 'write', ...write }, (state) => state === restore)
   const { outcome } = (await response.clone().json()) as { outcome: string }
-  if (outcome !== 'kept') await bookkeeper<BudgetService>(c.env, 'budget').restored(content.length)
+  if (outcome !== 'skipped') await bookkeeper<BudgetService>(c.env, 'budget').restored(content.length)
   return response
 }
 

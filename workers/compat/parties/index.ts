@@ -61,10 +61,10 @@ async function passToParty(c: EdgeContext, bindingOf: ReadonlyMap<string, string
   const objects = Reflect.get(c.env, binding) as CompatObjects | undefined
   if (objects === undefined)
     throw new Misconfigured(`add the Durable Object binding ${binding} to your wrangler configuration`)
-  const answer = await objects
+  const response = await objects
     .getByName(objectNameOf(c))
     .fetch(partyRequest(c.req.raw, server, c.get('compat')))
-  return isUpgrade(c.req.raw) ? refuseIfFull(c, answer) : answer
+  return isUpgrade(c.req.raw) ? refuseIfFull(c, response) : response
 }
 
 function partyRequest(original: Request, server: string, { client, access }: AdmittedClient): Request {

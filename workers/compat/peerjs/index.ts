@@ -9,12 +9,12 @@ import {
   peerjsError,
   peerjsShardOf,
 } from '../../../protocol/compat/peerjs/signals.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
+import { sha256Of } from '../../core/admission-context.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
-import { type CompatObjects, passSocket, SOCKET } from '../../core/routes/socket.ts'
+import { COMPAT_SOCKET, type CompatObjects, passSocket } from '../../core/routes/socket.ts'
 import * as s from '../../core/schema.ts'
 
 interface Bindings extends Env {
@@ -43,7 +43,6 @@ export const peerjs: EdgeFeature = {
       summary: 'Open the WebSocket of a PeerJS client',
       access: { compatRoom: (c) => `compat/peerjs/${c.req.query('id')}` },
       network: networkOf,
-      priority: 'high',
       query: {
         key: s.described('The network. `peerjs` means `default`', s.networkName),
         id: s.text(),
@@ -52,8 +51,7 @@ export const peerjs: EdgeFeature = {
           s.text(),
         ),
       },
-      responses: { 101: SOCKET },
-      errors: { 426: ['upgrade-required'] },
+      ...COMPAT_SOCKET,
       socketRefusal: peerjsError,
       handler: openSocket,
     },
@@ -76,10 +74,9 @@ async function openSocket(c: EdgeContext): Promise<Response> {
     )
   // On a closed edge the id belongs to the user, so it survives a change of token.
   const userId = c.get('compat').access?.userId
-  const owner = utf8(userId === undefined ? `token ${token}` : `user ${userId}`)
-  const digest = await crypto.subtle.digest('SHA-256', new Uint8Array(owner))
+  const owner = await sha256Of(userId === undefined ? `token ${token}` : `user ${userId}`)
   return passSocket(c, (c.env as Bindings).PEERJS_SHARDS, `${peerjsShardOf(id)}`, {
     [PEERJS_ID_HEADER]: id,
-    [PEERJS_OWNER_HEADER]: toBase64url(new Uint8Array(digest)),
+    [PEERJS_OWNER_HEADER]: toBase64url(owner),
   })
 }

@@ -3,8 +3,7 @@
 import { TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
 import { shardOf } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
-import { type CompatObjects, passSocket, SOCKET } from '../../core/routes/socket.ts'
-import * as s from '../../core/schema.ts'
+import { COMPAT_QUERY, COMPAT_SOCKET, type CompatObjects, passSocket } from '../../core/routes/socket.ts'
 
 interface Bindings extends Env {
   readonly TRACKERS: CompatObjects
@@ -14,20 +13,13 @@ interface Bindings extends Env {
 export const tracker: EdgeFeature = {
   name: 'tracker',
   objects: { TRACKERS: 'Tracker' },
-  settings: {
-    TRACKER_SHARDS,
-  },
+  settings: { TRACKER_SHARDS },
   routes: {
     'GET /compat/tracker': {
       summary: 'Open the WebSocket of a WebTorrent tracker',
       access: { compatRoom: () => 'compat/tracker' },
-      priority: 'high',
-      query: {
-        network: s.networkName,
-        token: s.described('The access token, which a closed edge requires', s.text()),
-      },
-      responses: { 101: SOCKET },
-      errors: { 426: ['upgrade-required'] },
+      query: COMPAT_QUERY,
+      ...COMPAT_SOCKET,
       socketRefusal: 'close',
       handler: openSocket,
     },

@@ -1,8 +1,7 @@
 // The signaling route for unmodified y-webrtc clients. See docs/compat/y-webrtc.md.
 
 import type { EdgeFeature, Env } from '../../core/feature.ts'
-import { type CompatObjects, passSocket } from '../../core/routes/socket.ts'
-import * as s from '../../core/schema.ts'
+import { COMPAT_QUERY, COMPAT_SOCKET, type CompatObjects, passSocket } from '../../core/routes/socket.ts'
 
 interface Bindings extends Env {
   readonly Y_WEBRTC_HUBS: CompatObjects
@@ -15,10 +14,8 @@ export const yWebrtc: EdgeFeature = {
     'GET /compat/y-webrtc': {
       summary: 'Open the signaling socket of a y-webrtc client',
       access: { compatRoom: () => 'compat/y-webrtc' },
-      priority: 'high',
-      query: { network: s.networkName, token: s.text() },
-      responses: { 101: { description: 'The socket' } },
-      errors: { 426: ['upgrade-required'] },
+      query: COMPAT_QUERY,
+      ...COMPAT_SOCKET,
       // We refuse with an HTTP status, because the client reconnects without any backoff if its socket was open even briefly.
       socketRefusal: 'status',
       handler: (c) => passSocket(c, (c.env as Bindings).Y_WEBRTC_HUBS, 'compat/y-webrtc'),

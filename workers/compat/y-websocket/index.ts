@@ -2,7 +2,7 @@
 
 import { IDLE_DAYS } from '../../../protocol/compat/y-websocket/limits.ts'
 import type { EdgeFeature, Env } from '../../core/feature.ts'
-import { type CompatObjects, passSocket, SOCKET } from '../../core/routes/socket.ts'
+import { COMPAT_QUERY, COMPAT_SOCKET, type CompatObjects, passSocket } from '../../core/routes/socket.ts'
 import * as s from '../../core/schema.ts'
 
 interface Bindings extends Env {
@@ -12,18 +12,14 @@ interface Bindings extends Env {
 export const yWebsocket: EdgeFeature = {
   name: 'y-websocket',
   objects: { Y_WEBSOCKET_ROOMS: 'YWebsocketRoom' },
-  settings: {
-    Y_WEBSOCKET_IDLE_DAYS: IDLE_DAYS,
-  },
+  settings: { Y_WEBSOCKET_IDLE_DAYS: IDLE_DAYS },
   routes: {
     'GET /compat/y-websocket/:room': {
       summary: 'Sync a Yjs document with a y-websocket client',
       access: { compatRoom: (c) => c.req.param('room') ?? '' },
-      priority: 'high',
       path: { room: s.roomName },
-      query: { network: s.networkName, token: s.text() },
-      responses: { 101: SOCKET },
-      errors: { 400: ['bad-name'], 426: ['upgrade-required'] },
+      query: COMPAT_QUERY,
+      ...COMPAT_SOCKET,
       socketRefusal: 'close',
       handler: (c) => passSocket(c, (c.env as Bindings).Y_WEBSOCKET_ROOMS, c.req.param('room') ?? ''),
     },

@@ -30,8 +30,8 @@ function needsToken(c: EdgeContext): boolean {
 }
 
 /** Splits credentials of the form `pass.token`, where the token is in base64url. A token that cannot be decoded counts as missing. */
-export function splitCredentials(shown: string): { readonly pass: string; readonly token?: string } {
-  const [pass = '', encoded = ''] = shown.split('.', 2)
+export function splitCredentials(credentials: string): { readonly pass: string; readonly token?: string } {
+  const [pass = '', encoded = ''] = credentials.split('.', 2)
   const bytes = fromBase64url(encoded)
   if (!bytes?.length || bytes.length > TOKEN_LENGTH_MAX) return { pass }
   return { pass, token: new TextDecoder().decode(bytes) }
@@ -67,14 +67,14 @@ export async function allowedAccess(
   const signed = needsToken(c) ? await verifyToken(token, c.get('settings')) : undefined
   if (typeof signed === 'string') return signed
   const authorize = c.get('authorize')
-  const ask = { peer, network: need.network, room: need.room, token, access: signed, request: c.req.raw }
-  const answer = authorize === undefined ? signed : await authorize(ask)
-  if (!answer) return 'the application refused this user'
-  const problem = accessProblem(answer)
+  const question = { peer, network: need.network, room: need.room, token, access: signed, request: c.req.raw }
+  const decision = authorize === undefined ? signed : await authorize(question)
+  if (!decision) return 'the application refused this user'
+  const problem = accessProblem(decision)
   if (problem !== undefined) return `authorize(): ${problem}`
   // A field that the hook leaves undefined keeps the token's value, because a missing list allows everything.
-  const given = Object.entries(answer).filter(([, value]) => value !== undefined)
-  const access: Access = { ...signed, ...Object.fromEntries(given) }
+  const defined = Object.entries(decision).filter(([, value]) => value !== undefined)
+  const access: Access = { ...signed, ...Object.fromEntries(defined) }
   if (c.get('settings').TOKENS_REVOKED.has(access.userId)) return 'the user was revoked'
   return denialOf(access, need, Date.now()) ?? access
 }

@@ -3,8 +3,8 @@
 
 import { type Access, isReadOnly, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { sha256Of } from '../admission-context.ts'
 import { payerOf } from '../budget.ts'
 import { admitPeer, type EdgeContext } from '../feature.ts'
 import { hashAddress } from '../middleware/client-address.ts'
@@ -40,9 +40,8 @@ export async function admitCompatClient(c: EdgeContext, room: string): Promise<H
 }
 
 /** Returns the id under which the blacklist knows the user of a third-party client. */
-export async function compatUserPeer(userId: string): Promise<Uint8Array> {
-  const text = new Uint8Array(utf8(`waypost/1 compat user ${userId}`))
-  return new Uint8Array(await crypto.subtle.digest('SHA-256', text))
+export function compatUserPeer(userId: string): Promise<Uint8Array> {
+  return sha256Of(`waypost/1 compat user ${userId}`)
 }
 
 /** The token is in the query, because these clients cannot set headers. */

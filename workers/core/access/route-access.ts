@@ -36,8 +36,8 @@ async function admitCaller(
   if (anonymous && accessMode(c) === 'open') return undefined
   const room = c.req.param('room')
   const caller = isSocket
-    ? await authenticateSocket(c, right, owner?.(c), room)
-    : await authenticateRequest(c, right, owner?.(c))
+    ? await authenticateSocket(c, owner?.(c), room)
+    : await authenticateRequest(c, owner?.(c))
   if (!('pass' in caller)) return caller
   const { pass, token } = caller
   const lease = await leaseFor(c, pass.subject, token, right, room)

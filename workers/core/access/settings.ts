@@ -9,27 +9,27 @@ export const ACCESS_SETTINGS = {
     'URL of the public keys for ES256 and EdDSA tokens. Like `TOKEN_SECRET`, setting it makes the edge require tokens',
     '',
     'must be an https: address',
-    (given) => (given === '' || isTrustworthy(given) ? given : undefined),
+    (raw) => (raw === '' || isTrustworthy(raw) ? raw : undefined),
   ),
   TOKEN_AUDIENCE: text<string>(
     'The `aud` claim that tokens verified with `TOKEN_JWKS_URL` must have',
     TOKEN_AUDIENCE,
     'must be a name or an address, without spaces',
-    (given) => (/^\S+$/.test(given) ? given : undefined),
+    (raw) => (/^\S+$/.test(raw) ? raw : undefined),
   ),
   ACCESS_LEASE_MS,
   TOKEN_SECRET: secret(
     'Key with which your server signs access tokens. Setting it closes the edge to users without a token',
-    (name, given) => {
-      if (given === '' || given.length >= TOKEN_SECRET_LENGTH_MIN) return given
+    (name, raw) => {
+      if (raw === '' || raw.length >= TOKEN_SECRET_LENGTH_MIN) return raw
       throw new RangeError(`${name} must have at least ${TOKEN_SECRET_LENGTH_MIN} characters`)
     },
   ),
   TOKENS_REVOKED: secret(
     'Revoked user ids and token ids (`jti`), separated by commas',
-    (_, given): ReadonlySet<unknown> =>
+    (_, raw): ReadonlySet<unknown> =>
       new Set(
-        given
+        raw
           .split(',')
           .map((id) => id.trim())
           .filter(Boolean),

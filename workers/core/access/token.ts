@@ -9,6 +9,7 @@ import {
   TOKEN_AUDIENCE as OWN_AUDIENCE,
 } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { sleep } from '../../../protocol/core/base/promises.ts'
 import { Unavailable } from '../refusal.ts'
 import type { Settings } from '../settings/settings.ts'
 
@@ -52,7 +53,7 @@ class PublicKeys {
     const before = this.#keys
     if (Date.now() - this.#triedAtMs < DOWNLOAD_MS) {
       // We poll instead of sharing a promise, because in workerd a promise created by one request may never resolve for another.
-      while (Date.now() < this.#busyUntilMs) await new Promise((resolve) => setTimeout(resolve, 50))
+      while (Date.now() < this.#busyUntilMs) await sleep(50)
       return this.#keys !== before
     }
     this.#triedAtMs = Date.now()
@@ -82,7 +83,7 @@ let publicKeys: PublicKeys | undefined
 
 /** Resolves to the token's access, or to the reason for its refusal. Rejects with `Unavailable` if the keys cannot be downloaded. */
 export async function verifyToken(token: string | undefined, settings: Settings): Promise<Access | string> {
-  if (token === undefined) return 'this edge needs a token; give connect() the option `token`'
+  if (token === undefined) return 'this edge needs a token; pass the `token` option to connect()'
   const { TOKEN_SECRET, TOKEN_JWKS_URL, TOKEN_AUDIENCE, TOKENS_REVOKED } = settings
   const algorithms = [
     ...(TOKEN_SECRET ? ['HS256'] : []),

@@ -61,8 +61,8 @@ function write(line: object, failure: LogLine['failure'], nowMs: number): void {
 function errorText(error: unknown): string {
   if (!(error instanceof Error)) return redacted(typeof error)
   const { name, message, stack = '' } = error
-  const places = stack.split('\n').flatMap((line) => /^\s+at ([\w.#<>$ ]+)/.exec(line)?.[1]?.trim() ?? [])
-  return [redacted(`${name}: ${message}`).slice(0, LOG_TEXT_MAX), ...places.slice(0, 4)].join(' < ')
+  const frames = stack.split('\n').flatMap((line) => /^\s+at ([\w.#<>$ ]+)/.exec(line)?.[1]?.trim() ?? [])
+  return [redacted(`${name}: ${message}`).slice(0, LOG_TEXT_MAX), ...frames.slice(0, 4)].join(' < ')
 }
 
 /** Matches long runs of the characters that keys, passes and ids consist of. */

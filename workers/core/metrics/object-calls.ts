@@ -7,7 +7,6 @@ import type { ObjectVerdict } from '../../../protocol/core/edge/circuit-breaker/
 import {
   BREAKER_OPEN_MS,
   CALL_TIMEOUT_MS,
-  type CallOutcome,
 } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 import { TRACE_HEADER } from '../../../protocol/core/edge/trace/trace-context.ts'
 import type { Env, Namespace } from '../feature.ts'
@@ -33,27 +32,15 @@ export function meterObjects(objects: Readonly<Record<string, string>>) {
         },
       ]),
     )
-  /**
-   * An isolate normally has one environment, so we build one class for it. Instantiating a class per request is faster than
-   * `Object.create`.
-   */
-  const classes = new WeakMap<Env, new (meter: RequestMeter) => MeteredEnv>()
+  /** An isolate normally has one environment, so the getters are defined only once. */
+  const prototypes = new WeakMap<Env, object>()
   return (env: Env, meter: RequestMeter): Env => {
-    const Metered =
-      classes.get(env) ?? meteredClass(Object.create(env, propertiesFor(env as unknown as Bindings)))
-    classes.set(env, Metered)
-    return new Metered(meter)
+    const prototype = prototypes.get(env) ?? Object.create(env, propertiesFor(env as unknown as Bindings))
+    prototypes.set(env, prototype)
+    const wrapped = Object.create(prototype)
+    wrapped[METER] = meter
+    return wrapped
   }
-}
-
-function meteredClass(prototype: object): new (meter: RequestMeter) => MeteredEnv {
-  function Metered(this: { [METER]: RequestMeter }, meter: RequestMeter) {
-    this[METER] = meter
-  }
-  Metered.prototype = prototype
-  return Metered as unknown as new (
-    meter: RequestMeter,
-  ) => MeteredEnv
 }
 
 function metered(namespace: Namespace<object>, objectClass: string, meter: RequestMeter): Namespace<object> {
@@ -131,15 +118,6 @@ function endOf(error: unknown): CallEnd {
   return error instanceof RangeError || error instanceof TypeError ? 'refused' : 'failed'
 }
 
-const OUTCOME: Readonly<Record<CallEnd, CallOutcome>> = {
-  succeeded: 'succeeded',
-  refused: 'succeeded',
-  failed: 'failed',
-  timeout: 'failed',
-  'open-object': 'inconclusive',
-  'open-class': 'inconclusive',
-}
-
 function recordCall(
   { objectClass, method, meter }: CallTarget,
   verdict: (ObjectVerdict & { readonly pass: true }) | undefined,
@@ -149,15 +127,16 @@ function recordCall(
   timing?: ObjectTiming,
 ): void {
   const endedAtMs = Date.now()
-  if (verdict !== undefined) breakersOf(objectClass).record(verdict.call, OUTCOME[end], endedAtMs)
+  const failed = end === 'failed' || end === 'timeout'
+  if (verdict !== undefined)
+    breakersOf(objectClass).record(verdict.call, failed ? 'failed' : 'succeeded', endedAtMs)
   countCall(objectClass, end)
   counters.callDurations.observe(`class="${objectClass}"`, endedAtMs - beganAtMs)
   if (tracing === undefined) return
-  const failed = OUTCOME[end] === 'failed'
   const attributes = { 'rpc.service': objectClass, 'rpc.method': method, 'waypost.outcome': end }
   meter.end(tracing, { name: `${objectClass}.${method}`, beganAtMs, endedAtMs, failed, attributes })
   if (timing !== undefined)
-    meter.within(tracing, { name: `${objectClass} answers ${method}`, ...timing, failed, attributes })
+    meter.within(tracing, { name: `${objectClass} handles ${method}`, ...timing, failed, attributes })
 }
 
 /** Rejects with `Unavailable` after `CALL_TIMEOUT_MS`. The object may still complete the call. */

@@ -79,7 +79,7 @@ async function post(
     'service.instance.id': isolate().name,
   }
   try {
-    const answer = await fetch(collector, {
+    const response = await fetch(collector, {
       method: 'POST',
       headers: { ...headers, 'Content-Type': 'application/json' },
       body: JSON.stringify(exportRequest(service, spans)),
@@ -87,8 +87,8 @@ async function post(
       redirect: 'manual',
       signal: AbortSignal.timeout(TRACE_EXPORT_TIMEOUT_MS),
     })
-    await answer.body?.cancel()
-    return answer.ok ? 'exported' : 'failed'
+    await response.body?.cancel()
+    return response.ok ? 'exported' : 'failed'
   } catch {
     return 'failed'
   }
@@ -106,6 +106,8 @@ export interface Tracing {
   /** The trace context for the called object. */
   readonly traceparent: string
 }
+
+type CallSpan = Pick<Span, 'name' | 'beganAtMs' | 'endedAtMs' | 'failed' | 'attributes'>
 
 export class RequestMeter {
   readonly beganAtMs: number
@@ -131,25 +133,19 @@ export class RequestMeter {
     return { spanId, traceparent: formatTraceparent({ ...trace, spanId }) }
   }
 
-  end(
-    { spanId }: Tracing,
-    span: Pick<Span, 'name' | 'beganAtMs' | 'endedAtMs' | 'failed' | 'attributes'>,
-  ): void {
-    const { trace } = this
-    if (trace === undefined || this.#spans.length >= TRACE_SPANS_MAX) return
-    const { traceId, spanId: parentSpanId } = trace
-    this.#spans.push({ ...span, traceId, spanId, parentSpanId, kind: 'client' })
+  /** Adds the span of a call that has ended. */
+  end({ spanId }: Tracing, span: CallSpan): void {
+    this.#add({ ...span, spanId, parentSpanId: this.trace?.spanId, kind: 'client' })
   }
 
   /** Adds a child span for the time that the called object measured itself. */
-  within(
-    { spanId: parentSpanId }: Tracing,
-    span: Pick<Span, 'name' | 'beganAtMs' | 'endedAtMs' | 'failed' | 'attributes'>,
-  ): void {
-    const { trace } = this
-    if (trace === undefined || this.#spans.length >= TRACE_SPANS_MAX) return
-    const { traceId } = trace
-    this.#spans.push({ ...span, traceId, spanId: newSpanId(randomBytes), parentSpanId, kind: 'server' })
+  within({ spanId: parentSpanId }: Tracing, span: CallSpan): void {
+    this.#add({ ...span, spanId: newSpanId(randomBytes), parentSpanId, kind: 'server' })
+  }
+
+  #add(span: Omit<Span, 'traceId'>): void {
+    if (this.trace !== undefined && this.#spans.length < TRACE_SPANS_MAX)
+      this.#spans.push({ ...span, traceId: this.trace.traceId })
   }
 
   /** Returns all spans, starting with the request's own. */

@@ -4,15 +4,15 @@
 import type { Next } from 'hono'
 import { checkPass } from '../../../protocol/core/admission/pass.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
-import { LoadShedder } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
+import { IN_FLIGHT_MAX, LoadShedder } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import { splitCredentials } from '../access/authorization.ts'
 import { passCheck } from '../admission-context.ts'
 import type { EdgeContext, Env } from '../feature.ts'
 import { counters, isSlow } from '../metrics/counters.ts'
-import { refuse } from '../refusal.ts'
-import { settings } from '../settings/settings.ts'
+import { bearerOf, refuse } from '../refusal.ts'
+import { settingsIfValid } from '../settings/settings.ts'
 import { limitedAddress } from './client-address.ts'
 import { headersFor } from './response-headers.ts'
 
@@ -22,27 +22,17 @@ export const shedder = new LoadShedder()
 /** Rate limits each address while too many requests are arriving. In the normal case it returns undefined synchronously. */
 export function shedEarly(request: Request, env: Env): undefined | Promise<Response | undefined> {
   const nowMs = Date.now()
-  if (!shedder.countArrival(arrivalsMax(env), nowMs)) return undefined
+  if (!shedder.countArrival(settingsIfValid(env)?.OVERLOAD_REQUESTS_PER_SECOND ?? 0, nowMs)) return undefined
   const address = limitedAddress(request, env)
   if (address === undefined) return undefined
   const waitMs = shedder.addressWaitMs(address, nowMs)
   return waitMs === 0 ? undefined : refuseEarly(request, env, waitMs)
 }
 
-/** Returns 0 if a setting is invalid, so that the request goes on to the check that reports the problem. */
-function arrivalsMax(env: Env): number {
-  try {
-    return settings(env).OVERLOAD_REQUESTS_PER_SECOND
-  } catch (error) {
-    if (error instanceof RangeError) return 0
-    throw error
-  }
-}
-
 async function refuseEarly(request: Request, env: Env, waitMs: number): Promise<Response | undefined> {
   const headers = { ...headersFor(request, env), 'X-Request-Id': crypto.randomUUID() }
   // Preflights have no pass, and answering one costs no more than refusing it.
-  if (request.method === 'OPTIONS') return new Response(null, { status: 204, headers })
+  if (request.method === 'OPTIONS' && request.headers.has('Access-Control-Request-Method')) return new Response(null, { status: 204, headers })
   if (await hasPass(request, env)) return undefined
   counters.refusals.add('code="rate-limited",over="early"')
   const message = `too many requests from this address while the edge is overloaded; try again in ${waitMs} ms`
@@ -61,9 +51,7 @@ async function hasPass(request: Request, env: Env): Promise<boolean> {
 
 /** Returns the network and id of the peer if the request carries a valid pass. */
 export async function passHolderOf(request: Request, env: Env): Promise<string | undefined> {
-  const text =
-    offeredPass(request.headers.get('Sec-WebSocket-Protocol')) ??
-    /^Bearer (\S+)$/i.exec(request.headers.get('Authorization') ?? '')?.[1]
+  const text = offeredPass(request.headers.get('Sec-WebSocket-Protocol')) ?? bearerOf(request)
   if (text === undefined) return undefined
   const network = new URL(request.url).searchParams.get('network') ?? DEFAULT_NETWORK
   const { hash, ring } = await passCheck(env)
@@ -75,7 +63,7 @@ export async function passHolderOf(request: Request, env: Env): Promise<string |
 export async function shedLoad(c: EdgeContext, next: Next): Promise<Response | undefined> {
   const priority = c.get('priority')
   const nowMs = Date.now()
-  const retryAfterMs = shedder.enter(priority, isSlow(nowMs), nowMs, c.get('settings').IN_FLIGHT_MAX)
+  const retryAfterMs = shedder.enter(priority, isSlow(nowMs), nowMs, IN_FLIGHT_MAX)
   if (retryAfterMs > 0) {
     counters.shed.add(`priority="${priority}"`)
     c.get('meter').wasShed = true

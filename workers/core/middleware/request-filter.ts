@@ -5,13 +5,9 @@ import { REQUEST_BYTES_MAX } from '../../../protocol/core/edge/rate-limit/limits
 import { isAllowed } from '../../../protocol/core/edge/settings/filter-lists.ts'
 import type { EdgeContext, Env } from '../feature.ts'
 import { refuse } from '../refusal.ts'
-import { settings } from '../settings/settings.ts'
+import { cfOf } from '../region.ts'
+import { settingsIfValid } from '../settings/settings.ts'
 import { isOwnOrigin } from './own-origin.ts'
-
-/** The location that Cloudflare attaches to a request. It is absent on a local edge. */
-interface Located {
-  readonly cf?: { readonly country?: unknown; readonly asn?: unknown }
-}
 
 export const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE', 'OPTIONS']
 
@@ -49,7 +45,7 @@ function checkOrigin(c: EdgeContext): Response | undefined {
   // Requests without an Origin header pass, because this setting only restricts web pages.
   if (ORIGINS.size > 0 && origin !== undefined && origin !== own && !ORIGINS.has(origin))
     return refuse(c, 403, 'origin-denied', "this page's origin is not listed in the edge's ORIGINS setting")
-  const { country, asn } = (c.req.raw as unknown as Located).cf ?? {}
+  const { country, asn } = cfOf(c.req.raw)
   if (!isAllowed(COUNTRIES, textOf(country)))
     return refuse(c, 403, 'country-denied', 'this edge does not serve your country')
   if (!isAllowed(ASNS, textOf(asn)))
@@ -64,15 +60,7 @@ const textOf = (value: unknown) => (value === undefined || value === null ? unde
  * pages may read that error.
  */
 export function allowedOrigin(origin: string, env: Env): string | null {
-  const origins = known(env)
+  const origins = settingsIfValid(env)?.ORIGINS
   if (origins === undefined || origins.size === 0) return '*'
   return origins.has(origin) ? origin : null
-}
-
-function known(env: Env): ReadonlySet<string> | undefined {
-  try {
-    return settings(env).ORIGINS
-  } catch {
-    return undefined
-  }
 }

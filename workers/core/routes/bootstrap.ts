@@ -126,9 +126,9 @@ function relaysFor(own: string, named: readonly NamedEdge[], region: Region | un
   const loadOf = (weight = 1) => mean / (mean + weight)
   const edges = [
     { relay: { url: own }, score: relayScore({ region, load: loadOf() }, region) },
-    ...others.map(({ url, region: place, weight }) => ({
-      relay: place === undefined ? { url } : { url, region: place },
-      score: relayScore({ region: place, load: loadOf(weight) }, region),
+    ...others.map(({ url, region: edgeRegion, weight }) => ({
+      relay: edgeRegion === undefined ? { url } : { url, region: edgeRegion },
+      score: relayScore({ region: edgeRegion, load: loadOf(weight) }, region),
     })),
   ]
   return edges.sort((one, other) => other.score - one.score).map(({ relay }) => relay)

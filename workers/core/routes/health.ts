@@ -8,6 +8,8 @@ import type { BudgetService, BudgetStatus } from '../../../protocol/core/edge/bu
 import { quotaProblemOf } from '../../../protocol/core/edge/budget/quota.ts'
 import { refuseUnlessAdmin } from '../admin-token.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../feature.ts'
+import { isolate } from '../metrics/counters.ts'
+import { ADMIN_ERRORS } from '../openapi.ts'
 import * as s from '../schema.ts'
 
 /** A healthy object responds in milliseconds, and uptime monitors give up after a few seconds. */
@@ -53,13 +55,10 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
       200: s.json('The edge is healthy', body),
       503: s.json('A quota is used up, or an object did not answer', body),
     },
-    errors: { 401: ['admin-missing'], 403: ['admin-wrong'], 501: ['admin-off'] },
+    errors: ADMIN_ERRORS,
     handler: (c) => health(c, objects),
   }
 }
-
-/** The clock of a Worker does not advance during startup, so the first request counts as the start. */
-let startedAtMs: number | undefined
 
 let cached: { readonly atMs: number; readonly check: Promise<Check<BudgetStatus>> } | undefined
 
@@ -71,7 +70,7 @@ interface Check<Value> {
 }
 
 async function health(c: EdgeContext, classes: Classes): Promise<Response> {
-  startedAtMs ??= Date.now()
+  const { startedAtMs } = isolate()
   const uptimeMs = Date.now() - startedAtMs
   const answer = ({ status, reason }: Check<unknown>, details = {}) =>
     c.json({ status, reason, version: VERSION, uptimeMs, ...details }, status === 'ok' ? 200 : 503)

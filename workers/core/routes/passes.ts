@@ -4,7 +4,7 @@
 import type { AdmissionRefusal } from '../../../protocol/core/admission/challenge.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import { issuePass } from '../admission.ts'
-import { admitNewcomer, admitPeer, type EdgeContext, type Routes } from '../feature.ts'
+import { admitNewPeer, admitPeer, type EdgeContext, type Routes } from '../feature.ts'
 import { counters } from '../metrics/counters.ts'
 import { type ErrorStatus, refuse } from '../refusal.ts'
 import * as s from '../schema.ts'
@@ -50,16 +50,16 @@ export const passRoutes: Routes = {
       415: ['unsupported-media-type'],
       429: ['edge-busy'],
     },
-    handler: givePass,
+    handler: servePass,
   },
 }
 
-async function givePass(c: EdgeContext): Promise<Response> {
-  const given = await issuePass(c, c.get('bytes'))
-  if (typeof given === 'string') return refuse(c, ERRORS[given][0], given, ERRORS[given][1])
-  const refusal = (await admitNewcomer(c)) ?? (await admitPeer(c, given.subject))
+async function servePass(c: EdgeContext): Promise<Response> {
+  const issued = await issuePass(c, c.get('bytes'))
+  if (typeof issued === 'string') return refuse(c, ERRORS[issued][0], issued, ERRORS[issued][1])
+  const refusal = (await admitNewPeer(c)) ?? (await admitPeer(c, issued.subject))
   if (refusal !== undefined) return refuse(c, ...refusal)
   counters.passes.add('')
-  const answer: s.TypeOf<typeof Pass> = { pass: given.pass, expiresAt: given.expiresAtMs }
+  const answer: s.TypeOf<typeof Pass> = { pass: issued.pass, expiresAt: issued.expiresAtMs }
   return c.json(answer)
 }

@@ -5,26 +5,16 @@ import { concat } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import { cellOf, encodeOrigin, GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
-import {
-  GRANT_HEADER,
-  JOIN_HEADER,
-  NEW_PASS_HEADER,
-  REGION_HEADER,
-} from '../../../protocol/core/room/upgrade-headers.ts'
+import { JOIN_HEADER, NEW_PASS_HEADER, REGION_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
 import { encode, type JoinFrame } from '../../../protocol/core/wire/frames.ts'
 import type { EdgeContext, RoomStub, Routes } from '../feature.ts'
 import { keyedHash } from '../middleware/client-address.ts'
-import { regionOf } from '../region.ts'
+import { cfOf, regionOf } from '../region.ts'
 import * as s from '../schema.ts'
 import { socketRequest, socketRoute } from './socket.ts'
 
-/** The location that Cloudflare attaches to a request. It may be absent on a local edge. */
-interface Located {
-  readonly cf?: { readonly latitude?: unknown; readonly longitude?: unknown; readonly asn?: unknown }
-}
-
 async function withOrigin(c: EdgeContext, join: JoinFrame): Promise<JoinFrame> {
-  const { latitude, longitude, asn } = (c.req.raw as unknown as Located).cf ?? {}
+  const { latitude, longitude, asn } = cfOf(c.req.raw)
   const mac = typeof asn === 'number' ? await keyedHash(c.env, `ASN ${asn} in ${c.get('network')}`) : []
   const [high = 0, middle = 0, low = 0] = mac
   const origin = encodeOrigin({
@@ -55,7 +45,6 @@ async function joinRoom(c: EdgeContext): Promise<Response> {
   const newPass = c.get('newPass')
   const headers = {
     [JOIN_HEADER]: toBase64url(encode(join)),
-    [GRANT_HEADER]: toBase64url(c.get('pass').grant),
     [REGION_HEADER]: regionOf(c.req.raw),
     ...(newPass !== undefined && { [NEW_PASS_HEADER]: newPass }),
   }

@@ -11,6 +11,7 @@ import { payerOf } from '../budget.ts'
 import type { EdgeContext, Namespace, Route, Routes } from '../feature.ts'
 import { addressTag } from '../middleware/client-address.ts'
 import { refuse } from '../refusal.ts'
+import * as s from '../schema.ts'
 
 export type CompatObjects = Namespace<{ fetch(request: Request): Promise<Response> }>
 
@@ -31,13 +32,26 @@ export async function passSocket(
 }
 
 /** Turns an object's status 503 into a refusal that the client understands. */
-export function refuseIfFull(c: EdgeContext, answer: Response): Response {
-  if (answer.status !== 503) return answer
+export function refuseIfFull(c: EdgeContext, response: Response): Response {
+  if (response.status !== 503) return response
   return refuse(c, 429, 'edge-busy', 'too many sockets in this object, or from this address')
 }
 
 export const SOCKET = {
   description: 'The WebSocket. If the request is refused, the socket sends the reason and closes',
+}
+
+/** The part of a route's declaration that is the same for the sockets of all third-party clients. */
+export const COMPAT_SOCKET = {
+  priority: 'high',
+  responses: { 101: SOCKET },
+  errors: { 426: ['upgrade-required'] },
+} as const
+
+/** The query of a third-party client's socket. */
+export const COMPAT_QUERY = {
+  network: s.networkName,
+  token: s.described('The access token, which a closed edge requires', s.text()),
 }
 
 interface SocketRoute

@@ -15,9 +15,8 @@ import * as s from '../schema.ts'
 import {
   cloudflareServers,
   coturnServer,
+  hasTurnProvider,
   rankTurnServers,
-  type TurnProvider,
-  turnProvider,
   type UpstreamFailure,
 } from '../turn/provider.ts'
 import { IceServer as IceServerSchema } from './bootstrap.ts'
@@ -71,32 +70,31 @@ const RATE = { perSecond: TURN_REQUESTS_PER_SECOND, burst: TURN_REQUESTS_BURST }
 async function turn(c: EdgeContext): Promise<Response> {
   const settings = c.get('settings')
   const { subject } = c.get('pass')
-  const provider = turnProvider(settings)
-  const named = settings.ICE_SERVERS
-  if (provider === undefined) {
-    const body: TurnCredentials = { iceServers: named, expiresAtMs: null, lifetimeMs: null }
+  const configured = settings.ICE_SERVERS
+  if (!hasTurnProvider(settings)) {
+    const body: TurnCredentials = { iceServers: configured, expiresAtMs: null, lifetimeMs: null }
     return c.json(body)
   }
   const nowMs = Date.now()
   const retryAfterMs = buckets.takeOrWaitMs(toBase64url(subject), RATE, nowMs)
   if (retryAfterMs > 0)
     return refuse(c, 429, 'rate-limited', 'this peer has requested credentials too often', { retryAfterMs })
-  const { lifetimeMs } = provider
-  const given = await serversOf(c, provider, nowMs + lifetimeMs)
-  if (given === 'turn-refused')
+  const lifetimeMs = settings.TURN_LIFETIME_MS
+  const issued = await serversOf(c, nowMs + lifetimeMs)
+  if (issued === 'turn-refused')
     return refuse(
       c,
       502,
-      given,
+      issued,
       'the TURN service refused to issue credentials; check TURN_KEY_ID and its token',
     )
-  if (given === 'turn-unavailable')
-    return refuse(c, 503, given, 'the TURN service is not responding; try again later', {
+  if (issued === 'turn-unavailable')
+    return refuse(c, 503, issued, 'the TURN service is not responding; try again later', {
       retryAfterMs: TURN_RETRY_MS,
     })
   const body: TurnCredentials = {
-    ...given,
-    iceServers: joined(named, given.iceServers),
+    ...issued,
+    iceServers: merged(configured, issued.iceServers),
     expiresAtMs: nowMs + lifetimeMs,
     lifetimeMs,
   }
@@ -105,19 +103,19 @@ async function turn(c: EdgeContext): Promise<Response> {
 
 async function serversOf(
   c: EdgeContext,
-  provider: TurnProvider,
   expiresAtMs: number,
 ): Promise<Pick<TurnCredentials, 'iceServers' | 'turnServers'> | UpstreamFailure> {
-  if (provider.kind === 'cloudflare') {
-    const iceServers = await cloudflareServers(provider.address, provider.token, provider.lifetimeMs)
+  const settings = c.get('settings')
+  if (settings.TURN_URLS.length === 0) {
+    const iceServers = await cloudflareServers(settings)
     return typeof iceServers === 'string' ? iceServers : { iceServers }
   }
   const { subject } = c.get('pass')
   const peer = { id: toBase64url(subject), region: regionOf(c.req.raw) || undefined }
-  const ranked = rankTurnServers(provider.urls, c.get('settings').TURN_REGIONS, peer)
+  const ranked = rankTurnServers(settings.TURN_URLS, settings.TURN_REGIONS, peer)
   // A browser reserves a port at each server in its list, so connections start with only the nearest servers.
   const nearest = ranked.slice(0, TURN_SERVERS_MAX).flatMap(({ urls }) => urls)
-  const server = await coturnServer(nearest, provider.secret, subject, expiresAtMs)
+  const server = await coturnServer(nearest, settings.TURN_SECRET, subject, expiresAtMs)
   const turnServers = ranked.map(({ host, score, urls }) => ({ host, score, server: { ...server, urls } }))
   return { iceServers: [server], ...(ranked.length > 1 && { turnServers }) }
 }
@@ -125,13 +123,13 @@ async function serversOf(
 const urlsOf = ({ urls }: IceServer): readonly string[] => (typeof urls === 'string' ? [urls] : urls)
 
 /** Merges two lists of ICE servers. Duplicate STUN servers are removed, because browsers query every server in the list. */
-function joined(named: readonly IceServer[], given: readonly IceServer[]): readonly IceServer[] {
-  const known = new Set(named.flatMap(urlsOf))
-  const more = given
+function merged(configured: readonly IceServer[], issued: readonly IceServer[]): readonly IceServer[] {
+  const known = new Set(configured.flatMap(urlsOf))
+  const more = issued
     .map((server) => ({
       ...server,
       urls: urlsOf(server).filter((url) => !(url.startsWith('stun') && known.has(url))),
     }))
     .filter(({ urls }) => urls.length > 0)
-  return [...named, ...more]
+  return [...configured, ...more]
 }

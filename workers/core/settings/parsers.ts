@@ -3,29 +3,27 @@
 import { type IceServer, parseIceServers } from '../../../protocol/core/edge/bootstrap.ts'
 import { isRegion, type Region } from '../../../protocol/core/edge/regions.ts'
 
-const PLACE = String.raw`(?:\[[0-9a-f:.]+\]|[^\s[\]/?#@:]+)(?::(\d{1,5}))?`
-const STUN = new RegExp(`^stuns?:${PLACE}$`, 'i')
-const TURN = new RegExp(`^turns?:${PLACE}(?:\\?transport=(?:udp|tcp))?$`, 'i')
+const HOST_AND_PORT = String.raw`(?:\[[0-9a-f:.]+\]|[^\s[\]/?#@:]+)(?::(\d{1,5}))?`
+const STUN = new RegExp(`^stuns?:${HOST_AND_PORT}$`, 'i')
+const TURN = new RegExp(`^turns?:${HOST_AND_PORT}(?:\\?transport=(?:udp|tcp))?$`, 'i')
 
-export const isStunUrl = (url: string) => isReached(STUN.exec(url))
-export const isTurnUrl = (url: string) => isReached(TURN.exec(url))
+export const isStunUrl = (url: string) => matchesWithValidPort(STUN.exec(url))
+export const isTurnUrl = (url: string) => matchesWithValidPort(TURN.exec(url))
 
 /** Returns undefined unless every browser accepts the list of servers. */
 export function parseNamedIceServers(value: unknown): readonly IceServer[] | undefined {
   const servers = parseIceServers(value)
-  return servers?.every(isTakenByBrowsers) ? servers : undefined
+  return servers?.every(isValidIceServer) ? servers : undefined
 }
 
 /** Browsers refuse TURN servers without a user name and a password. Unknown fields are invalid, too, because they are probably mistakes. */
-function isTakenByBrowsers({ urls, username, credential, ...unknown }: IceServer): boolean {
-  const isNamed = Boolean(username && credential)
-  const list = typeof urls === 'string' ? [urls] : urls
-  return (
-    list.every((url) => isStunUrl(url) || (isNamed && isTurnUrl(url))) && Object.keys(unknown).length === 0
-  )
+function isValidIceServer({ urls, username, credential, ...unknown }: IceServer): boolean {
+  const hasCredentials = Boolean(username && credential)
+  const isValid = (url: string) => isStunUrl(url) || (hasCredentials && isTurnUrl(url))
+  return [urls].flat().every(isValid) && Object.keys(unknown).length === 0
 }
 
-function isReached(match: RegExpExecArray | null): boolean {
+function matchesWithValidPort(match: RegExpExecArray | null): boolean {
   const port = match?.[1]
   return match !== null && (port === undefined || (Number(port) >= 1 && Number(port) <= 65_535))
 }

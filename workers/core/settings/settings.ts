@@ -11,7 +11,6 @@ import { isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import { BUDGET_SCALE } from '../../../protocol/core/edge/budget/limits.ts'
 import { SOCKETS_PER_ADDRESS_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
-import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import { isRegion, REGIONS } from '../../../protocol/core/edge/regions.ts'
 import {
   isAsn,
@@ -70,18 +69,24 @@ const NETWORKS = text<readonly string[]>(
   'Networks to serve in addition to `default`, separated by commas. `team-*` matches a prefix, and `*` allows any name',
   '',
   'must be names of networks, separated by commas, each with an optional * at its end',
-  (given) => {
-    const patterns = given.match(/[^\s,]+/g) ?? []
+  (raw) => {
+    const patterns = raw.match(/[^\s,]+/g) ?? []
     return patterns.every((each) => isNetworkName(each.replace(/\*$/, 'x'))) ? patterns : undefined
   },
 )
 
-const CLIENTS = {
+/** The settings of the core. Each feature declares its own. */
+export const SETTINGS = {
+  FEATURES,
+  NETWORKS,
+  ...ROOM_SETTINGS,
+
+  // What clients connect to.
   ROOM_REGION: text<string>(
     'Region in which new rooms are created, as a location hint such as `weur`. By default, a room is created near its first member',
     '',
     `must be one of ${REGIONS.join(', ')}`,
-    (given) => (given === '' || isRegion(given) ? given : undefined),
+    (raw) => (raw === '' || isRegion(raw) ? raw : undefined),
   ),
   ICE_SERVERS: json<readonly IceServer[]>(
     'STUN and TURN servers, as a JSON list of `{ urls, username?, credential? }`. STUN connects most peers directly, and the rest use the relay. Set `[]` for none',
@@ -101,9 +106,8 @@ const CLIENTS = {
     `must be a list of { url, region?, weight? } with urls like https://edge.example and regions of ${REGIONS.join(', ')}`,
     parseEdges,
   ),
-}
 
-const PROTECTION = {
+  // Protection against abuse.
   BUDGET_SCALE,
   // Many users in an office or on a mobile network can share one address. A page makes four requests when it loads, and then one a minute.
   RATE_ADDRESS_PER_SECOND: rate(
@@ -149,32 +153,20 @@ const PROTECTION = {
     'Countries to allow, as two-letter codes separated by commas. Prefix each with `!` to deny them instead',
     '',
     allowed('countries, of two capital letters each'),
-    (given) => parseAllowed(given, isCountry),
+    (raw) => parseAllowed(raw, isCountry),
   ),
   ASNS: text(
     'Autonomous system numbers to allow, separated by commas. Prefix each with `!` to deny them instead',
     '',
     allowed('numbers of autonomous systems'),
-    (given) => parseAllowed(given, isAsn),
+    (raw) => parseAllowed(raw, isAsn),
   ),
-}
 
-const VIEW = {
+  // Monitoring.
   NETWORK_VIEW: oneOf(
     'Who can see the peers and metrics of a network: only holders of `ADMIN_TOKEN` (`admin`), or everyone (`open`)',
     ['admin', 'open'],
     'admin',
-  ),
-}
-
-const MEASURING = {
-  IN_FLIGHT_MAX: integer(
-    'Number of concurrent requests at which an isolate refuses those of lower priority',
-    {
-      default: IN_FLIGHT_MAX,
-      min: 1,
-      max: 1_000_000,
-    },
   ),
   TRACE_SAMPLE: text<number>(
     'Fraction of requests that are traced and logged, from 0 to 1',
@@ -188,14 +180,13 @@ const MEASURING = {
     'must be an address like https://collector.example/v1/traces, without a name and password',
     parseCollector,
   ),
-}
 
-const TURN = {
+  // TURN.
   TURN_KEY_ID: text<string>(
     'Id of a key for the Cloudflare TURN service',
     '',
     'must be one line of text',
-    (given) => (/^.*$/.test(given) ? given : undefined),
+    (raw) => (/^.*$/.test(raw) ? raw : undefined),
   ),
   TURN_API_BASE: text(
     'Base URL of the Cloudflare TURN API',
@@ -220,14 +211,13 @@ const TURN = {
     min: TURN_LIFETIME_MIN_MS,
     max: TURN_LIFETIME_MAX_MS,
   }),
-}
 
-const SECRETS = {
+  // Secrets.
   PASS_SECRET: secret(
     'Key that signs passes: at least 32 random bytes in base64url. Without it, every request fails with `misconfigured`',
-    (name, given) => {
-      requiredSecret(name, given)
-      return given
+    (name, raw) => {
+      requiredSecret(name, raw)
+      return raw
     },
   ),
   PASS_SECRET_PREVIOUS: secret(
@@ -242,39 +232,36 @@ const SECRETS = {
     'Headers to send to `TRACE_COLLECTOR`, as JSON, such as `{"Authorization":"Bearer …"}`',
     parseHeaders,
   ),
-  TURN_KEY_API_TOKEN: secret('API token that belongs to `TURN_KEY_ID`', (_, given) => given),
-  TURN_SECRET: secret('The `static-auth-secret` of the servers in `TURN_URLS`', (_, given) => given),
-}
-
-/** The settings of the core. Each feature declares its own. */
-export const SETTINGS = {
-  FEATURES,
-  NETWORKS,
-  ...ROOM_SETTINGS,
-  ...CLIENTS,
-  ...PROTECTION,
-  ...VIEW,
-  ...MEASURING,
-  ...TURN,
-  ...SECRETS,
+  TURN_KEY_API_TOKEN: secret('API token that belongs to `TURN_KEY_ID`', (_, raw) => raw),
+  TURN_SECRET: secret('The `static-auth-secret` of the servers in `TURN_URLS`', (_, raw) => raw),
   ...ACCESS_SETTINGS,
 }
 
-export type GivenSettings = RawValuesOf<typeof SETTINGS>
+export type RawCoreSettings = RawValuesOf<typeof SETTINGS>
 export type Settings = ValuesOf<typeof SETTINGS>
 
-const NAMES = Object.keys(SETTINGS) as (keyof GivenSettings)[]
+const NAMES = Object.keys(SETTINGS) as (keyof RawCoreSettings)[]
 
-const settingsOf = memoized(NAMES, (given: GivenSettings): Settings => readSettings(SETTINGS, given))
-let last: { readonly given: GivenSettings; readonly settings: Settings } | undefined
+const settingsOf = memoized(NAMES, (raw: RawCoreSettings): Settings => readSettings(SETTINGS, raw))
+let last: { readonly raw: RawCoreSettings; readonly settings: Settings } | undefined
 
 /**
  * Returns the parsed settings, and throws a RangeError that names any invalid one. A request calls this many times with the same
  * environment, so we compare its identity first. Comparing every setting takes 3 µs.
  */
-export function settings(given: GivenSettings): Settings {
-  if (last?.given !== given) last = { given, settings: settingsOf(given) }
+export function settings(raw: RawCoreSettings): Settings {
+  if (last?.raw !== raw) last = { raw, settings: settingsOf(raw) }
   return last.settings
+}
+
+/** Returns undefined if a setting is invalid. This is for code that also runs before the request is refused as `misconfigured`. */
+export function settingsIfValid(env: RawCoreSettings): Settings | undefined {
+  try {
+    return settings(env)
+  } catch (error) {
+    if (error instanceof RangeError) return undefined
+    throw error
+  }
 }
 
 type TurnSettings = Pick<Settings, 'TURN_KEY_ID' | 'TURN_KEY_API_TOKEN' | 'TURN_URLS' | 'TURN_SECRET'>
@@ -297,6 +284,6 @@ export function turnProblem(settings: TurnSettings): string | undefined {
 const missing = (name: string, secret: string) =>
   `${name} is set, and ${secret} is not: \`npx wrangler secret put ${secret}\` sets it`
 
-function optionalText(name: string, given: string): string | undefined {
-  return optionalSecret(name, given) && given
+function optionalText(name: string, raw: string): string | undefined {
+  return optionalSecret(name, raw) && raw
 }

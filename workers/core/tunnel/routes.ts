@@ -6,8 +6,8 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { equalMacs } from '../../../protocol/core/crypto/suite.ts'
 import { TUNNEL_POST_LENGTH_MAX } from '../../../protocol/core/edge/tunnel/events.ts'
-import { passCheck } from '../admission-context.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
+import { keyedHash } from '../middleware/client-address.ts'
 import { refuse, wasRefused } from '../refusal.ts'
 import * as s from '../schema.ts'
 import { Tunnel } from './tunnel.ts'
@@ -43,7 +43,6 @@ export const tunnelRoutes: Routes = {
         EVENT_STREAM,
       ),
     },
-    errors: { 400: ['malformed'] },
     handler: openTunnel,
   },
   'POST /v1/tunnels/events': {
@@ -54,20 +53,20 @@ export const tunnelRoutes: Routes = {
     body: s.bytes('One event per line. A line may continue in the next request', 'text/plain'),
     bytesMax: TUNNEL_POST_LENGTH_MAX,
     responses: { 204: { description: 'The events were passed to the tunnel' } },
-    errors: { 410: ['tunnel-closed'], 413: ['too-large'] },
+    errors: { 410: ['tunnel-closed'] },
     handler: postEvents,
   },
 }
 
 async function openTunnel(c: EdgeContext): Promise<Response> {
   const upgrade = upgradeOf(c)
-  const answer = upgrade && (await c.get('fetchSelf')(upgrade))
-  if (!answer?.webSocket) {
-    await answer?.body?.cancel()
+  const response = upgrade && (await c.get('fetchSelf')(upgrade))
+  if (!response?.webSocket) {
+    await response?.body?.cancel()
     return refuse(c, 400, 'malformed', 'expected { path, subprotocols } of a socket below v1/')
   }
-  const inbox = wasRefused(answer) ? undefined : await openInbox(c)
-  return c.body(new Tunnel(answer.webSocket, inbox).events, 200, STREAM_HEADERS)
+  const inbox = wasRefused(response) ? undefined : await openInbox(c)
+  return c.body(new Tunnel(response.webSocket, inbox).events, 200, STREAM_HEADERS)
 }
 
 /** Returns the request that the client's WebSocket would have made, or undefined if the path is not below /v1/. */
@@ -102,7 +101,5 @@ async function postEvents(c: EdgeContext): Promise<Response> {
 
 /** The key is signed, so that a request with a forged key cannot create an object. */
 async function keyOf(c: EdgeContext, id: string): Promise<string> {
-  const { hash } = await passCheck(c.env)
-  const mac = await hash.hmac(utf8(c.get('settings').PASS_SECRET), utf8(`waypost/1 tunnel ${id}`))
-  return `${id}.${toBase64url(mac)}`
+  return `${id}.${toBase64url(await keyedHash(c.env, `tunnel ${id}`))}`
 }

@@ -1,8 +1,11 @@
 // Creates TURN credentials from whichever provider the settings select: Cloudflare's TURN service or the operator's own coturn servers.
 
+import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { toHex } from '../../../protocol/core/base/encoding.ts'
 import { readStream } from '../../../protocol/core/base/read-stream.ts'
 import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
 import { type IceServer, parseIceServers } from '../../../protocol/core/edge/bootstrap.ts'
+import { parseJsonFields } from '../../../protocol/core/edge/compat/json.ts'
 import type { Region } from '../../../protocol/core/edge/regions.ts'
 import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
 import { TURN_UPSTREAM_BYTES_MAX, TURN_UPSTREAM_MS } from '../../../protocol/core/edge/turn/limits.ts'
@@ -46,11 +49,9 @@ function hostOf(url: string): string {
 /** `turn-refused` means that the service rejected our request, and `turn-unavailable` that it is unreachable or overloaded. */
 export type UpstreamFailure = 'turn-refused' | 'turn-unavailable'
 
-export async function cloudflareServers(
-  address: URL,
-  token: string,
-  lifetimeMs: number,
-): Promise<readonly IceServer[] | UpstreamFailure> {
+export async function cloudflareServers(settings: Settings): Promise<readonly IceServer[] | UpstreamFailure> {
+  const { TURN_API_BASE: base, TURN_KEY_API_TOKEN: token, TURN_LIFETIME_MS: lifetimeMs } = settings
+  const address = `${base}/turn/keys/${encodeURIComponent(settings.TURN_KEY_ID)}/credentials/generate-ice-servers`
   let response: Response
   let body: Uint8Array | undefined
   try {
@@ -68,24 +69,14 @@ export async function cloudflareServers(
   }
   if (response.status === 429 || response.status >= 500) return 'turn-unavailable'
   if (!response.ok || body === undefined) return 'turn-refused'
-  const servers = parseIceServers(iceServersOf(new TextDecoder().decode(body)))
+  const servers = parseIceServers(parseJsonFields(new TextDecoder().decode(body))?.iceServers)
   const usable = servers?.map(withoutBlocked).filter(({ urls }) => urls.length > 0) ?? []
   return usable.some(({ username, credential }) => username && credential) ? usable : 'turn-refused'
 }
 
-function iceServersOf(text: string): unknown {
-  try {
-    return (JSON.parse(text) as { iceServers?: unknown } | null)?.iceServers
-  } catch {
-    return undefined
-  }
-}
-
 /** Removes URLs on port 53. Browsers block that port, but still wait for it to time out. */
 function withoutBlocked(server: IceServer): IceServer {
-  const { urls } = server
-  const list = typeof urls === 'string' ? [urls] : urls
-  return { ...server, urls: list.filter((url) => !/:53(\?|$)/.test(url)) }
+  return { ...server, urls: [server.urls].flat().filter((url) => !/:53(\?|$)/.test(url)) }
 }
 
 // Creates credentials that a TURN server can verify without calling us ("TURN REST", draft-uberti-behave-turn-rest-00; coturn calls it
@@ -102,7 +93,7 @@ export async function coturnServer(
   expiresAtMs: number,
 ): Promise<IceServer> {
   const username = `${Math.floor(expiresAtMs / 1_000)}:${await labelOf(secret, subject)}`
-  const mac = await hmac('SHA-1', secret, new TextEncoder().encode(username))
+  const mac = await hmac('SHA-1', secret, utf8(username))
   return { urls, username, credential: btoa(String.fromCharCode(...mac)) }
 }
 
@@ -111,12 +102,8 @@ export async function coturnServer(
  * the peer.
  */
 async function labelOf(secret: string, subject: Uint8Array): Promise<string> {
-  const label = new TextEncoder().encode(LABEL)
-  const bytes = new Uint8Array(label.length + subject.length)
-  bytes.set(label)
-  bytes.set(subject, label.length)
-  const hash = await hmac('SHA-256', secret, bytes)
-  return [...hash.subarray(0, LABEL_BYTES)].map((byte) => byte.toString(16).padStart(2, '0')).join('')
+  const digest = await hmac('SHA-256', secret, concat([utf8(LABEL), subject]))
+  return toHex(digest.subarray(0, LABEL_BYTES))
 }
 
 export async function hmac(
@@ -140,36 +127,9 @@ export function stunOnly(servers: readonly IceServer[]): readonly IceServer[] {
 }
 
 export function hasTurn(settings: Settings): boolean {
-  return (
-    turnProvider(settings) !== undefined || settings.ICE_SERVERS.flatMap(({ urls }) => urls).some(isTurnUrl)
-  )
+  return hasTurnProvider(settings) || settings.ICE_SERVERS.flatMap(({ urls }) => urls).some(isTurnUrl)
 }
 
-export type TurnProvider =
-  | {
-      readonly kind: 'cloudflare'
-      readonly address: URL
-      readonly token: string
-      readonly lifetimeMs: number
-    }
-  | {
-      readonly kind: 'coturn'
-      readonly urls: readonly string[]
-      readonly secret: string
-      readonly lifetimeMs: number
-    }
-
-/** Returns undefined if no TURN provider is configured. The settings are validated separately, by `turnProblem`. */
-export function turnProvider(settings: Settings): TurnProvider | undefined {
-  const {
-    TURN_KEY_ID: keyId,
-    TURN_KEY_API_TOKEN: token,
-    TURN_URLS: urls,
-    TURN_SECRET: secret,
-    TURN_LIFETIME_MS: lifetimeMs,
-  } = settings
-  if (urls.length > 0) return { kind: 'coturn', urls, secret, lifetimeMs }
-  if (keyId === '') return undefined
-  const path = `/turn/keys/${encodeURIComponent(keyId)}/credentials/generate-ice-servers`
-  return { kind: 'cloudflare', address: new URL(settings.TURN_API_BASE + path), token, lifetimeMs }
-}
+/** Returns true if the edge issues TURN credentials itself, either for the operator's servers or through Cloudflare. */
+export const hasTurnProvider = ({ TURN_URLS, TURN_KEY_ID }: Settings) =>
+  TURN_URLS.length > 0 || TURN_KEY_ID !== ''

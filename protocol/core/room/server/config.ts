@@ -12,13 +12,6 @@ export interface RoomConfig {
   readonly bytes: Rate
 }
 
-export const DEFAULT_ROOM_CONFIG: RoomConfig = {
-  peersMax: limits.ROOM_PEERS_MAX,
-  presenceTimeoutMs: limits.PRESENCE_TIMEOUT_MS,
-  tokens: { perSecond: limits.TOKENS_PER_SECOND, burst: limits.TOKENS_BURST },
-  bytes: { perSecond: limits.BYTES_PER_SECOND, burst: limits.BYTES_BURST },
-}
-
 export const ROOM_SETTINGS = {
   ROOM_PEERS_MAX: integer('Maximum number of members in a room. Further joins are refused with `room-full`', {
     default: limits.ROOM_PEERS_MAX,
@@ -44,8 +37,8 @@ export const ROOM_SETTINGS = {
 export type RoomSettings = RawValuesOf<typeof ROOM_SETTINGS>
 
 /** Throws RangeError naming the setting that is invalid. */
-export function roomConfig(given: RoomSettings): RoomConfig {
-  const settings = readSettings(ROOM_SETTINGS, given)
+export function roomConfig(env: RoomSettings): RoomConfig {
+  const settings = readSettings(ROOM_SETTINGS, env)
   const { ROOM_TOKENS_PER_SECOND: perSecond, ROOM_BYTES_PER_SECOND: bytesPerSecond } = settings
   return {
     peersMax: settings.ROOM_PEERS_MAX,

@@ -63,7 +63,7 @@ export const TOKEN_COST = {
   batchedFrame: 1 / 8,
   /** The cost per recipient of a broadcast. A broadcast to 1,000 members costs 16 tokens, which allows six per second. */
   delivery: 1 / 64,
-  /** The cost of a new pass, which takes two HMACs. A client needs one per hour. */
+  /** The cost of a new pass, which takes a few HMACs. A client needs one per hour. */
   pass: 20,
 } as const
 

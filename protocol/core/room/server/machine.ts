@@ -46,7 +46,7 @@ import {
   TOKEN_COST,
   UNREAD_BYTES_MAX,
 } from './limits.ts'
-import { describe, type Member, newMember } from './member.ts'
+import { type Member, newMember, setMetadata } from './member.ts'
 
 /** Rosters are split into frames of half a message, so that two fit into a batch. The last frame is marked, even if it is empty. */
 const ROSTER_FRAME_BYTES = 32_000
@@ -85,8 +85,8 @@ export interface Members {
 }
 
 export type RoomInput =
-  /** A socket requests to join. The Worker has already verified its pass, and `grant` describes what the pass allows. */
-  | { readonly kind: 'join'; readonly join: JoinFrame; readonly grant: Uint8Array }
+  /** A socket requests to join. The Worker has already verified its pass. */
+  | { readonly kind: 'join'; readonly join: JoinFrame }
   /** A member sent a binary message. The machine may write into `bytes`. */
   | { readonly kind: 'message'; readonly from: Member; readonly bytes: Uint8Array }
   /** A member sent a text message, which the protocol does not allow. */
@@ -114,7 +114,7 @@ export type RoomEffect =
   /** Remove the member. With a `code`, send it a refusal and close its socket. */
   | ({ readonly kind: 'remove'; readonly member: Member } & RemovalNotice)
   | { readonly kind: 'reduceUnread'; readonly member: Member; readonly bytes: number }
-  /** Send the member a new pass with the same grant. */
+  /** Send the member a new pass. */
   | { readonly kind: 'renewPass'; readonly member: Member }
   /** Pass the message to the feature that it names (protocol/core/wire/feature-message.ts). */
   | { readonly kind: 'featureMessage'; readonly from: Member; readonly message: Uint8Array }
@@ -153,7 +153,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#nowMs = nowMs
     switch (input.kind) {
       case 'join':
-        this.#join(input.join, input.grant, nowMs)
+        this.#join(input.join, nowMs)
         break
       case 'message':
         this.#receiveMessage(input.from, input.bytes, nowMs)
@@ -181,13 +181,13 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
   // ---- joining and leaving ----------------------------------------------------------------------------------
 
-  #join(join: JoinFrame, grant: Uint8Array, nowMs: number): void {
+  #join(join: JoinFrame, nowMs: number): void {
     if (join.version !== WIRE_VERSION) return this.#emit({ kind: 'refuseJoin', code: 'version-mismatch' })
     if (join.metadata.length > METADATA_BYTES_MAX || join.hello.length > HELLO_BYTES_MAX)
       return this.#emit({ kind: 'refuseJoin', code: 'too-large' })
     const ofPeer = this.#members.ofPeer(join.peer)
     const known = ofPeer.find(({ session }) => equalBytes(session, join.session))
-    if (known !== undefined) return this.#resume(known, join, grant, nowMs)
+    if (known !== undefined) return this.#resume(known, join, nowMs)
     this.#removeExpired(nowMs, undefined)
     const others = this.#members.count - this.#removed.size
     const isFull = others >= this.#config.peersMax
@@ -196,7 +196,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     const address = addressOf(this.#freeSlot(), join.session)
     // Copy the fields, because views would keep the whole join in memory, including its hello.
     const [peer, session, metadata] = [join.peer.slice(), join.session.slice(), join.metadata.slice()]
-    const member = newMember({ address, peer, session, metadata }, grant, this.#recentDepartures(), nowMs)
+    const member = newMember({ address, peer, session, metadata }, this.#recentDepartures(), nowMs)
     const hello = others < SMALL_ROOM_PEERS_MAX ? join.hello : NO_BYTES
     this.#emit({ kind: 'accept', member })
     this.#welcome(member, { resumed: false, greeted: hello.length > 0 })
@@ -205,10 +205,9 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   /** Moves a member to a new socket. In a small room, the other members see a change only if its metadata differs. */
-  #resume(member: Member, join: JoinFrame, grant: Uint8Array, nowMs: number): void {
+  #resume(member: Member, join: JoinFrame, nowMs: number): void {
     this.#removeExpired(nowMs, member)
-    const metadataChanged = describe(member, join.metadata.subarray(this.#originBytes), this.#originBytes)
-    member.grant = grant
+    const metadataChanged = setMetadata(member, join.metadata.subarray(this.#originBytes), this.#originBytes)
     member.joinedAtMs = nowMs // The new socket has not pinged yet, and the old join time would make the member expire.
     this.#emit({ kind: 'accept', member })
     this.#welcome(member, { resumed: true, greeted: false })
@@ -325,7 +324,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         return this.#emit({ kind: 'reduceUnread', member: from, bytes: frame.bytes })
       case 'metadata':
         if (frame.metadata.length > METADATA_BYTES_MAX) return this.#refuseFrame(from, 'too-large', type)
-        describe(from, frame.metadata, this.#originBytes)
+        setMetadata(from, frame.metadata, this.#originBytes)
         this.#emit({ kind: 'save', member: from })
         return this.#announceMetadata(from)
       case 'passWanted':

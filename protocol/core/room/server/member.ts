@@ -1,6 +1,5 @@
 // A member of a room, and the binary record that its socket attachment holds while the Durable Object hibernates.
 
-import { GRANT_BYTES } from '../../admission/pass.ts'
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { FULL } from '../../base/token-bucket.ts'
 import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
@@ -15,8 +14,6 @@ export interface Member extends RosterMember {
   /** When the member last sent a sweep, which counts as a ping. */
   sweptAtMs: number
   metadata: Uint8Array
-  /** The grant of the member's pass, which its next pass inherits (protocol/core/admission/pass.ts). */
-  grant: Uint8Array
   /** Three token buckets: one for messages, one for bytes, and one for the refusals that we tolerate before removing the member. */
   tokensPaidUntilMs: number
   bytesPaidUntilMs: number
@@ -28,16 +25,10 @@ export interface Member extends RosterMember {
   departed: Uint8Array
 }
 
-export function newMember(
-  entry: RosterMember,
-  grant: Uint8Array,
-  departures: Departures,
-  nowMs: number,
-): Member {
+export function newMember(entry: RosterMember, departures: Departures, nowMs: number): Member {
   return {
     ...entry,
     ...departures,
-    grant,
     joinedAtMs: nowMs,
     sweptAtMs: 0,
     tokensPaidUntilMs: FULL,
@@ -48,18 +39,17 @@ export function newMember(
 }
 
 /** Replaces the member's metadata, except for the leading origin that the edge wrote. Returns true if the metadata changed. */
-export function describe(member: Member, metadata: Uint8Array, originBytes: number): boolean {
+export function setMetadata(member: Member, metadata: Uint8Array, originBytes: number): boolean {
   const before = member.metadata
   member.metadata = concat([before.subarray(0, originBytes), metadata])
   return !equalBytes(before, member.metadata)
 }
 
-export const RECORD_VERSION = 3
+export const RECORD_VERSION = 4
 const ADDRESS_AT = 1
 const PEER_AT = ADDRESS_AT + 4
 const SESSION_AT = PEER_AT + PEER_ID_BYTES
-const GRANT_AT = SESSION_AT + SESSION_BYTES
-const TIMES_AT = GRANT_AT + GRANT_BYTES
+const TIMES_AT = SESSION_AT + SESSION_BYTES
 const DEPARTURES_AT = TIMES_AT + 6 * 8
 const FIXED_BYTES = DEPARTURES_AT + 4 + DEPARTED_BYTES
 
@@ -72,7 +62,6 @@ export function packMember(member: Member, last?: Uint8Array): Uint8Array {
   view.setUint32(ADDRESS_AT, member.address)
   record.set(member.peer, PEER_AT)
   record.set(member.session, SESSION_AT)
-  record.set(member.grant, GRANT_AT)
   view.setFloat64(TIMES_AT, member.joinedAtMs)
   view.setFloat64(TIMES_AT + 8, member.tokensPaidUntilMs)
   view.setFloat64(TIMES_AT + 16, member.bytesPaidUntilMs)
@@ -92,8 +81,7 @@ export function unpackMember(record: Uint8Array): Member | undefined {
   return {
     address: view.getUint32(ADDRESS_AT),
     peer: record.subarray(PEER_AT, SESSION_AT),
-    session: record.subarray(SESSION_AT, GRANT_AT),
-    grant: record.subarray(GRANT_AT, TIMES_AT),
+    session: record.subarray(SESSION_AT, TIMES_AT),
     joinedAtMs: view.getFloat64(TIMES_AT),
     tokensPaidUntilMs: view.getFloat64(TIMES_AT + 8),
     bytesPaidUntilMs: view.getFloat64(TIMES_AT + 16),

@@ -132,9 +132,9 @@ describe('a traced request', () => {
     for (const { parentSpanId } of calls) expect(parentSpanId).toBe(own?.spanId)
     expect(work.map(({ name }) => name).sort()).toEqual(
       [
-        ...classes.map((name) => `${name} answers probe`),
-        'Bookkeeper answers run',
-        'Bookkeeper answers run',
+        ...classes.map((name) => `${name} handles probe`),
+        'Bookkeeper handles run',
+        'Bookkeeper handles run',
       ].sort(),
     )
     expect(new Set(work.map(({ parentSpanId }) => parentSpanId))).toEqual(
@@ -159,7 +159,7 @@ describe('a traced request', () => {
     const [own, call, object] = [
       'GET /v1/rooms/:room',
       'SignalingRoom.fetch',
-      'SignalingRoom takes a socket',
+      'SignalingRoom accepts a socket',
     ].map(named)
     expect([own?.parentSpanId, call?.parentSpanId, object?.parentSpanId]).toEqual([
       PARENT,
@@ -181,7 +181,7 @@ describe('a traced request', () => {
       const spans = await spansOfTrace(traceId, 2)
       const ofClient = spans.filter(({ parentSpanId }) => parentSpanId === PARENT).map(({ name }) => name)
       expect(ofClient).toContain('GET /v1/rooms/:room')
-      expect(spans.map(({ name }) => name)).toContain('SignalingRoom takes a socket')
+      expect(spans.map(({ name }) => name)).toContain('SignalingRoom accepts a socket')
       traceparent = undefined
       await waypost.join('annex')
       // The collector gets spans in order, so once this one has arrived, any spans of the second room would have arrived too.

@@ -5,14 +5,14 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { MIB } from '../../../../protocol/core/base/units.ts'
 import { SendQueue } from '../../../../protocol/core/room/client/send-queue.ts'
-import { DEFAULT_ROOM_CONFIG } from '../../../../protocol/core/room/server/config.ts'
+import { roomConfig } from '../../../../protocol/core/room/server/config.ts'
 import { BATCH_FRAMES_MAX, framesOf } from '../../../../protocol/core/wire/batch.ts'
 import { FRAME, WIRE_VERSION } from '../../../../protocol/core/wire/frame-registry.ts'
 import { encode, type JoinFrame } from '../../../../protocol/core/wire/frames.ts'
 import { RoomHost } from '../../../sim/room-host.ts'
 import { START_MS } from '../../reconnecting-socket/fake-edge.ts'
 
-const { tokens, bytes } = DEFAULT_ROOM_CONFIG
+const { tokens, bytes } = roomConfig({})
 
 const relay = (size: number, address = 1) => encode({ kind: 'relay', address, payload: new Uint8Array(size) })
 const broadcast = (size: number) => encode({ kind: 'broadcast', address: 0, payload: new Uint8Array(size) })
@@ -35,7 +35,7 @@ function join(peer: number): JoinFrame {
 
 /** A real room machine with the given number of members, one of which is the client. */
 class Room {
-  readonly host = new RoomHost(DEFAULT_ROOM_CONFIG)
+  readonly host = new RoomHost(roomConfig({}))
   readonly ours = { send: () => {}, close: () => {} }
 
   constructor(members: number) {

@@ -3,7 +3,7 @@
 
 import { expect } from 'vitest'
 import { equalBytes, utf8 } from '../../../../protocol/core/base/bytes.ts'
-import { DEFAULT_ROOM_CONFIG, type RoomConfig } from '../../../../protocol/core/room/server/config.ts'
+import { type RoomConfig, roomConfig } from '../../../../protocol/core/room/server/config.ts'
 import { KEEP_ALIVE_MS } from '../../../../protocol/core/room/server/limits.ts'
 import type { RoomEffect } from '../../../../protocol/core/room/server/machine.ts'
 import type { Member } from '../../../../protocol/core/room/server/member.ts'
@@ -24,7 +24,7 @@ export class Room {
   nowMs = 1_700_000_000_000
 
   constructor(config: Partial<RoomConfig> = {}) {
-    this.host = new RoomHost({ ...DEFAULT_ROOM_CONFIG, ...config }, (effect) => this.effects.push(effect))
+    this.host = new RoomHost({ ...roomConfig({}), ...config }, (effect) => this.effects.push(effect))
   }
 
   /** Advances the time, in steps that are short enough for all pings. */
