@@ -9,7 +9,7 @@ import { DEV_VARS, readDevVars } from './dev-vars.ts'
 
 const LOOPBACK = ['localhost', '127.0.0.1', '[::1]']
 const RESPONSE_TIMEOUT_MS = 120_000
-/** How many times a failing request is tried. Rate-limit responses do not count. */
+/** Maximum number of attempts for a failing request. Attempts that were rate limited do not count. */
 const TRIES_MAX = 5
 const RETRY_MS = 250
 
@@ -27,7 +27,7 @@ export function edgeUrl(text: string | undefined, example: string): URL {
   )
 }
 
-/** Finds the admin token. The one in .dev.vars is only ever sent to an edge on this machine. */
+/** Returns the admin token from the environment. If the edge runs on this machine, the token in .dev.vars is the fallback. */
 export function findAdminToken(edge: URL): string | undefined {
   const mayRead = isLocal(edge) && existsSync(DEV_VARS)
   return process.env.ADMIN_TOKEN || (mayRead ? readDevVars('.').ADMIN_TOKEN : undefined)
@@ -103,7 +103,9 @@ export const QUOTA_ADVICE =
 export const quotaFailure = (problem: unknown) =>
   new CommandError(`The edge is out of quota: ${problem}.`, QUOTA_ADVICE)
 
-/** Resolves to undefined if the body is not JSON or breaks off. Throws if a quota is used up, because a retry would take hours. */
+/**
+ * Resolves to undefined if the body is not JSON or is truncated. Throws if a quota is used up, because a retry could not succeed for hours.
+ */
 export async function readJson(response: Response): Promise<ReturnType<typeof JSON.parse>> {
   const body = await response.text().catch(() => '')
   const json = await new Response(body).json().then(Object, () => undefined)

@@ -79,7 +79,10 @@ function requireLogin(project: Project): void {
   )
 }
 
-/** Returns the names of the Worker's secrets. It never guesses, because new secrets would replace those that are in use. */
+/**
+ * Returns the names of the Worker's secrets. It throws if they cannot be listed, because generating new secrets would overwrite those in
+ * use.
+ */
 function knownSecrets(project: Project, config: readonly string[]): readonly string[] {
   const { status, stdout, stderr } = wrangler(project, ['secret', 'list', ...config], 'pipe')
   if (status === 0) return (JSON.parse(stdout) as { name: string }[]).map(({ name }) => name)
@@ -93,7 +96,7 @@ function knownSecrets(project: Project, config: readonly string[]): readonly str
   throw new CommandError(`Could not list the Worker's secrets, so nothing was deployed.\n${stderr}`)
 }
 
-/** Prints the token before the upload, because a deploy can still fail after it has stored the secrets. */
+/** Generates an admin token and prints it before the upload, because a deploy can still fail after it has stored the secrets. */
 function newAdminToken(commandToSet: string): string | undefined {
   if (process.env.CI)
     return void say(

@@ -13,12 +13,13 @@ import { startMiniflareEdge } from './miniflare-edge.ts'
 import type { Project } from './project.ts'
 import { readSettings, writeWorker } from './worker-config.ts'
 
-// Makes Vite's development server route like a deployment: a path goes to its file, then to the
-// Worker. A page load that neither answers gets 404.html or index.html.
-
 type Middleware = (incoming: IncomingMessage, response: ServerResponse, next: () => void) => void
 
-/** A plugin for Vite. `worker` is the address of the application's functions, if it has any. */
+/**
+ * Returns a plugin that makes Vite's development server route requests as a deployment would. A request is served from a file if there is
+ * one, and otherwise by the Worker. If neither handles a page load, it gets 404.html or index.html. `worker` is the address of the
+ * application's functions, if it has any.
+ */
 function devRoutes(folder: string, worker: string | undefined) {
   const has = (path: string) => existsSync(join(folder, path))
   const route: Middleware = (incoming, response, next) => {
@@ -69,7 +70,7 @@ export interface DevOptions {
 export async function dev(project: Project, { folder, port, isShared, isCloud }: DevOptions): Promise<void> {
   const site = folder && project.site(folder)
   const usesVite = site === undefined && project.hasPage
-  // Bare workerd starts much faster than wrangler, but has no files and no other bindings.
+  // Bare workerd starts much faster than wrangler, but cannot serve static files or provide other bindings.
   const isBare = (site ?? project.functions ?? project.wranglerConfig) === undefined
   if (isCloud && (project.hasWorker || (site ?? project.functions) !== undefined))
     throw new CommandError(
@@ -135,7 +136,7 @@ interface Page {
   close(): Promise<void>
 }
 
-/** Serves the application with Vite. `/edge` on the page's own origin leads to the edge, and `/api/` to its own Worker. */
+/** Serves the application with Vite. Vite proxies `/edge` to the edge, and `/api/` to the application's own Worker or functions. */
 async function servePage(project: Project, edge: string, isShared: boolean): Promise<Page> {
   const { createLogger, createServer, resolveConfig } = await project.vite()
   const { root, server: defaults } = await resolveConfig({ root: project.folder }, 'serve')
@@ -213,7 +214,7 @@ async function wranglerOptions(
   return shared
 }
 
-/** Resolves when the Worker answers. */
+/** Starts `wrangler dev`, and resolves once the Worker responds to requests. */
 async function startWrangler(project: Project, port: number, options: readonly string[]): Promise<LocalEdge> {
   const tool = startTool(project, 'wrangler', [
     ...options,
@@ -275,7 +276,7 @@ const isFree = async (port: number) => (await canListen(port, '127.0.0.1')) && (
 function canListen(port: number, host: string): Promise<boolean> {
   return new Promise((resolve) => {
     const server = createServer()
-    // A machine without IPv6 has no ::1 that could be in use.
+    // Other errors count as free, because listening on ::1 always fails on a machine without IPv6.
     server.once('error', ({ code }: NodeJS.ErrnoException) =>
       resolve(code !== 'EADDRINUSE' && code !== 'EACCES'),
     )

@@ -102,7 +102,7 @@ const STATES = { met: 'ok', missed: 'MISSED', unknown: 'no data', deploy: 'needs
 /** This goal can be measured only on Cloudflare, which reports each client's round-trip time to the edge. */
 const CLOUDFLARE_ONLY_GOAL = 'edge latency'
 
-/** Throws a CommandError after the last row if a goal is missed. */
+/** Prints the result of every check, and then throws a CommandError if any goal was missed. */
 export async function doctorDeployed(url: string | undefined): Promise<void> {
   const base = edgeUrl(url, 'npx waypost doctor --deployed https://my-app.example/edge')
   const timings = await timeConnections(base)
@@ -139,7 +139,9 @@ interface Timing {
   readonly isCloudflare: boolean
 }
 
-/** Times requests, each on a new connection. It stops at the first failure, which `fetchBootstrap` then explains. */
+/**
+ * Times requests, each on a new connection. It stops silently at the first failure, because `fetchBootstrap` reports the cause afterwards.
+ */
 async function timeConnections(base: URL): Promise<Timing[]> {
   const isSecure = base.protocol === 'https:'
   const timings: Timing[] = []

@@ -61,7 +61,7 @@ function say(what: string, text: string): void {
   process.stdout.write(`  ${what.padEnd(8)} ${text}.\n`)
 }
 
-/** Resolves to undefined if /health gives no answer. */
+/** Resolves to undefined if /health does not respond with JSON. */
 export function fetchHealth(base: URL | string) {
   return fetch(new URL('health', base), { signal: AbortSignal.timeout(TIMEOUT_MS) })
     .then((response) => response.json() as Promise<{ readonly status?: string; readonly reason?: string }>)

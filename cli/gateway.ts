@@ -1,5 +1,5 @@
-// Stands between clients and the edge of a test, as Cloudflare's network does. Each client has its own URL, whose path starts with its
-// number. That lets the gateway give the client an address and a location, cut it off, and count its pings.
+// A proxy between test clients and their edge, which takes the role of Cloudflare's network. Each client has its own URL, whose path starts
+// with its number. That lets the gateway assign the client an IP address and a location, disconnect it, and count its pings.
 
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, request, type Server, type ServerResponse } from 'node:http'
@@ -15,7 +15,7 @@ const LOCATION = {
   longitude: '8.7',
   asn: 64_496,
 }
-/** Longer text messages are not pings. */
+/** Maximum length of a text message that can be a ping. */
 const PING_BYTES_MAX = 32
 
 interface Client {

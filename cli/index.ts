@@ -47,7 +47,10 @@ const OPTIONS = {
   version: { type: 'boolean', short: 'v' },
 } as const
 
-/** Runs `waypost peer`, which parses its own options. The import path is computed so that the feature can be deleted. */
+/**
+ * Runs `waypost peer`, which parses its own options. The import path is computed so that this file still compiles if the feature is
+ * deleted.
+ */
 async function peer(args: readonly string[]): Promise<void> {
   requireNode()
   const { runPeerCommand } = await import(`../client/node/peer/index${extname(import.meta.url)}`)
@@ -93,7 +96,7 @@ async function run(): Promise<void> {
     case 'backup':
     case 'restore':
     case 'drill': {
-      // The feature can be deleted, so the path is computed.
+      // The import path is computed so that this file still compiles if the recovery feature is deleted.
       const { runRecoveryCommand } = await import(`./admin/recovery/index${extname(import.meta.url)}`)
       return runRecoveryCommand(positionals, values)
     }

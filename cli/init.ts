@@ -9,7 +9,7 @@ import { EXAMPLES, EXAMPLES_FOLDER } from './examples.ts'
 import { BUILT_EDGE } from './local-edge.ts'
 import { OWN_PACKAGE, type PackageJson, type Project, readPackageJson, testedVersion } from './project.ts'
 
-/** Installed in the versions that Waypost itself is tested with. Exact versions, because npm on an old Node would choose older packages. */
+/** These tools are pinned to the versions that Waypost is tested with, because npm would choose older ones when it runs on an old Node. */
 const TOOLS = ['miniflare', 'node', 'vite', 'wrangler']
 
 /** npm runs a package's install scripts only if the application allows it, and these packages need theirs. */
@@ -17,7 +17,7 @@ const INSTALL_SCRIPTS = { node: true, workerd: true, esbuild: true }
 
 const IGNORED = ['node_modules/', 'dist/', '.waypost/', '.wrangler/', '.dev.vars']
 
-/** Writes the files of the example, then installs what they need. Never replaces a file. */
+/** Writes the files of the example, then installs what they need. It throws rather than overwrite a file with one from the example. */
 export function init(project: Project, example: string): void {
   if (!EXAMPLES.includes(example))
     throw new CommandError(`There is no example "${example}".`, `Choose one of ${EXAMPLES.join(', ')}.`)
@@ -43,7 +43,7 @@ export function init(project: Project, example: string): void {
   process.stdout.write(`\nDone. Start the app with:\n\n${enter && `  cd ${enter}\n`}  npx waypost dev\n`)
 }
 
-/** The example has no copy of this file, because the bindings change with the features of the edge. */
+/** Generates wrangler.json. The example does not include that file, because its bindings depend on the edge's features. */
 function writeWorkerConfig({ name, folder }: Project): void {
   const assets = { directory: 'dist', run_worker_first: ['/edge', '/edge/*', '/api/*'] }
   const edge = JSON.parse(readFileSync(join(BUILT_EDGE, 'wrangler.json'), 'utf8'))
@@ -78,7 +78,7 @@ function writePackageJson({ folder, name }: Project, packages: readonly string[]
   writeFileSync(join(folder, 'package.json'), `${JSON.stringify(merged, null, 2)}\n`)
 }
 
-/** Returns the tarball that this package was installed from. Undefined if it came from a registry. */
+/** Returns the tarball that this package was installed from. Returns undefined if the package came from a registry. */
 function ownSource(folder: string): string | undefined {
   const installedIn = join(OWN_PACKAGE, '..', '..')
   const { dependencies, devDependencies } = readPackageJson(installedIn) ?? {}

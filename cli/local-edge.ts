@@ -30,12 +30,12 @@ export const edgeConfig = (): EdgeConfig =>
   JSON.parse(readFileSync(join(BUILT_EDGE, 'all-features.json'), 'utf8')) as EdgeConfig
 
 export interface LocalEdgeOptions {
-  /** The application's folder. Its `node_modules` has workerd. */
+  /** The application's folder. workerd is looked up in its `node_modules`. */
   readonly project: string
   readonly port: number
   /** Where Durable Objects are stored. */
   readonly stateFolder: string
-  /** Settings and secrets, in place of the defaults. */
+  /** Settings and secrets that override the defaults. */
   readonly vars: Readonly<Record<string, string | number>>
 }
 

@@ -1,5 +1,5 @@
-// Starts an edge in Miniflare, inside the simulated platform of workers/testing/platform.ts, and behind the gateway that gives clients
-// their addresses. `waypost/test` and `waypost dev --cloud` use it.
+// Starts an edge in Miniflare, inside the simulated platform of workers/testing/platform.ts, and behind the gateway that assigns IP
+// addresses to clients. `waypost/test` and `waypost dev --cloud` use it.
 
 import { readFileSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
@@ -55,9 +55,9 @@ export interface EdgeOptions {
 }
 
 export interface LaunchOptions extends EdgeOptions {
-  /** Default: the edge of this package. */
+  /** The build to run. Defaults to the edge that ships with this package. */
   readonly build?: EdgeBuild
-  /** Default: any free port. */
+  /** The port to listen on. Defaults to any free port. */
   readonly port?: number
   /** Where objects are stored. Default: a temporary folder. */
   readonly stateFolder?: string
@@ -202,7 +202,10 @@ function miniflareOptions(options: LaunchOptions): MiniflareOptions {
   }
 }
 
-/** Returns the module that runs the edge inside the platform. It imports `build.platform` as platform.js, and needs the flag `unsafe_module`. */
+/**
+ * Returns the module that runs the edge inside the platform. It imports `build.platform` as platform.js, and needs the flag
+ * `unsafe_module`.
+ */
 export function mainModule({ config, edge }: EdgeBuild, cloud: EdgeOptions['cloud']): string {
   const { bindings } = config.durable_objects
   const classes = Object.fromEntries(bindings.map(({ name, class_name }) => [name, class_name]))

@@ -20,7 +20,7 @@ export interface Vite {
     readonly resolvedUrls: { readonly local: readonly string[]; readonly network: readonly string[] } | null
     close(): Promise<void>
   }>
-  /** With `null`, the configuration says which parts to build, as for `vite build`. */
+  /** Passing `null` lets Vite's configuration decide what to build, as `vite build` does. */
   createBuilder(options: object, isLegacy: null): Promise<{ buildApp(): Promise<void> }>
   resolveConfig(
     options: object,
@@ -72,7 +72,10 @@ export class Project {
     return this.#find(WRANGLER_CONFIGS)
   }
 
-  /** True if the application has a Worker of its own, which then mounts the edge. A configuration without `main` has only settings. */
+  /**
+   * True if the application has a Worker of its own, which then mounts the edge. A wrangler configuration without `main` only provides
+   * settings for the generated Worker.
+   */
   get hasWorker(): boolean {
     const config = this.wranglerConfig
     return config !== undefined && /(?:^|[{,])\s*"?main"?\s*[=:]/m.test(readFileSync(config, 'utf8'))
@@ -122,7 +125,7 @@ export class Project {
         `"${name}" is not a folder, or is empty.`,
         'Build your site first. Or omit the folder, and Vite will build it.',
       )
-    // The sources of functions and the settings must not become public.
+    // Publishing the project's root would expose its settings and the source of its functions.
     if (join(this.folder, sep).startsWith(join(path, sep)))
       throw new CommandError(
         `"${name}" holds the whole project.`,

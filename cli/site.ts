@@ -43,9 +43,9 @@ const HINTS_MAX = 10
 /** Larger files are not precached for offline use, because every visitor would have to download them. */
 const OFFLINE_FILE_BYTES_MAX = 2 * 1024 * 1024
 
-/** Bundlers end a name with eight base64url characters, or with hex digits. */
+/** Matches the content hash that bundlers put before a file extension: eight base64url characters, or at least eight hex digits. */
 const HASH = /[.-]([\w-]{8}|[\da-f]{8,})(?:\.[a-z\d]+)+$/
-/** Parts of ordinary names, such as facebook, SemiBold, 20260101, 1200x630 and dark-2x. */
+/** Matches text that only looks like a hash, such as facebook, SemiBold, 20260101, 1200x630 and dark-2x. */
 const WORDS = /^(?:[A-Z]?[a-z]{2,}|[A-Z]{2,}(?![a-z])|\d+x?|[_-])+$/
 /** Files and folders with these names are never published. */
 const PRIVATE = /^(?:node_modules|\.(?!well-known$|assetsignore$).*)$/
@@ -93,8 +93,8 @@ function filesOf(source: string, folder = '/'): string[] {
 }
 
 /**
- * Returns the topmost folders in which each name has a hash. A wrong guess would keep an old file in
- * browsers for a year, so half of the hashes must look random too.
+ * Returns the topmost folders in which every file name has a content hash. A wrong guess would leave an outdated file in browser caches for
+ * a year, so at least half of the hashes must also look random.
  */
 export function hashedFolders(files: readonly string[], folder = '/'): string[] {
   const inside = files.filter((file) => file.startsWith(folder))

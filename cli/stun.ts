@@ -29,7 +29,7 @@ export async function tryTurn(
   server: Server,
   credentials: Credentials,
 ): Promise<'works' | 'refused' | 'silent'> {
-  // A nonce is valid only for the port that it was given to.
+  // Both requests use one socket, because the server's nonce is valid only for the client port that received it.
   return withSocket((socket) => allocate(socket, server, credentials))
 }
 
@@ -119,7 +119,7 @@ export interface Server {
   readonly port: number
 }
 
-/** Returns the addresses of a `stun:` or `turn:` URL. A name may have several, and each counts as a server. */
+/** Returns the addresses of a `stun:` or `turn:` URL. A host name may resolve to several addresses, and each counts as a server. */
 export async function stunServers(url: string): Promise<Server[]> {
   const [, host = '', port = '3478'] = /^(?:stun|turn)s?:(\[[^\]]+\]|[^:?]+)(?::(\d+))?/.exec(url) ?? []
   const found = await lookup(host, { all: true, family: 4 }).catch(() => [])

@@ -26,7 +26,7 @@ const builtSettings = () => import(pathToFileURL(join(BUILT_EDGE, 'settings.js')
 
 const EDGE_PATHS = ['/edge', '/edge/*']
 
-/** Returns the path of the configuration, and the name of the Worker. `site` is a built folder. */
+/** Writes the Worker, and returns its name and the path of its configuration. `site` is the folder of the built site, if there is one. */
 export async function writeWorker(project: Project, command: 'dev' | 'deploy', site: string | undefined) {
   const folder = project.workFolder(command)
   const own = await readSettings(project)

@@ -15,9 +15,6 @@ import { AuditLog } from './audit/audit-log.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { ObjectFeature } from './feature.ts'
 
-// The `budget` service, which hosts the deployment's ledger (protocol/core/edge/budget/machine.ts). The platform holds back an answer until
-// the write before it is on disk, so a restart or hibernation never forgets a grant.
-
 const KEY = 'ledger'
 /**
  * Only a write shows whether Cloudflare still accepts writes, so a status check performs a write if the previous one is older than this
@@ -30,6 +27,10 @@ interface Stored {
   readonly savedAtMs: number
 }
 
+/**
+ * The `budget` service, which hosts the deployment's ledger (protocol/core/edge/budget/machine.ts). The platform delays each response until
+ * earlier writes are durable, so no approved charge is lost in a restart.
+ */
 class StoredBudget implements BudgetService {
   readonly #kv: SyncKvStorage
   readonly #ledger: Ledger

@@ -18,13 +18,16 @@ export interface CompatState<Saved> {
 
 /** Increment this whenever `CompatState`, or the value that any object saves in it, changes shape. */
 export const COMPAT_VERSION = 2
-/** Saving an attachment is slow, so the time of a socket's last frame is updated only after this fraction of its silence timeout. */
+/**
+ * Saving an attachment is slow, so the time of a socket's last frame is updated only when it is older than this fraction of the idle
+ * timeout.
+ */
 const ACTIVITY_PRECISION = 0.2
 const decoder = new TextDecoder()
 
 export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   readonly #limits: SocketLimits
-  /** Both tables have one bucket per address, or one per socket if addresses are not limited. */
+  /** Rate limits on incoming frames and on their fan-out. Each has one bucket per IP address, or per socket if the address is unknown. */
   readonly #floods: BucketTable
   readonly #copies: BucketTable
   readonly #ownSources = new WeakMap<WebSocket, string>()

@@ -1,5 +1,5 @@
-// Tracks a room's members and their sockets. Each socket's attachment stores the member's record and a note in which the room keeps its
-// metrics, so that both survive hibernation.
+// Tracks a room's members and their sockets. Each socket's attachment stores the member's record and a text note that the monitoring
+// feature uses for its metrics, so that both survive hibernation.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -27,7 +27,7 @@ export interface Connection {
   turn: number
   /** True if the attachment is older than the member's record. */
   stale: boolean
-  /** The buffer of the last saved attachment, kept for reuse. Members that only listen never allocate one. */
+  /** The buffer of the last saved attachment, kept for reuse. It stays undefined until the attachment first changes. */
   record: Uint8Array | undefined
 }
 

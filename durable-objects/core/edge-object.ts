@@ -50,9 +50,9 @@ export function tracedFetch(
 }
 
 export class EdgeObject<Settings> extends DurableObject<Settings> {
-  /** Filled while the Worker's modules load: by workers/index.ts, or by the entry points of `waypost/edge`. */
+  /** The enabled features. They are added at startup by workers/index.ts, or by the entry points of `waypost/edge`. */
   static readonly features: ObjectFeature[] = []
-  /** Keyed by feature name. */
+  /** Each feature's part of this object, keyed by feature name. */
   readonly #parts = new Map<string, ObjectPart>()
 
   constructor(ctx: DurableObjectState, env: Settings) {
@@ -72,7 +72,7 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
   async timed(method: string, args: readonly unknown[]): Promise<Timed> {
     const beganAtMs = Date.now()
     const called = (this as unknown as Record<string, Method | undefined>)[method]
-    if (typeof called !== 'function') throw new TypeError(`unknown method ${method} here`)
+    if (typeof called !== 'function') throw new TypeError(`this object has no method ${method}`)
     const answer = await called.apply(this, [...args])
     return { answer, beganAtMs, endedAtMs: Date.now() }
   }

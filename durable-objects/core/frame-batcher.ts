@@ -1,6 +1,6 @@
 // Combines the frames for a member into one WebSocket message, because sending a message costs about the same whatever its length.
 //
-// Frames from the same event are always sent in one message. In a busy room, frames from several events do too: we flush from a 0 ms timer,
+// Frames from the same event are always batched. In a busy room, frames from several events are batched too: we flush from a 0 ms timer,
 // which fires after all queued events. In a quiet room that timer costs as much as a message and saves nothing. The batcher therefore tries
 // a timer when events arrive close together, and keeps using timers while they save more than they cost.
 
@@ -17,7 +17,7 @@ const NEAR_MS = 2
 const QUIET_AFTER_MS = 10
 /** Minimum number of messages that a timer must save to be worth its cost. */
 const SAVED_MIN = 2
-/** Each timer that saves too little doubles the number of closely spaced events needed for the next attempt, up to this limit. */
+/** When a timer saves too few messages, we wait for twice as many closely spaced events before trying another, up to this limit. */
 const NEAR_EVENTS_MAX = 64
 /** Maximum delay of a frame, even if more events are queued. Under full load, the timer fires after about half this time. */
 const WAIT_MS_MAX = 100
@@ -33,7 +33,7 @@ export class FrameBatcher {
   #gathering = false
   #timerSet = false
   #waitingSinceMs = 0
-  /** Messages saved by the timer, compared to sending after each event. */
+  /** Number of messages that the current timer has saved, compared to flushing after each event. */
   #saved = 0
   /** How many closely spaced events must arrive before we try a timer again. */
   #nearEvents = 1

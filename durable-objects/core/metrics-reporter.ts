@@ -16,9 +16,9 @@ import { EdgeObject } from './edge-object.ts'
 
 export interface MetricsEnv extends BookkeeperEnv, ReportSettings {}
 
-/** Each change in a report delays the following reports by this long. */
+/** The delay that each reported change adds before the next report. */
 const DELAY_PER_CHANGE_MS = 1_000
-/** This much accumulated delay is ignored, so that three consecutive reports need no timer. */
+/** An allowance that is subtracted from the accumulated delay, so that three consecutive reports need no timer. */
 const DELAY_FREE_MS = 2_000
 /** A change reaches the service within this time, or within the reporting period if that is shorter. */
 const DELAY_MAX_MS = 30_000

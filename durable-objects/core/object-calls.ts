@@ -22,7 +22,7 @@ export class Shards<Shard> {
   }
 
   /**
-   * Calls a shard of the same network. Shards are named `network/index`. A call to this shard itself runs synchronously.
+   * Calls another shard of the same network by its index. A call to this shard itself runs synchronously.
    */
   call<Result>(number: number, use: (shard: Shard) => Promise<Result> | Result): Promise<Result> | Result {
     if (number === this.index) return use(this.#self)

@@ -41,7 +41,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   readonly #machine: RoomMachine
   readonly #batcher: FrameBatcher
   readonly #drops = new DropCounts()
-  /** Keyed by feature name. */
+  /** The features that observe this room, keyed by name. */
   readonly #observers = new Map<string, RoomObserver>()
 
   constructor(ctx: DurableObjectState, env: Settings) {
@@ -98,7 +98,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#observe([{ kind: 'refuseJoin', code }], Date.now())
   }
 
-  /** Called by other objects of a feature. */
+  /** Passes data from a feature's code in the Worker or in another object to that feature's observer in this room. */
   callFeature(feature: string, data: unknown): void {
     this.#observers.get(feature)?.call?.(data)
   }
@@ -112,8 +112,8 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   /**
-   * Existing members must learn a new member's rights before they see it join, and the new member must learn theirs before it gets the
-   * roster.
+   * Sends a new member's rights to the others, and their rights to the new member. This must happen before the join is announced and the
+   * roster is sent.
    */
   #announceAccess(joiner: Connection, lease: Lease): void {
     this.#batcher.sendAll(joiner, accessFrame(joiner.member, lease), false)
@@ -153,8 +153,8 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   /**
-   * Reports a member's activity and dropped frames to features such as the blacklist. Messages addressed only to the room produce none of
-   * these effects, so they cost nothing here.
+   * Reports a member's activity and dropped frames to features such as the blacklist. Activity means that the message caused a frame to be
+   * sent or dropped.
    */
   #reportToAdmissions({ peer }: Member, effects: readonly RoomEffect[]): void {
     let isActive = false

@@ -8,7 +8,7 @@
 //
 // Invariant: all open sockets of an object were admitted under the same settings, and have the same attachment version. So after
 // waking it is enough to check the first socket that is restored. If it is stale, all are closed before the object sees any of them.
-// To the object and its clients, that looks like a crash, which they already recover from.
+// The object and its clients handle that in the same way as a crash.
 
 import { LEASE_HEADER, type Lease, parseLease, renewalMarginMs } from '../../protocol/core/access/lease.ts'
 import { type SocketCaller, socketCallerOf } from '../../protocol/core/access/socket-caller.ts'
@@ -23,6 +23,7 @@ import type { ConnectedObject, PeerAdmission, Refusal } from './feature.ts'
 import { UnreadBytes } from './unread-bytes.ts'
 import { answerClose, answerKeepAlives, closeWith, sendTo } from './websocket.ts'
 
+/** Combines the admission checks of all enabled features, such as the blacklist. */
 export class Admissions implements PeerAdmission {
   readonly #all: readonly PeerAdmission[]
 
@@ -81,7 +82,7 @@ export interface Tags extends SocketCaller {
 interface Details {
   readonly tags: Tags
   readonly peer: Uint8Array | undefined
-  /** Token buckets are not persisted. They start full after hibernation, which only happens after ten idle seconds. */
+  /** The socket's token buckets, which are not persisted. They start full after hibernation, which only happens after ten idle seconds. */
   readonly paidUntilMs: Map<Rate, number>
 }
 
@@ -114,7 +115,7 @@ export class Upgrade {
     return this.headers.get('Sec-WebSocket-Protocol') === SUBPROTOCOL
   }
 
-  /** Returns the upgrade response. WebSocket compression is disabled in wrangler.toml, because the platform ignores that header here. */
+  /** Returns the upgrade response. Compression cannot be declined in this response, so a flag in wrangler.toml disables it. */
   response(): Response {
     const headers = this.isWaypost ? { 'Sec-WebSocket-Protocol': SUBPROTOCOL } : {}
     return new Response(null, { status: 101, webSocket: this.#client, headers })
@@ -239,7 +240,10 @@ export class Sockets<State> {
     return paid.ok
   }
 
-  /** Like `spend`, but closes a socket that is over its rate, and checks its peer for a ban. Returns false if the socket is closed. */
+  /**
+   * Like `spend`, but closes the socket if it exceeds the rate limit, and checks whether its peer has been banned. Returns false if the
+   * socket is closed.
+   */
   spendOrClose(socket: WebSocket, rate: Rate, cost: number): boolean {
     if (this.of(socket) === undefined) return false
     if (!this.spend(socket, rate, cost)) return this.exceeded(socket, 'rate-limited')
@@ -272,7 +276,7 @@ export class Sockets<State> {
     )
   }
 
-  /** `activeAtMs` is the time of the client's last activity other than a ping. */
+  /** Returns true if the client has neither pinged nor been active for `silenceMs`. `activeAtMs` is the time of its last other activity. */
   isSilent(socket: WebSocket, nowMs: number, activeAtMs = this.tagsOf(socket).openedAtMs ?? 0): boolean {
     const sinceMs = nowMs - (this.#options.silenceMs ?? Infinity)
     return (
@@ -417,8 +421,8 @@ interface HeldLease extends Lease {
 /**
  * The sockets of Waypost's own clients, which send Waypost's pings and renew their leases on a closed edge.
  *
- * Leases cost no alarms and no rows. They are stored with the attachments, and a socket whose lease has ended is closed at the object's
- * next event, before it can send or receive anything.
+ * Leases need no alarms and no storage writes. They are stored with the attachments, and a socket whose lease has ended is closed at the
+ * object's next event, before it can send or receive anything.
  */
 export class LeasedSockets<State> extends Sockets<State> {
   readonly #leases = new WeakMap<WebSocket, HeldLease>()
@@ -442,7 +446,7 @@ export class LeasedSockets<State> extends Sockets<State> {
     this.#announceRenewal(socket)
   }
 
-  /** Returns undefined on an open edge. */
+  /** Returns the socket's lease, or undefined on an open edge. */
   leaseOf(socket: WebSocket): HeldLease | undefined {
     return this.#leases.get(socket)
   }
@@ -468,7 +472,10 @@ export class LeasedSockets<State> extends Sockets<State> {
       : undefined
   }
 
-  /** Call this first in every event that reads from a socket or writes to one. It costs nothing until a lease ends. */
+  /**
+   * Call this first in every event that reads from a socket or writes to one. It closes the sockets whose leases have ended, and returns
+   * immediately if there are none.
+   */
   closeExpired(): void {
     const nowMs = Date.now()
     if (nowMs < this.#nextEndMs) return
@@ -557,6 +564,7 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
   }
 }
 
+/** A custom response, a refusal, or undefined if the socket was accepted. */
 export type AcceptResult = Response | Refusal | undefined
 
 function andThen<In, Out>(

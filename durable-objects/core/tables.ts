@@ -20,7 +20,7 @@ export interface Migrations {
 
 const BREAKPOINT = '--> statement-breakpoint'
 
-/** A column of plain bytes, because drizzle's own blobs are Buffers. */
+/** A column type for `Uint8Array` values. Drizzle's own blob type returns Node's `Buffer`. */
 export const bytes = customType<{ data: Uint8Array; driverData: ArrayBuffer }>({
   dataType: () => 'blob',
   fromDriver: (value) => new Uint8Array(value),
@@ -37,7 +37,10 @@ export const bytes = customType<{ data: Uint8Array; driverData: ArrayBuffer }>({
 export class Tables {
   readonly #storage: DurableObjectStorage
   readonly #steps: readonly string[]
-  /** Holds the number of applied migrations. A key costs one written row, and a table of migrations would cost three. */
+  /**
+   * The key-value entry that holds the number of applied migrations. It costs one written row, whereas a table of migrations would cost
+   * three.
+   */
   readonly #versionKey: string
   #database: Database | undefined
 

@@ -8,11 +8,14 @@ const UNREAD_MAX = MIB
 /** While an object's total unread bytes exceed this threshold, each socket is limited to `UNREAD_MAX_CROWDED`. */
 const UNREAD_CROWDED_AT = 8 * MIB
 const UNREAD_MAX_CROWDED = 32 * KIB
-/** An object that stays above `objectUnreadMax` for this long restarts, because that is the only way to free the buffers. */
+/**
+ * How long an object may stay above `objectUnreadMax` before it restarts. It has to restart because that is the only way to free the
+ * buffers.
+ */
 const UNREAD_RESTART_MS = 5_000
 /** An address that holds this share of `objectUnreadMax` gets no more frames or sockets, so that it cannot force a restart by itself. */
 const UNREAD_ADDRESS_SHARE = 0.25
-/** An object recounts the unread bytes of all sockets each time it has sent this many bytes. */
+/** Number of sent bytes after which an object recounts the unread bytes of all its sockets. */
 const UNREAD_COUNT_EVERY = 2 * MIB
 
 interface Backlog {
@@ -33,7 +36,7 @@ interface AddressBacklogs {
   upperBound: number
 }
 
-/** Added to each frame's size, so that small frames also trigger recounts, which release the sockets that have caught up. */
+/** Added to each frame's size, so that small frames also trigger recounts, which stop tracking the sockets whose buffers are empty. */
 const FRAME_OVERHEAD = 256
 
 export class UnreadBytes {

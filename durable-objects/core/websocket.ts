@@ -45,7 +45,7 @@ export function answerClose(socket: WebSocket, code: number, reason: string): vo
   }
 }
 
-/** Returns false if the socket is closing. Its close event follows. */
+/** Sends a message. Returns false if the socket is closing, in which case a close event will follow. */
 export function sendTo(socket: WebSocket, message: Uint8Array | string): boolean {
   try {
     socket.send(message)

@@ -1,5 +1,5 @@
-// Checks the deployment's ADMIN_TOKEN in constant time. Wrong tokens never lock an address out, because 32 random bytes cannot be guessed
-// and the administrator might share that address.
+// Checks the deployment's ADMIN_TOKEN in constant time. We do not block IP addresses after failed attempts, because 32 random bytes cannot
+// be guessed and the administrator might share an address with the attacker.
 
 import { equalMacs } from '../../protocol/core/crypto/suite.ts'
 import { sha256Of } from './admission-context.ts'

@@ -36,7 +36,7 @@ interface CachedRing {
 let cached: CachedRing | undefined
 
 const subtle = crypto.subtle as unknown as Subtle
-/** Caches two imported keys: the current secret's and the previous one's. */
+/** This hash caches two imported HMAC keys, one for the current secret and one for the previous secret. */
 const hash = nativeHash(subtle, cachedHmacKeys(subtle, 2))
 
 export const sha256Of = (text: string) => hash.sha256(utf8(text))

@@ -103,7 +103,7 @@ export async function authenticateSocket(
 
 const PASS_REQUEST_LENGTH = Math.ceil((PASS_REQUEST_BYTES * 8) / 6)
 
-/** Issues a pass to a first-time visitor that sent a pass request with its upgrade, or returns the refusal. */
+/** Issues a pass to a new client that sent a pass request with its upgrade, or returns the refusal. */
 async function firstPass(
   c: EdgeContext,
   presented: string,

@@ -1,9 +1,9 @@
 // Records each use of the admin token in the audit log, and serves that log.
 //
-// `refuseUnlessAdmin` records a request before it lets it through, so no route can be forgotten. An admin route fails if its entry cannot
-// be stored. Other routes that accept the token, such as the metrics, are recorded in the background, because they must work during an
-// outage. An entry contains only the parameters that its route declares. It never includes headers or bodies, which hold tokens and users'
-// data.
+// `refuseUnlessAdmin` records a request before its handler runs, so no admin route can bypass the log. An admin route fails if its entry
+// cannot be stored. Other routes that accept the token, such as the metrics, are recorded in the background, because they must work during
+// an outage. An entry contains only the parameters that its route declares. It never includes headers or bodies, which hold tokens and
+// users' data.
 
 import type { Next } from 'hono'
 import { routePath } from 'hono/route'
@@ -46,8 +46,8 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
 }
 
 /**
- * An exhausted quota must not prevent the administrator from making a backup or reading the audit log, so the entry goes to the Worker's
- * log.
+ * An exhausted quota must not prevent the administrator from making a backup or reading the audit log, so in that case the entry goes to
+ * the Worker's log instead.
  */
 function logInsteadOfStoring(entry: object, error: unknown): void {
   if (quotaProblemOf(error) === undefined) throw error
@@ -71,7 +71,7 @@ export async function completeAudit(c: EdgeContext, next: Next): Promise<void> {
       .catch(logFailure('completing an audit entry'))
 }
 
-/** Removes the admin token, in case somebody pasted it into the wrong field. */
+/** Converts values to audit details. The admin token is redacted, in case somebody pasted it into the wrong field. */
 function detailsOf(c: EdgeContext, values: object): AuditDetails {
   const token = c.get('settings').ADMIN_TOKEN as string
   const cleaned = (value: unknown) =>

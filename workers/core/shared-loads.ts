@@ -16,7 +16,7 @@ export interface Loaded<T> {
 
 interface Entry<T> {
   atMs: number
-  /** Undefined while the value loads. */
+  /** The result of the load, or undefined while it is in progress. */
   outcome?: { readonly value: T } | { readonly error: unknown }
 }
 

@@ -35,7 +35,10 @@ export function checkLimits(...meters: readonly (keyof Usage)[]): void {
 export class ObjectRecord {
   /** The deployment that the running instance belongs to. Undefined while the object hibernates. */
   version: number | undefined
-  /** Null if there is no alarm. Undefined if only workerd knows, because it was set before a restart or is being retried. */
+  /**
+   * The time of the alarm, or null if there is none. It is undefined if only workerd knows the time, because the alarm was set before a
+   * restart or is being retried.
+   */
   alarmAtMs: number | null | undefined
   /** The message that the runtime answers without waking the object. */
   ping: string | undefined

@@ -23,7 +23,7 @@ export type Namespaces = Readonly<Record<string, DurableObjectNamespace<ObjectHo
 type Instance = Readonly<Record<string, ((...args: readonly unknown[]) => unknown) | undefined>>
 export type ObjectClass = new (ctx: DurableObjectState, env: object) => Instance
 
-/** Keyed by object id. */
+/** The records of all objects, keyed by object id. */
 export const objects = new Map<string, ObjectRecord>()
 /** The calls in progress, keyed by the id that is passed along with each call. */
 export const callsInProgress = new Map<string, Invocation>()

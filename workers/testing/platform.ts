@@ -3,7 +3,7 @@
 // cli/miniflare-edge.ts passes in the edge's bundle as a function, and each call of that function evaluates all of its modules again. That
 // is an "isolate" here: it has its own module state, but shares one V8 heap, one clock and one ledger with the others. So isolates can be
 // created without limit, and a deploy is just a new set of isolates with other settings, while workerd keeps the objects' sockets.
-// Eviction is workerd's own. Node controls all of this through requests to CONTROL_PATH.
+// Objects are evicted by workerd itself. Node controls all of this through requests to CONTROL_PATH.
 
 import unsafe from 'workerd:unsafe'
 import {
@@ -26,7 +26,7 @@ import {
   objects,
 } from './objects.ts'
 
-/** Cloudflare hibernates an object after this much idle time. workerd does too, but it does not notice jumps of the clock. */
+/** The idle time after which Cloudflare hibernates an object. workerd does the same, but it does not notice when a test moves the clock. */
 const HIBERNATE_AFTER_MS = 10_000
 /** How long Cloudflare lets a busy object run its old code after a deferred update. */
 const UPDATE_DELAY_MS = 300_000

@@ -10,7 +10,10 @@ import { CommandError } from '../../command-error.ts'
 
 const HEADER = '{"waypostBackup":1}'
 const END = '{"end":true}'
-/** Most of the data is encrypted. Huffman coding wins back the base64 overhead, while searching for repeats would only waste time. */
+/**
+ * Most of the data is encrypted. Huffman coding removes the overhead of base64, but searching encrypted data for repeated strings would
+ * only waste time.
+ */
 const HUFFMAN_ONLY = 2
 
 /** One page in a backup file. If an object changed while it was being read, its pages start again from 0. */
@@ -42,7 +45,7 @@ export async function writeBackup(path: string, pages: AsyncIterable<FilePage>):
   }
 }
 
-/** Checks the whole file before it yields the first page. */
+/** Yields the pages of a backup, after checking that the whole file is intact. */
 export async function* readBackup(path: string): AsyncGenerator<FilePage> {
   let [first, last]: (string | undefined)[] = []
   try {

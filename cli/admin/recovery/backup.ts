@@ -34,7 +34,7 @@ export async function backup(
   if (changing.length > 0)
     throw new CommandError(
       `These objects kept changing: ${changing.join(', ')}.`,
-      'Their copies mix several moments, and may be inconsistent.',
+      'Their pages were read at different times, so their backups may be inconsistent.',
     )
 }
 
@@ -58,7 +58,7 @@ export async function listObjects(api: AdminApi, network: string | undefined): P
   }
 }
 
-/** Most objects have one page, so first pages are read in parallel. */
+/** Yields the pages of all objects. Most objects have only one page, so the first pages of several objects are read in parallel. */
 export async function* readObjects(
   api: AdminApi,
   network: string | undefined,

@@ -1,5 +1,5 @@
-// `npx waypost drill`: proves that backups of an edge work. It writes to a network of its own, backs that up, erases it, restores it,
-// and compares. No other network is touched.
+// `npx waypost drill`: proves that backups of an edge work. It writes test data to a temporary network, then backs up, erases and restores
+// that network, and compares the result with the backup. No other network is touched.
 
 import { createHash, randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -22,17 +22,15 @@ import { type FilePage, readBackup } from './backup-file.ts'
 import { counted, inParallel, say, secondsSince, showProgress } from './progress.ts'
 import { restoreFile } from './restore.ts'
 
-// The test data of a recovery drill, which is written and read through the same routes that applications use.
-
 const MESSAGE_BYTES = 4_096
 const RECORD_BYTES = 1_024
 const MAILBOXES = 10
-/** A mailbox stores messages that arrive together in one transaction. */
+/** Number of concurrent writes. Messages that reach a mailbox together are stored in one transaction, which is faster. */
 const PUTS_PARALLEL = 32
 const PUT_TIMEOUT_MS = 20_000
 /** If a drill is interrupted, its messages and records expire after this time. */
 const TTL_S = 6 * 3_600
-/** The row comparison covers all data. In addition, this many mailboxes and records are read back the way a user would read them. */
+/** The drill compares every restored row with the backup. It also reads a sample of mailboxes and records the way a user would. */
 const MAILBOXES_READ = 2
 const RECORDS_READ = 100
 
@@ -46,6 +44,7 @@ interface Mailbox {
   readonly messages: Set<string>
 }
 
+/** The test data of a drill. It is written and read through the same routes that applications use. */
 class DrillData {
   readonly #edge: URL
   readonly #mailboxes: Mailbox[] = []
@@ -178,7 +177,7 @@ export async function drill(edge: string | undefined, countText = '10000'): Prom
   if (!Number.isInteger(count) || count < 2 || count > COUNT_MAX)
     throw new CommandError(`--count must be a whole number from 2 to ${COUNT_MAX}.`)
   const network = `drill-${randomBytes(16).toString('hex')}`
-  // Checks the token and the network before anything is written.
+  // This request verifies the admin token and the network name before anything is written.
   await listObjects(api, network).catch((error: CommandError) => {
     if (error.code !== 'network-denied') throw error
     throw new CommandError(

@@ -1,7 +1,8 @@
 // The Bookkeeper service that stores a network's blacklist. protocol/admin/blacklist/machine.ts decides who is listed, and for how long.
 //
 // An attacker can trigger any number of bans by generating new keys, so automatic bans are stored at a limited rate. Bans above that rate
-// are enforced from memory, and end when the object hibernates. The object stays awake for the duration of a first ban.
+// are enforced from memory, and end when the object hibernates. A timer therefore keeps the object awake for one minute, which is the
+// length of a first ban.
 
 import { eq } from 'drizzle-orm'
 import { STORED_BANS } from '../../../protocol/admin/blacklist/limits.ts'
@@ -30,7 +31,7 @@ export class Blacklist implements BlacklistService {
   readonly #tables: Tables
   readonly #kv: SyncKvStorage
   readonly #rate: Rate
-  /** The peers whose bans are only in memory, and the list that includes them. */
+  /** The peers whose bans exist only in memory. While there are any, `#list` holds the full list including them. */
   readonly #unstored = new Set<string>()
   #list: ListedPeers | undefined
   #loaded: BlacklistMachine | undefined

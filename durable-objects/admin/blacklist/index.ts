@@ -49,14 +49,15 @@ class BlacklistAdmission implements PeerAdmission {
       return refusal
     }
     const refreshed = this.refresh()
-    // Only a peer that is listed as banned waits for the refresh, because its ban may have been lifted.
+    // Only a peer that the cached list bans has to wait for the refresh, because its ban may have been lifted.
     return refusal && refreshed.then(() => this.#refusalOf(peer))
   }
 
   peerActive(): void {
     const ageMsMax = ++this.#messages >= MESSAGES_PER_CHECK ? COPY_FRESH_MS : COPY_QUIET_MS
     if (this.#needsFetch(ageMsMax)) void this.refresh()
-    // Another object of the isolate has fetched a new list. The caller finishes its message before any socket is closed.
+    // Another object of the isolate has fetched a new list. We apply it in a microtask, so that the current message is handled before any
+    // socket closes.
     else if (this.#enforced !== this.#copy.version) queueMicrotask(() => this.#enforce())
   }
 
@@ -66,7 +67,7 @@ class BlacklistAdmission implements PeerAdmission {
     if (report !== undefined) void this.refresh(report)
   }
 
-  /** Fetches the list and applies it. If that fails, the old copy stays in force, and the next report replaces the lost one. */
+  /** Fetches the list and applies it. If that fails, the old copy stays in force, and the offence report is lost. */
   async refresh(report?: OffenceReport): Promise<void> {
     const copy = this.#copy
     const blacklist = blacklistClient(this.#object.env as BookkeeperEnv, this.#object.network)
@@ -109,6 +110,6 @@ export const blacklist: ObjectFeature = {
   name: 'blacklist',
   services: { blacklist: Blacklist },
   admit: (object) => new BlacklistAdmission(object),
-  // The Worker calls the rooms of a peer that an administrator has just banned.
+  // When an administrator bans a peer, the Worker calls that peer's rooms so that they fetch the new list.
   observeRoom: (room) => ({ observe() {}, call: () => void new BlacklistAdmission(room).refresh() }),
 }

@@ -16,11 +16,12 @@ import { migrations } from './migrations/index.ts'
 import { hasData, OWN_PREFIX } from './reader.ts'
 import { objects } from './schema.ts'
 
-// `CatalogEntry` registers an object in the catalog on its first write, and marks the entry as deleted when the object's data is erased. If
-// the catalog is unreachable, the object retries on its next write or restart.
-
 const LISTED_KEY = `${OWN_PREFIX}listed`
 
+/**
+ * Registers an object in the catalog on its first write, and marks the entry as deleted when the object's data is erased. If the catalog is
+ * unreachable, the object retries on its next write or restart.
+ */
 export class CatalogEntry implements StorageListener {
   /** Resolves when the catalog has answered all calls so far. */
   settled: Promise<unknown> = Promise.resolve()
@@ -75,7 +76,7 @@ export class CatalogEntry implements StorageListener {
   }
 }
 
-/** Sorts after any character that a name can start with. */
+/** An upper bound for object names, since it sorts after every other character. */
 const LAST_CHARACTER = '\u{10ffff}'
 
 export class BackupCatalog implements CatalogService {

@@ -95,7 +95,7 @@ class Recovery implements ObjectPart {
     return this.#restartAfter(async () => {})
   }
 
-  /** No other event runs until the object has restarted. */
+  /** Runs `work` and then restarts the object. No other event can run in between. */
   #restartAfter(work: () => Promise<unknown>): Promise<undefined> {
     return this.#ctx.blockConcurrencyWhile(async () => {
       await work()

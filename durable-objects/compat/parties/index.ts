@@ -18,7 +18,7 @@ const PARTY_LIMITS: SocketLimits = {
   bytes: { perSecond: MIB, burst: 8 * MIB },
   // Messages above the rate limit must not be dropped silently, because the application relies on receiving them all.
   dropsExcess: false,
-  // partysocket sends no pings.
+  // There is no idle timeout, because partysocket sends no pings.
   silenceMs: Number.POSITIVE_INFINITY,
 }
 
@@ -128,7 +128,7 @@ function installGuard(party: Party, limits: SocketLimits): PartySockets {
     try {
       await onConnect.call(party, connection, context)
     } catch (error) {
-      // partyserver gives the client another socket, so no close event follows for this one.
+      // After an error, partyserver responds with a different socket, so no close event will follow for this one.
       guard.remove(connection)
       throw error
     }

@@ -1,8 +1,9 @@
-// One shard of the PeerJS server. It holds the sockets of its ids, and forwards signals to the shards of other ids.
+// One shard of the PeerJS server. It holds the sockets of the PeerJS ids that hash to it, and forwards other signals to the shard of their
+// recipient.
 //
-// A signal for an absent peer waits in that peer's shard. Timers would let one socket keep all shards awake, and that time is billed. So
-// the sender's shard stops answering heartbeats automatically while one of its offers is pending, and checks for expired offers on each
-// heartbeat.
+// A signal for an offline peer is queued in that peer's shard. Queued signals have no timers, because one client could then keep all shards
+// awake, and Cloudflare bills that time. Instead, the sender's shard stops answering heartbeats automatically while one of its offers is
+// pending, and checks for expired offers on each heartbeat.
 
 import {
   isRandomPeerjsId,
@@ -35,14 +36,13 @@ import {
   type Upgrade,
 } from '../../core/sockets.ts'
 
-// `Reservations` holds the id of a disconnected client for its owner, so that an attacker cannot take it after a crash or a forced close.
-
 interface Reservation {
   readonly owner: string
   /** When the reservation expires. It is absent while the owner is connected. */
   readonly untilMs?: number
 }
 
+/** Reserves the id of a disconnected client, so that an attacker cannot take it after a crash or a forced close. */
 class Reservations {
   readonly #stored: SyncKvStorage
   readonly #isConnected: (id: string) => boolean
@@ -117,7 +117,10 @@ export class PeerjsShard extends SocketObject<Bindings> {
   /** Queued signals for this shard's offline peers, oldest first, each with its expiry time. */
   readonly #waiting = new Map<PeerjsSignal, number>()
   #waitingLength = 0
-  /** An EXPIRE reply for each offer from our clients that is still queued in some shard, oldest first, with the time at which it is due. */
+  /**
+   * The EXPIRE replies that this shard's clients will get if their queued offers are not delivered. Each maps to its due time, oldest
+   * first.
+   */
   readonly #expiries = new Map<PeerjsSignal, number>()
 
   constructor(ctx: DurableObjectState, env: Bindings) {
@@ -185,8 +188,9 @@ export class PeerjsShard extends SocketObject<Bindings> {
   }
 
   /**
-   * Releases or reserves the id of a client that has left. A reloaded page has a new token, so an id that the application chose must be
-   * free again even after a broken connection. Such an id is reserved only if the edge closed the socket, which an attacker can provoke.
+   * Releases or reserves the id of a client that has left. A reloaded page has a new token but may use the same id, so an id that the
+   * application chose is released even after a broken connection. Such an id is reserved only if the edge closed the socket, which an
+   * attacker can provoke.
    */
   #leave({ id, owner, isPaid }: Claim, { code, refusal }: Closure): void {
     this.#socketOf.delete(id)

@@ -1,5 +1,5 @@
-// One object of a network's WebTorrent tracker. It holds some of the sockets, and the swarms of some info hashes. It stores nothing:
-// memberships are saved with their sockets, and after hibernation it rebuilds its swarms by querying all objects.
+// One object of a network's WebTorrent tracker. It holds some of the sockets, and manages the swarms whose info hashes map to it. It writes
+// nothing to storage: memberships are saved with their sockets, and after hibernation it rebuilds its swarms by querying all objects.
 
 import { TRACKER_LIMITS, TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
 import {

@@ -1,5 +1,5 @@
-// One document and its y-websocket clients. The platform holds back outgoing frames until earlier
-// writes are durable, so a crash loses no update that a client has received.
+// The Durable Object that stores one Yjs document and syncs it with y-websocket clients. The platform holds back outgoing frames until
+// earlier writes are durable, so a crash loses no update that a client has received.
 
 import { type AwarenessClock, AwarenessTable } from '../../../protocol/compat/y-websocket/awareness.ts'
 import {
@@ -21,8 +21,6 @@ import { type AcceptResult, SocketObject, type SocketSettings, type Upgrade } fr
 import { deleteEverything } from '../../core/storage-events.ts'
 import { StoredYDoc } from './stored-y-doc.ts'
 
-// Decides when a document of an open edge is deleted, so that documents created by anonymous users do not accumulate.
-
 interface ExpirySettings {
   readonly Y_WEBSOCKET_IDLE_DAYS?: string | number
 }
@@ -30,6 +28,7 @@ interface ExpirySettings {
 /** The time of the last use, written once a day. A document without this key never expires. */
 const USED_AT = 'used-at'
 
+/** Decides when a document of an open edge is deleted, so that documents created by anonymous users do not accumulate. */
 class Expiry {
   readonly #storage: DurableObjectStorage
   readonly #settings: ExpirySettings
@@ -77,7 +76,7 @@ class Expiry {
 }
 
 /**
- * Minimum interval between two writes for the same socket. The first update after a pause is written immediately, and later ones are
+ * Minimum interval between two writes to the document. The first update after a pause is written immediately, and later ones are
  * buffered.
  */
 const WRITE_INTERVAL_MS = 200
@@ -99,8 +98,8 @@ interface Waiting {
   readonly expires: boolean
   readonly updates: Uint8Array[]
   /**
-   * True if one of the updates is a live edit. Only then does a gap make the room request the missing edits, because a gap in a sync reply
-   * means that the client lacks those edits too.
+   * True if one of the updates is a live edit. If a live edit depends on edits that the room lacks, the room requests them. It does not do
+   * so for a sync reply, because the client would lack those edits too.
    */
   hasLiveUpdate: boolean
 }
@@ -223,8 +222,8 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     if (isFirst || changed.length > 0) this.sockets.saveValue(socket, this.#awareness.clocksOf(socket))
     // The sender receives its own entries too, because a client reconnects after 30 s without any frame.
     if (changed.length > 0) this.#broadcast(awarenessFrame(changed))
-    // A reconnecting client reuses its old awareness clock, so the others ignore its updates. Sending it its own removal makes it increment
-    // the clock.
+    // A reconnecting client reuses its old awareness clock, so the others would ignore its updates. When we tell the client that its state
+    // was removed, it increments the clock.
     if (isFirst && changed.length === 1)
       this.sockets.send(socket, awarenessFrame(changed.map((entry) => ({ ...entry, state: null }))))
   }

@@ -16,7 +16,7 @@ import { weightOf } from './weight.ts'
  * compaction rare.
  */
 const SNAPSHOT_WEIGHT_MAX = 20 * MIB
-/** The document is compacted once it has this many stored updates. */
+/** Number of stored updates at which the document is compacted. */
 const UPDATES_MAX = 500
 /** Cloudflare limits a SQLite row to 2 MB, so longer updates are split across several rows. */
 const UPDATE_ROW_BYTES_MAX = MIB
@@ -25,15 +25,14 @@ const UPDATE_ROW_BYTES_MAX = MIB
  */
 const MERGED_ROW_BYTES_MAX = 4 * KIB
 
-// `UpdateLog` stores a document's updates in SQLite. A room stores nothing until its first update.
-
+/** Stores a document's updates in SQLite. Nothing is written until the first update arrives. */
 class UpdateLog {
   readonly #storage: DurableObjectStorage
   readonly #tables: Tables
   updates = 0
   /**
-   * The last row, which new changes can be merged into. The first update is excluded, because it may be a snapshot, which is weighed
-   * differently.
+   * The last row, which new changes can be merged into. The first update is excluded, because it may be a snapshot, whose memory use is
+   * estimated differently.
    */
   #last: { readonly id: number; readonly update: Uint8Array } | undefined
 
@@ -138,7 +137,10 @@ export class StoredYDoc {
     return unlessThrown(() => encodeStateAsUpdate(doc, stateVector))
   }
 
-  /** Stores all of the updates or none. Updates that change nothing are free. No other call may happen until this one has settled. */
+  /**
+   * Stores all of the updates or none. Updates that change nothing are free. Do not call any other method until the returned promise has
+   * settled.
+   */
   async apply(
     updates: readonly Uint8Array[],
     pay: (amount: Amount) => Promise<void>,

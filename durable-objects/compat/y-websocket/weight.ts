@@ -1,6 +1,6 @@
-// Estimates how much memory a Yjs update takes once it is applied, without building it. Its length says little: ten bytes that create an
-// empty map become 600 bytes of objects. Objects share the 128 MB of their isolate, so one heavy document would cause the other objects in
-// the isolate to be reset. The weights below are upper bounds from measuring V8's heap (test/compat/y-websocket/memory.test.ts).
+// Estimates how much memory a Yjs update takes once it is applied, without building it. An update's length is a poor guide: ten bytes that
+// create an empty map become 600 bytes of objects. Objects share the 128 MB of their isolate, so one heavy document would cause the other
+// objects in the isolate to be reset. The weights below are upper bounds from measuring V8's heap (test/compat/y-websocket/memory.test.ts).
 
 import { parseUpdateMetaV2, UpdateDecoderV1 } from 'yjs'
 
@@ -23,7 +23,7 @@ const TAG = { object: 118, array: 117, bytes: 116 } as const
 
 /**
  * Returns the estimate in bytes, or undefined if the update is malformed. Set `isSnapshot` if the update is a whole document, because its
- * deleted ranges cannot split any further structs.
+ * deletions then do not split existing structs into additional ones.
  */
 export function weightOf(update: Uint8Array, isSnapshot = false): number | undefined {
   const made: Weigher[] = []

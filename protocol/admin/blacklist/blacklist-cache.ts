@@ -6,7 +6,10 @@ import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { FETCH_PAUSE_MS } from './limits.ts'
 import type { Ban, BlacklistService, ListedPeers } from './machine.ts'
 
-/** Maximum number of blacklists cached per isolate. A full cache is cleared. Most lists are empty, and the largest is 4,096 × 80 bytes. */
+/**
+ * Maximum number of blacklists cached per isolate. The cache is cleared when it is full. Most lists are empty, and a full one takes about
+ * 330 kB.
+ */
 export const COPIES_MAX = 256
 
 export const blacklistClient = (env: BookkeeperEnv, network: string) =>

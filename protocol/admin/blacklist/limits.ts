@@ -16,7 +16,7 @@ export const COPY_FRESH_MS = 30_000
 /** Any message or HTTP request refreshes a copy that is older than this. A quiet room therefore costs at most 12 requests an hour. */
 export const COPY_QUIET_MS = 300_000
 /**
- * An object counts as busy after this number of messages. Cloudflare bills 100 messages as five requests, so one more request to refresh
+ * Number of messages after which an object counts as busy. Cloudflare bills 100 messages as five requests, so one more request to refresh
  * the list adds only 20%.
  */
 export const MESSAGES_PER_CHECK = 100

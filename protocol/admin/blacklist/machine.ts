@@ -5,7 +5,7 @@
 //
 // 1. Offences never change a ban that an administrator set, and such a ban is never evicted from a full table.
 //
-// 2. Each ban lasts longer than the previous one. Each day without a ban makes the next one a step shorter.
+// 2. Each automatic ban lasts longer than the previous one, up to a day. Each day without a ban makes the next one a step shorter.
 //
 // 3. Only peers that have been banned are stored on disk. An offence alone writes nothing.
 
@@ -182,7 +182,7 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
 
   /**
    * Evicts one peer if the table is full. Peers without strikes go first, then those not currently banned, then those banned automatically.
-   * Ties go to the oldest.
+   * Among equals, the least recently updated peer is evicted.
    */
   #makeRoom(nowMs: number): readonly BlacklistEffect[] {
     if (this.#known.size <= this.#sizeMax) return []

@@ -18,7 +18,10 @@ export const OFFENCE_WEIGHTS = {
   /** The peer wrote to the DHT although its quota was full. It takes a thousand such writes to be banned. */
   'over-quota': 0.01,
 } as const
-/** An object reports a peer once its offences reach this weight. A ban takes at most four reports, and one malformed frame causes none. */
+/**
+ * An object reports a peer once its offences reach this weight. It is a quarter of the ban threshold, so a single malformed frame causes no
+ * report.
+ */
 export const OFFENCE_REPORTED_AT = OFFENCE_LISTED_AT / 4
 /** Maximum number of peers whose offences an object tracks. Beyond that, the peer whose last offence is oldest is evicted. */
 export const OFFENDERS_COUNTED_MAX = 1_024

@@ -1,6 +1,6 @@
 // Detects attacks among one isolate's requests. Requests are grouped into patterns by route and client fingerprint. A pattern is an attack
-// if it has many requests and nearly all of them are refused. Its clients must first do the hardest proof of work, and are blocked if the
-// attack continues.
+// if it has many requests and nearly all of them are refused. Clients that match the pattern must first do the hardest proof of work, and
+// are blocked if the attack continues.
 
 import { ATTACK_BLOCK_MS, PATTERNS_MAX } from './limits.ts'
 
@@ -19,7 +19,7 @@ const ATTACK_WORK_PHASE_MS = 60_000
 const ATTACK_QUIET_MS = 30_000
 
 export interface Pattern {
-  /** Country, provider, TLS cipher, HTTP version and `User-Agent`. */
+  /** The client's fingerprint, which consists of its country, network provider, TLS cipher, HTTP version and `User-Agent`. */
   readonly client: string
   readonly route: string
 }
@@ -38,7 +38,7 @@ export interface Attack extends Pattern {
 interface Tally {
   requests: number
   refused: number
-  /** Refused requests per source address. `spread` is their sum, with each source capped at its share. */
+  /** Refused requests per source address. `spread` is their sum after capping each address at `ATTACK_SOURCE_SHARE` of the threshold. */
   readonly sources: Map<string, number>
   spread: number
   /** The weight inherited from the evicted tally. Without it, a new pattern would always be the next to be evicted. */

@@ -27,7 +27,7 @@ export const PAGE_LENGTH = 4 * MIB
 export const PAGE_BYTES_MAX = 24 * MIB
 /** Number of rows read per query. */
 export const PAGE_BATCH_ROWS = 16
-/** Pages are staged in rows of this size until the last page arrives. */
+/** During a restore, pages are stored temporarily in rows of this size until the last page arrives. */
 export const STAGED_ROW_BYTES = MIB
 /** Cloudflare's limit on the length of an object name. */
 export const OBJECT_NAME_LENGTH_MAX = 1_024
@@ -85,7 +85,7 @@ export interface PageWrite {
 export type RecoveryRequest =
   | { readonly kind: 'read'; readonly cursor: string | undefined }
   | ({ readonly kind: 'write' } & PageWrite)
-  /** Stores a marker. If the marker is gone after a rewind, the rewind worked. */
+  /** Stores a marker before a point-in-time rollback. If the marker is gone afterwards, the rollback succeeded. */
   | { readonly kind: 'mark'; readonly restore: string }
   | { readonly kind: 'rewind'; readonly toMs: number }
   | { readonly kind: 'erase' }

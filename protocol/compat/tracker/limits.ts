@@ -3,7 +3,7 @@
 import { SIGNALING_LIMITS, type SocketLimits } from '../../core/edge/compat/limits.ts'
 import { integer } from '../../core/edge/settings/setting-types.ts'
 
-/** Passive Trystero clients announce every two minutes, and no client sends pings. */
+/** The idle timeout is long because tracker clients send no pings, and passive Trystero clients announce only every two minutes. */
 export const TRACKER_LIMITS: SocketLimits = { ...SIGNALING_LIMITS, silenceMs: 300_000 }
 
 /** The default is a single object, because an announce then needs no calls between objects. */
@@ -12,5 +12,8 @@ export const TRACKER_SHARDS = integer(
   { default: 1, min: 1, max: 64 },
 )
 
-/** Trystero sends only one offer per announce, so a new member is first given the shortest interval that Trystero accepts. */
+/**
+ * Trystero sends only one offer per announce, so during a warm-up, new members are told to announce at the shortest interval that Trystero
+ * accepts.
+ */
 export const TRACKER_WARM_UP = { announces: 30, intervalSeconds: 10 } as const

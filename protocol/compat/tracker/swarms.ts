@@ -1,4 +1,4 @@
-// The swarms that one tracker object holds. Counts their members, and chooses the receivers of offers and answers.
+// The swarms that one tracker object holds. This class counts their members and chooses who receives each offer and answer.
 // A member's socket may be in another object.
 
 import { TRACKER_WARM_UP } from './limits.ts'
@@ -119,8 +119,8 @@ class Swarm {
   }
 
   /**
-   * Returns up to `TRACKER_RECEIVERS_MAX` sockets that use a peer id, oldest first. There can be several, because a client may reconnect before its old socket
-   * closes.
+   * Returns up to `TRACKER_RECEIVERS_MAX` sockets that use a peer id, oldest first. There can be several, because a client may reconnect
+   * before its old socket closes.
    */
   withPeerId(peerId: string): readonly SocketId[] {
     return (this.#byPeerId.get(peerId) ?? [])

@@ -5,7 +5,7 @@ import { ECHOED_ID_LENGTH_MAX, SIGNALING_LIMITS, type SocketLimits } from '../..
 
 export const Y_WEBRTC_LIMITS: SocketLimits = { ...SIGNALING_LIMITS, socketsMax: 10_000 }
 
-/** The topics of a socket must fit into its attachment. */
+/** Returns true if the topics are few and short enough to fit into a socket's attachment. */
 export function areTopicsWithinLimits(topics: readonly string[]): boolean {
   return topics.length <= 100 && topics.join('').length <= 4_000
 }

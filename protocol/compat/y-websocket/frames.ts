@@ -73,7 +73,7 @@ function readEntries(reader: Reader): readonly AwarenessEntry[] {
     const clock = readVarint(reader)
     const length = readVarint(reader)
     const text = reader.text(length)
-    // Invalid JSON must throw here, or it would throw in every client.
+    // We parse the state to validate it, because invalid JSON would cause an exception in every client that receives it.
     if (length <= AWARENESS_STATE_BYTES_MAX && clock <= AWARENESS_CLOCK_MAX)
       entries.push({ client, clock, state: JSON.parse(text) === null ? null : text })
   }

@@ -19,14 +19,14 @@ export const IDLE_DAYS = integer(
 /** A socket that exceeds any of these limits is closed. */
 export const Y_WEBSOCKET_LIMITS: SocketLimits = {
   socketsMax: 200,
-  // A longer update would always exceed `DOCUMENT_WEIGHT_MAX`.
+  // A longer update would always take more memory than `DOCUMENT_WEIGHT_MAX`.
   frameLengthMax: 5 * MIB,
   // This rate is high because each client echoes every awareness update that it receives.
   frames: { perSecond: 1_000, burst: 10_000 },
   // The burst lets a client upload and download a whole document.
   bytes: { perSecond: 4 * MIB, burst: 16 * MIB },
   dropsExcess: false,
-  // Enough for three clients to download a document of the maximum size at once.
+  // This is enough for three clients to download a document of the maximum size at once.
   objectUnreadMax: 16 * MIB,
   // There is no idle timeout, because a client without awareness sends nothing while it only reads.
   silenceMs: Number.POSITIVE_INFINITY,

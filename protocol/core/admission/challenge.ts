@@ -23,7 +23,7 @@ const CLIENT_CHALLENGE_MS = 60_000
 export const CHALLENGE_BYTES = 32
 export const PROOF_OF_WORK_BYTES = 4 * PROOF_OF_WORK_PUZZLES
 
-/** What a challenge may be used for. Numbers are never reused. */
+/** What a challenge may be used for. Do not reuse the number of a removed scope. */
 export const SCOPE = {
   pass: 1, // the resource is the audience
   mail: 2, // the resource is the audience and the mailbox; the proof is bound to the envelope
@@ -72,7 +72,7 @@ export async function makeChallenge(
   random: (length: number) => Uint8Array,
 ): Promise<Uint8Array> {
   if (!Number.isInteger(bits) || bits < 0 || bits > PROOF_OF_WORK_BITS_MAX)
-    throw new RangeError(`a challenge asks for 0 to ${PROOF_OF_WORK_BITS_MAX} bits, not ${bits}`)
+    throw new RangeError(`a challenge can require 0 to ${PROOF_OF_WORK_BITS_MAX} bits, not ${bits}`)
   const timeS = Math.floor(nowMs / 1_000)
   const writer = new Writer(CHALLENGE_BYTES).u32(timeS).u8(scope).u8(bits).u8(PROOF_OF_WORK_PUZZLES).u8(0)
   writer.bytes(random(SALT_BYTES)).bytes(resource.subarray(0, TAG_BYTES))

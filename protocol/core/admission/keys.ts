@@ -7,7 +7,7 @@ import { DAY_MS } from '../base/units.ts'
 import { CHALLENGE_KEY_LABEL, EDGE_SECRET_LABEL, PASS_KEY_LABEL } from '../crypto/contexts.ts'
 import { type Hash, SIZES } from '../crypto/suite.ts'
 
-/** A shorter secret could be guessed. 32 bytes are 43 characters of base64url. */
+/** Minimum length of a secret, so that it cannot be guessed. In base64url, 32 bytes take 43 characters. */
 export const SECRET_BYTES_MIN = 32
 export const MAC_BYTES = 16
 

@@ -12,14 +12,14 @@ export const CHALLENGE_LIFETIME_MS = 600_000
 export const FREE_PASSES_PER_HOUR = 20
 
 /**
- * The number of puzzles in one proof of work. The solving time of one large puzzle varies fivefold, but that of sixteen
- * small ones by only a quarter.
+ * The number of puzzles in one proof of work. Sixteen small puzzles take a much more predictable time to solve than one large puzzle.
  */
 export const PROOF_OF_WORK_PUZZLES = 16
 /** The default number of leading zero bits per puzzle. That makes 2^20 hashes in total, or about a second on one browser thread. */
 export const PROOF_OF_WORK_BITS = 16
 /**
- * Maximum difficulty: 64 times the default work, or about a minute. Anything harder would lock out users without stopping a native solver.
+ * The maximum difficulty is 64 times the default work, which takes a browser about a minute. Anything harder would lock out users without
+ * stopping a native solver.
  */
 export const PROOF_OF_WORK_BITS_MAX = 22
 
@@ -29,7 +29,7 @@ export const PASSES_PER_SECOND_CALM = 64
 /** The lifetime of a pass, which is also how long a banned peer may still hold a valid one. */
 export const PASS_LIFETIME_MS = 3_600_000
 /**
- * A client requests a new pass from its room at a random moment in the first half of this period before the old pass expires. The jitter
+ * A client requests a new pass from its room when the old one has between this time and half of it left, chosen at random. The jitter
  * keeps clients that joined together from renewing together.
  */
 export const PASS_RENEWAL_MS = 900_000

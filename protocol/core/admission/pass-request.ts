@@ -1,4 +1,4 @@
-// The request with which a client asks for a pass. pass-issuer.ts verifies it.
+// The request that a client signs to get a pass. pass-issuer.ts verifies it.
 //
 //   challenge 32 ‖ proof of work 64 ‖ public key 1952 ‖ signature 3309 = 5357 bytes, exactly
 //   signature: of challenge 32 ‖ audience 32 ‖ socket, in the context "waypost/1 pass"
@@ -6,7 +6,7 @@
 // The request is sent either as the body of POST /v1/passes, or instead of a pass in a room's upgrade request. In an upgrade request,
 // `socket` names the room and the session, so the request cannot be replayed elsewhere. In a POST body, `socket` is empty.
 //
-// The audience is signed so that a malicious edge cannot forward another edge's challenge to its visitors and use their
+// The audience is signed so that a malicious edge cannot forward another edge's challenge to its own clients and use their
 // signatures there.
 
 import { concat, utf8, Writer } from '../base/bytes.ts'
@@ -24,7 +24,7 @@ export function socketOfRoom(room: string, session: Uint8Array): Uint8Array {
 }
 
 /**
- * Creates a challenge from the current time and random bytes, so that a new visitor can sign a request without first fetching a challenge.
+ * Creates a challenge from the current time and random bytes, so that a new client can sign a request without first fetching a challenge.
  * The edge accepts it for a minute, and only while no proof of work is required from this address.
  */
 export function makeClientChallenge(nowMs: number, random: (length: number) => Uint8Array): Challenge {

@@ -3,7 +3,7 @@
 //
 //   version 1 ‖ subject 32 ‖ network tag 10 ‖ expiry 4 ‖ HMAC(pass key, these 47)[0..16)
 //
-// These 63 bytes are exactly 84 characters of base64url, so a pass has only one spelling. The expiry is in seconds.
+// These 63 bytes are exactly 84 characters of base64url, so a pass has only one valid encoding. The expiry is in seconds.
 
 import { equalBytes, Reader, utf8, Writer } from '../base/bytes.ts'
 import { fromBase64url, toBase64url } from '../base/encoding.ts'

@@ -98,7 +98,7 @@ function attackRequests(request: Request, env: Env): number {
     const isLimited = limitedAddress(request, env) !== undefined
     return ATTACK_REQUESTS[isLimited ? protectionSettings(env).ATTACK_SENSITIVITY : 'off']
   } catch {
-    return ATTACK_REQUESTS.off // A setting is invalid, and the answer names it.
+    return ATTACK_REQUESTS.off // A setting is invalid, and the error response names it.
   }
 }
 

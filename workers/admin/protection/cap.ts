@@ -12,9 +12,12 @@ import { protectionSettings } from './settings.ts'
 
 /** An alert is raised when connections reach this share of the cap. */
 const CAP_ALERT_SHARE = 0.8
-/** The alert ends this long after the connection count was last above the alert threshold. */
+/** How long the alert stays active after the connection count was last above its threshold. */
 const CAP_ALERT_MS = 900_000
-/** While the metrics service is unreachable, an isolate relies on a cached count up to this age. After that it stops issuing new passes. */
+/**
+ * While the metrics service is unreachable, an isolate relies on a cached count up to this age. With an older count, it stops issuing new
+ * passes.
+ */
 const SUM_MAX_AGE_MS = 60_000
 const SUM_TIMEOUT_MS = 2_000
 /** Maximum number of networks whose connection counts an isolate caches. The oldest entry is evicted first. */

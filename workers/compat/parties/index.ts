@@ -1,6 +1,6 @@
 // The routes of an application's `partyserver` classes, for unmodified partysocket clients. docs/compat/parties.md explains how to use
-// them. Only the bindings in `edge({ parties })` are served. partyserver's own router serves every binding, and would expose those of the
-// edge.
+// them. Only the bindings in `edge({ parties })` are served. We do not use partyserver's own router, because it serves every binding and
+// would expose the edge's own objects.
 
 import { userJson } from '../../../protocol/core/access/access.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'

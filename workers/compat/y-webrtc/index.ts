@@ -16,7 +16,8 @@ export const yWebrtc: EdgeFeature = {
       access: { compatRoom: () => 'compat/y-webrtc' },
       query: COMPAT_QUERY,
       ...COMPAT_SOCKET,
-      // We refuse with an HTTP status, because the client reconnects without any backoff if its socket was open even briefly.
+      // We refuse with an HTTP error instead of closing the socket, because the client reconnects without any backoff if its socket was
+      // open even briefly.
       socketRefusal: 'status',
       handler: (c) => passSocket(c, (c.env as Bindings).Y_WEBRTC_HUBS, 'compat/y-webrtc'),
     },

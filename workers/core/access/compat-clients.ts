@@ -15,7 +15,10 @@ import { accessMode, allowedAccess } from './authorization.ts'
 /** Maximum lifetime of a socket, and therefore the maximum time for which a revoked user stays connected. */
 const SOCKET_LIFETIME_MS = 3_600_000
 
-/** Returns the refusal, or sets `compat`. These clients have no read-only mode, so on a closed edge the user must be allowed to send in `room`. */
+/**
+ * Returns a refusal, or stores the admitted client in the context as `compat`. These clients have no read-only mode, so on a closed edge
+ * the user must be allowed to send in `room`.
+ */
 export async function admitCompatClient(c: EdgeContext, room: string): Promise<HttpRefusal | undefined> {
   const access = accessMode(c) === 'open' ? undefined : await accessOf(c, room)
   if (typeof access === 'string') return [403, 'not-allowed', `${access} (room ${room})`]

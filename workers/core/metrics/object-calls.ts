@@ -91,8 +91,8 @@ async function call(target: CallTarget, stub: object, args: readonly unknown[]):
   try {
     if (tracing === undefined || isFetch) {
       const invoke = () => (stub as Callable)[method]?.(...args)
-      // `fetch` is only used to open sockets. Clients have their own ten-second timeout, and a timer here would add 10% to the cost of a
-      // join.
+      // `fetch` is only used to open sockets. It has no timeout here, because clients have their own and a timer would add 10% to the cost
+      // of a join.
       const answer = isFetch ? await invoke() : await withCallTimeout(invoke)
       recordCall(target, verdict, tracing, beganAtMs, 'succeeded')
       return answer

@@ -54,7 +54,7 @@ export function refuseUnlistedNetwork(c: EdgeContext): Response | undefined {
   const named = [c.get('route')?.network?.(c) ?? DEFAULT_NETWORK, ...(c.req.queries('network') ?? [])]
   const unlisted = named.find((each) => !isServed(c.get('settings').NETWORKS, each) && isNetworkName(each))
   if (unlisted === undefined) return undefined
-  // The name comes last, because a socket's close reason may be cut off.
+  // The network name goes at the end of the message, because a socket's close reason may be truncated.
   const message = `this network is not served; add to the edge's [vars] in wrangler.toml: NETWORKS = "${unlisted}"`
   return refuse(c, 403, 'network-denied', message, { detail: message })
 }

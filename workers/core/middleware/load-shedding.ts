@@ -1,5 +1,5 @@
 // Applies the load shedder (protocol/core/edge/rate-limit/load-shedder.ts) at two points. `shedEarly` runs before routing, where a refusal
-// is a third cheaper than at any later stage. `shedLoad` runs after the other checks, because it needs the route's priority.
+// takes a third less CPU time than at any later stage. `shedLoad` runs after the other checks, because it needs the route's priority.
 
 import type { Next } from 'hono'
 import { checkPass } from '../../../protocol/core/admission/pass.ts'

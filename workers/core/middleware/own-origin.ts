@@ -21,8 +21,8 @@ export function isOwnOrigin(request: Request, listed: ReadonlySet<string>): bool
   const { origin, hostname, protocol } = new URL(request.url)
   if (LOOPBACK.test(hostname)) return true
   if (listed.size > 0) return listed.has(origin)
-  // Cloudflare routes only the Worker's own hostnames to it. Bare workerd reports no data centre, and wrangler makes one up but serves
-  // plain HTTP.
+  // Cloudflare routes only the Worker's own hostnames to it. We recognize Cloudflare by HTTPS together with a data centre code: bare
+  // workerd provides no such code, and wrangler provides one but serves plain HTTP.
   const isRouted = protocol === 'https:' && request.cf?.colo !== undefined
   return isRouted || isLocalHost(hostname)
 }

@@ -16,7 +16,7 @@ import { isUpgrade, refuse } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
 import { limitedAddress } from './client-address.ts'
 
-/** The burst size, in seconds' worth of the rate limit. A page sends many requests when it loads, and few afterwards. */
+/** The burst size, expressed as a number of seconds at the sustained rate. A page sends many requests when it loads, and few afterwards. */
 const RATE_BURST_SECONDS = 10
 /**
  * The fraction of a burst that each priority may use. A flood of reads therefore leaves half of an address's burst for peers at the same
@@ -95,7 +95,7 @@ async function bindingWaitMs(env: Env, address: string): Promise<WaitMs> {
   }
 }
 
-/** Returns extra bits of proof of work for this address and network. */
+/** Returns how many bits to add to the proof of work because this address or network has used much of its rate limit. */
 export function extraBits(env: Env, address: string | undefined, network: string, nowMs: number): number {
   const { RATE_ADDRESS_PER_SECOND: ofAddress, RATE_NETWORK_PER_SECOND: ofNetwork } = settings(env)
   const used = [

@@ -48,7 +48,7 @@ async function metrics(c: EdgeContext): Promise<Response> {
     [['', started]],
   )
   const { bits } = await admissionContext(c.env)
-  page.gauge('waypost_proof_of_work_bits', 'How hard a proof of work is now.', [['', bits(nowMs)]])
+  page.gauge('waypost_proof_of_work_bits', 'Current difficulty of the proof of work, in bits.', [['', bits(nowMs)]])
   writeRequests(page)
   writeObjects(page, nowMs)
   if (networks.length > 0) for (const feature of c.get('features')) await feature.metrics?.(c, page, networks)
@@ -71,7 +71,7 @@ function writeRequests(page: MetricsPage): void {
     refusals,
   )
   page.counter('waypost_upgrades_total', 'WebSocket upgrades, by route and outcome.', upgrades)
-  page.counter('waypost_passes_issued_total', 'Passes given for a proof of work.', passes)
+  page.counter('waypost_passes_issued_total', 'Passes issued, with or without a proof of work.', passes)
   page.counter('waypost_trace_exports_total', 'Trace exports, by outcome.', exports)
   page.counter('waypost_log_lines_suppressed_total', 'Log lines dropped by the rate limit.', unlogged)
 }

@@ -1,5 +1,5 @@
 // Issues a pass to a peer that proves ownership of its key and does any required proof of work. The body has a fixed length (see
-// protocol/core/admission/pass-request.ts), so any other length is refused before parsing.
+// protocol/core/admission/pass-request.ts), so a body of any other length is refused before it is parsed.
 
 import type { AdmissionRefusal } from '../../../protocol/core/admission/challenge.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
@@ -9,7 +9,7 @@ import { counters } from '../metrics/counters.ts'
 import { type ErrorStatus, refuse } from '../refusal.ts'
 import * as s from '../schema.ts'
 
-const Pass = s.object({ pass: s.base64url, expiresAt: s.described('Milliseconds since 1970', s.ms) }, 'Pass')
+const Pass = s.object({ pass: s.base64url, expiresAt: s.described('When the pass expires, as a Unix timestamp in milliseconds', s.ms) }, 'Pass')
 
 const ERRORS: Readonly<Record<AdmissionRefusal, readonly [ErrorStatus, string]>> = {
   malformed: [

@@ -29,7 +29,7 @@ const TURN_SERVERS_MAX = 2
 export const turnRoutes: Routes = {
   'GET /v1/turn': {
     summary: 'Get ICE servers, with credentials for TURN',
-    // A direct connection has to wait for these credentials, but the edge can relay messages without them.
+    // The priority is not high, because the edge can relay messages while a direct connection waits for these credentials.
     priority: 'normal',
     // A peer that may join rooms may also connect to their members directly.
     access: { right: 'join' },

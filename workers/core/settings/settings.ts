@@ -247,7 +247,7 @@ let last: { readonly raw: RawCoreSettings; readonly settings: Settings } | undef
 
 /**
  * Returns the parsed settings, and throws a RangeError that names any invalid one. A request calls this many times with the same
- * environment, so we compare its identity first. Comparing every setting takes 3 µs.
+ * environment, so we compare its identity first. Comparing every setting instead would take 3 µs per call.
  */
 export function settings(raw: RawCoreSettings): Settings {
   if (last?.raw !== raw) last = { raw, settings: settingsOf(raw) }

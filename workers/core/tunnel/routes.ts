@@ -12,7 +12,9 @@ import { refuse, wasRefused } from '../refusal.ts'
 import * as s from '../schema.ts'
 import { Tunnel } from './tunnel.ts'
 
-/** A real WebSocket sends its subprotocols in a header of the upgrade request, and Cloudflare allows 128 KB of headers. */
+/**
+ * Maximum size of a request to open a tunnel. It matches Cloudflare's 128 KB limit on headers, where a real WebSocket sends the same data.
+ */
 const OPEN_BYTES_MAX = 128_000
 const EVENT_STREAM = 'text/event-stream'
 /** These headers ask proxies not to buffer the stream. */

@@ -114,7 +114,7 @@ export class Tunnel {
     controller.enqueue(utf8(text))
   }
 
-  /** Unless the client has announced that it is leaving, a room should wait for it to reconnect. */
+  /** Closes the tunnel. Unless the client has announced that it is leaving, the close code tells a room to wait for it to reconnect. */
   #close(event: { readonly code: number; readonly reason: string }, isLeaving = false): void {
     if (this.#state === 'open') this.#write(event)
     this.#state = 'closed'
@@ -140,8 +140,8 @@ export class Tunnel {
   }
 
   /**
-   * Frees the buffers but leaves the sockets open, because one request may not touch another's sockets. The tunnel's next event closes
-   * them.
+   * Frees the buffers but leaves the sockets open, because the runtime does not let one request use another request's sockets. The tunnel's
+   * next event closes them.
    */
   #evict(): void {
     this.#state = 'evicted'

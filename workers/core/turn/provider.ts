@@ -13,16 +13,16 @@ import { TURN_SERVERS_NAMED } from '../../../protocol/core/webrtc/paths/limits.t
 import { isStunUrl, isTurnUrl } from '../settings/parsers.ts'
 import type { Settings } from '../settings/settings.ts'
 
-// Ranks the operator's own TURN servers for a peer. The order is always the same for a peer, because open connections continue to use their
-// servers with renewed credentials.
-
 interface RankedServer {
   readonly host: string
   readonly score: number
   readonly urls: readonly string[]
 }
 
-/** Returns the servers sorted by score, best first. Ties are broken by the peer's id, which spreads the load. */
+/**
+ * Ranks the operator's own TURN servers for a peer, best first. The order is stable for each peer, because open connections keep their
+ * servers when credentials are renewed. Ties are broken by the peer's id, which spreads the load.
+ */
 export function rankTurnServers(
   urls: readonly string[],
   regions: ReadonlyMap<string, Region>,
@@ -82,7 +82,7 @@ function withoutBlocked(server: IceServer): IceServer {
 // Creates credentials that a TURN server can verify without calling us ("TURN REST", draft-uberti-behave-turn-rest-00; coturn calls it
 // use-auth-secret). The user name consists of the expiry time and a label, and the password is the HMAC-SHA1 of the user name.
 
-const LABEL = 'waypost/1 turn label' // makes labels in the log of a TURN server useless elsewhere
+const LABEL = 'waypost/1 turn label' // Domain separation, so that a label in a TURN server's log cannot be reused elsewhere.
 const LABEL_BYTES = 8
 
 /** Returns an ICE server entry for the peer `subject`. The TURN server does not learn the peer's id. */

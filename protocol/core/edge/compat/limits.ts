@@ -20,23 +20,24 @@ export interface SocketLimits {
   /** When the unread bytes of all sockets exceed this, every socket is treated as a slow reader. */
   readonly objectUnreadMax: number
   /**
-   * A socket that sends neither a frame nor a ping for about this long (up to a fifth less) is closed as `vanished`.
+   * A socket that sends neither a frame nor a ping within this time is closed as `vanished`. Activity is recorded coarsely, so the timeout
+   * can be up to 20% shorter.
    */
   readonly silenceMs: number
 }
 
 /** For sockets that carry session descriptions and ICE candidates. */
 export const SIGNALING_LIMITS: SocketLimits = {
-  // An object reads the attachments of all its sockets when it wakes.
+  // The number is limited because an object reads the attachments of all its sockets when it wakes.
   socketsMax: 5_000,
-  // Leaves room for a session description with video.
+  // This is enough for a session description with video.
   frameLengthMax: 64 * KIB,
   // The bursts let a client exchange offers and candidates with all its peers at once.
   frames: { perSecond: 100, burst: 2_000 },
   bytes: { perSecond: 128 * KIB, burst: 2 * MIB },
   dropsExcess: true,
   objectUnreadMax: 48 * MIB,
-  // A hidden tab may send only one ping a minute.
+  // Browsers throttle timers in hidden tabs, so a client may ping only once a minute.
   silenceMs: 90_000,
 }
 

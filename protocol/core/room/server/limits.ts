@@ -34,7 +34,7 @@ export const HELLO_BYTES_MAX = 1_536
 export const KEEP_ALIVE_MS = 10_000
 
 /**
- * A member expires this long after its last ping, which allows for two lost pings and a late third. The next sweep removes the member, at
+ * Time after a member's last ping at which it expires. This tolerates two lost pings. The next sweep removes the member, at
  * most 45 s after it disappeared.
  */
 export const PRESENCE_TIMEOUT_MS = 30_000
@@ -57,9 +57,9 @@ export const BYTES_PER_SECOND = 4 * MIB
 export const BYTES_BURST = 8 * MIB
 
 export const TOKEN_COST = {
-  /** The cost of a message of any size, most of which is for waking the object. */
+  /** The cost of a message of any size, which mainly reflects the time to wake the object. */
   message: 1,
-  /** The cost of each additional frame in a batch, measured at an eighth of a separate message. */
+  /** The cost of each additional frame in a batch, which takes about an eighth of the time of a separate message. */
   batchedFrame: 1 / 8,
   /** The cost per recipient of a broadcast. A broadcast to 1,000 members costs 16 tokens, which allows six per second. */
   delivery: 1 / 64,
@@ -85,5 +85,5 @@ export const UNREAD_BYTES_MAX = 4 * MIB
 /** Joins, leaves and metadata are still sent up to this higher limit, beyond which the socket is closed as `slow-reader`. */
 export const UNREAD_BYTES_CEILING = 5 * MIB
 
-/** Clients send a read report after this many bytes, which makes 16 reports before `UNREAD_BYTES_MAX` is reached. */
+/** Number of bytes after which a client reports how much it has read. It is a sixteenth of `UNREAD_BYTES_MAX`. */
 export const READ_REPORT_BYTES = 256 * KIB

@@ -48,7 +48,10 @@ import {
 } from './limits.ts'
 import { type Member, newMember, setMetadata } from './member.ts'
 
-/** Rosters are split into frames of half a message, so that two fit into a batch. The last frame is marked, even if it is empty. */
+/**
+ * Maximum size of a roster frame. It is half the maximum message size, so that two frames fit into one batch. The last frame is marked,
+ * even if it is empty.
+ */
 const ROSTER_FRAME_BYTES = 32_000
 const MEMBER_FIXED_BYTES = 4 + PEER_ID_BYTES + SESSION_BYTES + 2
 
@@ -135,7 +138,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   readonly #originBytes: number
   /** The members that the current input has removed. The host still lists them until it has performed the effects. */
   readonly #removed = new Set<Member>()
-  /** Undefined until the first join or leave after the object woke. */
+  /** The record of recent departures. It is loaded at the first join or leave after the object wakes. */
   #departures: Departures | undefined
   #nowMs = 0
   #effects: RoomEffect[] = []
@@ -169,8 +172,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         this.#remove(input.member, 'expelled', { code: 'slow-reader' })
         break
       case 'close': {
-        // A lease also ends when its renewal merely fails, so the member gets the grace period. A member whose renewal is refused closes
-        // its own socket.
+        // A lease also ends when its renewal merely fails, so the member counts as `lost` and the others wait for it to reconnect. A member
+        // whose renewal is refused closes its own socket.
         const { member, code, retryAfterMs } = input
         this.#remove(member, code === 'lease-ended' ? 'lost' : 'revoked', { code, retryAfterMs })
         break
@@ -357,8 +360,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#emit({ kind: 'sendAll', except: from, frame: bytes, lossy: true })
     if (token === 0) return
     this.#emit({ kind: 'send', to: from, frame: encode({ kind: 'accepted', token }) })
-    // Notify the sender of the slow readers that the host may skip. The margin covers this message's other frames, which are not counted
-    // yet.
+    // Notify the sender of the slow readers that the host may skip. The threshold includes a margin for the other frames in this message,
+    // which have not been counted as unread yet.
     for (const member of this.#members.all()) {
       if (member === from || this.#members.unreadBytes(member) <= UNREAD_BYTES_MAX - 2 * MESSAGE_BYTES_MAX)
         continue
