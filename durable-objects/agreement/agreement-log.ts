@@ -27,7 +27,7 @@ import { type RawValuesOf, readSettings } from '../../protocol/core/edge/setting
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
-import { BUSY, LeasedSockets, type Upgrade, SocketObject, type SocketSettings } from '../core/sockets.ts'
+import { BUSY, LeasedSockets, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { Outbox } from './outbox.ts'
 import { type BanChanges, userIdOf } from './room-bans.ts'

@@ -1,6 +1,5 @@
 // Tests the circuit breakers for mailbox objects that fail or hang, and load shedding while the edge is busy.
 
-import { shedder } from '../../workers/core/middleware/load-shedding.ts'
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { describe, expect, it, vi } from 'vitest'
 import { RelayMailbox } from '../../durable-objects/mail/relay-mailbox.ts'
@@ -8,7 +7,7 @@ import {
   CALL_TIMEOUT_MS,
   OBJECT_CALLS_MIN,
 } from '../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
-import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
+import { shedder } from '../../workers/core/middleware/load-shedding.ts'
 import { Metrics } from '../support/edge/metrics.ts'
 import { fetchEdge } from '../support/edge/request.ts'
 import { allows, asOwner } from './http.edge.ts'
@@ -97,18 +96,20 @@ describe('load shedding', () => {
       )
     // Lowers the limit of requests in flight from 1,024 to 15.
     const enter = shedder.enter.bind(shedder)
-    const lowered = vi.spyOn(shedder, 'enter').mockImplementation((priority, isSlow, nowMs) => enter(priority, isSlow, nowMs, 15))
-      const reading = Array.from({ length: 30 }, () => reads(owner))
-      const shed = await Promise.race(reading)
-      expect([shed.status, shed.body.error]).toMatchObject([503, { code: 'overloaded', retryAfterMs: 5_000 }])
-      expect((await fetchEdge('/v1/bootstrap')).body.error.code).toBe('overloaded')
-      // Writes have their own share, and critical requests have no limit.
-      expect((await fetchEdge('/v1/passes', { method: 'POST' })).body.error.code).not.toBe('overloaded')
-      for (let i = 0; i < 20; i++) expect((await fetchEdge('/health')).status).toBe(200)
-      release()
-      const ends = (await Promise.all(reading)).map(({ status }) => status)
-      expect(ends.filter((status) => status === 200).length).toBeGreaterThanOrEqual(7)
-      expect(ends.filter((status) => status === 503).length).toBeGreaterThanOrEqual(15)
+    const lowered = vi
+      .spyOn(shedder, 'enter')
+      .mockImplementation((priority, isSlow, nowMs) => enter(priority, isSlow, nowMs, 15))
+    const reading = Array.from({ length: 30 }, () => reads(owner))
+    const shed = await Promise.race(reading)
+    expect([shed.status, shed.body.error]).toMatchObject([503, { code: 'overloaded', retryAfterMs: 5_000 }])
+    expect((await fetchEdge('/v1/bootstrap')).body.error.code).toBe('overloaded')
+    // Writes have their own share, and critical requests have no limit.
+    expect((await fetchEdge('/v1/passes', { method: 'POST' })).body.error.code).not.toBe('overloaded')
+    for (let i = 0; i < 20; i++) expect((await fetchEdge('/health')).status).toBe(200)
+    release()
+    const ends = (await Promise.all(reading)).map(({ status }) => status)
+    expect(ends.filter((status) => status === 200).length).toBeGreaterThanOrEqual(7)
+    expect(ends.filter((status) => status === 503).length).toBeGreaterThanOrEqual(15)
     lowered.mockRestore()
     waiting.mockRestore()
     const after = await Metrics.read()

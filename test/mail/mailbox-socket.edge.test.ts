@@ -4,15 +4,23 @@
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
 import type { RelayMailbox } from '../../durable-objects/mail/relay-mailbox.ts'
-import { readPass, passFor } from '../support/passes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
 import { fetchEdge } from '../support/edge/request.ts'
+import { passFor, readPass } from '../support/passes.ts'
 import { allows, asOwner, publishes, put } from './http.edge.ts'
 import { letEnd, mailboxObject, onDisk } from './mailbox-objects.edge.ts'
-import { contactPut, idOf, KIB, type MailOwner, newEnvelope, newOwner, publicationOf } from './participants.ts'
+import {
+  contactPut,
+  idOf,
+  KIB,
+  type MailOwner,
+  newEnvelope,
+  newOwner,
+  publicationOf,
+} from './participants.ts'
 import { MailSocket, pathOf } from './socket.edge.ts'
 
 async function openOwner(network?: string): Promise<MailOwner> {

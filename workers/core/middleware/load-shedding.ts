@@ -32,7 +32,8 @@ export function shedEarly(request: Request, env: Env): undefined | Promise<Respo
 async function refuseEarly(request: Request, env: Env, waitMs: number): Promise<Response | undefined> {
   const headers = { ...headersFor(request, env), 'X-Request-Id': crypto.randomUUID() }
   // Preflights have no pass, and answering one costs no more than refusing it.
-  if (request.method === 'OPTIONS' && request.headers.has('Access-Control-Request-Method')) return new Response(null, { status: 204, headers })
+  if (request.method === 'OPTIONS' && request.headers.has('Access-Control-Request-Method'))
+    return new Response(null, { status: 204, headers })
   if (await hasPass(request, env)) return undefined
   counters.refusals.add('code="rate-limited",over="early"')
   const message = `too many requests from this address while the edge is overloaded; try again in ${waitMs} ms`

@@ -11,7 +11,10 @@ export const budgetRoute: Route = {
   summary: 'Lower the total of stored bytes that the budgets count',
   access: 'admin',
   priority: 'critical',
-  body: s.json('The number of bytes that are actually stored. A number above the current total has no effect', Stored),
+  body: s.json(
+    'The number of bytes that are actually stored. A number above the current total has no effect',
+    Stored,
+  ),
   bytesMax: 256,
   responses: { 200: s.json('The new total', Stored) },
   async handler(c) {

@@ -48,7 +48,9 @@ async function metrics(c: EdgeContext): Promise<Response> {
     [['', started]],
   )
   const { bits } = await admissionContext(c.env)
-  page.gauge('waypost_proof_of_work_bits', 'Current difficulty of the proof of work, in bits.', [['', bits(nowMs)]])
+  page.gauge('waypost_proof_of_work_bits', 'Current difficulty of the proof of work, in bits.', [
+    ['', bits(nowMs)],
+  ])
   writeRequests(page)
   writeObjects(page, nowMs)
   if (networks.length > 0) for (const feature of c.get('features')) await feature.metrics?.(c, page, networks)

@@ -9,7 +9,13 @@ import { counters } from '../metrics/counters.ts'
 import { type ErrorStatus, refuse } from '../refusal.ts'
 import * as s from '../schema.ts'
 
-const Pass = s.object({ pass: s.base64url, expiresAt: s.described('When the pass expires, as a Unix timestamp in milliseconds', s.ms) }, 'Pass')
+const Pass = s.object(
+  {
+    pass: s.base64url,
+    expiresAt: s.described('When the pass expires, as a Unix timestamp in milliseconds', s.ms),
+  },
+  'Pass',
+)
 
 const ERRORS: Readonly<Record<AdmissionRefusal, readonly [ErrorStatus, string]>> = {
   malformed: [
