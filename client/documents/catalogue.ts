@@ -52,14 +52,12 @@ const idOf = (name: string) => fromBase64url(name) ?? NO_BYTES
 export async function listCatalogue(documents: OpenDocuments, edgeWaitMs: number): Promise<ListedDocument[]> {
   const items = await readCatalogue(documents, edgeWaitMs)
   return [...items]
-    .map(([id, { name, bytes, openedAtMs }]) => {
-      return {
-        link: formatLink({ id: idOf(id) }),
-        name,
-        bytes,
-        openedAt: new Date(openedAtMs),
-      }
-    })
+    .map(([id, { name, bytes, openedAtMs }]) => ({
+      link: formatLink({ id: idOf(id) }),
+      name,
+      bytes,
+      openedAt: new Date(openedAtMs),
+    }))
     .sort((a, b) => b.openedAt.getTime() - a.openedAt.getTime())
 }
 

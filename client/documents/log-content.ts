@@ -45,7 +45,7 @@ export class LogConnection {
   isOpen = true
   readonly pages = { received: 0, read: 0, beforeStale: 0 }
   readonly #send: (frame: Uint8Array) => void
-  #answer: PromiseWithResolvers<DocumentFrame> | undefined
+  #response: PromiseWithResolvers<DocumentFrame> | undefined
 
   constructor(send: (frame: Uint8Array) => void) {
     this.#send = send
@@ -65,14 +65,14 @@ export class LogConnection {
     if (this.isOpen) this.#send(frame)
   }
 
-  answered(frame: DocumentFrame): void {
+  receiveResult(frame: DocumentFrame): void {
     if (RESULTS[frame.number] === 'stale') this.pages.beforeStale = this.pages.received
-    this.#answer?.resolve(frame)
+    this.#response?.resolve(frame)
   }
 
   close(): void {
     this.isOpen = false
-    this.#answer?.reject(new SyncFailure())
+    this.#response?.reject(new SyncFailure())
   }
 
   /** Uploads the blob only if the edge asks for it. */
@@ -103,9 +103,9 @@ export class LogConnection {
 
   #request(kind: DocumentFrame['kind'], number: number, payload: Uint8Array): Promise<DocumentFrame> {
     this.check()
-    this.#answer = Promise.withResolvers()
+    this.#response = Promise.withResolvers()
     this.#send(documentFrame(kind, number, payload))
-    return this.#answer.promise
+    return this.#response.promise
   }
 }
 

@@ -9,7 +9,7 @@
 
 import { equalBytes, WireError } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { Hash } from '../../protocol/core/crypto/suite.ts'
+import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
 import {
   type DocumentFrame,
@@ -55,16 +55,22 @@ export interface LogSocket {
   close(): void
 }
 
-export interface LogSyncOptions {
-  readonly hash: Hash
+/** What syncing needs from the platform, or from the simulator. */
+export interface SyncPorts {
+  readonly suite: Suite
   readonly time: Time
   /** Returns the current date, which is used to expire invitations. */
   dateMs(): number
+  connect(listener: SocketListener): LogSocket
+  /** Called when one of the application's observers throws, or on an internal error. */
+  failed(error: unknown): void
+}
+
+export interface LogSyncOptions extends SyncPorts {
   readonly schema: number
   readonly membership: Membership
   readonly device: DeviceLog
   readonly adoption: Adoption
-  connect(listener: SocketListener): LogSocket
   /** Returns the content of the Y.Doc that is not in the log yet. */
   difference(): Uint8Array | undefined
   apply(updates: Uint8Array[]): void
@@ -75,7 +81,6 @@ export interface LogSyncOptions {
   /** Called when peers turn out to have sent false roster entries, and again when the edge's roster has been read. */
   conflictChanged(hasConflict: boolean): void
   changed(): void
-  failed(error: unknown): void
 }
 
 /** A membership change that the application is waiting for. */
@@ -120,7 +125,7 @@ export class LogSync {
 
   constructor(options: LogSyncOptions) {
     this.#options = options
-    this.#content = new LogContent(options.hash, options.membership, options.device)
+    this.#content = new LogContent(options.suite.hash, options.membership, options.device)
     this.#tasks = options.membership.openKeys()
   }
 
@@ -239,7 +244,7 @@ export class LogSync {
     const { kind, number, payload } = frame
     if (!connection?.isOpen) return
     if (kind === 'page') connection.pages.received++
-    if (kind === 'result') connection.answered(frame)
+    if (kind === 'result') connection.receiveResult(frame)
     else if (kind === 'page') void this.enqueue(() => this.#read(connection, parsePage(payload)), connection)
     else if (kind === 'denied') void this.enqueue(() => this.#denied(connection, frame), connection)
     else if (kind === 'voteWanted') void this.enqueue(() => this.#vote(connection, number), connection)

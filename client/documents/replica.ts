@@ -10,13 +10,12 @@
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { type DocumentFrame, documentFrame } from '../../protocol/documents/frames.ts'
 import { LIVE_BYTES_MAX, LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
-import { type Alarm, oncePerMicrotask, type Storage, type Time } from '../core/index.ts'
+import { type Alarm, oncePerMicrotask, type Storage } from '../core/index.ts'
 import { Adoption } from './adoption.ts'
 import { DeviceLog } from './device-log.ts'
-import { type LogSocket, LogSync, type SocketListener } from './log-sync.ts'
+import { LogSync, type SyncPorts } from './log-sync.ts'
 import { type DocumentAccess, Membership } from './membership.ts'
 import { PeerSync, type SyncPeer } from './peer-sync.ts'
 import { DocumentPresence, throttle } from './presence.ts'
@@ -25,17 +24,10 @@ import { applyUpdates, attempt, Coverage, mergeInHalves } from './updates.ts'
 /** The average interval between sweep requests, across all clients of a document. */
 const DOCUMENT_SWEEP_MS = 15_000
 
-export interface ReplicaPorts {
-  readonly suite: Suite
-  readonly time: Time
-  /** Returns the current date, which is used to expire invitations. */
-  dateMs(): number
+export interface ReplicaPorts extends SyncPorts {
   readonly storage: Storage
   random(): number
   freeStorage(): Promise<boolean>
-  connect(listener: SocketListener): LogSocket
-  /** Called when one of the application's observers throws, or on an internal error. */
-  failed(error: unknown): void
   dropped(reason: string): void
 }
 
@@ -75,11 +67,8 @@ export class Replica {
   /** Opens the replica with the content stored on this device. Call `log.connect()` to start syncing. */
   static async open(ports: ReplicaPorts, access: DocumentAccess, options: ReplicaOptions): Promise<Replica> {
     const { suite } = ports
-    const device = new DeviceLog({
-      ...ports,
-      name: toBase64url(access.id),
-      tab: toBase64url(suite.random(9)),
-    })
+    const tab = toBase64url(suite.random(9))
+    const device = new DeviceLog({ ...ports, name: toBase64url(access.id), tab })
     const { roster, updates } = await device.load()
     const membership = new Membership(suite, access, device)
     await membership.load(roster, access.creation)
@@ -94,7 +83,7 @@ export class Replica {
     { doc, schema }: ReplicaOptions,
     updates: Uint8Array[],
   ) {
-    const { suite, time, connect, failed } = ports
+    const { time } = ports
     this.doc = doc
     this.device = device
     this.membership = membership
@@ -105,15 +94,11 @@ export class Replica {
     )
     this.presence = new DocumentPresence(doc, time, (state) => this.#sendAwareness(state))
     this.log = new LogSync({
-      hash: suite.hash,
-      time,
-      dateMs: ports.dateMs,
+      ...ports,
       schema,
       membership,
       device,
       adoption: this.#adoption,
-      connect,
-      failed,
       difference: () =>
         this.isDamaged ? undefined : attempt(() => Y.encodeStateAsUpdate(doc, device.coverage.stateVector)),
       apply: (logged) => this.#apply(logged, 'edge'),

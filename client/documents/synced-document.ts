@@ -177,12 +177,9 @@ export class SyncedDocument implements SharedDocument {
     await this.#within(what, task.promise, options).finally(() => log.rosterTasks.delete(task))
   }
 
-  #within(what: string, promise: Promise<void>, limits?: CallOptions): Promise<void> {
-    return within(
-      what,
-      limitsOf(what, limits, this.#host, () => this.#replica),
-      () => promise,
-    )
+  #within(what: string, promise: Promise<void>, options?: CallOptions): Promise<void> {
+    const limits = limitsOf(what, options, this.#host, () => this.#replica)
+    return within(what, limits, () => promise)
   }
 }
 

@@ -18,7 +18,7 @@ const MAIL_DEVICE_CACHE_MS = 60_000
 type Addresses = readonly DeviceAddress[] | undefined
 
 interface Lookup {
-  readonly askedAtMs: number
+  readonly requestedAtMs: number
   readonly addresses: Promise<Addresses>
   /** Whether the peer has several devices. Falls back to the last known answer if this lookup fails. */
   readonly hasSeveral: Promise<boolean>
@@ -56,8 +56,8 @@ export class DeviceDirectory {
 
   #since(peer: PeerId, sinceMs: number): Lookup | undefined {
     const known = this.#lookups.get(peer)
-    if (known === undefined || known.askedAtMs > wallClockMs()) return undefined // The clock may have been set back.
-    return known.askedAtMs > Math.max(sinceMs, wallClockMs() - MAIL_DEVICE_CACHE_MS) ? known : undefined
+    if (known === undefined || known.requestedAtMs > wallClockMs()) return undefined // The clock may have been set back.
+    return known.requestedAtMs > Math.max(sinceMs, wallClockMs() - MAIL_DEVICE_CACHE_MS) ? known : undefined
   }
 
   #lookUp(peer: PeerId): Lookup {
@@ -67,7 +67,7 @@ export class DeviceDirectory {
       lookup.knownAnswer = all === undefined ? await before : all.length > 1
       return lookup.knownAnswer
     })
-    const lookup: Lookup = { askedAtMs: wallClockMs(), addresses, hasSeveral, knownAnswer }
+    const lookup: Lookup = { requestedAtMs: wallClockMs(), addresses, hasSeveral, knownAnswer }
 
     this.#lookups.set(peer, lookup)
     return lookup

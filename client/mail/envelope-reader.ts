@@ -22,17 +22,7 @@ import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
 import { type Storage, wallClockMs } from '../core/index.ts'
 import type { MessageOutlet } from './channel-router.ts'
 import type { MailState } from './state.ts'
-import {
-  type Changes,
-  IN,
-  type InRecord,
-  numbered,
-  numberOf,
-  PART,
-  packIn,
-  partName,
-  unpackIn,
-} from './storage.ts'
+import { type Changes, IN, type InRecord, PART, packIn, partName, unpackIn } from './storage.ts'
 
 const MAIL_PARTIALS_MAX = 16
 /**
@@ -41,7 +31,7 @@ const MAIL_PARTIALS_MAX = 16
  */
 const MAIL_INBOX_MESSAGES_MAX = 1_000
 /** Maximum number of envelopes that are decrypted and stored in one commit. */
-const MAIL_HANDLING_MAX = 64
+const BATCH_ENVELOPES_MAX = 64
 
 interface IncompleteMessage {
   readonly from: string
@@ -126,8 +116,7 @@ class Reassembly {
  */
 const HANDLING_MAX = 64
 
-export interface InboxMessage extends Omit<InRecord, 'from'> {
-  readonly from: PeerId
+export interface InboxMessage extends InRecord {
   /** The number under which the message is stored. */
   readonly order: number
 }
@@ -139,48 +128,32 @@ export interface InboxMessage extends Omit<InRecord, 'from'> {
 export class Inbox {
   /** One queue per priority, starting with the most urgent. */
   readonly #queues: readonly Queue<InboxMessage>[] = PRIORITIES.map(() => new Queue())
-  #waiting = 0
   #handling = 0
-  #bytes = 0
-  #isDraining = false
-
-  get size(): number {
-    return this.#waiting + this.#handling
-  }
-
-  get bytes(): number {
-    return this.#bytes
-  }
+  /** The number and total size of the messages that are queued or being handled. */
+  size = 0
+  bytes = 0
 
   add(messages: readonly InboxMessage[]): void {
     for (const message of messages) {
       this.#queues[PRIORITIES.indexOf(message.priority)]?.push(message)
-      this.#waiting++
-      this.#bytes += message.data.length
+      this.size++
+      this.bytes += message.data.length
     }
   }
 
   /** Delivers messages for as long as `isReady` returns true, and continues each time a delivery settles. */
-  drain(isReady: () => boolean, deliver: (message: InboxMessage) => Promise<unknown> | undefined): void {
-    if (this.#isDraining) return
-    this.#isDraining = true
-    while (this.#handling < HANDLING_MAX && this.#waiting > 0 && isReady()) {
+  drain(isReady: () => boolean, deliver: (message: InboxMessage) => Promise<unknown>): void {
+    while (this.#handling < Math.min(HANDLING_MAX, this.size) && isReady()) {
       const message = this.#queues.find(({ length }) => length > 0)?.shift() as InboxMessage
-      this.#waiting--
       this.#handling++
-      const finish = () => {
-        this.#handling--
-        this.#bytes -= message.data.length
-      }
-      const handled = deliver(message)
       const settled = () => {
-        finish()
+        this.#handling--
+        this.size--
+        this.bytes -= message.data.length
         this.drain(isReady, deliver)
       }
-      if (handled === undefined) finish()
-      else void handled.then(settled, settled)
+      void deliver(message).then(settled, settled)
     }
-    this.#isDraining = false
   }
 }
 
@@ -244,9 +217,9 @@ export class EnvelopeReader {
     const messages: InboxMessage[] = []
     for (const [name, bytes] of await this.#state.storage.list(IN)) {
       const record = unpackIn(bytes)
-      const order = numberOf(IN, name)
+      const order = Number(name.slice(IN.length))
       this.#nextOrder = Math.max(this.#nextOrder, order + 1)
-      if (record !== undefined) messages.push({ ...record, from: record.from as PeerId, order })
+      if (record !== undefined) messages.push({ ...record, order })
     }
     for (const { from, id } of messages) this.#waiting.add(keyOf(from, id))
     this.#inbox.add(messages)
@@ -274,7 +247,6 @@ export class EnvelopeReader {
   }
 
   deliver(): void {
-    if (this.#isClosed) return
     this.#inbox.drain(
       () => !this.#isClosed,
       (message) => {
@@ -297,7 +269,7 @@ export class EnvelopeReader {
   async #readAll(): Promise<void> {
     this.#isReading = true
     while (this.#envelopes.length > 0 && this.#hasRoom && !this.#isClosed) {
-      const envelopes = this.#envelopes.splice(0, MAIL_HANDLING_MAX)
+      const envelopes = this.#envelopes.splice(0, BATCH_ENVELOPES_MAX)
       try {
         await this.#state.exclusively(() => this.#readBatch(envelopes))
       } catch (problem) {
@@ -371,7 +343,7 @@ export class EnvelopeReader {
     if (!this.#state.ids.add(message.from, message.id)) return // The message has already arrived by link or by mail.
     this.#waiting.add(keyOf(message.from, message.id))
     const order = this.#nextOrder++
-    batch.changes.set(numbered(IN, order), packIn(message))
+    batch.changes.set(IN + order, packIn(message))
     batch.messages.push({ ...message, order })
   }
 
@@ -413,7 +385,7 @@ export class EnvelopeReader {
   async #delete(messages: readonly FinishedMessage[]): Promise<void> {
     const changes: Changes = new Map()
     for (const { order, from, id, state } of messages) {
-      changes.set(numbered(IN, order), undefined)
+      changes.set(IN + order, undefined)
       this.#state.addReceipt(from, { id, state }, changes)
     }
     if (!(await this.#commit(changes))) {

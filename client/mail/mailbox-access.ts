@@ -5,6 +5,7 @@ import type { Challenge } from '../../protocol/core/admission/challenge.ts'
 import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
 import { audienceOf } from '../../protocol/core/admission/pass.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -19,6 +20,7 @@ import {
 } from '../../protocol/mail/crypto/put-proof.ts'
 import { needsBundle } from '../../protocol/mail/crypto/session-record.ts'
 import type { Proof } from '../../protocol/mail/frames.ts'
+import { MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
 import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
 import { nowMs, solveChallenge, wallClockMs } from '../core/index.ts'
 import type { MailboxApi, PrekeysAnswer } from './mailbox-api.ts'
@@ -30,12 +32,14 @@ interface KnownChallenge {
   readonly receivedAtMs: number
 }
 
+const keyOf = ({ origin }: MailboxApi, mailbox: DeviceAddress) => `${origin} ${mailbox}`
+
 export class MailboxAccess {
   readonly #state: MailState
   readonly #network: string
   readonly #servers: () => MailServers
-  /** The latest known challenges, keyed by edge and then by mailbox. */
-  readonly #challenges = new WeakMap<MailboxApi, Map<DeviceAddress, KnownChallenge>>()
+  /** The latest challenge of each mailbox, by `keyOf`. */
+  readonly #challenges = new BoundedMap<string, KnownChallenge>(MAIL_PEERS_MAX)
   readonly #closing = new AbortController()
 
   constructor(state: MailState, network: string, servers: () => MailServers) {
@@ -49,7 +53,7 @@ export class MailboxAccess {
   }
 
   forgetChallenge(api: MailboxApi, mailbox: DeviceAddress): void {
-    this.#challengesOf(api).delete(mailbox)
+    this.#challenges.delete(keyOf(api, mailbox))
   }
 
   /**
@@ -69,7 +73,7 @@ export class MailboxAccess {
           return new WaypostError('quota', 'the edge cannot hand out prekeys, because a quota is used up')
         return 'unreachable'
       }
-      this.#challengesOf(api).set(to, { challenge: answer.challenge, receivedAtMs: nowMs() })
+      this.#challenges.set(keyOf(api, to), { challenge: answer.challenge, receivedAtMs: nowMs() })
       if (answer.bundle === undefined) return 'later' // The mailbox is new, and its owner has not published prekeys yet.
       const bundle = await readBundle(this.#state.suite, answer.bundle, sessionRecord.peer, wallClockMs())
       return bundle.kind === 'bundle' ? bundle : invalidPrekeys(splitAddress(to).peer, bundle.reason)
@@ -95,12 +99,6 @@ export class MailboxAccess {
     return solveChallenge(challenge, await proofOfWorkBinding(hash, resource, digest), {
       signal: this.#closing.signal,
     })
-  }
-
-  #challengesOf(api: MailboxApi): Map<DeviceAddress, KnownChallenge> {
-    const challenges = this.#challenges.get(api) ?? new Map<DeviceAddress, KnownChallenge>()
-    this.#challenges.set(api, challenges)
-    return challenges
   }
 
   /**
@@ -129,13 +127,13 @@ export class MailboxAccess {
     api: MailboxApi,
     mailbox: DeviceAddress,
   ): Promise<Challenge | number | 'no-such-mailbox'> {
-    const known = this.#challengesOf(api).get(mailbox)
+    const known = this.#challenges.get(keyOf(api, mailbox))
     if (known !== undefined && nowMs() - known.receivedAtMs < CHALLENGE_LIFETIME_MS / 2)
       return known.challenge
     const answer = await api.getPrekeys(mailbox, 'challenge only')
     if (answer.kind === 'refused')
       return answer.reason === 'no-such-mailbox' ? answer.reason : answer.retryAfterMs
-    this.#challengesOf(api).set(mailbox, { challenge: answer.challenge, receivedAtMs: nowMs() })
+    this.#challenges.set(keyOf(api, mailbox), { challenge: answer.challenge, receivedAtMs: nowMs() })
     return answer.challenge
   }
 }

@@ -9,16 +9,10 @@ import { readStream } from '../../protocol/core/base/read-stream.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { isDenial } from '../../protocol/core/wire/frame-registry.ts'
-import {
-  encodePutRequest,
-  MAIL_REFUSALS,
-  type MailRefusal,
-  type PutRequest,
-} from '../../protocol/mail/frames.ts'
+import { encodePutRequest, MAIL_REFUSALS, type MailRefusal, type PutRequest } from '../../protocol/mail/frames.ts'
 import { MAIL_DEVICES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
 import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
-import type { EdgeAccess, EdgeRequest } from '../core/index.ts'
-import { edgeErrorOf } from '../core/index.ts'
+import { type EdgeAccess, type EdgeRequest, edgeErrorOf } from '../core/index.ts'
 
 /**
  * Maximum size of an HTTP response. The largest valid one, a prekey bundle, is 11 KiB. A larger response is
@@ -131,26 +125,25 @@ export class MailboxApi {
     return valid.slice(0, MAIL_DEVICES_MAX)
   }
 
-  /** Publishes this client's prekeys. Resolves to a description of the problem if that fails. */
-  publishPrekeys(owner: DeviceAddress, publication: Uint8Array): Promise<string | undefined> {
+  /** Publishes this client's prekeys, and rejects if that fails. */
+  publishPrekeys(owner: DeviceAddress, publication: Uint8Array): Promise<void> {
     const headers = { 'Content-Type': 'application/octet-stream' }
     return this.#update(owner, 'prekeys', { headers, body: publication as Uint8Array<ArrayBuffer> })
   }
 
-  /**
-   * Sets the access keys of this client's mailbox. Resolves to a description of the problem if that fails.
-   */
-  setAccessKeys(owner: DeviceAddress, keys: readonly Uint8Array[]): Promise<string | undefined> {
+  /** Sets the access key of this client's mailbox, and rejects if that fails. */
+  setAccessKey(owner: DeviceAddress, key: Uint8Array): Promise<void> {
     const headers = { 'Content-Type': 'application/json' }
-    const body = JSON.stringify({ keys: keys.map(toBase64url), strangers: true })
+    const body = JSON.stringify({ keys: [toBase64url(key)], strangers: true })
     return this.#update(owner, 'access', { headers, body })
   }
 
-  async #update(owner: DeviceAddress, path: string, init: EdgeRequest): Promise<string | undefined> {
+  async #update(owner: DeviceAddress, path: 'prekeys' | 'access', init: EdgeRequest): Promise<void> {
     const answer = await this.#request(owner, path, { ...init, method: 'PUT' })
-    if (answer === undefined) return `${this.origin} did not answer`
-    if (answer.status < 300) return undefined
-    return `${this.origin} answered with status ${answer.status}: ${edgeErrorOf(answer?.body).message ?? 'no reason given'}`
+    const failure = `could not publish the ${path === 'access' ? 'access keys' : path}: ${this.origin}`
+    if (answer === undefined) throw new Error(`${failure} did not answer`)
+    const reason = edgeErrorOf(answer.body).message ?? 'no reason given'
+    if (answer.status >= 300) throw new Error(`${failure} answered with status ${answer.status}: ${reason}`)
   }
 
   /** Returns undefined if the edge does not send a valid response. */

@@ -8,19 +8,12 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { mailSubprotocols } from '../../protocol/mail/frames.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
-import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
-import { MailboxClient } from '../../protocol/mail/mailbox-client.ts'
-import {
-  type Alarm,
-  type EdgeAccess,
-  type FeatureHost,
-  type FeatureSocket,
-  nowMs,
-  setAlarm,
-} from '../core/index.ts'
+import { type ReceivedEnvelope, MailboxClient } from '../../protocol/mail/mailbox-client.ts'
+import { type Alarm, type EdgeAccess, type FeatureHost, type FeatureSocket, nowMs, setAlarm } from '../core/index.ts'
 import { MailboxApi } from './mailbox-api.ts'
 import { PrekeyPublisher } from './prekeys.ts'
 import type { MailState } from './state.ts'
+import { PUBLISHED } from './storage.ts'
 
 /** How often a device that stays connected notifies the edge that it is still in use. */
 const MAIL_DEVICE_REFRESH_MS = 24 * 3_600_000
@@ -54,16 +47,11 @@ export function serversOf(
   return { apis: working.map(apiOf), areAll: configured.every((edge) => working.includes(edge)) }
 }
 
-interface MailboxConnection {
-  readonly socket: FeatureSocket
-  readonly client: MailboxClient
-}
-
 interface Mailbox {
   readonly edge: EdgeAccess
   readonly api: MailboxApi
   /** Set once the mailboxes have been started. */
-  connection?: MailboxConnection
+  connection?: { readonly socket: FeatureSocket; readonly client: MailboxClient }
   readonly prekeys: PrekeyPublisher
   /** Why the mailbox is disconnected, or why its prekeys are not published. */
   problem?: unknown
@@ -103,13 +91,10 @@ export class Mailboxes {
     return serversOf(this.#host.edges, (edge) => this.#at(edge).api)
   }
 
-  makeAccessKey(): Promise<void> {
-    return this.#current.prekeys.makeAccessKey()
-  }
-
   start(): void {
     this.#addMissing()
     this.#isStarted = true
+    this.#refresh()
     this.#refreshTimer = setInterval(() => this.#refresh(), MAIL_DEVICE_REFRESH_MS)
     for (const mailbox of this.#mailboxes.values()) this.#connect(mailbox)
   }
@@ -125,7 +110,7 @@ export class Mailboxes {
   /** Acknowledges envelopes that are now stored on this device, so that the mailboxes delete them. */
   delete(ids: readonly Uint8Array[]): void {
     for (const { connection } of this.#mailboxes.values()) {
-      connection?.client.ack(ids.filter((id) => connection.client.envelopes.holds(id)))
+      connection?.client.ack(ids.filter((id) => connection.client.held.has(toBase64url(id))))
       connection?.client.flush()
     }
   }
@@ -141,13 +126,14 @@ export class Mailboxes {
   }
 
   /**
-   * Sets the access keys again, which keeps this device in the edge's device list. A failure is harmless,
-   * because entries last a month.
+   * Runs at the start and then daily. It erases expired keys, and sets the access key again at each open mailbox, which keeps this device in
+   * the edge's device list. Setting the key may fail without harm, because the list retains a device for a month.
    */
   #refresh(): void {
-    const { address, access } = this.#mailState
+    const { address, accessKey } = this.#mailState
+    this.#mailState.eraseExpiredKeys().catch(this.#host.reportFailure('erasing expired keys'))
     for (const { api, isOpen } of this.#mailboxes.values())
-      if (isOpen && access !== undefined) void api.setAccessKeys(address, access.keys)
+      if (isOpen) api.setAccessKey(address, accessKey).catch(() => {})
   }
 
   get #current(): Mailbox {
@@ -168,11 +154,10 @@ export class Mailboxes {
     const denied = (error: WaypostError) =>
       edge === this.#host.edges.working[0] && this.#listener.denied(error)
     const api = new MailboxApi(edge, denied)
-    const published = edge === configured[0] ? undefined : this.#publishedAt(edge.url, this.#mailState)
+    const published = edge === configured[0] ? undefined : PUBLISHED + toBase64url(utf8(edge.url.href))
     const mailbox: Mailbox = {
       edge,
       api,
-
       prekeys: new PrekeyPublisher(this.#mailState, api, published),
       isConnected: false,
       isOpen: false,
@@ -182,17 +167,6 @@ export class Mailboxes {
     if (this.#isClosed) api.close()
     else if (this.#isStarted) this.#connect(mailbox)
     return mailbox
-  }
-
-  #publishedAt(url: URL, { suite, storage }: MailState) {
-    const name = async () => `published/${toBase64url(await suite.hash.sha256(utf8(url.href)))}`
-    return {
-      get: async () => {
-        const bytes = await storage.get(await name())
-        return bytes && Number(new TextDecoder().decode(bytes))
-      },
-      set: async (hour: number) => storage.commit(new Map([[await name(), utf8(`${hour}`)]])),
-    }
   }
 
   #connect(mailbox: Mailbox): void {

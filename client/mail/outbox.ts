@@ -29,13 +29,21 @@ import {
   saveMessage,
   unreadMessages,
 } from './outbox-message.ts'
-import type { MailState, PeerState } from './state.ts'
-import { type Changes, OUT, type OutRecord, outName, packOut, unpackOut, unreadName } from './storage.ts'
+import type { MailState } from './state.ts'
+import {
+  type Changes,
+  OUT,
+  type OutRecord,
+  outName,
+  type PeerState,
+  packOut,
+  unpackOut,
+  unreadName,
+} from './storage.ts'
 
-/** `isMessage` is false for an envelope that carries only receipts. */
 export interface OutboxListener {
-  mailed(id: string, to: PeerId, isMessage: boolean): void
-  failed(id: string, to: PeerId, isMessage: boolean, why: OutboxFailure, cause: unknown): void
+  mailed(id: string, record: OutRecord): void
+  failed(id: string, record: OutRecord, why: OutboxFailure, cause: unknown): void
   isConnected(peer: PeerId): boolean
   /** An envelope was abandoned, so the receipts that it carried must be sent again. */
   owesReceipts(to: PeerId): void
@@ -106,7 +114,7 @@ export class Outbox {
     return records.flatMap(({ id, record }) => {
       const parts = Array.from({ length: record.parts }, (_, i) => stored.get(outName(id, i)))
       if (parts.every((part) => part !== undefined)) return [[id, { record, parts }] as const]
-      this.#listener.failed(id, record.to as PeerId, record.isMessage, 'broken', undefined)
+      this.#listener.failed(id, record, 'broken', undefined)
       void this.#erase(id, { record, parts: [] })
       return []
     })
@@ -151,22 +159,13 @@ export class Outbox {
    */
   add(
     id: string,
-    record: Omit<OutRecord, 'order' | 'parts' | 'stored' | 'isMessage' | 'addresses' | 'receipts'>,
+    record: Pick<OutRecord, 'to' | 'priority' | 'sentAtMs' | 'expiresAtMs'>,
     parts: readonly Uint8Array[],
     isOnLink: boolean,
   ): void {
     const isMessage = parts.length > 0
-    const order = this.#nextOrder++
-    const whole = {
-      ...record,
-      isMessage,
-      order,
-      parts: parts.length,
-      stored: undefined,
-      addresses: [],
-      receipts: [],
-    }
-    this.#add(id, { record: whole, parts }, { held: isOnLink })
+    const unsealed = { isMessage, parts: parts.length, stored: undefined, addresses: [], receipts: [] }
+    this.#add(id, { record: { ...record, ...unsealed, order: this.#nextOrder++ }, parts }, { held: isOnLink })
   }
 
   dispatch(input: Extract<OutboxInput, { kind: 'release' | 'cancel' | 'networkChanged' | 'ending' }>): void {
@@ -211,15 +210,13 @@ export class Outbox {
         return void this.#put(effect.id, effect.envelope)
       case 'forget':
         return this.#delete(effect.id, effect.persisted)
-      case 'mailed': {
-        const record = this.#messages.get(effect.id)?.record
-        return record && this.#listener.mailed(effect.id, record.to as PeerId, record.isMessage)
-      }
+      case 'mailed':
       case 'failed': {
-        const { id, why } = effect
+        const { id } = effect
         const record = this.#messages.get(id)?.record
-        const cause = this.#problems.get(id)
-        return record && this.#listener.failed(id, record.to as PeerId, record.isMessage, why, cause)
+        if (record === undefined) return
+        if (effect.kind === 'mailed') return this.#listener.mailed(id, record)
+        return this.#listener.failed(id, record, effect.why, this.#problems.get(id))
       }
     }
   }
@@ -256,7 +253,7 @@ export class Outbox {
     await this.#state
       .exclusively(async () => {
         const { record } = message // Read it now, since encryption may have just replaced it.
-        const to = record.to as PeerId
+        const { to } = record
         const changes: Changes = new Map([[OUT + id, undefined]])
         for (let i = 0; i < Math.max(1, record.parts); i++) changes.set(outName(id, i), undefined)
         const isMailed = record.stored === record.parts && !id.endsWith(COPY_SUFFIX)
@@ -294,7 +291,7 @@ export class Outbox {
       if (typeof recipients === 'string')
         return this.#runner.dispatch({ kind: 'unsealed', id, why: recipients })
       const envelopes = await this.#state.exclusively(() =>
-        this.#encryptExclusively(id, record.to as PeerId, recipients),
+        this.#encryptExclusively(id, record.to, recipients),
       )
       if (envelopes !== undefined) this.#runner.dispatch({ kind: 'sealed', id, envelopes })
     } catch (problem) {
@@ -306,15 +303,11 @@ export class Outbox {
    * Returns the devices to encrypt for, with prekeys for those that need a new session. Devices without valid
    * prekeys are skipped.
    */
-  async #recipientsOf({
-    to,
-    isMessage,
-    sentAtMs,
-  }: OutRecord): Promise<Recipients | 'no-mailbox' | 'later' | WaypostError> {
-    const peer = to as PeerId
+  async #recipientsOf(record: OutRecord): Promise<Recipients | 'no-mailbox' | 'later' | WaypostError> {
+    const { to, isMessage, sentAtMs } = record
     const addresses = isMessage
-      ? await this.#devices.addressesOf(peer, sentAtMs)
-      : this.#state.writersOf(peer)
+      ? await this.#devices.addressesOf(to, sentAtMs)
+      : this.#state.devicesWithAccessKey(to)
     if (addresses === undefined) return 'later'
     const recipients: Recipients = new Map()
     let why: 'no-mailbox' | 'later' | WaypostError = 'no-mailbox'
@@ -391,9 +384,9 @@ export class Outbox {
    * work to write to our mailbox.
    */
   #accessKeyFor(to: DeviceAddress, isMessage: boolean): Uint8Array | undefined {
-    const accessKey = this.#state.access?.keys[0]
+    const { accessKey } = this.#state
     const { sessionRecord, sentKey } = this.#state.peer(to)
-    if (accessKey === undefined || (!isMessage && sentKey === undefined)) return undefined
+    if (!isMessage && sentKey === undefined) return undefined
     const hasAnswered = nextKind(sessionRecord, wallClockMs()) !== 'first'
     return hasAnswered && sentKey !== undefined && equalBytes(accessKey, sentKey) ? undefined : accessKey
   }
@@ -407,8 +400,7 @@ export class Outbox {
     const { record } = message
     // Prefer a link for receipts, even if they are already encrypted, because the peer holds back its
     // messages until it has them.
-    const prefersLink = () =>
-      !record.isMessage && index === 0 && this.#listener.isConnected(record.to as PeerId)
+    const prefersLink = () => !record.isMessage && index === 0 && this.#listener.isConnected(record.to)
     if (prefersLink()) return this.#runner.dispatch({ kind: 'cancel', id })
     const device = Math.floor((index * record.addresses.length) / message.parts.length)
     const mailbox = record.addresses[device] ?? record.to

@@ -1,8 +1,8 @@
 // Publishes what other peers need to write to this client's mailbox at one edge: fresh prekeys, and the
 // access keys for its contacts. Both are stored on this device before they are published.
 
+import * as t from '../../protocol/core/base/codec.ts'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
-import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { forgetOldPrekeys, makePrekeys, replenish } from '../../protocol/mail/crypto/prekeys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_PREKEY_ROTATION_MS } from '../../protocol/mail/limits.ts'
 import { MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
@@ -18,12 +18,6 @@ import type { Changes } from './storage.ts'
  */
 const MAIL_REPLENISH_MS = 120_000
 
-/** Remembers which signed prekey an edge was last given, identified by the hour of its creation. */
-export interface PublishedPrekey {
-  get(): Promise<number | undefined>
-  set(hour: number): Promise<void>
-}
-
 interface Publication {
   readonly bytes: Uint8Array
   /** When the publication's signed prekey was created, in hours since 1970. */
@@ -33,29 +27,23 @@ interface Publication {
 export class PrekeyPublisher {
   readonly #state: MailState
   readonly #api: MailboxApi
-  readonly #published: PublishedPrekey | undefined
+  /** The storage key under which we record the creation hour of the signed prekey that this edge has. */
+  readonly #publishedKey: string | undefined
   #busy: Promise<void> = Promise.resolve()
   /** The queued run, if any. It is shared by all callers until it starts. */
   #next: Promise<void> | undefined
   #prekeysLeft = 0
   /** A publication that has been generated but not yet accepted by the edge. */
   #pending: Publication | undefined
-  /** The access keys that the edge has, as far as this run of the client knows. */
-  #accessKeys: readonly Uint8Array[] | undefined
+  /** The access key is published once per run of the client, because someone with a stolen pass may have replaced it. */
+  #hasPublishedAccessKey = false
   #madeAtMs = Number.NEGATIVE_INFINITY
 
-  /** `published` is undefined for the first edge, which always gets the newest prekeys. */
-  constructor(state: MailState, api: MailboxApi, published: PublishedPrekey | undefined) {
+  /** `publishedKey` is undefined for the first edge, which always gets the newest prekeys. */
+  constructor(state: MailState, api: MailboxApi, publishedKey: string | undefined) {
     this.#state = state
     this.#api = api
-    this.#published = published
-  }
-
-  /** Generates the first access key, so that the first outgoing message can include it. */
-  async makeAccessKey(): Promise<void> {
-    await this.#state.exclusively(async () => {
-      if (this.#state.access === undefined) await this.#saveAccess([this.#newKey()])
-    })
+    this.#publishedKey = publishedKey
   }
 
   /**
@@ -66,33 +54,13 @@ export class PrekeyPublisher {
     this.#prekeysLeft = prekeysLeft
     this.#next ??= this.#busy.then(async () => {
       this.#next = undefined
-      await this.#publishAccess()
+      if (!this.#hasPublishedAccessKey)
+        await this.#api.setAccessKey(this.#state.address, this.#state.accessKey)
+      this.#hasPublishedAccessKey = true
       await this.#publishPrekeys(this.#prekeysLeft)
     })
     this.#busy = this.#next.catch(() => {}) // The caller gets the error.
     return this.#next
-  }
-
-  #newKey(): Uint8Array {
-    return this.#state.suite.random(SIZES.hash)
-  }
-
-  async #saveAccess(keys: readonly Uint8Array[]): Promise<void> {
-    const changes: Changes = new Map()
-    this.#state.setAccess({ keys, madeAtMs: wallClockMs() }, changes)
-    await this.#state.storage.commit(changes)
-  }
-
-  /**
-   * The access keys are published once per run of the client, because someone with a stolen pass may have
-   * replaced them.
-   */
-  async #publishAccess(): Promise<void> {
-    const { access, address } = this.#state
-    if (access === undefined || this.#accessKeys === access.keys) return
-    const problem = await this.#api.setAccessKeys(address, access.keys)
-    if (problem !== undefined) throw new Error(`could not publish the access keys: ${problem}`)
-    this.#accessKeys = access.keys
   }
 
   async #publishPrekeys(prekeysLeft: number): Promise<void> {
@@ -101,15 +69,18 @@ export class PrekeyPublisher {
     this.#pending = (await this.#state.exclusively(() => this.#makePrekeys(prekeysLeft))) ?? this.#pending
     const pending = this.#pending
     if (pending === undefined) return
-    const problem = await this.#api.publishPrekeys(this.#state.address, pending.bytes)
-    if (problem !== undefined) throw new Error(`could not publish the prekeys: ${problem}`)
+    await this.#api.publishPrekeys(this.#state.address, pending.bytes)
     this.#pending = undefined
-    await this.#published?.set(pending.hour).catch(() => {}) // The next run publishes again.
+    if (this.#publishedKey === undefined) return
+    // If this commit fails, the prekeys are simply published again.
+    await this.#state.storage
+      .commit(new Map([[this.#publishedKey, t.encode(t.u32, pending.hour)]]))
+      .catch(() => {})
   }
 
   /** Generates a publication, or returns undefined if the edge has enough fresh prekeys. */
   async #makePrekeys(prekeysLeft: number): Promise<Publication | undefined> {
-    const { suite, me } = this.#state
+    const { suite, me, storage } = this.#state
     const dateMs = wallClockMs()
     const known = forgetOldPrekeys(this.#state.prekeys, dateMs)
     const newest = known.signed[0]
@@ -117,7 +88,9 @@ export class PrekeyPublisher {
     // A prekey dated in the future was generated while the clock was wrong, and no sender would accept it.
     const isFresh = ageMs < MAIL_PREKEY_ROTATION_MS && ageMs > -MAIL_CLOCK_SKEW_MS
     if (isFresh && this.#pending !== undefined) return undefined
-    const isPublished = this.#published === undefined || (await this.#published.get()) === newest?.madeHour
+    const published = this.#publishedKey === undefined ? undefined : await storage.get(this.#publishedKey)
+    const isPublished =
+      this.#publishedKey === undefined || (published && t.tryDecode(t.u32, published)) === newest?.madeHour
     const areEnough = prekeysLeft > MAILBOX_PREKEYS_LOW || nowMs() - this.#madeAtMs < MAIL_REPLENISH_MS
     if (isFresh && isPublished && areEnough) return undefined
     const made = await (isFresh
@@ -125,7 +98,7 @@ export class PrekeyPublisher {
       : makePrekeys(suite, me, dateMs, known))
     const changes: Changes = new Map()
     this.#state.setPrekeys(made.prekeys, changes)
-    await this.#state.storage.commit(changes).catch((problem: unknown) => {
+    await storage.commit(changes).catch((problem: unknown) => {
       // Roll back, or the next attempt would find fresh keys in memory and publish nothing.
       this.#state.setPrekeys(known, new Map())
       throw problem

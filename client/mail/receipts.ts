@@ -2,10 +2,9 @@
 // included in the next message to that peer, or mailed on their own after two seconds.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { encodeContent, type MailReceipt } from '../../protocol/mail/envelope-content.ts'
+import { encodeContent } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_RECEIPT_DELAY_MS, MAIL_RECEIPTS_MAX } from '../../protocol/mail/limits.ts'
 import type { MailState } from './state.ts'
-import type { Changes } from './storage.ts'
 
 export interface ReceiptSender {
   /** Resolves when the peer has received the content. Returns undefined if there is no link to the peer. */
@@ -60,12 +59,12 @@ export class Receipts {
     const sent = this.#sender.sendByLink(to, encodeContent({ receipts }))
     if (sent === undefined) {
       // A peer that never gave us an access key has no open mailbox, or does not want to receive mail.
-      if (byMail && this.#state.writersOf(to).length > 0) this.#sender.sendByMail(to)
+      if (byMail && this.#state.devicesWithAccessKey(to).length > 0) this.#sender.sendByMail(to)
       return
     }
     this.#sending.add(to)
     void sent
-      .then(() => this.#remove(to, receipts))
+      .then(() => this.#state.update((changes) => this.#state.removeReceipts(to, receipts, changes)))
       .finally(() => this.#sending.delete(to))
       .then(
         () => this.sendRest(to),
@@ -77,13 +76,5 @@ export class Receipts {
     this.#isClosed = true
     for (const timer of this.#timers.values()) clearTimeout(timer)
     this.#timers.clear()
-  }
-
-  #remove(to: PeerId, receipts: readonly MailReceipt[]): Promise<void> {
-    return this.#state.exclusively(async () => {
-      const changes: Changes = new Map()
-      this.#state.removeReceipts(to, receipts, changes)
-      await this.#state.storage.commit(changes)
-    })
   }
 }

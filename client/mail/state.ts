@@ -3,37 +3,32 @@
 // that a session's state never forks.
 
 import { concat, equalBytes } from '../../protocol/core/base/bytes.ts'
+import * as t from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { PEER_ID_BYTES, type PeerId, parsePeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { NO_PREKEYS, type Prekeys } from '../../protocol/mail/crypto/prekeys.ts'
+import { forgetOldPrekeys, NO_PREKEYS, PREKEYS, type Prekeys } from '../../protocol/mail/crypto/prekeys.ts'
 import {
-  packPrekeys,
-  packSessionRecord,
-  unpackPrekeys,
-  unpackSessionRecord,
-} from '../../protocol/mail/crypto/serialization.ts'
-import { newSessionRecord, type SessionRecord } from '../../protocol/mail/crypto/session-record.ts'
+  forgetOldKeys,
+  newSessionRecord,
+  type SessionRecord,
+} from '../../protocol/mail/crypto/session-record.ts'
 import { type MailReceipt, MESSAGE_ID_BYTES } from '../../protocol/mail/envelope-content.ts'
-import { MAIL_DEVICES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
+import { ACCESS_KEY_BYTES, MAIL_DEVICES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
 import { type DeviceAddress, deviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
 import { type FeatureHost, type Storage, wallClockMs } from '../core/index.ts'
 import {
-  ACCESS,
-  type AccessRecord,
+  ACCESS_KEY,
   type Changes,
   DEVICE,
   IDS,
-  numbered,
-  numberOf,
+  OWN_PREKEYS,
   PEER,
-  PREKEYS,
-  packAccess,
+  type PeerState,
   packPeer,
   packReceipts,
   RECEIPTS,
-  unpackAccess,
   unpackPeer,
   unpackReceipts,
 } from './storage.ts'
@@ -51,7 +46,7 @@ const MAIL_IDS_REMEMBERED = 32_768
 
 /** Number of leading bytes of the sender's PeerId that are stored. Matching another peer's 96-bit prefix is infeasible. */
 const SENDER_BYTES = 12
-const ENTRY_BYTES = SENDER_BYTES + MESSAGE_ID_BYTES
+const BLOCK = t.list(t.bytes(SENDER_BYTES + MESSAGE_ID_BYTES))
 /** Number of ids per storage block. Each commit rewrites the newest block, which is at most 7 KiB. */
 const BLOCK_ENTRIES = 256
 const BLOCKS_MAX = MAIL_IDS_REMEMBERED / BLOCK_ENTRIES
@@ -69,10 +64,8 @@ class MessageIds {
   static async restore(storage: Storage): Promise<MessageIds> {
     const ids = new MessageIds()
     for (const [name, bytes] of await storage.list(IDS)) {
-      const number = numberOf(IDS, name)
-      const entries: Uint8Array[] = []
-      for (let at = 0; at + ENTRY_BYTES <= bytes.length; at += ENTRY_BYTES)
-        entries.push(bytes.slice(at, at + ENTRY_BYTES))
+      const number = Number(name.slice(IDS.length))
+      const entries = [...(t.tryDecode(BLOCK, bytes) ?? [])]
       ids.#blocks.set(number, entries)
       ids.#newest = Math.max(ids.#newest, number)
       for (const entry of entries) ids.#known.add(toBase64url(entry))
@@ -100,21 +93,20 @@ class MessageIds {
 
   /** Adds new ids to a commit, and deletes the oldest. */
   save(changes: Changes): void {
-    for (const number of this.#unsaved)
-      changes.set(numbered(IDS, number), concat(this.#blocks.get(number) ?? []))
+    for (const number of this.#unsaved) changes.set(IDS + number, concat(this.#blocks.get(number) ?? []))
     this.#unsaved.clear()
     for (const [number, entries] of this.#blocks) {
       if (number > this.#newest - BLOCKS_MAX) continue
       for (const entry of entries) this.#known.delete(toBase64url(entry))
       this.#blocks.delete(number)
-      changes.set(numbered(IDS, number), undefined)
+      changes.set(IDS + number, undefined)
     }
   }
 
   /** Call this when a commit has failed, so that the next one includes its ids again. */
   unsaved(changes: Changes): void {
     for (const [name, value] of changes)
-      if (name.startsWith(IDS) && value !== undefined) this.#unsaved.add(numberOf(IDS, name))
+      if (name.startsWith(IDS) && value !== undefined) this.#unsaved.add(Number(name.slice(IDS.length)))
   }
 }
 
@@ -136,44 +128,45 @@ export async function openDeviceId({ storage, suite }: FeatureHost): Promise<Uin
   }
 }
 
-export interface PeerState {
-  readonly sessionRecord: SessionRecord
-  /** The peer's access key, with which we can write to it without a proof of work. */
-  readonly accessKey: Uint8Array | undefined
-  /** The access key to our own mailbox that we last sent to the peer. */
-  readonly sentKey: Uint8Array | undefined
-}
-
 export class MailState {
   readonly suite: Suite
   readonly me: Identity
   readonly storage: Storage
   readonly ids: MessageIds
   readonly device: Uint8Array
+  /** The key with which our contacts can write to our mailbox without a proof of work. */
+  readonly accessKey: Uint8Array
   readonly #peers = new Map<DeviceAddress, PeerState>()
   readonly #receipts = new Map<PeerId, readonly MailReceipt[]>()
   #prekeys: Prekeys = NO_PREKEYS
-  #access: AccessRecord | undefined
   #queue: Promise<unknown> = Promise.resolve()
 
-  private constructor(suite: Suite, me: Identity, storage: Storage, ids: MessageIds, device: Uint8Array) {
-    this.device = device
-    this.suite = suite
-    this.me = me
-    this.storage = storage
-    this.ids = ids
+  private constructor(opened: Pick<MailState, 'suite' | 'me' | 'storage' | 'ids' | 'device' | 'accessKey'>) {
+    this.suite = opened.suite
+    this.me = opened.me
+    this.storage = opened.storage
+    this.ids = opened.ids
+    this.device = opened.device
+    this.accessKey = opened.accessKey
   }
 
   static async open(suite: Suite, me: Identity, storage: Storage, device: Uint8Array): Promise<MailState> {
-    const state = new MailState(suite, me, storage, await MessageIds.restore(storage), device)
-    const [prekeys, access] = [await storage.get(PREKEYS), await storage.get(ACCESS)]
-    state.#prekeys = (prekeys && unpackPrekeys(prekeys)) ?? NO_PREKEYS
-    state.#access = access && unpackAccess(access)
+    const storedKey = await storage.get(ACCESS_KEY)
+    const accessKey = storedKey ?? suite.random(ACCESS_KEY_BYTES)
+    if (storedKey === undefined) await storage.commit(new Map([[ACCESS_KEY, accessKey]]))
+    const state = new MailState({
+      suite,
+      me,
+      storage,
+      device,
+      accessKey,
+      ids: await MessageIds.restore(storage),
+    })
+    const prekeys = await storage.get(OWN_PREKEYS)
+    state.#prekeys = (prekeys && t.tryDecode(PREKEYS, prekeys)) ?? NO_PREKEYS
     for (const [name, bytes] of await storage.list(PEER)) {
-      const record = unpackPeer(bytes)
-      const sessionRecord = record && unpackSessionRecord(record.sessionRecord)
-      if (record === undefined || sessionRecord === undefined) continue
-      state.#peers.set(name.slice(PEER.length), { ...record, sessionRecord })
+      const peer = unpackPeer(bytes)
+      if (peer !== undefined) state.#peers.set(name.slice(PEER.length), peer)
     }
     for (const [name, bytes] of await storage.list(RECEIPTS))
       state.#receipts.set(name.slice(RECEIPTS.length) as PeerId, unpackReceipts(bytes) ?? [])
@@ -188,6 +181,28 @@ export class MailState {
     const done = this.#queue.then(work)
     this.#queue = done.catch(() => {}) // The caller gets the error.
     return done
+  }
+
+  /** Runs `change` exclusively, and then commits the changes that it made, if there are any. */
+  update(change: (changes: Changes) => void): Promise<void> {
+    return this.exclusively(async () => {
+      const changes: Changes = new Map()
+      change(changes)
+      if (changes.size > 0) await this.storage.commit(changes)
+    })
+  }
+
+  /** Erases the prekeys and message keys that have expired, so that a thief of this device cannot decrypt old envelopes with them. */
+  eraseExpiredKeys(): Promise<void> {
+    return this.update((changes) => {
+      this.setPrekeys(forgetOldPrekeys(this.#prekeys, wallClockMs()), changes)
+      for (const [address, peer] of this.#peers) {
+        const erased = { ...peer, sessionRecord: forgetOldKeys(peer.sessionRecord, wallClockMs()) }
+        if (erased.sessionRecord === peer.sessionRecord) continue
+        this.#peers.set(address, erased) // Unlike `setPeer`, this does not mark the peer as recently used.
+        changes.set(PEER + address, packPeer(erased))
+      }
+    })
   }
 
   /**
@@ -216,11 +231,11 @@ export class MailState {
    * Returns the peer's most recently used devices that have given us an access key. Receipts are sent to
    * these.
    */
-  writersOf(peer: PeerId): readonly DeviceAddress[] {
-    const writers = [...this.#peers].filter(
+  devicesWithAccessKey(peer: PeerId): readonly DeviceAddress[] {
+    const devices = [...this.#peers].filter(
       ([id, { accessKey }]) => accessKey !== undefined && id.startsWith(peer),
     )
-    return writers.slice(-MAIL_DEVICES_MAX).map(([id]) => id)
+    return devices.slice(-MAIL_DEVICES_MAX).map(([id]) => id)
   }
 
   /** Most recently used first. */
@@ -252,17 +267,14 @@ export class MailState {
   setPeer(id: DeviceAddress, peer: PeerState, changes: Changes): void {
     this.#peers.delete(id) // Moves the peer to the end, as the most recently used.
     this.#peers.set(id, peer)
-    changes.set(PEER + id, packPeer({ ...peer, sessionRecord: packSessionRecord(peer.sessionRecord) }))
+    changes.set(PEER + id, packPeer(peer))
   }
 
   /** Forgets the peer's access key, because its mailbox refused it. */
-  async forgetAccessKey(id: DeviceAddress): Promise<void> {
-    await this.exclusively(async () => {
+  forgetAccessKey(id: DeviceAddress): Promise<void> {
+    return this.update((changes) => {
       const peer = this.#peers.get(id)
-      if (peer?.accessKey === undefined) return
-      const changes: Changes = new Map()
-      this.setPeer(id, { ...peer, accessKey: undefined }, changes)
-      await this.storage.commit(changes)
+      if (peer?.accessKey !== undefined) this.setPeer(id, { ...peer, accessKey: undefined }, changes)
     })
   }
 
@@ -271,11 +283,9 @@ export class MailState {
    * another peer.
    */
   saveAccessKey(id: DeviceAddress, accessKey: Uint8Array): Promise<void> {
-    return this.exclusively(async () => {
-      if (!this.#peers.has(id) && this.#peers.size >= MAIL_PEERS_MAX) return
-      const changes: Changes = new Map()
-      this.setPeer(id, { ...this.peer(id), accessKey }, changes)
-      await this.storage.commit(changes)
+    return this.update((changes) => {
+      if (this.#peers.has(id) || this.#peers.size < MAIL_PEERS_MAX)
+        this.setPeer(id, { ...this.peer(id), accessKey }, changes)
     })
   }
 
@@ -292,16 +302,7 @@ export class MailState {
   setPrekeys(prekeys: Prekeys, changes: Changes): void {
     if (prekeys === this.#prekeys) return
     this.#prekeys = prekeys
-    changes.set(PREKEYS, packPrekeys(prekeys))
-  }
-
-  get access(): AccessRecord | undefined {
-    return this.#access
-  }
-
-  setAccess(access: AccessRecord, changes: Changes): void {
-    this.#access = access
-    changes.set(ACCESS, packAccess(access))
+    changes.set(OWN_PREKEYS, t.encode(PREKEYS, prekeys))
   }
 
   // ---- receipts that are still to be sent ------------------------------------------------------------------------

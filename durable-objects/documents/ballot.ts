@@ -30,7 +30,7 @@ interface Round {
 export interface Voter {
   readonly address: number
   /** The last round in which this socket was asked to vote. A socket votes at most once per round. */
-  asked?: string
+  requestedRound?: string
   hasVoted?: boolean
 }
 
@@ -73,23 +73,23 @@ export class Ballot {
     return nowMs < (this.#awaited?.untilMs ?? 0)
   }
 
-  mayAsk(voter: Voter, slot: RosterSlot, nowMs: number): boolean {
-    if (this.wasAsked(voter)) return false
+  mayRequestVote(voter: Voter, slot: RosterSlot, nowMs: number): boolean {
+    if (this.#wasRequested(voter)) return false
     return this.#maySelfConfirm(slot, nowMs) || !this.#votes.some(({ signer }) => signer === slot.number)
   }
 
-  asked(voter: Voter, nowMs: number): void {
-    voter.asked = this.#name
+  noteRequested(voter: Voter, nowMs: number): void {
+    voter.requestedRound = this.#name
     voter.hasVoted = false
     this.#awaited = { address: voter.address, untilMs: nowMs + VOTE_TIMEOUT_MS }
   }
 
-  wasAsked({ asked }: Voter): boolean {
-    return this.#round !== undefined && asked === this.#name
+  #wasRequested({ requestedRound }: Voter): boolean {
+    return this.#round !== undefined && requestedRound === this.#name
   }
 
   mayVote(voter: Voter): boolean {
-    return this.wasAsked(voter) && !voter.hasVoted
+    return this.#wasRequested(voter) && !voter.hasVoted
   }
 
   left({ address }: Voter): void {

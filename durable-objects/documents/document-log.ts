@@ -11,17 +11,14 @@ import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
 import { DOCUMENT_HEADERS, parseDocumentFrame, parseRead } from '../../protocol/documents/frames.ts'
-import {
-  DOCUMENT_BYTES_MAX,
-  DOCUMENT_CHECKPOINT_ENTRIES,
-  DOCUMENT_IDLE_MS,
-} from '../../protocol/documents/limits.ts'
+import { DOCUMENT_BYTES_MAX, DOCUMENT_CHECKPOINT_ENTRIES, DOCUMENT_IDLE_MS } from '../../protocol/documents/limits.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { suite } from '../core/native-suite.ts'
 import { BUSY, LeasedSockets, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { type LogClient, LogServer, type SocketRecord } from './log-server.ts'
+import { type Given, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 
 /** Large enough for the largest possible removal. A larger frame closes the socket with `too-large`. */
 const DOCUMENT_FRAME_BYTES_MAX = 640 * KIB
@@ -44,11 +41,9 @@ const DOCUMENT_COST = { request: 4, append: 20, live: 1, perByte: 1 / (32 * KIB)
 /** A sweep closes sockets that have not pinged for this long, which also removes their awareness states. */
 const DOCUMENT_SILENCE_MS = 30_000
 
-interface LogSettings extends SocketSettings, BookkeeperEnv {
-  readonly DOCUMENT_BYTES_MAX?: string | number
-  readonly DOCUMENT_CHECKPOINT_ENTRIES?: string | number
-  readonly DOCUMENT_IDLE_MS?: string | number
-}
+const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_CHECKPOINT_ENTRIES, DOCUMENT_IDLE_MS }
+
+interface LogSettings extends SocketSettings, BookkeeperEnv, Given<typeof SETTINGS> {}
 
 const EXPIRY = 'expiresAtMs'
 
@@ -132,15 +127,12 @@ export class DocumentLog extends SocketObject<LogSettings> {
   }
 
   #load(): LogServer {
-    const { env } = this
+    const settings = readSettings(SETTINGS, this.env)
     return new LogServer({
       rows: this.ctx.storage.kv,
       suite,
-      bytesMax: DOCUMENT_BYTES_MAX.read('DOCUMENT_BYTES_MAX', env.DOCUMENT_BYTES_MAX),
-      checkpointEntries: DOCUMENT_CHECKPOINT_ENTRIES.read(
-        'DOCUMENT_CHECKPOINT_ENTRIES',
-        env.DOCUMENT_CHECKPOINT_ENTRIES,
-      ),
+      bytesMax: settings.DOCUMENT_BYTES_MAX,
+      checkpointEntries: settings.DOCUMENT_CHECKPOINT_ENTRIES,
       nowMs: () => Date.now(),
       random: Math.random,
       used: ({ payer }) => {

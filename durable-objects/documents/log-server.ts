@@ -113,7 +113,7 @@ export class LogServer {
         if (!(error instanceof WireError)) throw error
         client.close('malformed')
       }
-      this.#askForVote()
+      this.#requestVote()
     })
     this.#requests = done.catch(() => {})
     return done
@@ -135,18 +135,18 @@ export class LogServer {
   }
 
   async #request(client: LogClient, { kind, number, payload }: DocumentFrame): Promise<void> {
-    const answer = (result: RequestResult, bytes?: Uint8Array) =>
+    const respond = (result: RequestResult, bytes?: Uint8Array) =>
       client.send(documentFrame('result', RESULTS.indexOf(result), bytes))
     switch (kind) {
       case 'read':
         return this.#read(client, parseRead(payload))
       case 'append':
-        return answer(await this.#append(client, payload, number).catch(asQuotaResult))
+        return respond(await this.#append(client, payload, number).catch(asQuotaResult))
       case 'upload':
-        return answer(this.#upload(client, number, payload))
+        return respond(this.#upload(client, number, payload))
       case 'download': {
         const part = this.#memberOf(client) && this.log.blobPart(number, new Reader(payload).u32())
-        return answer(part ? 'ok' : 'stale', part)
+        return respond(part ? 'ok' : 'stale', part)
       }
       default:
         return client.close('unexpected')
@@ -306,7 +306,7 @@ export class LogServer {
     return 'ok'
   }
 
-  #askForVote(): void {
+  #requestVote(): void {
     const { log } = this
     const nowMs = this.#options.nowMs()
     const isLong = log.head.seq - log.checkpoint.seq >= this.#options.checkpointEntries
@@ -315,11 +315,11 @@ export class LogServer {
     if (seq === undefined || this.#ballot.isWaiting(nowMs)) return
     const candidates = [...this.clients].filter((client) => {
       const slot = client.record.isCurrent && !(client.denied() & DENIED.send) && this.#memberOf(client)
-      return slot && this.#ballot.mayAsk(client.record, slot, nowMs)
+      return slot && this.#ballot.mayRequestVote(client.record, slot, nowMs)
     })
     const chosen = candidates[Math.floor(this.#options.random() * candidates.length)]
     if (chosen === undefined) return
-    this.#ballot.asked(chosen.record, nowMs)
+    this.#ballot.noteRequested(chosen.record, nowMs)
     chosen.save()
     chosen.send(documentFrame('voteWanted', seq))
   }

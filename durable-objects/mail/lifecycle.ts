@@ -14,7 +14,7 @@ import type { Alarm } from '../core/alarm.ts'
 import type { MetricsReporter } from '../core/metrics-reporter.ts'
 
 /** The time of the owner's last connection is stored only to this precision, because each update costs a row write. */
-const MAILBOX_VISIT_PRECISION_MS = 7 * 24 * 3_600_000
+const EXPIRY_PRECISION_MS = 7 * 24 * 3_600_000
 
 const DEVICES_KEY = 'devices'
 /** A device's last-seen time is only rewritten after this long, to save row writes. */
@@ -59,7 +59,7 @@ export class MailboxExpiry {
    * Records that the owner has connected. Postponing the expiry is charged to the storage budget, so that one address cannot keep any
    * number of mailboxes alive for free. The first expiry is included in the cost of the mailbox.
    */
-  noteVisit(budget: Budget, payer: Payer): void {
+  noteOwnerSeen(budget: Budget, payer: Payer): void {
     const storedMs = this.#ctx.storage.kv.get<number>(EXPIRY_KEY) ?? Number.POSITIVE_INFINITY
     if (payer === undefined || storedMs >= Date.now() + MAILBOX_ABANDONED_MS) return void this.#postpone()
     this.#ctx.waitUntil(budget.tryToPay(payer, ownerCost(1)).then((isPaid) => isPaid && this.#postpone()))
@@ -70,7 +70,7 @@ export class MailboxExpiry {
     const { kv } = this.#ctx.storage
     const storedMs = kv.get<number>(EXPIRY_KEY) ?? 0
     if (storedMs >= Date.now() + MAILBOX_ABANDONED_MS) return storedMs
-    const atMs = Date.now() + MAILBOX_ABANDONED_MS + MAILBOX_VISIT_PRECISION_MS
+    const atMs = Date.now() + MAILBOX_ABANDONED_MS + EXPIRY_PRECISION_MS
     kv.put(EXPIRY_KEY, atMs)
     this.#alarm.noLaterThan(atMs)
     return atMs
@@ -87,7 +87,7 @@ export class MailboxExpiry {
     await this.#ctx.blockConcurrencyWhile(async () => {
       const isReleased = async () => !(await this.#isNeeded()) && this.#reporter.remove().then(() => true)
       if (await isReleased().catch(() => false)) await erase()
-      else this.#alarm.noLaterThan(Date.now() + MAILBOX_VISIT_PRECISION_MS)
+      else this.#alarm.noLaterThan(Date.now() + EXPIRY_PRECISION_MS)
     })
   }
 

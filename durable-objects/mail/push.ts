@@ -94,7 +94,7 @@ export class Pusher {
     const { origin } = new URL(endpoint)
     if (secret === undefined || !isPushService(services, origin)) return undefined
     const key = await vapidKey(crypto.subtle as unknown as VapidSubtle, secret)
-    const answer = await fetch(endpoint, {
+    const response = await fetch(endpoint, {
       method: 'POST',
       // The push service replaces an undelivered push that has the same topic.
       headers: {
@@ -106,7 +106,7 @@ export class Pusher {
       redirect: 'manual',
       signal: AbortSignal.timeout(PUSH_TIMEOUT_MS),
     })
-    await answer.body?.cancel()
-    return answer.status
+    await response.body?.cancel()
+    return response.status
   }
 }

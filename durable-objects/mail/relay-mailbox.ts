@@ -8,76 +8,37 @@
 // disk.
 
 import type { PassSecrets } from '../../protocol/core/admission/keys.ts'
-import { DropCounts } from '../../protocol/core/base/drops.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
-import { memoized } from '../../protocol/core/edge/settings/setting-types.ts'
-import {
-  KEEP_ALIVE_MS,
-  TOKEN_COST,
-  TOKENS_BURST,
-  TOKENS_PER_SECOND,
-} from '../../protocol/core/room/server/limits.ts'
+import { KEEP_ALIVE_MS, TOKEN_COST, TOKENS_BURST, TOKENS_PER_SECOND } from '../../protocol/core/room/server/limits.ts'
 import { messagesOf } from '../../protocol/core/wire/batch.ts'
 import { FRAME, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
-import {
-  envelopeCost,
-  NEW_DEVICE_COST,
-  NEW_MAILBOX_COST,
-  ownerCost,
-  publicationCost,
-  RELEASED_BYTES_MIN,
-} from '../../protocol/mail/cost.ts'
-import {
-  encodeMail,
-  HELLO_HEADER,
-  helloOf,
-  tryDecodeMail,
-  tryDecodePutRequest,
-} from '../../protocol/mail/frames.ts'
-import { MAILBOX_SETTINGS, type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
-import { mailboxGauges } from '../../protocol/mail/mailbox/counters.ts'
+import { envelopeCost, NEW_DEVICE_COST, NEW_MAILBOX_COST, ownerCost, publicationCost, RELEASED_BYTES_MIN } from '../../protocol/mail/cost.ts'
+import { encodeMail, HELLO_HEADER, helloOf, tryDecodeMail, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
+import { type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
 import { type MailboxAddress, parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
-import { MAILBOX_FRAME_BYTES_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { MAILBOX_FRAME_BYTES_MAX, MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
 import { MailboxMachine } from '../../protocol/mail/mailbox/machine.ts'
 import { refused } from '../../protocol/mail/mailbox/put-limits.ts'
-import type {
-  AccessRules,
-  MailboxInput,
-  Page,
-  PrekeyDraw,
-  PutOutcome,
-} from '../../protocol/mail/mailbox/types.ts'
+import type { AccessRules, MailboxInput, Page, PrekeyDraw, PutOutcome } from '../../protocol/mail/mailbox/types.ts'
 import type { Subscription } from '../../protocol/mail/push.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 import { renewedPassFrame } from '../core/pass-renewal.ts'
-import {
-  BAD_REQUEST,
-  BUSY,
-  LeasedSockets,
-  SocketObject,
-  type SocketSettings,
-  type Upgrade,
-} from '../core/sockets.ts'
+import { BAD_REQUEST, BUSY, LeasedSockets, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
 import { sendTo } from '../core/websocket.ts'
-import {
-  MailboxExpiry,
-  type MailboxNamespace,
-  SEEN_PRECISION_MS,
-  storeDevice,
-  storedDevices,
-} from './lifecycle.ts'
-import { isRepeated, PrekeyDraws } from './prekeys.ts'
+import { MailboxExpiry, type MailboxNamespace, SEEN_PRECISION_MS, storeDevice, storedDevices } from './lifecycle.ts'
 import { ProofVerifier } from './proof-verifier.ts'
 import { Pusher, type PushSettings } from './push.ts'
-import { MailboxTables, SqliteEnvelopeStore, SqliteOwnerStore } from './sqlite-store.ts'
+import { SqliteEnvelopeStore, SqliteOwnerStore, mailboxTables } from './sqlite-store.ts'
+import { splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
+import { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
 
 interface MailboxEnv
   extends MailboxSettings,
@@ -88,8 +49,6 @@ interface MailboxEnv
     BookkeeperEnv {
   readonly MAILBOXES: MailboxNamespace
 }
-
-const configOf = memoized(Object.keys(MAILBOX_SETTINGS) as (keyof MailboxSettings)[], mailboxConfig)
 
 /** The attachment of the owner's socket. */
 interface OwnerState {
@@ -122,42 +81,39 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** Holds at most one socket, which is the owner's. */
   protected readonly sockets: LeasedSockets<OwnerState>
   readonly #mailbox: MailboxAddress | undefined
-  readonly #tables: MailboxTables
+  readonly #tables = mailboxTables(this.ctx.storage)
   readonly #expiry: MailboxExpiry
-  readonly #owner: SqliteOwnerStore
-  readonly #alarm: Alarm
+  readonly #owner = new SqliteOwnerStore(this.#tables, this.ctx.storage.kv)
+  readonly #alarm = new Alarm(this.ctx, this.#tables.read() !== undefined)
   readonly #proofs: ProofVerifier
-  readonly #prekeys: PrekeyDraws
+  readonly #prekeys = new PrekeyDispenser(this.#owner)
   readonly #reporter: MetricsReporter
   readonly #budget = new Budget(this.env, Date.now)
   readonly #pusher = new Pusher(this.ctx, this.env)
-  readonly #drops = new DropCounts()
   #loadedMachine: MailboxMachine | undefined
   #payingToOpen: Promise<void> | undefined
   #verifying = 0
   #storeFailures = 0
   /** The latest storage error. A put rethrows it if it was caused by a Cloudflare quota. */
   #storeError: unknown
-  #reportedEvents = 0
+  #reportedChanges = 0
 
   constructor(ctx: DurableObjectState, env: MailboxEnv) {
     super(ctx, env)
     this.#mailbox = parseMailboxName(ctx.id.name)
-    this.#tables = new MailboxTables(ctx.storage)
-    this.#owner = new SqliteOwnerStore(this.#tables)
-    this.#alarm = new Alarm(ctx, this.#tables.exist)
     this.sockets = new LeasedSockets(ctx, env, {
       version: 1,
       silenceMs: 3 * KEEP_ALIVE_MS,
       onClose: (socket) => this.#ownerLeft(this.sockets.tagsOf(socket).payer),
     })
-    this.#prekeys = new PrekeyDraws(ctx.storage, this.#owner, (frame) => this.#sendToOwner([frame]))
     const source = {
       kind: 'mailbox',
       network: this.#mailbox?.network ?? '',
       name: ctx.id.name ?? '',
     } as const
-    this.#reporter = new MetricsReporter(env, source, () => ({ gauges: this.#gauges() }))
+    this.#reporter = new MetricsReporter(env, source, () => ({
+      gauges: this.#owner.opened ? this.#machine.gauges(Date.now()) : undefined,
+    }))
     this.#expiry = new MailboxExpiry(ctx, this.#alarm, env.MAILBOXES, this.#reporter)
     this.#proofs = new ProofVerifier(env, this.#mailbox?.id ?? new Uint8Array(SIZES.hash))
   }
@@ -181,8 +137,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     } as const
     this.#sendToOwner([encodeMail(ready)])
     this.#pusher.ownerConnected()
-    const cursor = hello.cursor.length === 0 ? undefined : hello.cursor
-    this.#receive({ kind: 'hello', window: { envelopes: hello.envelopes, bytes: hello.bytes }, cursor })
+    this.#receive({ kind: 'hello', window: hello, cursor: hello.cursor })
     return undefined
   }
 
@@ -204,7 +159,6 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     } else if (wantsPass) this.ctx.waitUntil(this.#renewPass(socket))
     else if (frame?.kind !== 'ack') {
       const code = isTooLarge ? 'too-large' : frame === undefined ? 'malformed' : 'unexpected'
-      this.#drops.count(code)
       this.sockets.noteDropped(socket, code)
       sendTo(socket, encode({ kind: 'refusal', code, refusedType: bytes[0] ?? 0, retryAfterMs: 0 }))
     }
@@ -242,7 +196,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       })
       .finally(() => this.#verifying--)
     if (typeof proven === 'string') {
-      this.#machine.counters.noteRefused(proven)
+      this.#machine.countRefusal(proven)
       this.#reporter.changed(payer)
       return { outcome: refused(proven) }
     }
@@ -260,7 +214,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   page(cursor: Uint8Array | undefined, limit: number, payer?: Payer): Page | undefined {
-    if (this.#owner.opened) this.#expiry.noteVisit(this.#budget, payer)
+    if (this.#owner.opened) this.#expiry.noteOwnerSeen(this.#budget, payer)
     const page = this.#machine.page(cursor, limit, Date.now())
     this.#reportChanges()
     return page
@@ -279,13 +233,16 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** Stores prekeys whose signature the Worker has verified. Publishing the same keys again has no effect. */
   async publish(publication: Uint8Array, payer?: Payer): Promise<number> {
     await this.#open(payer)
-    if (isRepeated(this.#owner, publication)) return this.#owner.oneTimeLeft
+    const split = splitPublication(publication)
+    if (split === undefined) throw new TypeError('the publication of prekeys is malformed')
+    if (this.#prekeys.isNewest(split)) return this.#owner.oneTimeLeft
     const { kv } = this.ctx.storage
     const paidBytes = kv.get<number>(PAID_PREKEYS_KEY) ?? 0
     const cost = publicationCost(publication.length, paidBytes)
     await this.#budget.pay(payer, cost)
     if (payer !== undefined && cost.bytes > 0) kv.put(PAID_PREKEYS_KEY, paidBytes + cost.bytes)
-    return this.#prekeys.publish(publication)
+    this.#prekeys.publish(split)
+    return this.#owner.oneTimeLeft
   }
 
   opened(): boolean {
@@ -293,7 +250,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   draw(request: PrekeyDraw) {
-    return this.#owner.opened ? this.#prekeys.draw(request) : undefined
+    if (!this.#owner.opened) return undefined
+    const result = this.#prekeys.draw(request, Date.now())
+    const left = this.#owner.oneTimeLeft
+    if (result.oneTime && left <= MAILBOX_PREKEYS_LOW)
+      this.#sendToOwner([encodeMail({ kind: 'prekeysLeft', left })])
+    return result
   }
 
   /**
@@ -338,12 +300,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   /** Called by the health route and by tests. Writes nothing. */
   probe() {
-    return {
-      opened: this.#owner.opened,
-      sockets: this.sockets.all.size,
-      storeFailures: this.#storeFailures,
-      drops: this.#drops.all(),
-    }
+    return { opened: this.#owner.opened, sockets: this.sockets.all.size, storeFailures: this.#storeFailures }
   }
 
   // ---- internal ------------------------------------------------------------------------------
@@ -352,7 +309,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   get #machine(): MailboxMachine {
     if (this.#loadedMachine !== undefined) return this.#loadedMachine
     const store = new SqliteEnvelopeStore(this.#tables)
-    this.#loadedMachine = new MailboxMachine(store, configOf(this.env), randomIncarnation())
+    this.#loadedMachine = new MailboxMachine(store, mailboxConfig(this.env), randomIncarnation())
     for (const { state } of this.sockets.all.values()) this.#receive({ kind: 'resumed', state })
     return this.#loadedMachine
   }
@@ -360,7 +317,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** After hibernation, an old socket's close event can arrive when the owner has already reconnected. */
   #ownerLeft(payer: Payer): void {
     if (this.sockets.all.size > 0) return
-    this.#expiry.noteVisit(this.#budget, payer)
+    this.#expiry.noteOwnerSeen(this.#budget, payer)
     if (this.#loadedMachine !== undefined) this.#receive({ kind: 'ownerLeft' })
   }
 
@@ -412,14 +369,9 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   /** Reports stored and deleted envelopes to the metrics service. The cost of these reports is included in the cost of each envelope. */
   #reportChanges(): void {
-    const { events } = this.#machine.counters
-    if (events !== this.#reportedEvents) this.#reporter.changed(undefined)
-    this.#reportedEvents = events
-  }
-
-  #gauges() {
-    if (!this.#owner.opened) return undefined
-    return mailboxGauges(this.#machine.counters.all(), this.#machine.stats(Date.now()))
+    const { changes } = this.#machine
+    if (changes !== this.#reportedChanges) this.#reporter.changed(undefined)
+    this.#reportedChanges = changes
   }
 
   /** Creates the mailbox if it does not exist. Only the creation is charged to the payer. */
@@ -431,7 +383,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
         this.#payingToOpen = undefined
       })
     }
-    this.#expiry.noteVisit(this.#budget, payer)
+    this.#expiry.noteOwnerSeen(this.#budget, payer)
     if (this.#owner.opened) return
     this.#owner.open()
     this.#reporter.changed(undefined)

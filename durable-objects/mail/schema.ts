@@ -14,12 +14,12 @@ import { bytes } from '../core/tables.ts'
  * updated counters are stored in it for free. New envelopes reuse empty rows first.
  */
 export const envelopes = sqliteTable('envelopes', {
-  place: integer().primaryKey(),
+  rowId: integer().primaryKey(),
   /**
    * The revision of `counts`, or 0 if the row has none. The row with the highest revision has the current
    * counters.
    */
-  counted: integer().notNull(),
+  revision: integer().notNull(),
   /** The mailbox's counters, as JSON. */
   counts: text().notNull(),
   /** The envelope's id. In an unused row, this column and the next two are empty. */

@@ -14,17 +14,21 @@ export const ZERO_HASH: Uint8Array = new Uint8Array(SIZES.hash)
 export type EntryKind = (typeof KINDS)[number]
 export type DocumentRole = (typeof ROLES)[number]
 
-export interface EntryFields {
-  readonly kind: EntryKind
-  readonly schema: number
-  /** How many roster entries the signer had seen. */
-  readonly version: number
-  /** The number of the signer's slot in the roster. */
-  readonly signer: number
-  /** The hash of the previous roster entry or, in an edit, of the signer's previous edit. */
-  readonly previous: Uint8Array
-  readonly body: Uint8Array
-}
+const CONTENT = t.prefixed(
+  FORMAT,
+  t.record({
+    kind: t.oneOf(...KINDS),
+    schema: t.u16,
+    /** How many roster entries the signer had seen. */
+    version: t.u16,
+    /** The number of the signer's slot in the roster. */
+    signer: t.u16,
+    /** The hash of the previous roster entry or, in an edit, of the signer's previous edit. */
+    previous: t.bytes(SIZES.hash),
+    body: t.rest,
+  }),
+)
+export type EntryFields = t.Infer<typeof CONTENT>
 
 export interface LogEntry extends EntryFields {
   readonly content: Uint8Array
@@ -35,19 +39,10 @@ export interface LogEntry extends EntryFields {
 
 export const isEdit = ({ kind }: EntryFields) => kind === 'edit' || kind === 'largeEdit'
 
-const CONTENT = t.record({
-  format: t.u8,
-  kind: t.oneOf(...KINDS),
-  schema: t.u16,
-  version: t.u16,
-  signer: t.u16,
-  previous: t.bytes(SIZES.hash),
-  body: t.rest,
-})
 const SIGNED = t.record({ signature: t.sized(t.rest), content: t.rest })
 
 export function entryContent(fields: EntryFields): Uint8Array {
-  return t.encode(CONTENT, { ...fields, format: FORMAT }, 40 + fields.body.length)
+  return t.encode(CONTENT, fields, 40 + fields.body.length)
 }
 
 export function encodeLogEntry(entry: Pick<LogEntry, 'signature' | 'content'>): Uint8Array {
@@ -65,17 +60,16 @@ export function parseLogEntry(bytes: Uint8Array): Omit<LogEntry, 'hash'> {
   return { ...t.decode(CONTENT, signed.content), ...signed }
 }
 
+const hash = t.bytes(SIZES.hash)
+
 /** A position in a log. The digest is a running hash of all entries up to `seq`. */
-export interface LogPosition {
-  readonly seq: number
-  readonly digest: Uint8Array
-}
+const POSITION = t.record({ seq: t.u32, digest: hash })
+export type LogPosition = t.Infer<typeof POSITION>
 
 export const LOG_START: LogPosition = { seq: 0, digest: ZERO_HASH }
 
-const hash = t.bytes(SIZES.hash)
 const BLOB_NAME = t.record({ hash, length: t.u32 })
-const VOTE = t.record({ blob: BLOB_NAME, position: t.record({ seq: t.u32, digest: hash }) })
+const VOTE = t.record({ blob: BLOB_NAME, position: POSITION })
 
 /** Identifies a blob, which holds data that is too large for an entry. */
 export type BlobName = t.Infer<typeof BLOB_NAME>

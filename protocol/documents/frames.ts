@@ -1,6 +1,5 @@
 // The frames of a document's socket. Each consists of a 1-byte type, a 4-byte number and a payload.
 
-import { Writer } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import { NO_BYTES } from '../core/base/units.ts'
 import { SIZES } from '../core/crypto/suite.ts'
@@ -74,44 +73,33 @@ export type ReadRequest = t.Infer<typeof READ>
 export const readFrame = (request: ReadRequest) => documentFrame('read', 0, t.encode(READ, request))
 export const parseRead = (payload: Uint8Array) => t.decode(READ, payload)
 
-export interface LogPage {
-  /** If false, the client must send another `read`. */
-  readonly isLast: boolean
-  /** True if the client's log is not a prefix of the edge's, so the client must replace it. */
-  readonly isRestart: boolean
-  /** The version of the edge's roster. `rosterHash` is the hash of its last entry. */
-  readonly version: number
-  readonly rosterHash: Uint8Array
-  /** The sequence number that precedes the first of `entries`. */
-  readonly after: number
-  /** Roster entries that the client lacks. */
-  readonly roster: readonly Uint8Array[]
-  /** The two votes of the checkpoint, if the client lacks it. */
-  readonly votes: readonly Uint8Array[]
-  readonly entries: readonly Uint8Array[]
-}
-
 const entries = t.list(t.sized(t.rest, t.u32), { count: t.u16 })
 const PAGE = t.extensible(
   t.record({
     flags: t.u8,
+    /** The version of the edge's roster. `rosterHash` is the hash of its last entry. */
     version: t.u16,
     rosterHash: hash,
+    /** The sequence number that precedes the first of `entries`. */
     after: t.u32,
+    /** Roster entries that the client lacks. */
     roster: entries,
+    /** The two votes of the checkpoint, if the client lacks it. */
     votes: entries,
     entries,
   }),
 )
 
+export interface LogPage extends Omit<t.Infer<typeof PAGE>, 'flags'> {
+  /** If false, the client must send another `read`. */
+  readonly isLast: boolean
+  /** True if the client's log is not a prefix of the edge's, so the client must replace it. */
+  readonly isRestart: boolean
+}
+
 export function pageFrame(page: LogPage) {
   const flags = (page.isLast ? 1 : 0) | (page.isRestart ? 2 : 0)
-  const size = [page.roster, page.votes, page.entries]
-    .flat()
-    .reduce((sum, { length }) => sum + 4 + length, 64)
-  const to = new Writer(size).u8(TYPES.page).u32(0)
-  PAGE.write({ ...page, flags }, to)
-  return to.done()
+  return documentFrame('page', 0, t.encode(PAGE, { ...page, flags }))
 }
 
 export function parsePage(payload: Uint8Array): LogPage {

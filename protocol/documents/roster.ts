@@ -171,11 +171,11 @@ export class DocumentRoster {
 
   /** Discards the entries after this version, but never the creation entry or a removal. Returns true if any were discarded. */
   rewind(version: number): boolean {
-    const kept = Math.max(version, 1, this.epochs.at(-1)?.since ?? 0)
-    if (kept >= this.version) return false
-    this.entries.length = kept
-    this.slots.length = this.slots.findLastIndex(({ since }) => since <= kept) + 1
-    for (const slot of this.slots) if (slot.until > kept) slot.until = Number.POSITIVE_INFINITY
+    const length = Math.max(version, 1, this.epochs.at(-1)?.since ?? 0)
+    if (length >= this.version) return false
+    this.entries.length = length
+    this.slots.length = this.slots.findLastIndex(({ since }) => since <= length) + 1
+    for (const slot of this.slots) if (slot.until > length) slot.until = Number.POSITIVE_INFINITY
     return true
   }
 

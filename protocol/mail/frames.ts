@@ -39,7 +39,7 @@ export type MailRefusal = (typeof MAIL_REFUSALS)[number]
 export const priorityCodec = t.oneOf(...PRIORITIES)
 const envelopeId = t.bytes(ENVELOPE_ID_BYTES)
 
-const FRAME = t.union(
+export const MAIL_CODEC = t.union(
   {
     /** Sent by the owner in the upgrade request, with its flow control window and a cursor. An empty cursor starts from the beginning. */
     hello: { version: t.u8, envelopes: t.u32, bytes: t.u32, cursor: t.rest },
@@ -60,7 +60,7 @@ const FRAME = t.union(
   },
   { numbers: MAIL_FRAME },
 )
-export type MailFrame = t.Infer<typeof FRAME>
+export type MailFrame = t.Infer<typeof MAIL_CODEC>
 export type HelloFrame = Extract<MailFrame, { kind: 'hello' }>
 export type EnvelopeFrame = Extract<MailFrame, { kind: 'envelope' }>
 
@@ -81,12 +81,15 @@ export type PutRequest = t.Infer<typeof PUT_REQUEST>
 const FIELDS_BYTES_MAX = 160
 
 export function encodeMail(frame: MailFrame): Uint8Array<ArrayBuffer> {
-  return t.encode(FRAME, frame, frame.kind === 'envelope' ? FIELDS_BYTES_MAX + frame.envelope.length : 32)
+  return t.encode(
+    MAIL_CODEC,
+    frame,
+    frame.kind === 'envelope' ? FIELDS_BYTES_MAX + frame.envelope.length : 32,
+  )
 }
 
-/** Throws a WireError if the frame is malformed. Its byte fields are views of `bytes`. */
-export const decodeMail = (bytes: Uint8Array) => t.decode(FRAME, bytes)
-export const tryDecodeMail = (bytes: Uint8Array) => t.tryDecode(FRAME, bytes)
+/** Returns undefined if the frame is malformed. Its byte fields are views of `bytes`. */
+export const tryDecodeMail = (bytes: Uint8Array) => t.tryDecode(MAIL_CODEC, bytes)
 
 export function encodePutRequest(request: PutRequest): Uint8Array<ArrayBuffer> {
   return t.encode(PUT_REQUEST, request, FIELDS_BYTES_MAX + request.envelope.length)

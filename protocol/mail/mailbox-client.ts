@@ -10,19 +10,15 @@
 // 3. The number and size of held envelopes are limited, even if the mailbox ignores the window. Envelopes beyond
 //    the limit are dropped, and the client reconnects to get them again once it has room.
 
+import { BoundedMap } from '../core/base/bounded-map.ts'
 import * as t from '../core/base/codec.ts'
 import type { DropReason } from '../core/base/drops.ts'
-import { toBase64url } from '../core/base/encoding.ts'
+import { fromBase64url, toBase64url } from '../core/base/encoding.ts'
 import { framesOf } from '../core/wire/batch.ts'
 import { WIRE_VERSION } from '../core/wire/frame-registry.ts'
 import { encode, type Frame, tryDecode } from '../core/wire/frames.ts'
 import { type EnvelopeFrame, encodeMail, type HelloFrame, type MailFrame, tryDecodeMail } from './frames.ts'
-import {
-  MAILBOX_ACK_IDS_MAX,
-  MAILBOX_FRAME_BYTES_MAX,
-  MAILBOX_WINDOW_BYTES,
-  MAILBOX_WINDOW_ENVELOPES,
-} from './mailbox/limits.ts'
+import { DEFAULT_WINDOW, MAILBOX_ACK_IDS_MAX, MAILBOX_FRAME_BYTES_MAX } from './mailbox/limits.ts'
 import type { Window } from './mailbox/types.ts'
 
 /**
@@ -50,10 +46,27 @@ export interface MailboxListener {
   dropped(reason: DropReason): void
 }
 
-const DEFAULT_WINDOW: Window = { envelopes: MAILBOX_WINDOW_ENVELOPES, bytes: MAILBOX_WINDOW_BYTES }
+/**
+ * Maximum amount of unacknowledged envelopes that a client holds, as a multiple of its window. More than one window is needed
+ * because after a reconnect the mailbox resends the envelopes in flight, possibly after more urgent ones. Further envelopes are
+ * dropped as `over-window` and requested again later.
+ */
+export const MAILBOX_HELD_WINDOWS = 2
+/**
+ * How many acknowledged ids a client remembers (about 500 KB). `ack` frames get no reply, so a broken socket can lose a whole
+ * window's acknowledgements and cause redelivery. An envelope whose id has been forgotten is passed to the host again.
+ */
+export const MAILBOX_ACKED_IDS_MAX = 4_096
 
 export class MailboxClient {
-  readonly envelopes: EnvelopeStates
+  /** The sizes of the envelopes that were passed to the host but not acknowledged, keyed by their ids in base64url. */
+  readonly held = new Map<string, number>()
+  #heldBytes = 0
+  /** The ids of recently acknowledged envelopes, in case an acknowledgement is lost. */
+  readonly #acked = new BoundedMap<string, true>(MAILBOX_ACKED_IDS_MAX, (_, key) =>
+    this.#unsentAcks.delete(key),
+  )
+  readonly #unsentAcks = new Set<string>()
   readonly #socket: MailboxSocket
   readonly #listener: MailboxListener
   readonly #window: Window
@@ -61,7 +74,6 @@ export class MailboxClient {
   #hasMissed = false
 
   constructor(socket: MailboxSocket, listener: MailboxListener, window = DEFAULT_WINDOW) {
-    this.envelopes = new EnvelopeStates(window)
     this.#socket = socket
     this.#listener = listener
     this.#window = window
@@ -94,15 +106,20 @@ export class MailboxClient {
   /** Queues acknowledgements for envelopes that the host has stored. `flush` sends them. */
   ack(ids: readonly Uint8Array[]): void {
     for (const id of ids) {
-      this.envelopes.ack(id)
-      if (this.envelopes.unsentAcks >= MAILBOX_ACK_IDS_MAX) this.#sendAcks()
+      const key = toBase64url(id)
+      this.#heldBytes -= this.held.get(key) ?? 0
+      this.held.delete(key)
+      this.#acked.set(key, true)
+      this.#unsentAcks.add(key)
+      if (this.#unsentAcks.size >= MAILBOX_ACK_IDS_MAX) this.#sendAcks()
     }
   }
 
   /** Sends the queued acknowledgements, and reconnects if there is room again for envelopes that were dropped. */
   flush(): void {
     this.#sendAcks()
-    if (this.#hasMissed && this.envelopes.hasRoom && this.#socket.isAccepted) this.#socket.reconnect()
+    const hasRoom = this.held.size <= this.#window.envelopes && this.#heldBytes <= this.#window.bytes
+    if (this.#hasMissed && hasRoom && this.#socket.isAccepted) this.#socket.reconnect()
   }
 
   #receiveFrame(frame: MailFrame | Frame, fresh: ReceivedEnvelope[]): void {
@@ -117,114 +134,30 @@ export class MailboxClient {
     if (frame.kind !== 'envelope') return this.#listener.dropped('unexpected')
 
     const { id, priority, hour, envelope } = frame
-    const state = this.envelopes.put(id, envelope.length)
-    this.#hasMissed ||= state === 'full'
-    if (state === 'fresh') fresh.push({ id, priority, hour, envelope })
-    else this.#listener.dropped(state === 'full' ? 'over-window' : 'duplicate')
+    const key = toBase64url(id)
+    if (this.#acked.has(key)) this.#unsentAcks.add(key)
+    if (this.#acked.has(key) || this.held.has(key)) return this.#listener.dropped('duplicate')
+    if (!this.#canHold(envelope.length)) {
+      this.#hasMissed = true
+      return this.#listener.dropped('over-window')
+    }
+    this.held.set(key, envelope.length)
+    this.#heldBytes += envelope.length
+    fresh.push({ id, priority, hour, envelope })
+  }
+
+  /** Like the mailbox, this allows an oversized envelope if it is the only one. */
+  #canHold(bytes: number): boolean {
+    if (this.held.size === 0) return true
+    if (this.held.size >= this.#window.envelopes * MAILBOX_HELD_WINDOWS) return false
+    return this.#heldBytes + bytes <= this.#window.bytes * MAILBOX_HELD_WINDOWS
   }
 
   #sendAcks(): void {
-    while (this.#socket.isAccepted && this.envelopes.unsentAcks > 0)
-      this.#socket.send(encodeMail({ kind: 'ack', ids: this.envelopes.takeUnsentAcks() }))
-  }
-}
-
-/**
- * Maximum amount of unacknowledged envelopes that a client holds, as a multiple of its window. More than one window is needed
- * because after a reconnect the mailbox resends the envelopes in flight, possibly after more urgent ones. Further envelopes are
- * dropped as `over-window` and requested again later.
- */
-export const MAILBOX_HELD_WINDOWS = 2
-/**
- * How many acknowledged ids a client remembers (about 500 KB). `ack` frames get no reply, so a broken socket can lose a whole
- * window's acknowledgements and cause redelivery. An envelope whose id has been forgotten is passed to the host again.
- */
-export const MAILBOX_ACKED_IDS_MAX = 4_096
-
-/**
- * Tracks received envelopes by id. An envelope is held until the host acknowledges it, and its id is remembered
- * afterwards in case the acknowledgement is lost.
- */
-class EnvelopeStates {
-  readonly #window: Window
-  /** Sizes of the envelopes that were passed to the host but not acknowledged. */
-  readonly #held = new Map<string, number>()
-  #heldBytes = 0
-  /** The last acknowledged ids, oldest first. They are copies, because a view would keep the whole message in memory. */
-  readonly #acked = new Map<string, Uint8Array>()
-  /** Acknowledgements that have not been sent yet. */
-  readonly #unsentAcks = new Map<string, Uint8Array>()
-
-  constructor(window: Window) {
-    this.#window = window
-  }
-
-  get heldEnvelopes(): number {
-    return this.#held.size
-  }
-
-  get heldBytes(): number {
-    return this.#heldBytes
-  }
-
-  /** True if there is room for another full window. */
-  get hasRoom(): boolean {
-    const { envelopes, bytes } = this.#window
-    return this.#held.size <= envelopes && this.#heldBytes <= bytes
-  }
-
-  holds(id: Uint8Array): boolean {
-    return this.#held.has(toBase64url(id))
-  }
-
-  get unsentAcks(): number {
-    return this.#unsentAcks.size
-  }
-
-  /**
-   * Returns `fresh` if the envelope is new and is now held, `known` if it is a duplicate, and `full` if there is
-   * no room for it.
-   */
-  put(id: Uint8Array, bytes: number): 'fresh' | 'known' | 'full' {
-    const key = toBase64url(id)
-    if (this.#held.has(key)) return 'known'
-    const acked = this.#acked.get(key)
-    if (acked !== undefined) {
-      this.#unsentAcks.set(key, acked)
-      return 'known'
+    while (this.#socket.isAccepted && this.#unsentAcks.size > 0) {
+      const keys = [...this.#unsentAcks].slice(0, MAILBOX_ACK_IDS_MAX)
+      for (const key of keys) this.#unsentAcks.delete(key)
+      this.#socket.send(encodeMail({ kind: 'ack', ids: keys.map((key) => fromBase64url(key) as Uint8Array) }))
     }
-    const { envelopes, bytes: windowBytes } = this.#window
-    // Like the mailbox, allow an oversized envelope if it is the only one.
-    const alone = this.#held.size === 0
-    const tooMany = this.#held.size >= envelopes * MAILBOX_HELD_WINDOWS
-    if (!alone && (tooMany || this.#heldBytes + bytes > windowBytes * MAILBOX_HELD_WINDOWS)) return 'full'
-    this.#held.set(key, bytes)
-    this.#heldBytes += bytes
-    return 'fresh'
-  }
-
-  ack(id: Uint8Array): void {
-    const key = toBase64url(id)
-    this.#heldBytes -= this.#held.get(key) ?? 0
-    this.#held.delete(key)
-    const own = id.slice()
-    this.#acked.delete(key) // Moves the id to the end.
-    this.#acked.set(key, own)
-    this.#unsentAcks.set(key, own)
-    if (this.#acked.size <= MAILBOX_ACKED_IDS_MAX) return
-    const [oldest] = this.#acked.keys() as MapIterator<string> & [string]
-    this.#acked.delete(oldest)
-    this.#unsentAcks.delete(oldest)
-  }
-
-  /** Returns the next ids to acknowledge, as many as fit into a frame. */
-  takeUnsentAcks(): Uint8Array[] {
-    const acks: Uint8Array[] = []
-    for (const [key, id] of this.#unsentAcks) {
-      if (acks.length === MAILBOX_ACK_IDS_MAX) break
-      acks.push(id)
-      this.#unsentAcks.delete(key)
-    }
-    return acks
   }
 }

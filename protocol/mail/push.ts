@@ -21,8 +21,8 @@ export const PUSH_SETTINGS = {
     'Comma-separated origins of the push services that the edge may call',
     SERVICES,
     'must be a comma-separated list of origins, such as https://push.example or https://*.push.example',
-    (given) => {
-      const origins = given.split(',').map((origin) => origin.trim())
+    (value) => {
+      const origins = value.split(',').map((origin) => origin.trim())
       return origins.every((origin) => isOrigin(origin.replace('//*.', '//'))) ? origins : undefined
     },
   ),

@@ -158,7 +158,7 @@ function successRate({ delivered, failed }: Pick<Evidence, 'delivered' | 'failed
   return delivered + failed < SUCCESS_MESSAGES_MIN ? null : delivered / (delivered + failed)
 }
 
-/** `sum` adds up the gauges of all mailboxes (`mailboxGauges` in protocol/mail/mailbox/counters.ts). */
+/** `sum` adds up the gauges of all mailboxes (`gauges` in protocol/mail/mailbox/machine.ts). */
 export function queueStatsOf(sum: Metrics, nowMs: number) {
   const flowOf = (priority?: Priority) => ({
     depth: countOf(sum, 'depth', priority),

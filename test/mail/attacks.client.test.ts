@@ -17,7 +17,7 @@ import {
   MAIL_PEERS_MAX,
   MAIL_RECEIPT_DELAY_MS,
 } from '../../protocol/mail/limits.ts'
-import { MAILBOX_WINDOW_BYTES } from '../../protocol/mail/mailbox/limits.ts'
+import { DEFAULT_WINDOW } from '../../protocol/mail/mailbox/limits.ts'
 import { MAILBOX_HELD_WINDOWS } from '../../protocol/mail/mailbox-client.ts'
 import { openClient } from '../support/clients.ts'
 import { reportOf } from '../support/report.ts'
@@ -28,7 +28,7 @@ import { anIdentity, edge, opens } from './hostile-setup.ts'
 import { newEnvelope, newOwner } from './participants.ts'
 
 /** Number of maximum-size envelopes that an honest mailbox sends before it waits for an acknowledgement. */
-const WINDOW_ENVELOPES = MAILBOX_WINDOW_BYTES / MAIL_ENVELOPE_BYTES_MAX
+const WINDOW_ENVELOPES = DEFAULT_WINDOW.bytes / MAIL_ENVELOPE_BYTES_MAX
 
 const timers = new Set<ReturnType<typeof setInterval>>()
 afterEach(() => {

@@ -26,6 +26,12 @@ const AT_ONCE = 8
  */
 const messageMs = (clients: number) => Math.max(400, clients * 20)
 const mailMs = (clients: number) => Math.max(1_500, clients * 100)
+/**
+ * Maximum number of mailed messages that a client has waiting for confirmation. Without this limit, a busy machine builds up a backlog in
+ * which every `send()` times out, and those messages would not be checked.
+ */
+const UNCONFIRMED_MAIL_MAX = 2
+const MAIL_MS_MAX = 90_000
 const OPEN_MS_MAX = 300_000
 const BACK_MS_MAX = 60_000
 const RETURN_MS_MAX = 150_000
@@ -55,7 +61,11 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
   const people = await arrive([first.url, second.url], clients, directory)
   print(`${clients} clients are exchanging messages in ${Math.ceil(clients / PER_ROOM)} rooms`)
   const talk = new Talk(people)
-  await sleep(4_000)
+  const expectMail = async (when: string) => {
+    if (!(await talk.confirmsMail())) faults.push(`not all clients could send mail ${when}`)
+  }
+  await expectMail('to a stranger')
+  await expectMail('before the first kill')
   const backMs: number[] = []
   const returnMs: number[] = []
   for (let kill = 0; kill < kills; kill++) {
@@ -69,7 +79,7 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
     if (!(await until(() => people.every(isBack), BACK_MS_MAX)))
       faults.push(`${people.filter((person) => !isBack(person)).length} clients were not back in time`)
     backMs.push(...people.map(({ talksAtMs }) => talksAtMs - killedMs))
-    await sleep(3_000)
+    await expectMail('while the first edge was down')
     await first.up()
     const upMs = performance.now()
     const hasReturned = ({ waypost, room }: Person) =>
@@ -78,10 +88,10 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
       faults.push(`${people.filter((person) => !hasReturned(person)).length} clients did not return in time`)
     returnMs.push(performance.now() - upMs)
     print(`killed ${kill + 1} times; back within ${Math.round(Math.max(...backMs))} ms`)
-    await sleep(2_000)
+    await expectMail('after the first edge returned')
   }
   await talk.end()
-  const { lost, twice } = await talk.judge()
+  const { lost, twice } = await talk.verify()
   if (lost.length > 0) faults.push(`${lost.length} acknowledged messages were lost, such as ${lost[0]}`)
   if (twice.length > 0) faults.push(`${twice.length} messages were received twice, such as ${twice[0]}`)
   await Promise.all(people.map(({ waypost }) => waypost.close()))
@@ -114,6 +124,8 @@ class Talk {
   readonly #people: readonly Person[]
   readonly #sent: Sent[] = []
   readonly #going: Promise<void>[]
+  /** For each client, when it sent the latest message that a mailbox has confirmed. */
+  readonly #mailedAtMs = new Map<Person, number>()
   #over = false
 
   constructor(people: readonly Person[]) {
@@ -125,17 +137,23 @@ class Talk {
       const stranger = people[(i + PER_ROOM) % people.length] as Person
       return [
         this.#speak(person, neighbour, 'm', messageMs(people.length)),
-        this.#speak(person, stranger, 'l', mailMs(people.length)),
+        this.#speak(person, stranger, 'l', mailMs(people.length), UNCONFIRMED_MAIL_MAX),
       ]
     })
   }
 
-  async #speak(from: Person, to: Person, kind: string, pauseMs: number): Promise<void> {
+  async #speak(
+    from: Person,
+    to: Person,
+    kind: string,
+    pauseMs: number,
+    unconfirmedMax?: number,
+  ): Promise<void> {
     await sleep(Math.random() * pauseMs)
     const under: Promise<void>[] = []
     for (let n = 0; !this.#over; n++) {
       under.push(this.#say(from, to, `${kind}${n}`))
-      await sleep(pauseMs)
+      await Promise.all([sleep(pauseMs), unconfirmedMax && under.at(-unconfirmedMax)])
     }
     await Promise.all(under)
   }
@@ -145,12 +163,23 @@ class Talk {
     try {
       const { via } = await from.waypost.channel('chat').send(what, { to: to.waypost.id })
       this.#sent.push({ to, name: `${from.waypost.id} ${what}` })
-      if (via === 'mailbox') this.byMailbox++
-      else this.byLink++
+      if (via === 'mailbox') {
+        this.byMailbox++
+        this.#mailedAtMs.set(from, beganMs)
+      } else this.byLink++
       if (via !== 'mailbox' && beganMs > this.sinceMs) from.talksAtMs ||= performance.now()
     } catch {
       this.failed++
     }
+  }
+
+  /** Resolves to true once every client has sent a new message that a mailbox confirmed. */
+  confirmsMail(): Promise<boolean> {
+    const sinceMs = performance.now()
+    return until(
+      () => this.#people.every((person) => (this.#mailedAtMs.get(person) ?? 0) > sinceMs),
+      MAIL_MS_MAX,
+    )
   }
 
   async end(): Promise<void> {
@@ -159,7 +188,7 @@ class Talk {
   }
 
   /** Waits for messages that a mailbox has acknowledged and not delivered yet. */
-  async judge(): Promise<{ lost: string[]; twice: string[] }> {
+  async verify(): Promise<{ lost: string[]; twice: string[] }> {
     const isLost = ({ to, name }: Sent) => !to.heard.has(name)
     await until(() => !this.#sent.some(isLost), REST_MS_MAX)
     const twice = this.#people.flatMap(({ heard }) =>

@@ -87,7 +87,7 @@ describe('a sender that gets forged prekeys', () => {
       'a one-time prekey of another publication',
       async (owner) => {
         const other = await madeBy(owner)
-        return joinBundle((await madeBy(owner)).head, other.oneTime[0]?.bytes)
+        return joinBundle((await madeBy(owner)).head, other.oneTime[0])
       },
     ],
     ['a truncated bundle', async (owner) => (await madeBy(owner)).head.subarray(0, HEAD_BYTES / 2)],

@@ -7,7 +7,6 @@ import { describe, expect, it } from 'vitest'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import {
-  decodeMail,
   encodeMail,
   encodePutRequest,
   MAIL_FRAME,
@@ -19,6 +18,7 @@ import {
 } from '../../protocol/mail/frames.ts'
 import { MAILBOX_ACK_IDS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import { annotated, type Block, blocksOf, toHex } from '../core/wire/notation.ts'
+import { decodeMail } from './decode.ts'
 
 type MailFrameKind = MailFrame['kind']
 

@@ -301,7 +301,7 @@ function publish(box: Box, body: Uint8Array): Answer {
   if (split === undefined) return { status: 400 }
   box.publications++
   box.head = split.head
-  box.oneTime = split.oneTime.map(({ bytes }) => bytes)
+  box.oneTime = [...split.oneTime]
   return { status: 200, body: { oneTime: box.oneTime.length } }
 }
 

@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { Inbox, type InboxMessage } from '../../client/mail/envelope-reader.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 
-it('the inbox delivers by priority, and in order of arrival within each priority', () => {
+it('the inbox delivers by priority, and in order of arrival within each priority', async () => {
   const inbox = new Inbox()
   const priorities: readonly Priority[] = ['low', 'normal', 'critical', 'low', 'high', 'critical', 'normal']
   inbox.add(
@@ -13,8 +13,8 @@ it('the inbox delivers by priority, and in order of arrival within each priority
   const delivered: number[] = []
   inbox.drain(
     () => true,
-    ({ order }) => void delivered.push(order),
+    async ({ order }) => void delivered.push(order),
   )
   expect(delivered).toEqual([2, 5, 4, 1, 6, 0, 3])
-  expect([inbox.size, inbox.bytes]).toEqual([0, 0])
+  await expect.poll(() => [inbox.size, inbox.bytes]).toEqual([0, 0])
 })

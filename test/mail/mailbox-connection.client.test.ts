@@ -101,7 +101,7 @@ describe('mailbox client with a real edge', () => {
     expect(ownerSocket.envelopes.map(({ envelope }) => envelope)).toEqual(envelopes)
     ownerSocket.client.ack(ownerSocket.envelopes.slice(0, 2).map(({ id }) => id))
     ownerSocket.client.flush()
-    expect(ownerSocket.client.envelopes).toMatchObject({ heldEnvelopes: 1, heldBytes: 4_096 })
+    expect([...ownerSocket.client.held.values()]).toEqual([4_096])
 
     const another = new Owner(owner)
     await expect.poll(() => another.envelopes.length, { timeout: 20_000 }).toBe(1)

@@ -24,7 +24,7 @@ export interface MailboxFiles {
 }
 
 interface Row {
-  readonly place: number
+  readonly rowId: number
   readonly id: Uint8Array
   readonly head: string
   readonly envelope: Uint8Array
@@ -53,13 +53,15 @@ function readOne(path: string, mailbox: string, found: Map<string, EnvelopeOnDis
     const said = check.map((row) => row.integrity_check).join('; ')
     if (said !== 'ok') faults.push(`${mailbox}: ${said}`)
     if (database.prepare("SELECT 1 FROM sqlite_master WHERE name = 'envelopes'").get() === undefined) return
-    const rows = database.prepare("SELECT place, id, head, envelope FROM envelopes WHERE head != ''").all()
-    for (const { place, id, head, envelope } of rows as unknown as Row[]) {
+    const rows = database
+      .prepare("SELECT row_id AS rowId, id, head, envelope FROM envelopes WHERE head != ''")
+      .all()
+    for (const { rowId, id, head, envelope } of rows as unknown as Row[]) {
       const { seq, priority, bytes } = JSON.parse(head) as EnvelopeOnDisk
       const text = toBase64url(id)
       const digest = createHash('sha256').update(envelope).digest().subarray(0, ENVELOPE_ID_BYTES)
       if (!digest.equals(id) || bytes !== envelope.length)
-        faults.push(`${mailbox}: envelope ${seq} in row ${place} does not match its metadata`)
+        faults.push(`${mailbox}: envelope ${seq} in row ${rowId} does not match its metadata`)
       if (found.has(text)) faults.push(`${mailbox}: envelope ${text} is there twice`)
       found.set(text, { mailbox, seq, priority, bytes })
     }

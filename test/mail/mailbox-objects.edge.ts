@@ -43,12 +43,12 @@ export function letEnd(
   which: (head: EnvelopeHead) => boolean = () => true,
 ): Promise<void> {
   return runInDurableObject(mailboxObject(id, network), (_, { storage }) => {
-    const query = "SELECT place, head FROM envelopes WHERE head != ''"
-    for (const { place, head } of storage.sql.exec<{ place: number; head: string }>(query).toArray())
+    const query = "SELECT row_id AS rowId, head FROM envelopes WHERE head != ''"
+    for (const { rowId, head } of storage.sql.exec<{ rowId: number; head: string }>(query).toArray())
       if (which(JSON.parse(head)))
         storage.sql.exec(
-          "UPDATE envelopes SET head = json_set(head, '$.expiresAtMs', 1000) WHERE place = ?",
-          place,
+          "UPDATE envelopes SET head = json_set(head, '$.expiresAtMs', 1000) WHERE row_id = ?",
+          rowId,
         )
   })
 }

@@ -4,7 +4,6 @@ import { framesOf } from '../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { decode, type Frame } from '../../protocol/core/wire/frames.ts'
 import {
-  decodeMail,
   encodeMail,
   type HelloFrame,
   MAIL_FRAME,
@@ -13,6 +12,7 @@ import {
 } from '../../protocol/mail/frames.ts'
 import { type CloseSeen, upgrade } from '../support/edge/socket.ts'
 import { passFor, type TestPass } from '../support/passes.ts'
+import { decodeMail } from './decode.ts'
 import type { MailOwner } from './participants.ts'
 
 type Heard = MailFrame | Frame

@@ -6,18 +6,18 @@ import { getTableConfig } from 'drizzle-orm/sqlite-core'
 import { describe, expect, it } from 'vitest'
 import * as schema from '../../durable-objects/mail/schema.ts'
 import {
-  MailboxTables,
+  mailboxTables,
   SqliteEnvelopeStore,
   SqliteOwnerStore,
 } from '../../durable-objects/mail/sqlite-store.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { PRIORITIES, type Priority } from '../../protocol/core/base/priority-queue.ts'
-import { NO_MAIL_COUNTS } from '../../protocol/mail/mailbox/counters.ts'
 import type { StoredEnvelope } from '../../protocol/mail/mailbox/types.ts'
 import { newPeer } from '../support/edge/socket.ts'
 import { seeded } from '../support/seeded-random.ts'
 import { MemoryEnvelopeStore } from './mailbox/memory-store.ts'
 import {
+  DRAW,
   insertAll,
   noise,
   type Stores,
@@ -27,10 +27,12 @@ import {
 import { mailboxObject } from './mailbox-objects.edge.ts'
 
 function storesOver(storage: DurableObjectStorage): Stores {
-  const tables = new MailboxTables(storage)
+  const tables = mailboxTables(storage)
+  const envelopes = new SqliteEnvelopeStore(tables)
+  envelopes.heads() // Loads the store, as the machine does.
   return {
-    envelopes: new SqliteEnvelopeStore(tables),
-    owner: new SqliteOwnerStore(tables),
+    envelopes,
+    owner: new SqliteOwnerStore(tables, storage.kv),
     again: () => storesOver(storage),
   }
 }
@@ -75,10 +77,10 @@ describe('the SQLite mailbox store', () => {
       insertAll(envelopes, all)
       for (const item of [all[3], all[0], all[7]] as StoredEnvelope[]) {
         expect(isOnDisk(storage, item)).toBe(true)
-        envelopes.remove([item], NO_MAIL_COUNTS)
+        envelopes.remove([item], {})
         expect(isOnDisk(storage, item)).toBe(false)
       }
-      envelopes.remove(all, NO_MAIL_COUNTS)
+      envelopes.remove(all, {})
       for (const item of all) expect(isOnDisk(storage, item)).toBe(false)
     })
   })
@@ -94,14 +96,12 @@ describe('the SQLite mailbox store', () => {
         )
         const put = rowsOf(storage, (counted) => insertAll(storesOver(counted).envelopes, envelopes))
         const taken = envelopes.map((item) =>
-          rowsOf(storage, (counted) =>
-            storesOver(counted).envelopes.remove([item], { ...NO_MAIL_COUNTS, known: ++known }),
-          ),
+          rowsOf(storage, (counted) => storesOver(counted).envelopes.remove([item], { known: ++known })),
         )
         expect([put, ...taken].map(({ written }) => written)).toEqual([count, ...taken.map(() => 1)])
         expect(storesOver(storage).envelopes.counts()?.known).toBe(known)
       }
-      expect(storage.sql.exec('SELECT place FROM envelopes').toArray().length).toBe(Math.max(...together))
+      expect(storage.sql.exec('SELECT row_id FROM envelopes').toArray().length).toBe(Math.max(...together))
       const envelopes = storage.sql.exec<{ bytes: number }>(
         'SELECT total(length(envelope)) AS bytes FROM envelopes',
       )
@@ -114,11 +114,11 @@ describe('the SQLite mailbox store', () => {
       const opening = rowsOf(storage, (counted) => storesOver(counted).owner.open())
       const rules = { keys: [noise(1, 32)], strangers: true }
       const access = rowsOf(storage, (counted) => storesOver(counted).owner.setAccess(rules))
-      const prekeys = Array.from({ length: 64 }, (_, id) => ({ id, bytes: noise(id, 1_417) }))
+      const prekeys = Array.from({ length: 64 }, (_, id) => noise(id, 1_417))
       const publishing = rowsOf(storage, (counted) =>
-        storesOver(counted).owner.publish(noise(1, 6_522), prekeys),
+        storesOver(counted).owner.publish(noise(1, 6_522), prekeys, true),
       )
-      const drawing = rowsOf(storage, (counted) => storesOver(counted).owner.drawOneTime())
+      const drawing = rowsOf(storage, (counted) => storesOver(counted).owner.drawOneTime(DRAW))
       expect({
         opening: opening.written,
         access: access.written,
@@ -149,7 +149,7 @@ describe('a mailbox store that restarts', () => {
         })
         const share = random() ** 2
         const go = [...there.values()].filter(() => random() < share)
-        const counts = { ...NO_MAIL_COUNTS, known: ++known }
+        const counts = { known: ++known }
         for (const store of [memory, envelopes]) {
           insertAll(store, come)
           store.remove(go, counts)
@@ -198,8 +198,8 @@ describe('mailbox store migrations', () => {
     await inStorage((storage) => {
       storesOver(storage).owner.open()
       const again = rowsOf(storage, (counted) => {
-        new MailboxTables(counted).make()
-        new MailboxTables(counted).make()
+        mailboxTables(counted).write()
+        mailboxTables(counted).write()
       })
       expect(again.written).toBe(0)
     })
@@ -217,10 +217,10 @@ describe('an unused mailbox', () => {
         owner.opened,
         owner.access(),
         owner.prekeyHead(),
-        owner.drawOneTime(),
+        owner.drawOneTime(DRAW),
         owner.oneTimeLeft,
       ]
-      envelopes.remove([storedEnvelopeOf(1)], NO_MAIL_COUNTS)
+      envelopes.remove([storedEnvelopeOf(1)], {})
       expect(asked.length).toBe(7)
       expect(storage.sql.databaseSize).toBe(size)
       expect(

@@ -76,13 +76,13 @@ async function findChanged(c: EdgeContext): Promise<Response> {
   if (body.length % SYNC_ITEM_BYTES !== 0)
     return refuse(c, 400, 'malformed', `the body must have ${SYNC_ITEM_BYTES} bytes for each document`)
   const payer = await payerOf(c)
-  const answers = Array.from({ length: body.length / SYNC_ITEM_BYTES }, (_, index) => {
+  const results = Array.from({ length: body.length / SYNC_ITEM_BYTES }, (_, index) => {
     if (payer !== undefined && !syncBuckets.take(`${payer}`, SYNC_RATE, Date.now()).ok) return true
     const item = body.subarray(index * SYNC_ITEM_BYTES, (index + 1) * SYNC_ITEM_BYTES)
     const log = logOf(c, toBase64url(item.subarray(0, SIZES.hash)))
     return log.hasChanges(item.slice(SIZES.hash), c.get('lease') === undefined, payer)
   })
-  return c.json(await Promise.all(answers))
+  return c.json(await Promise.all(results))
 }
 
 async function openLog(c: EdgeContext): Promise<Response> {

@@ -57,14 +57,8 @@ interface Bindings extends Env {
   readonly MAILBOXES: Namespace<MailboxStub>
 }
 
-/** The mailbox that a request addresses. It may not exist yet. */
-export interface AddressedMailbox {
-  readonly network: string
-  readonly id: Uint8Array
-  readonly stub: MailboxStub
-}
-
-export function mailboxOf(c: EdgeContext, slot = 0): AddressedMailbox {
+/** Returns the mailbox that a request addresses. It may not exist yet. */
+export function mailboxOf(c: EdgeContext, slot = 0) {
   const network = c.get('network')
   const id = parsePeerId(c.req.param('id') ?? '')
   return { network, id, stub: (c.env as Bindings).MAILBOXES.getByName(mailboxObjectName(network, id, slot)) }
@@ -82,9 +76,9 @@ export async function deviceMailbox(c: EdgeContext): Promise<MailboxStub | undef
 /**
  * Like `deviceMailbox`, but registers the device if it is new. Call this only for the authenticated owner.
  */
-export async function registerDevice(c: EdgeContext): Promise<MailboxStub | undefined> {
+export async function registerDevice(c: EdgeContext): Promise<MailboxStub> {
   const device = c.req.query('device')
-  if (device === undefined) return deviceMailbox(c)
+  if (device === undefined) return mailboxOf(c).stub
   const { slot, hasEvicted } = await mailboxOf(c).stub.addDevice(device, await payerOf(c))
   const { stub } = mailboxOf(c, slot)
   // The new device could not decrypt messages sent to the evicted device's prekeys.

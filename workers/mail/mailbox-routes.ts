@@ -179,7 +179,6 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
   if (hello.version !== WIRE_VERSION) return refuseUpgrade(c.req.raw, 'version-mismatch')
   const headers = { [HELLO_HEADER]: toBase64url(encodeMail(hello)) }
   const stub = await registerDevice(c)
-  if (stub === undefined) return refuseUpgrade(c.req.raw, 'bad-request')
   return stub.fetch(await socketRequest(c, headers))
 }
 
@@ -215,8 +214,8 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
   if (stub === undefined) return refuseUnknownDevice(c)
   const isChallengeOnly = c.req.query('challenge') === 'only'
   const { hash, ring, random, bits } = await admissionContext(c.env)
-  const resource = await mailResource(hash, await proofOfWorkAudience(c), id)
-  const draw = async () => stub.draw(await prekeyDrawOf(c, { hash, ring, mailbox: id, resource }))
+  const audience = await proofOfWorkAudience(c)
+  const draw = async () => stub.draw(await prekeyDrawOf(c, { hash, ring, mailbox: id, audience }))
   const drawn = isChallengeOnly
     ? (await stub.opened()) && {}
     : await paidWrite(c, PREKEY_DRAW_COST, draw, (result) => result?.oneTime !== undefined)
@@ -226,7 +225,7 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
 
   const nowMs = Date.now()
   const difficulty = bits(nowMs, extraBits(c.env, limitedAddress(c.req.raw, c.env), network, nowMs))
-  const terms = { scope: SCOPE.mail, resource }
+  const terms = { scope: SCOPE.mail, resource: await mailResource(hash, audience, id) }
   const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)
   const bundle = head === undefined ? null : toBase64url(joinBundle(head, oneTime))
   const body: s.TypeOf<typeof DrawnPrekeys> = {
@@ -241,7 +240,6 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
 async function setAccess(c: EdgeContext): Promise<Response> {
   const { keys, strangers } = c.get('body') as s.TypeOf<typeof AccessRulesBody>
   const stub = await registerDevice(c)
-  if (stub === undefined) return refuseUnknownDevice(c)
   await stub.setAccess({ keys: keys.flatMap((key) => fromBase64url(key) ?? []), strangers }, await payerOf(c))
   return c.body(null, 204)
 }

@@ -1,6 +1,6 @@
 CREATE TABLE `envelopes` (
-	`place` integer PRIMARY KEY NOT NULL,
-	`counted` integer NOT NULL,
+	`row_id` integer PRIMARY KEY NOT NULL,
+	`revision` integer NOT NULL,
 	`counts` text NOT NULL,
 	`id` blob NOT NULL,
 	`head` text NOT NULL,

@@ -245,9 +245,9 @@ async function openFirst(
       return openWithChain(suite, me, { sessionRecord, session, turn: 0, number }, salt, envelope, nowMs)
   }
   if (isRemembered(prekeys, id)) return dropped('replayed')
-  const begun = await openIntroduction(suite, me.id, prekeys, found, envelope, nowMs)
-  if (typeof begun === 'string') return dropped(begun)
-  const { from, mailbox, session } = begun
+  const accepted = await openIntroduction(suite, me.id, prekeys, found, envelope, nowMs)
+  if (typeof accepted === 'string') return dropped(accepted)
+  const { from, mailbox, session } = accepted
   const { oneTimeId } = found.address
   if (isZero(oneTimeId) && !canRememberSender(prekeys, from)) return dropped('too-much-held')
   // Each of the sender's devices names its own mailbox, and so has its own session record.

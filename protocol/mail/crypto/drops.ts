@@ -2,34 +2,30 @@
 // change prekeys or sessions.
 
 /** Why the edge rejected a publication, or a sender rejected a bundle. */
-const PREKEY_DROPS = [
-  'malformed', // The layout or length is wrong.
-  'wrong-owner', // The identity key does not belong to the mailbox's owner.
-  'too-early', // The prekey is timestamped in the future.
-  'expired', // The prekey has expired, or its validity period is too long.
-  'signature', // The owner's signature is invalid.
-  'root', // The publication's one-time prekeys do not match the signed Merkle root.
-  'path', // A one-time prekey has a wrong Merkle path, or is not covered by the signature.
-  'not-a-key', // A prekey is correctly signed, but is not a valid key.
-] as const
-export type PrekeyDrop = (typeof PREKEY_DROPS)[number]
+export type PrekeyDrop =
+  | 'malformed' // The layout or length is wrong.
+  | 'wrong-owner' // The identity key does not belong to the mailbox's owner.
+  | 'too-early' // The prekey is timestamped in the future.
+  | 'expired' // The prekey has expired, or its validity period is too long.
+  | 'signature' // The owner's signature is invalid.
+  | 'root' // The publication's one-time prekeys do not match the signed Merkle root.
+  | 'path' // A one-time prekey has a wrong Merkle path, or is not covered by the signature.
+  | 'not-a-key' // A prekey is correctly signed, but is not a valid key.
 
 /** Why the recipient dropped an envelope. */
-const MAIL_DROPS = [
-  'malformed', // The size or version is unknown, or the decrypted content has the wrong layout.
-  'not-for-us', // No session or prekey matches. The envelope is misdirected, forged, or from a deleted session.
-  'unopened', // A session or prekey matches, but the envelope was tampered with and cannot be decrypted.
-  'replayed', // The envelope has already been received.
-  'prekey-used', // The envelope's one-time prekey is already used, erased or unknown.
-  'misaddressed', // The introduction is addressed to another peer or to other keys.
-  'self', // The envelope was sent by our own identity.
-  'hour', // The introduction is too old.
-  'not-a-key', // The sender's new key or a ciphertext is invalid.
-  'signature', // The sender's signature is invalid.
-  'too-far', // Too many earlier messages are missing.
-  'too-much-held', // Too many sessions have been started without a one-time prekey.
-] as const
-export type MailDrop = (typeof MAIL_DROPS)[number]
+export type MailDrop =
+  | 'malformed' // The size or version is unknown, or the decrypted content has the wrong layout.
+  | 'not-for-us' // No session or prekey matches. The envelope is misdirected, forged, or from a deleted session.
+  | 'unopened' // A session or prekey matches, but the envelope was tampered with and cannot be decrypted.
+  | 'replayed' // The envelope has already been received.
+  | 'prekey-used' // The envelope's one-time prekey is already used, erased or unknown.
+  | 'misaddressed' // The introduction is addressed to another peer or to other keys.
+  | 'self' // The envelope was sent by our own identity.
+  | 'hour' // The introduction is too old.
+  | 'not-a-key' // The sender's new key or a ciphertext is invalid.
+  | 'signature' // The sender's signature is invalid.
+  | 'too-far' // Too many earlier messages are missing.
+  | 'too-much-held' // Too many sessions have been started without a one-time prekey.
 
 export interface Dropped<Reason extends string> {
   readonly kind: 'drop'

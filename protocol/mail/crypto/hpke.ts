@@ -1,7 +1,7 @@
 // Single-shot HPKE (RFC 9180) with one cipher suite, in base mode and PSK mode.
 
 import { concat, utf8 } from '../../core/base/bytes.ts'
-import { type Encapsulated, type KemKeyPair, SIZES, type Suite } from '../../core/crypto/suite.ts'
+import { type KemKeyPair, SIZES, type Suite } from '../../core/crypto/suite.ts'
 
 const SUITE_ID = concat([utf8('HPKE'), Uint8Array.of(0x64, 0x7a, 0x00, 0x01, 0x00, 0x03)])
 const VERSION = utf8('HPKE-v1')
@@ -17,7 +17,7 @@ export interface Psk {
 export interface Sealing {
   readonly info: Uint8Array
   readonly aad?: Uint8Array
-  readonly psk?: Psk
+  readonly psk?: Psk | undefined
 }
 
 /**
@@ -30,18 +30,9 @@ export async function seal(
   how: Sealing,
 ): Promise<Uint8Array | undefined> {
   const encapsulated = await suite.kem.encapsulate(recipient)
-  return encapsulated && sealWith(suite, encapsulated, plaintext, how)
-}
-
-/** Encrypts with a given encapsulation, which makes the result deterministic. */
-async function sealWith(
-  suite: Suite,
-  { ciphertext, sharedSecret }: Encapsulated,
-  plaintext: Uint8Array,
-  how: Sealing,
-): Promise<Uint8Array> {
-  const { key, nonce } = await schedule(suite, sharedSecret, how)
-  return concat([ciphertext, await key.seal(nonce, how.aad ?? EMPTY, plaintext)])
+  if (encapsulated === undefined) return undefined
+  const { key, nonce } = await schedule(suite, encapsulated.sharedSecret, how)
+  return concat([encapsulated.ciphertext, await key.seal(nonce, how.aad ?? EMPTY, plaintext)])
 }
 
 /** Returns undefined if the bytes were not encrypted to this key with the same info, aad and psk. */

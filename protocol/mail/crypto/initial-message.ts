@@ -5,12 +5,12 @@
 import { concat, equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
-import { type AeadKey, SIZES, type Suite } from '../../core/crypto/suite.ts'
+import { SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { type Identity, peerIdOf } from '../../core/identity/keys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_LATE_MS, MAIL_REPEAT_MS } from '../limits.ts'
 import type { MailDrop } from './drops.ts'
-import { INITIAL_MESSAGE } from './envelope.ts'
-import { schedule } from './hpke.ts'
+import { INITIAL_MESSAGE, type SealingKey } from './envelope.ts'
+import { type Psk, schedule } from './hpke.ts'
 import { BOX_ADDRESS, BOX_INTRODUCTION, SIGN_FIRST, TRANSCRIPT } from './labels.ts'
 import { hourOf, ID_BYTES, SESSION_ID_BYTES, u32, u48 } from './layout.ts'
 import type { Bundle } from './prekey-publication.ts'
@@ -50,16 +50,11 @@ function transcriptOf(
   return hash.sha256(TRANSCRIPT, ...keys, sender, u32(hour), u48(createdAtMs), mailbox, ratchetKey, secret)
 }
 
-interface Box {
-  readonly key: AeadKey
-  readonly nonce: Uint8Array
-}
-
 /**
  * Derives the key that encrypts the address. The recipient tries each of its prekeys on the address, which is
  * kept small to make that cheap.
  */
-export function addressBox(suite: Suite, shared: Uint8Array, recipient: Uint8Array): Promise<Box> {
+export function addressBox(suite: Suite, shared: Uint8Array, recipient: Uint8Array): Promise<SealingKey> {
   return schedule(suite, shared, { info: concat([BOX_ADDRESS, recipient]) })
 }
 
@@ -67,10 +62,9 @@ export function introductionBox(
   suite: Suite,
   shared: Uint8Array,
   recipient: Uint8Array,
-  psk: { readonly id: Uint8Array; readonly key: Uint8Array } | undefined,
-): Promise<Box> {
-  const info = concat([BOX_INTRODUCTION, recipient])
-  return schedule(suite, shared, psk === undefined ? { info } : { info, psk })
+  psk: Psk | undefined,
+): Promise<SealingKey> {
+  return schedule(suite, shared, { info: concat([BOX_INTRODUCTION, recipient]), psk })
 }
 
 export async function initiateSession(
@@ -104,7 +98,7 @@ export async function initiateSession(
   const { root, chain } = await firstTurn(suite.hash, unsigned.secret, transcript)
   return {
     id: transcript.slice(0, SESSION_ID_BYTES),
-    begun: 'here',
+    isInitiator: true,
     peerCreatedAtMs: 0,
     turn: 0,
     root,
@@ -130,7 +124,7 @@ export async function encapsulated(suite: Suite, publicKey: Uint8Array) {
   return made
 }
 
-export interface Begun {
+interface AcceptedSession {
   readonly from: Uint8Array
   readonly mailbox: Uint8Array
   readonly session: Session
@@ -146,7 +140,7 @@ export async function acceptSession(
   id: Uint8Array,
   initialMessage: InitialMessage,
   nowMs: number,
-): Promise<Begun | MailDrop> {
+): Promise<AcceptedSession | MailDrop> {
   const from = await peerIdOf(suite.hash, initialMessage.publicKey)
   if (equalBytes(from, to.recipient)) return 'self'
   // Introductions timestamped in the future are accepted, because that only indicates a wrong clock, and the sender has already
@@ -155,20 +149,13 @@ export async function acceptSession(
     return 'hour'
   const transcript = await transcriptOf(suite, to, from, initialMessage)
   if (!equalBytes(transcript.subarray(0, SESSION_ID_BYTES), id)) return 'misaddressed'
-  if (
-    !(await suite.signatures.verify(
-      initialMessage.publicKey,
-      SIGN_FIRST,
-      transcript,
-      initialMessage.signature,
-    ))
-  )
-    return 'signature'
+  const { publicKey, signature } = initialMessage
+  if (!(await suite.signatures.verify(publicKey, SIGN_FIRST, transcript, signature))) return 'signature'
   if ((await suite.kem.encapsulate(initialMessage.ratchetKey)) === undefined) return 'not-a-key'
   const { root, chain } = await firstTurn(suite.hash, initialMessage.secret, transcript)
   const session: Session = {
     id,
-    begun: 'there',
+    isInitiator: false,
     // Without the upper bound, a session from the far future would be preferred to all later ones.
     peerCreatedAtMs: Math.max(1, Math.min(initialMessage.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS)),
     turn: 0,

@@ -1,6 +1,6 @@
 // Field sizes and helpers shared by the binary formats of mail encryption.
 
-import { concat, type Reader } from '../../core/base/bytes.ts'
+import { concat } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
 import type { Hash } from '../../core/crypto/suite.ts'
@@ -19,10 +19,12 @@ export function hourOf(timeMs: number): number {
   return Math.floor(timeMs / HOUR_MS)
 }
 
-/** Returns undefined if the bytes do not match the layout exactly. */
-export function parsed<T>(bytes: Uint8Array, read: (reader: Reader) => T): T | undefined {
-  return t.tryDecode({ read, write: () => {} }, bytes)
+/** Like `t.bytes`, but decodes to a copy, because a view would keep the whole buffer and its old secrets in memory. */
+export function copied(length: number): t.Codec<Uint8Array> {
+  return { write: t.rest.write, read: (from) => from.bytes(length).slice() }
 }
+
+export const listOf = <Item>(item: t.Codec<Item>) => t.list(item, { count: t.u16 })
 
 export const isZero = (bytes: Uint8Array) => bytes.every((byte) => byte === 0)
 

@@ -16,8 +16,7 @@ import { ID_BYTES } from './layout.ts'
 import { isInTree, leafOf, PATH_BYTES, treeOf } from './merkle-tree.ts'
 
 const MAGIC = utf8('WPP1')
-const COUNT_AT = MAGIC.length
-const COVERED_BYTES = COUNT_AT + 1 + 4 + 4 + SIZES.kemPublicKey + SIZES.hash // 1261
+const COVERED_BYTES = MAGIC.length + 1 + 4 + 4 + SIZES.kemPublicKey + SIZES.hash // 1261
 export const HEAD_BYTES = COVERED_BYTES + SIZES.signaturePublicKey + SIZES.signature // 6522
 export const ONE_TIME_BYTES = 1 + ID_BYTES + SIZES.kemPublicKey + PATH_BYTES // 1417
 export const PUBLICATION_BYTES_MAX = HEAD_BYTES + MAIL_ONE_TIME_MAX * ONE_TIME_BYTES // 97,210
@@ -63,7 +62,7 @@ export function signedHead(owner: Uint8Array, covered: Uint8Array): Uint8Array {
 export interface Split {
   readonly head: Uint8Array
   /** The edge appends one of these to the head in each bundle. */
-  readonly oneTime: readonly { readonly id: Uint8Array; readonly bytes: Uint8Array }[]
+  readonly oneTime: readonly Uint8Array[]
 }
 
 /**
@@ -71,17 +70,10 @@ export interface Split {
  * malformed.
  */
 export function splitPublication(bytes: Uint8Array): Split | undefined {
-  const count = bytes[COUNT_AT] ?? 0
-  if (count > MAIL_ONE_TIME_MAX || bytes.length !== HEAD_BYTES + count * ONE_TIME_BYTES) return undefined
-  if (!equalBytes(bytes.subarray(0, MAGIC.length), MAGIC)) return undefined
-  const oneTime: { readonly id: Uint8Array; readonly bytes: Uint8Array }[] = []
-  for (let index = 0; index < count; index++) {
-    const at = HEAD_BYTES + index * ONE_TIME_BYTES
-    const part = bytes.subarray(at, at + ONE_TIME_BYTES)
-    if (part[0] !== index) return undefined
-    oneTime.push({ id: part.subarray(1, 1 + ID_BYTES), bytes: part })
-  }
-  return { head: bytes.subarray(0, HEAD_BYTES), oneTime }
+  const head = bytes.subarray(0, HEAD_BYTES)
+  const oneTime = t.tryDecode(t.list(t.bytes(ONE_TIME_BYTES)), bytes.subarray(HEAD_BYTES))
+  if (oneTime === undefined || oneTime.length !== readHead(head)?.count) return undefined
+  return oneTime.every(([index], position) => index === position) ? { head, oneTime } : undefined
 }
 
 export function joinBundle(head: Uint8Array, oneTime: Uint8Array | undefined): Uint8Array {
@@ -121,7 +113,7 @@ export async function verifyPublication(
 ): Promise<PrekeyDrop | undefined> {
   const split = splitPublication(bytes)
   const head = split && readHead(split.head)
-  const oneTime = split?.oneTime.map((part) => readOneTime(part.bytes)) ?? []
+  const oneTime = split?.oneTime.map(readOneTime) ?? []
   if (head === undefined || !oneTime.every((one) => one !== undefined)) return 'malformed'
   if (new Set(oneTime.map(({ id }) => String(id))).size !== oneTime.length) return 'malformed'
   const wrong = await checkHead(suite, head, owner, nowMs)

@@ -3,6 +3,7 @@
 // message cannot be replayed.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
+import * as t from '../../core/base/codec.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
 import { type KemKeyPair, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import type { Identity } from '../../core/identity/keys.ts'
@@ -17,37 +18,27 @@ import {
   MAIL_SIGNED_RETAINED_MAX,
 } from '../limits.ts'
 import { SIGN_PREKEYS } from './labels.ts'
-import { hourOf, ID_BYTES, isZero } from './layout.ts'
+import { copied, hourOf, ID_BYTES, isZero, listOf, SESSION_ID_BYTES } from './layout.ts'
 import { leafOf, treeOf } from './merkle-tree.ts'
 import { coveredHead, signedHead, writeOneTime } from './prekey-publication.ts'
 
-export interface SignedPrekey {
-  readonly seed: Uint8Array
-  readonly madeHour: number
-  readonly endHour: number
-  /** No message for this prekey can arrive after this hour. */
-  readonly eraseHour: number
-}
+const VERSION = 1
+const seed = copied(SIZES.kemSeed)
 
-export interface OneTimePrekey {
-  readonly id: Uint8Array
-  readonly seed: Uint8Array
-  readonly eraseHour: number
-}
-
-/** A session that began without a one-time prekey. It is remembered until its signed prekey is erased. */
-export interface Remembered {
-  /** The first 10 bytes of the session id, followed by the first 6 bytes of the sender's id. */
-  readonly session: Uint8Array
-  readonly eraseHour: number
-}
-
-/** `signed` and `oneTime` are ordered newest first. */
-export interface Prekeys {
-  readonly signed: readonly SignedPrekey[]
-  readonly oneTime: readonly OneTimePrekey[]
-  readonly remembered: readonly Remembered[]
-}
+/** An owner's secret prekeys, in the format in which the host stores them. An entry is erased at its `eraseHour`, when no message can need it any more. */
+export const PREKEYS = t.prefixed(
+  VERSION,
+  t.record({
+    /** The newest prekey comes first, here and in `oneTime`. */
+    signed: listOf(t.record({ seed, madeHour: t.u32, endHour: t.u32, eraseHour: t.u32 })),
+    oneTime: listOf(t.record({ id: copied(ID_BYTES), seed, eraseHour: t.u32 })),
+    /** Sessions that began without a one-time prekey. Each is identified by 10 bytes of its id, followed by 6 bytes of its sender's id. */
+    remembered: listOf(t.record({ session: copied(SESSION_ID_BYTES), eraseHour: t.u32 })),
+  }),
+)
+export type Prekeys = t.Infer<typeof PREKEYS>
+export type SignedPrekey = Prekeys['signed'][number]
+type OneTimePrekey = Prekeys['oneTime'][number]
 
 export interface Published {
   /** The public part, to be sent to the edge. */
@@ -76,8 +67,9 @@ export async function makePrekeys(
   const endHour = madeHour + MAIL_PREKEY_MS / HOUR_MS
   const seed = suite.random(SIZES.kemSeed)
   const signed = { seed, madeHour, endHour, eraseHour: endHour + LINGER_HOURS }
-  const retained = superseded(forgetOldPrekeys(before, nowMs), madeHour)
-  return publish(suite, owner, { ...retained, signed: [signed, ...retained.signed] }, madeHour, count)
+  const retained = forgetOldPrekeys(before, nowMs)
+  const all = [signed, ...withEarlierErasure(retained.signed, madeHour)].slice(0, MAIL_SIGNED_RETAINED_MAX)
+  return publish(suite, owner, { ...retained, signed: all }, madeHour, count)
 }
 
 /** Makes more one-time prekeys for the current signed prekey. Call this when the edge has few left. */
@@ -124,28 +116,16 @@ async function publish(
   ]
   return {
     publication: concat([covered, key.publicKey, signature, ...parts]),
-    prekeys: bounded({ ...retained, oneTime }),
+    prekeys: { ...retained, oneTime: oneTime.slice(0, MAIL_ONE_TIME_RETAINED_MAX) },
   }
 }
 
-/** Once a signed prekey is replaced, it only has to be retained while introductions encrypted to it may still be resent or arrive late. */
-function superseded(prekeys: Prekeys, nowHour: number): Prekeys {
-  return { ...prekeys, signed: withEarlierErasure(prekeys.signed, nowHour) }
-}
-
+/** Once a prekey is replaced, it only has to be retained while introductions encrypted to it may still be resent or arrive late. */
 function withEarlierErasure<Key extends { readonly eraseHour: number }>(
   keys: readonly Key[],
   nowHour: number,
 ): Key[] {
   return keys.map((key) => ({ ...key, eraseHour: Math.min(key.eraseHour, nowHour + LINGER_HOURS) }))
-}
-
-function bounded({ signed, oneTime, remembered }: Prekeys): Prekeys {
-  return {
-    signed: signed.slice(0, MAIL_SIGNED_RETAINED_MAX),
-    oneTime: oneTime.slice(0, MAIL_ONE_TIME_RETAINED_MAX),
-    remembered,
-  }
 }
 
 /**

@@ -8,7 +8,7 @@
 // The mailbox does not have to remember used proofs: a replayed proof comes with the same envelope, which the
 // mailbox recognises by its id.
 
-import { type AdmissionRefusal, checkChallenge, SCOPE } from '../../core/admission/challenge.ts'
+import { checkChallenge, SCOPE } from '../../core/admission/challenge.ts'
 import { type KeyRing, mac } from '../../core/admission/keys.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from '../../core/admission/proof-of-work.ts'
 import { Reader, utf8, Writer } from '../../core/base/bytes.ts'
@@ -49,14 +49,14 @@ export async function checkAccess(
   hash: Hash,
   keys: readonly Uint8Array[],
   mailbox: Uint8Array,
-  { day, mac: given }: { readonly day: number; readonly mac: Uint8Array },
+  { day, mac: received }: { readonly day: number; readonly mac: Uint8Array },
   digest: Uint8Array,
   nowMs: number,
 ): Promise<boolean> {
   if (!isDayNear(day, nowMs)) return false
   let matches = false
   for (const key of keys) {
-    const same = equalMacs(await accessMac(hash, key, mailbox, day, digest), given)
+    const same = equalMacs(await accessMac(hash, key, mailbox, day, digest), received)
     matches = same || matches
   }
   return matches
@@ -89,8 +89,8 @@ export interface ProofContext {
   readonly hash: Hash
   readonly ring: KeyRing
   readonly mailbox: Uint8Array
-  /** The result of `mailResource`. It is the same for all envelopes, so it is computed once. */
-  readonly resource: Uint8Array
+  /** The hash of the edge's origin and the network, as for `mailResource`. */
+  readonly audience: Uint8Array
 }
 
 export interface Proven {
@@ -125,18 +125,17 @@ export async function verifyProof(
 }
 
 export async function verifyProofOfWork(
-  { hash, ring, resource }: ProofContext,
+  { hash, ring, mailbox, audience }: ProofContext,
   { challenge: bytes, proofOfWork }: Extract<Proof, { kind: 'proofOfWork' }>,
   envelope: Uint8Array,
   nowMs: number,
 ): Promise<Proven | MailRefusal> {
+  const resource = await mailResource(hash, audience, mailbox)
   const challenge = await checkChallenge(hash, ring, bytes, { scope: SCOPE.mail, resource }, nowMs)
-  if (typeof challenge === 'string') return refusalOf(challenge)
+  if (typeof challenge === 'string')
+    return challenge === 'expired' ? 'stale-proof-of-work' : 'bad-proof-of-work'
   const digest = await envelopeHash(hash, envelope)
-  const place = await proofOfWorkBinding(hash, resource, digest)
-  if (!(await isValidProofOfWork(hash, challenge, place, proofOfWork))) return 'bad-proof-of-work'
+  const binding = await proofOfWorkBinding(hash, resource, digest)
+  if (!(await isValidProofOfWork(hash, challenge, binding, proofOfWork))) return 'bad-proof-of-work'
   return { sender: 'stranger', id: envelopeIdOf(digest) }
 }
-
-const refusalOf = (why: AdmissionRefusal): MailRefusal =>
-  why === 'expired' ? 'stale-proof-of-work' : 'bad-proof-of-work'

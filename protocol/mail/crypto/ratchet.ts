@@ -15,18 +15,9 @@ import {
   TURN_ROOT,
 } from './labels.ts'
 import { expand, u32 } from './layout.ts'
-import type { HeaderKeys, ReceivingChain, SendingPhase, Session, Skipped } from './session.ts'
+import type { HeaderKeys, ReceivingChain, SendingPhase, Session } from './session.ts'
 
-export interface TurnSecrets {
-  readonly root: Uint8Array
-  readonly chain: Uint8Array
-}
-
-export async function firstTurn(
-  hash: Hash,
-  secret: Uint8Array,
-  transcript: Uint8Array,
-): Promise<TurnSecrets> {
+export async function firstTurn(hash: Hash, secret: Uint8Array, transcript: Uint8Array) {
   return {
     root: await expand(hash, secret, FIRST_ROOT, [transcript]),
     chain: await expand(hash, secret, FIRST_CHAIN, [transcript]),
@@ -40,7 +31,7 @@ export async function turnSecrets(
   turn: number,
   sharedSecret: Uint8Array,
   carried: { readonly ciphertext: Uint8Array; readonly ratchetKey: Uint8Array },
-): Promise<TurnSecrets> {
+) {
   const prk = await hash.extract(root, sharedSecret)
   const about = [id, u32(turn), await hash.sha256(carried.ciphertext, carried.ratchetKey)]
   const secrets = {
@@ -125,7 +116,7 @@ async function advanceTo(
   number: number,
   nowMs: number,
 ): Promise<ReceivingChain> {
-  const skipped: Skipped[] = [...chain.skipped]
+  const skipped = [...chain.skipped]
   let key = chain.key
   let next = chain.next
   for (; key !== undefined && next < number; next++) {

@@ -53,7 +53,8 @@ export function sessionToSendOn({ sessions }: SessionRecord, nowMs: number): Ses
   const received = sessions.filter(
     ({ peerCreatedAtMs }) => peerCreatedAtMs > 0 && peerCreatedAtMs === createdAtMs,
   )
-  if (received.length > 0) return received.reduce((least, one) => (isLess(one.id, least.id) ? one : least))
+  if (received.length > 0)
+    return received.reduce((smallest, one) => (isLess(one.id, smallest.id) ? one : smallest))
   return sessions.find(({ phase }) => phase.kind === 'sending' && nowMs < (phase.introduction?.untilMs ?? 0))
 }
 
@@ -186,11 +187,11 @@ export function forgetOldKeys(sessionRecord: SessionRecord, nowMs: number): Sess
     receiving.length <= MAIL_CHAINS_MAX && receiving.slice(1).every(hasKeys)
   if (live.length === all.length && tooMany <= 0 && sessionRecord.sessions.every(isTidy)) return sessionRecord
   const byAge = [...live].sort((one, other) => one.untilMs - other.untilMs)
-  const kept = new Set(tooMany > 0 ? byAge.slice(tooMany) : live)
+  const retained = new Set(tooMany > 0 ? byAge.slice(tooMany) : live)
   const tidied = (session: Session): Session => {
     const chains = session.receiving.map((chain) => ({
       ...chain,
-      skipped: chain.skipped.filter((one) => kept.has(one)),
+      skipped: chain.skipped.filter((one) => retained.has(one)),
     }))
     const receiving = chains.filter((chain, i) => i === 0 || hasKeys(chain)).slice(0, MAIL_CHAINS_MAX)
     return { ...session, receiving }

@@ -1,95 +1,111 @@
-// The state of an encrypted session with one peer. All objects are immutable. A change returns a new object.
+// The state of the encrypted sessions with one peer, and the format in which the host stores it. The stored bytes contain secrets.
+// All objects are immutable: a change returns a new object.
 
-/** Keys of one turn: `tags` finds the turn's messages, and `headers` encrypts their headers. */
-export interface HeaderKeys {
-  readonly tags: Uint8Array
-  readonly headers: Uint8Array
+import * as t from '../../core/base/codec.ts'
+import { SIZES } from '../../core/crypto/suite.ts'
+import { PEER_ID_BYTES } from '../../core/identity/peer-id.ts'
+import { INTRODUCTION_BYTES } from './envelope.ts'
+import { copied, ID_BYTES, listOf, MAILBOX_BYTES, SESSION_ID_BYTES } from './layout.ts'
+
+const VERSION = 1
+
+/** Codec for an optional value, which is preceded by a flag that says whether it is present. */
+function maybe<Value>(codec: t.Codec<Value>): t.Codec<Value | undefined> {
+  return {
+    write: (value, to) => (value === undefined ? to.u8(0) : codec.write(value, to.u8(1))),
+    read: (from) => (t.flag.read(from) ? codec.read(from) : undefined),
+  }
 }
 
-/** The key of a skipped message, retained in case the message arrives late. */
-export interface Skipped {
-  readonly number: number
-  readonly key: Uint8Array
-  readonly untilMs: number
-}
+const key = copied(32)
+const publicKey = copied(SIZES.kemPublicKey)
+const ciphertext = copied(SIZES.kemCiphertext)
 
-/**
- * The receiving keys of one turn. A turn is a run of messages that one side sends before it receives a reply.
- */
-export interface ReceivingChain {
-  readonly turn: number
+/** Two keys of a ratchet turn: `tags` is used to recognise the turn's messages, and `headers` encrypts their headers. */
+const HEADER_KEYS = t.record({ tags: key, headers: key })
+export type HeaderKeys = t.Infer<typeof HEADER_KEYS>
+
+/** The receiving keys of one turn. A turn is a run of messages that one side sends before it receives a reply. */
+const RECEIVING_CHAIN = t.record({
+  turn: t.u32,
   /** Undefined for turn 0, whose messages are recognised through our prekeys. */
-  readonly headerKeys: HeaderKeys | undefined
-  /** The key of message number `next`. Undefined after the turn has ended. */
-  readonly key: Uint8Array | undefined
-  readonly next: number
-  readonly skipped: readonly Skipped[]
-}
+  headerKeys: maybe(HEADER_KEYS),
+  /** The chain key for message number `next`. It is undefined once the turn has ended. */
+  key: maybe(key),
+  next: t.u32,
+  /** The keys of skipped messages, retained in case those messages arrive late. */
+  skipped: listOf(t.record({ number: t.u32, key, untilMs: t.u48 })),
+})
+export type ReceivingChain = t.Infer<typeof RECEIVING_CHAIN>
 
 /** Introduces this client to a new peer. It is included in every message until the peer replies. */
-export interface Introduction {
-  readonly signedPrekey: Uint8Array
-  /** All zeros if no one-time prekey was used, as are the ciphertext and the secret. */
-  readonly oneTimeId: Uint8Array
-  readonly ciphertext: Uint8Array
-  readonly oneTimeSecret: Uint8Array
-  /** The encoded `InitialMessage`, not encrypted yet. */
-  readonly initialMessage: Uint8Array
-  readonly untilMs: number
-}
+const INTRODUCTION = t.record({
+  signedPrekey: publicKey,
+  /** If no one-time prekey was used, this field and the next two are all zeros. */
+  oneTimeId: copied(ID_BYTES),
+  ciphertext,
+  oneTimeSecret: copied(SIZES.sharedSecret),
+  /** The encoded `InitialMessage`, before encryption. */
+  initialMessage: copied(INTRODUCTION_BYTES),
+  untilMs: t.u48,
+})
+export type Introduction = t.Infer<typeof INTRODUCTION>
 
-/** The phase in which we sent the session's most recent message. */
-export interface SendingPhase {
-  readonly kind: 'sending'
-  /** The key of message number `next` in our turn. */
-  readonly key: Uint8Array
-  readonly next: number
-  /** Number of messages in our previous turn. */
-  readonly before: number
-  /** Undefined for turn 0, which has an introduction instead. */
-  readonly headerKeys: HeaderKeys | undefined
-  readonly introduction: Introduction | undefined
-  /**
-   * Included in every message of the turn: a secret encapsulated to the peer's latest key, and our new key.
-   */
-  readonly ciphertext: Uint8Array
-  readonly ratchetKey: Uint8Array
-  /** The seed of our new key. It is deleted when the peer answers. */
-  readonly seed: Uint8Array
-  /** The keys that identify the messages of the peer's reply. */
-  readonly answer: HeaderKeys
-}
+const PHASE = t.union({
+  /** The peer sent the session's most recent message. */
+  receiving: {
+    /** Our next turn encapsulates its secret to this key. */
+    peerKey: publicKey,
+    /** The number of messages that we sent in our last turn. */
+    before: t.u32,
+  },
+  /** We sent the session's most recent message. */
+  sending: {
+    /** The chain key for message number `next` of our turn. */
+    key,
+    next: t.u32,
+    /** The number of messages that we sent in our previous turn. */
+    before: t.u32,
+    /** Undefined for turn 0, which has an introduction instead. */
+    headerKeys: maybe(HEADER_KEYS),
+    introduction: maybe(INTRODUCTION),
+    /** A secret encapsulated to the peer's latest key. Every message of the turn includes it, together with our new `ratchetKey`. */
+    ciphertext,
+    ratchetKey: publicKey,
+    /** The seed of our new ratchet key. It is deleted when the peer replies. */
+    seed: copied(SIZES.kemSeed),
+    /** The keys with which we will recognise the peer's reply. */
+    answer: HEADER_KEYS,
+  },
+})
+export type SendingPhase = Extract<t.Infer<typeof PHASE>, { kind: 'sending' }>
 
-/** The phase in which the peer sent the session's most recent message. */
-export interface ReceivingPhase {
-  readonly kind: 'receiving'
-  /** Our next turn encapsulates its secret to this key. */
-  readonly peerKey: Uint8Array
-  /** Number of messages in our last turn. */
-  readonly before: number
-}
-
-export interface Session {
-  readonly id: Uint8Array
-  readonly begun: 'here' | 'there'
-  /** The creation time of the peer's record, or 0 until the peer has sent a message in this session. */
-  readonly peerCreatedAtMs: number
-  /** The number of the latest turn, ours or the peer's. */
-  readonly turn: number
-  readonly root: Uint8Array
-  readonly phase: SendingPhase | ReceivingPhase
+const SESSION = t.record({
+  id: copied(SESSION_ID_BYTES),
+  isInitiator: t.flag,
+  /** The creation time of the peer's session record, or 0 until the peer has sent a message in this session. */
+  peerCreatedAtMs: t.u48,
+  /** The number of the latest turn, whether it is ours or the peer's. */
+  turn: t.u32,
+  root: key,
+  phase: PHASE,
   /** The peer's turns, newest first. Only the newest can still be open. */
-  readonly receiving: readonly ReceivingChain[]
-}
+  receiving: listOf(RECEIVING_CHAIN),
+})
+export type Session = t.Infer<typeof SESSION>
 
 /** Everything that we store for one device of a peer. */
-export interface SessionRecord {
-  /** The 32 bytes of the peer's PeerId. */
-  readonly peer: Uint8Array
-  /** When this record was created, by our clock. A client that has lost its state creates a new record with a later time. */
-  readonly createdAtMs: number
-  /** The peer's mailbox, from its latest introduction. */
-  readonly mailbox: Uint8Array | undefined
-  /** Most recently used first. */
-  readonly sessions: readonly Session[]
-}
+export const SESSION_RECORD = t.prefixed(
+  VERSION,
+  t.record({
+    /** The 32 bytes of the peer's PeerId. */
+    peer: copied(PEER_ID_BYTES),
+    /** When this record was created, by our clock. A client that has lost its state creates a new record with a later time. */
+    createdAtMs: t.u48,
+    /** The id of the peer's mailbox, from its latest introduction. */
+    mailbox: maybe(copied(MAILBOX_BYTES)),
+    /** The most recently used session comes first. */
+    sessions: listOf(SESSION),
+  }),
+)
+export type SessionRecord = t.Infer<typeof SESSION_RECORD>

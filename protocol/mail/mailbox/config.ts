@@ -5,15 +5,10 @@ import { KIB, MIB } from '../../core/base/units.ts'
 import { integer, type RawValuesOf, readSettings } from '../../core/edge/settings/setting-types.ts'
 import type { SenderKind } from './types.ts'
 
-export interface MailboxRates {
-  readonly envelopes: Rate
-  readonly bytes: Rate
-}
-
 export interface MailboxConfig {
   readonly envelopesMax: number
   readonly bytesMax: number
-  readonly rates: Readonly<Record<SenderKind, MailboxRates>>
+  readonly rates: Readonly<Record<SenderKind, { readonly envelopes: Rate; readonly bytes: Rate }>>
 }
 
 export const MAILBOX_SETTINGS = {

@@ -22,7 +22,7 @@ export class EnvelopeIndex {
   add(head: EnvelopeHead): void {
     this.#byId.set(keyOf(head.id), head)
     this.#queues[head.priority].push(head)
-    this.usage.add(head)
+    this.usage.change(head, 1)
     if (this.#nextExpiryMs !== undefined) this.#nextExpiryMs = Math.min(this.#nextExpiryMs, head.expiresAtMs)
   }
 
@@ -30,7 +30,7 @@ export class EnvelopeIndex {
     this.#byId.delete(keyOf(head.id))
     const queue = this.#queues[head.priority]
     queue.splice(indexAfter(queue, head.seq - 1), 1)
-    this.usage.remove(head)
+    this.usage.change(head, -1)
     if (head.expiresAtMs === this.#nextExpiryMs) this.#nextExpiryMs = undefined
   }
 
@@ -38,9 +38,8 @@ export class EnvelopeIndex {
     return id.length === ENVELOPE_ID_BYTES ? this.#byId.get(keyOf(id)) : undefined
   }
 
-  /** Looks up an envelope by the key that `keyOf` returns. */
-  of(key: string): EnvelopeHead | undefined {
-    return this.#byId.get(key)
+  count(priority: Priority): number {
+    return this.#queues[priority].length
   }
 
   /** Returns the first envelope of a priority with a `seq` above `afterSeq`. */

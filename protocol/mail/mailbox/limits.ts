@@ -13,8 +13,7 @@ export const MAILBOX_FULL_RETRY_MS = 60_000
  * The window limits the envelopes and bytes that have been pushed to the owner but not acknowledged. These
  * are its default and maximum sizes.
  */
-export const MAILBOX_WINDOW_ENVELOPES = 64
-export const MAILBOX_WINDOW_BYTES = MIB
+export const DEFAULT_WINDOW = { envelopes: 64, bytes: MIB }
 export const MAILBOX_WINDOW_ENVELOPES_MAX = 1_024
 export const MAILBOX_WINDOW_BYTES_MAX = 4 * MIB
 /** Maximum number of envelopes and bytes in one HTTP page. */

@@ -15,24 +15,25 @@
 // number stored at the restart, and new envelopes always get higher numbers.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
-import { Reader, Writer } from '../../core/base/bytes.ts'
+import * as t from '../../core/base/codec.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
+import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import { HOUR_MS, MIB } from '../../core/base/units.ts'
+import { addMetric, type Metrics } from '../../core/edge/metrics.ts'
+import type { MailRefusal } from '../frames.ts'
 import type { MailboxConfig } from './config.ts'
-import { type ByPriority, MailCounters } from './counters.ts'
-import { decodeCursor, encodeCursor, POSITION_BYTES, ReadPosition, SEQ_LIMIT } from './cursor.ts'
+import { CURSOR, POSITION, ReadPosition, SEQ_LIMIT } from './cursor.ts'
 import { EnvelopeIndex, keyOf } from './envelope-index.ts'
 import {
+  DEFAULT_WINDOW,
   MAILBOX_FULL_RETRY_MS,
   MAILBOX_PAGE_ENVELOPES_MAX,
-  MAILBOX_WINDOW_BYTES,
   MAILBOX_WINDOW_BYTES_MAX,
-  MAILBOX_WINDOW_ENVELOPES,
   MAILBOX_WINDOW_ENVELOPES_MAX,
 } from './limits.ts'
 import { allowedTtlMs, checkSizes, expiryOf, RateLimits, refused } from './put-limits.ts'
 import type {
+  Amount,
   EnvelopeHead,
   EnvelopeStore,
   MailboxEffect,
@@ -53,13 +54,13 @@ const MAILBOX_PAGE_BYTES_MAX = MIB
  */
 export const MAILBOX_DELETED_IDS_MAX = 4_096
 
-// The mailbox's view of the owner's connection: its read position, and the envelopes in flight (pushed but
-// not yet deleted). Only 36 bytes have to survive hibernation, because the rest is recomputed from the stored
-// envelopes.
+/** The part of the owner's connection that must survive hibernation. The rest is recomputed from the stored envelopes. */
+const CONNECTION_STATE = t.record({
+  window: t.record({ envelopes: t.u32, bytes: t.u32 }),
+  position: POSITION,
+})
 
-const STATE_BYTES = 8 + POSITION_BYTES
-const DEFAULT_WINDOW: Window = { envelopes: MAILBOX_WINDOW_ENVELOPES, bytes: MAILBOX_WINDOW_BYTES }
-
+/** The mailbox's view of the owner's connection: its read position, and the envelopes in flight (pushed but not yet deleted). */
 class OwnerConnection {
   readonly position: ReadPosition
   readonly #window: Window
@@ -80,20 +81,15 @@ class OwnerConnection {
    * sequence numbers may be reused. If `state` is invalid, reading starts from the beginning.
    */
   static restore(state: Uint8Array, stored: Iterable<EnvelopeHead>, seqAtStart: number): OwnerConnection {
-    if (state.length !== STATE_BYTES)
-      return new OwnerConnection(DEFAULT_WINDOW, ReadPosition.fromStart(), stored)
-    const reader = new Reader(state)
-    const window = { envelopes: reader.u32(), bytes: reader.u32() }
-    const position = ReadPosition.from(reader) ?? ReadPosition.fromStart()
+    const { window = DEFAULT_WINDOW, position = new ReadPosition() } =
+      t.tryDecode(CONNECTION_STATE, state) ?? {}
     for (const priority of PRIORITIES) position.stepBack(priority, seqAtStart)
     return new OwnerConnection(window, position, stored)
   }
 
   /** Returns the state that `restore` takes. */
   state(): Uint8Array {
-    const to = new Writer(STATE_BYTES).u32(this.#window.envelopes).u32(this.#window.bytes)
-    this.position.write(to)
-    return to.done()
+    return t.encode(CONNECTION_STATE, { window: this.#window, position: this.position })
   }
 
   /**
@@ -136,19 +132,17 @@ class OwnerConnection {
   }
 }
 
-export interface MailboxStats {
-  readonly envelopes: number
-  readonly bytes: number
-  readonly byPriority: ByPriority
-  /** Undefined if the mailbox is empty. */
-  readonly oldestHour: number | undefined
-}
-
 export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
-  readonly counters: MailCounters
+  /** The number of envelopes that were stored or deleted since the object started. The host reports its metrics when this changes. */
+  changes = 0
+  /**
+   * Event counts since the mailbox was opened, for operators. To avoid extra row writes, they are only saved when envelopes are deleted,
+   * so a restart loses the deliveries, repeated puts and refusals since the last deletion.
+   */
+  #counts: Metrics
   readonly #store: EnvelopeStore
   readonly #incarnation: number
-  readonly #capacity: { readonly envelopes: number; readonly bytes: number }
+  readonly #config: MailboxConfig
   readonly #rateLimits: RateLimits
   readonly #heads = new EnvelopeIndex()
   /** The expiry times of recently deleted envelopes, so that a put that is retried is not stored twice. */
@@ -157,7 +151,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   readonly #expired = new Map<string, EnvelopeHead>()
   readonly #delivered = new WeakSet<EnvelopeHead>()
   readonly #seqAtStart: number
-  #seq: number
+  #seq = 0
   #owner: OwnerConnection | undefined
   /**
    * Set after a storage failure. Until this time, no envelopes are pushed and no expired ones are deleted.
@@ -173,16 +167,14 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       throw new RangeError(`incarnation must be an integer from 0 to 2^48 - 1, but was ${incarnation}`)
     this.#store = store
     this.#incarnation = incarnation
-    this.#capacity = { envelopes: config.envelopesMax, bytes: config.bytesMax }
+    this.#config = config
     this.#rateLimits = new RateLimits(config.rates)
-    let seq = 0
     for (const head of store.heads()) {
       this.#heads.add(head)
-      seq = head.seq
+      this.#seq = head.seq
     }
-    this.#seq = seq
-    this.#seqAtStart = seq
-    this.counters = new MailCounters(store.counts(), this.#heads)
+    this.#seqAtStart = this.#seq
+    this.#counts = { ...store.counts() }
   }
 
   get wakeAtMs(): number | undefined {
@@ -228,23 +220,30 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
   // ---- queries ----------------------------------------------------------------------------------------------
 
-  /** Returns true if the envelope is stored and has not expired. */
-  has(id: Uint8Array, nowMs: number): boolean {
+  /** Returns the number and total size of the stored envelopes that have not expired. */
+  stats(nowMs: number): Amount {
     this.#hideExpired(nowMs)
-    return this.#heads.get(id) !== undefined
+    return this.#heads.usage.total
   }
 
-  stats(nowMs: number): MailboxStats {
-    this.#hideExpired(nowMs)
-    const { total, of } = this.#heads.usage
-    const envelopes = (priority: Priority) => of[priority].envelopes
-    const [critical, high, normal, low] = PRIORITIES.map(envelopes) as [number, number, number, number]
-    const oldest = PRIORITIES.map((each) => this.#heads.first(each, 0)?.hour ?? Number.POSITIVE_INFINITY)
-    return {
-      ...total,
-      byPriority: { critical, high, normal, low },
-      oldestHour: total.envelopes === 0 ? undefined : Math.min(...oldest),
+  /** Returns the metrics that the mailbox reports. Routes only expose the sum over all mailboxes, which reveals nothing about an owner. */
+  gauges(nowMs: number): Metrics {
+    const gauges: Metrics = { ...this.#counts, bytes: this.stats(nowMs).bytes }
+    for (const priority of PRIORITIES) {
+      const depth = this.#heads.count(priority)
+      const deleted = (gauges[`acknowledged ${priority}`] ?? 0) + (gauges[`expired ${priority}`] ?? 0)
+      addMetric(gauges, `depth ${priority}`, depth)
+      addMetric(gauges, `accepted ${priority}`, depth + deleted)
     }
+    for (const { priority } of this.#expired.values()) addMetric(gauges, `accepted ${priority}`)
+    const hours = PRIORITIES.flatMap((priority) => this.#heads.first(priority, 0)?.hour ?? [])
+    if (hours.length > 0) addMetric(gauges, `oldestHour ${Math.min(...hours)}`)
+    return gauges
+  }
+
+  /** The host calls this for puts with invalid proofs, which never reach the machine. */
+  countRefusal(reason: MailRefusal): void {
+    addMetric(this.#counts, `refused ${reason}`)
   }
 
   /**
@@ -253,7 +252,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * delivered.
    */
   page(cursor: Uint8Array | undefined, limit: number, nowMs: number): Page | undefined {
-    if (cursor !== undefined && decodeCursor(cursor) === undefined) return undefined
+    if (cursor !== undefined && t.tryDecode(CURSOR, cursor) === undefined) return undefined
     this.#hideExpired(nowMs)
     const position = this.#positionOf(cursor)
     const max = Math.min(Math.max(1, Math.floor(limit)), MAILBOX_PAGE_ENVELOPES_MAX)
@@ -282,15 +281,15 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   #put(put: Put, nowMs: number): void {
     const outcome = checkSizes(put) ?? this.#outcomeIfKnown(put) ?? this.#insert(put, nowMs)
     this.#effects.push({ kind: 'outcome', outcome })
-    if (!outcome.ok) return this.counters.noteRefused(outcome.reason)
-    if (outcome.known) return this.counters.noteKnown()
-    this.counters.note('accepted', put.priority)
+    if (!outcome.ok) return this.countRefusal(outcome.reason)
+    if (outcome.known) return addMetric(this.#counts, 'known')
+    this.changes++
     this.#push(nowMs, put)
   }
 
   #outcomeIfKnown({ id }: Put): PutOutcome | undefined {
     const key = keyOf(id)
-    const expiresAtMs = (this.#heads.of(key) ?? this.#expired.get(key))?.expiresAtMs ?? this.#deleted.get(key)
+    const expiresAtMs = (this.#heads.get(id) ?? this.#expired.get(key))?.expiresAtMs ?? this.#deleted.get(key)
     return expiresAtMs === undefined ? undefined : { ok: true, known: true, expiresAtMs }
   }
 
@@ -306,8 +305,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       hour: Math.floor(nowMs / HOUR_MS),
       expiresAtMs: expiryOf(allowedTtlMs(put), nowMs),
     }
-    if (!this.#heads.usage.hasRoomFor(head, this.#capacity))
-      return refused('over-quota', MAILBOX_FULL_RETRY_MS)
+    if (!this.#heads.usage.hasRoomFor(head, this.#config)) return refused('over-quota', MAILBOX_FULL_RETRY_MS)
     const charge = this.#rateLimits.check(put, nowMs)
     if ('reason' in charge) return charge
     try {
@@ -328,14 +326,14 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * Returns a cursor's read position, or the beginning if the cursor is missing or from another incarnation.
    */
   #positionOf(bytes: Uint8Array | undefined): ReadPosition {
-    const cursor = bytes && decodeCursor(bytes)
-    if (cursor === undefined || cursor.incarnation !== this.#incarnation) return ReadPosition.fromStart()
-    const isOfThisIncarnation = PRIORITIES.every((priority) => cursor.position.seq(priority) <= this.#seq)
-    return isOfThisIncarnation ? cursor.position : ReadPosition.fromStart()
+    const cursor = bytes && t.tryDecode(CURSOR, bytes)
+    if (cursor?.incarnation !== this.#incarnation) return new ReadPosition()
+    const isPastEnd = Object.values(cursor.position.queues).some(({ seq }) => seq > this.#seq)
+    return isPastEnd ? new ReadPosition() : cursor.position
   }
 
   #cursorOf(position: ReadPosition): Uint8Array {
-    return encodeCursor({ incarnation: this.#incarnation, position })
+    return t.encode(CURSOR, { incarnation: this.#incarnation, position })
   }
 
   #attachOwner(owner: OwnerConnection, nowMs: number): void {
@@ -389,17 +387,13 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   #noteDelivered(head: EnvelopeHead): void {
     if (this.#delivered.has(head)) return
     this.#delivered.add(head)
-    this.counters.note('delivered', head.priority)
+    addMetric(this.#counts, `delivered ${head.priority}`)
   }
 
   // ---- deleting ---------------------------------------------------------------------------------------------
 
   #ack(ids: readonly Uint8Array[], nowMs: number): void {
-    const deleted = new Set<EnvelopeHead>()
-    for (const id of ids) {
-      const head = this.#heads.get(id)
-      if (head !== undefined) deleted.add(head)
-    }
+    const deleted = new Set(ids.flatMap((id) => this.#heads.get(id) ?? []))
     if (this.#remove([...deleted], 'acknowledged', nowMs)) {
       for (const head of deleted) this.#forget(head)
       this.#effects.push({ kind: 'deleted', envelopes: deleted.size })
@@ -426,13 +420,16 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
   #remove(heads: readonly EnvelopeHead[], as: 'acknowledged' | 'expired', nowMs: number): boolean {
     if (heads.length === 0) return true
+    const counts = { ...this.#counts }
+    for (const { priority } of heads) addMetric(counts, `${as} ${priority}`)
     try {
-      this.#store.remove(heads, this.counters.after(as, heads))
+      this.#store.remove(heads, counts)
     } catch (error) {
       this.#storeFailed('remove', error, nowMs)
       return false
     }
-    for (const { priority } of heads) this.counters.note(as, priority)
+    this.#counts = counts
+    this.changes += heads.length
     return true
   }
 

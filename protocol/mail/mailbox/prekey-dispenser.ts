@@ -1,38 +1,16 @@
-// Hands out an owner's prekeys, using each one-time prekey only once. Claiming one is called a draw. Draws are rate limited to
-// give the owner time to publish new ones. Publications must already have been verified (prekey-publication.ts).
+// Hands out an owner's prekeys, using each one-time prekey only once. Claiming one is called a draw.
+//
+// Three limits keep one sender from using them all up: an allowance per network address, a proof of work once the free draws are gone,
+// and an overall rate that gives the owner time to publish more. A sender over a limit still gets the signed prekey. The draws since
+// the last publication are stored, so an attacker cannot reset its allowance by waiting for the object to hibernate.
 
+import { equalBytes } from '../../core/base/bytes.ts'
 import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
-import { MAILBOX_PREKEYS_LOW } from './limits.ts'
-import type { OneTimePrekey, OwnerStore } from './types.ts'
+import { readHead, type Split } from '../crypto/prekey-publication.ts'
+import { MAILBOX_FREE_DRAWS, MAILBOX_SOURCE_DRAWS_MAX } from './limits.ts'
+import type { OwnerStore, PrekeyDraw, PrekeyDrawResult } from './types.ts'
 
-/** Maximum number of one-time prekeys in a mailbox, which holds two publications. */
-const MAILBOX_PREKEYS_MAX = 128
-/** The rate at which senders can draw one-time prekeys. Beyond it, they only get the signed prekey. */
-const MAILBOX_DRAWS_PER_SECOND = 1 / 10
-const MAILBOX_DRAWS_BURST = 32
-
-/** Maximum number of one-time prekeys in one publication. */
-const ONE_TIME_MAX = MAILBOX_PREKEYS_MAX / 2
-const DRAW_RATE: Rate = { perSecond: MAILBOX_DRAWS_PER_SECOND, burst: MAILBOX_DRAWS_BURST }
-
-export interface Publication {
-  readonly head: Uint8Array
-  readonly oneTime: readonly OneTimePrekey[]
-  /**
-   * True if the signed prekey has changed. The existing one-time prekeys are then deleted, because the
-   * publication may come from another device, which does not have their secret keys.
-   */
-  readonly replaces?: boolean
-}
-
-export interface Drawn {
-  readonly head: Uint8Array
-  /** The key and its Merkle path. Undefined if none are left or the rate limit has been reached. */
-  readonly oneTime: Uint8Array | undefined
-  readonly left: number
-  /** True if few one-time prekeys are left after this draw, so the host should notify the owner. */
-  readonly few: boolean
-}
+const DRAW_RATE: Rate = { perSecond: 1 / 10, burst: 32 }
 
 export class PrekeyDispenser {
   readonly #store: OwnerStore
@@ -43,33 +21,34 @@ export class PrekeyDispenser {
     this.#store = store
   }
 
-  /**
-   * Publishes the owner's prekeys, opening the mailbox if necessary. Returns the total number of one-time
-   * prekeys left, or undefined if the publication has too many or has duplicate ids. Throws if the store
-   * fails.
-   */
-  publish({ head, oneTime, replaces = false }: Publication): number | undefined {
-    if (oneTime.length > ONE_TIME_MAX) return undefined
-    if (new Set(oneTime.map(({ id }) => id)).size < oneTime.length) return undefined
-    if (!this.#store.opened) this.#store.open()
-    // The store retains the previous publication's one-time prekeys, so an empty publication is inserted to evict them.
-    if (replaces) this.#store.publish(head, [])
-    this.#store.publish(head, oneTime)
-    return this.#store.oneTimeLeft
+  isNewest({ head }: Split): boolean {
+    const newest = this.#store.prekeyHead()
+    return newest !== undefined && equalBytes(newest, head)
   }
 
-  /**
-   * Returns undefined if the owner has not published prekeys. Throws if the store fails, without using up a
-   * prekey.
-   */
-  draw(nowMs: number): Drawn | undefined {
+  /** Stores a publication that has already been verified, unless it is the newest one already. Throws if the store fails. */
+  publish(publication: Split): void {
+    if (this.isNewest(publication)) return
+    const { head, oneTime } = publication
+    const [before, now] = [this.#store.prekeyHead(), head].map((each) => each && readHead(each)?.publicKey)
+    // A different signed prekey may come from another device, which does not have the secrets of the existing one-time prekeys.
+    this.#store.publish(head, oneTime, before !== undefined && now !== undefined && equalBytes(before, now))
+  }
+
+  /** The result has no `head` if the owner has not published prekeys. Throws if the store fails. */
+  draw(request: PrekeyDraw, nowMs: number): PrekeyDrawResult {
+    const { source, challenge } = request
     const head = this.#store.prekeyHead()
-    if (head === undefined) return undefined
-    const paid = take(this.#paidUntilMs, DRAW_RATE, 1, nowMs)
-    const drawn = paid.ok ? this.#store.drawOneTime() : undefined
-    const left = this.#store.oneTimeLeft
-    if (!paid.ok || drawn === undefined) return { head, oneTime: undefined, left, few: false }
-    this.#paidUntilMs = paid.paidUntilMs
-    return { ...drawn, left, few: left <= MAILBOX_PREKEYS_LOW }
+    const draws = this.#store.draws()
+    const own = draws.filter((draw) => source !== undefined && draw.source === source)
+    if (own.length >= MAILBOX_SOURCE_DRAWS_MAX) return { head }
+    const hasNewProof = challenge !== undefined && draws.every((draw) => draw.challenge !== challenge)
+    if (!hasNewProof && draws.length >= MAILBOX_FREE_DRAWS)
+      return { head, proofOfWorkNeeded: this.#store.oneTimeLeft > 0 }
+    const token = take(this.#paidUntilMs, DRAW_RATE, 1, nowMs)
+    if (!token.ok) return { head }
+    const drawn = this.#store.drawOneTime(request)
+    if (drawn !== undefined) this.#paidUntilMs = token.paidUntilMs
+    return drawn ?? { head }
   }
 }

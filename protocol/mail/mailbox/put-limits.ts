@@ -13,7 +13,7 @@ import {
   MAIL_TTL_MS,
 } from '../limits.ts'
 import type { MailboxConfig } from './config.ts'
-import type { EnvelopeHead, Put, PutOutcome, SenderKind } from './types.ts'
+import type { Amount, EnvelopeHead, Put, PutOutcome, SenderKind } from './types.ts'
 
 /**
  * The share of a mailbox that a priority and all lower ones can fill together. The rest is reserved for more
@@ -106,88 +106,51 @@ export class RateLimits {
   }
 }
 
-interface Amount {
-  envelopes: number
-  bytes: number
-}
+const NOTHING: Amount = { envelopes: 0, bytes: 0 }
 
-export type Measured = Pick<EnvelopeHead, 'priority' | 'sender' | 'source' | 'bytes'>
-
-const zeroByPriority = (): Record<Priority, Amount> => ({
-  critical: { envelopes: 0, bytes: 0 },
-  high: { envelopes: 0, bytes: 0 },
-  normal: { envelopes: 0, bytes: 0 },
-  low: { envelopes: 0, bytes: 0 },
-})
+/** Envelopes that share a quota: those of a priority or below, those of strangers, large ones of strangers, or those of one address. */
+type Group = Priority | 'strangers' | 'large' | number
 
 /**
- * A stranger's envelope always counts as `low`, so that a flood cannot fill the space reserved for urgent
- * messages.
+ * Returns the groups that an envelope belongs to, each with the share of the mailbox that it can fill. An envelope counts towards its
+ * own priority and every more urgent one. A stranger's envelope always counts as `low`, so that a flood cannot fill the space reserved
+ * for urgent messages.
  */
-const countedAs = ({ priority, sender }: Measured): Priority => (sender === 'stranger' ? 'low' : priority)
-
-type Group = number | 'large'
-
-/**
- * Returns the groups that a stranger's envelope counts towards. Each group can fill only part of the
- * strangers' share.
- */
-function groupsOf({ sender, source, bytes }: Measured): Group[] {
-  if (sender !== 'stranger') return []
-  const groups: Group[] = source === undefined ? [] : [source]
-  return bytes > MAILBOX_SMALL_BYTES_MAX ? [...groups, 'large'] : groups
+function quotasOf({ priority, sender, source, bytes }: EnvelopeHead): [Group, share: number][] {
+  const priorities =
+    sender === 'stranger' ? PRIORITIES : PRIORITIES.slice(0, PRIORITIES.indexOf(priority) + 1)
+  const quotas = priorities.map((each): [Group, number] => [each, MAILBOX_SHARES[each]])
+  if (sender !== 'stranger') return quotas
+  quotas.push(['strangers', MAILBOX_STRANGERS_SHARE])
+  if (source !== undefined) quotas.push([source, MAILBOX_STRANGERS_SHARE * MAILBOX_SOURCE_SHARE])
+  if (bytes > MAILBOX_SMALL_BYTES_MAX) quotas.push(['large', MAILBOX_STRANGERS_SHARE * MAILBOX_LARGE_SHARE])
+  return quotas
 }
 
+/** Tracks how much of the mailbox each group of envelopes fills. */
 export class Usage {
-  readonly total: Amount = { envelopes: 0, bytes: 0 }
-  readonly strangers: Amount = { envelopes: 0, bytes: 0 }
-  readonly of = zeroByPriority()
-  readonly #counted = zeroByPriority()
-  readonly #groups = new Map<Group, Readonly<Amount>>()
+  readonly #groups = new Map<Group, Amount>()
 
-  add(envelope: Measured): void {
-    this.#change(envelope, 1)
+  /** Every envelope counts towards the most urgent priority, so that group holds the total. */
+  get total(): Amount {
+    return this.#groups.get('critical') ?? NOTHING
   }
 
-  remove(envelope: Measured): void {
-    this.#change(envelope, -1)
-  }
-
-  /**
-   * Returns true if the envelope fits within all limits. An envelope counts towards the share of its own priority and of every
-   * more urgent priority. A stranger's envelope also counts towards the strangers' share.
-   */
-  hasRoomFor(envelope: Measured, max: Readonly<Amount>): boolean {
-    const fits = (used: Readonly<Amount>, share: number) =>
-      used.envelopes + 1 <= max.envelopes * share && used.bytes + envelope.bytes <= max.bytes * share
-    if (envelope.sender === 'stranger' && !fits(this.strangers, MAILBOX_STRANGERS_SHARE)) return false
-    for (const group of groupsOf(envelope)) {
+  /** Returns true if the envelope fits all its quotas. A group's first envelope always fits, even in the smallest mailbox. */
+  hasRoomFor(head: EnvelopeHead, { envelopesMax, bytesMax }: MailboxConfig): boolean {
+    return quotasOf(head).every(([group, share]) => {
       const used = this.#groups.get(group)
-      const part = group === 'large' ? MAILBOX_LARGE_SHARE : MAILBOX_SOURCE_SHARE
-      // Always allow a group's first envelope, so that even the smallest mailbox accepts one.
-      if (used !== undefined && !fits(used, MAILBOX_STRANGERS_SHARE * part)) return false
-    }
-    const atOrBelow = { ...this.total }
-    for (const each of PRIORITIES) {
-      if (!fits(atOrBelow, MAILBOX_SHARES[each])) return false
-      if (each === countedAs(envelope)) break
-      atOrBelow.envelopes -= this.#counted[each].envelopes
-      atOrBelow.bytes -= this.#counted[each].bytes
-    }
-    return true
+      if (used === undefined) return true
+      return used.envelopes + 1 <= envelopesMax * share && used.bytes + head.bytes <= bytesMax * share
+    })
   }
 
-  #change(envelope: Measured, by: 1 | -1): void {
-    for (const group of groupsOf(envelope)) {
-      const { envelopes = 0, bytes = 0 } = this.#groups.get(group) ?? {}
+  /** Adds the envelope if `by` is 1, and removes it if `by` is -1. */
+  change(head: EnvelopeHead, by: 1 | -1): void {
+    for (const [group] of quotasOf(head)) {
+      const { envelopes, bytes } = this.#groups.get(group) ?? NOTHING
       if (envelopes + by === 0) this.#groups.delete(group)
-      else this.#groups.set(group, { envelopes: envelopes + by, bytes: bytes + by * envelope.bytes })
-    }
-    const amounts = [this.total, this.of[envelope.priority], this.#counted[countedAs(envelope)]]
-    if (envelope.sender === 'stranger') amounts.push(this.strangers)
-    for (const amount of amounts) {
-      amount.envelopes += by
-      amount.bytes += by * envelope.bytes
+      else this.#groups.set(group, { envelopes: envelopes + by, bytes: bytes + by * head.bytes })
     }
   }
 }

@@ -1,8 +1,8 @@
 // Types of the mailbox machine: inputs, effects, and the stores it uses.
 
 import type { Priority } from '../../core/base/priority-queue.ts'
+import type { Metrics } from '../../core/edge/metrics.ts'
 import type { MailRefusal } from '../frames.ts'
-import type { MailCounts } from './counters.ts'
 
 /** A contact has one of the owner's access keys. A stranger has none, and must provide a proof of work. */
 export type SenderKind = 'contact' | 'stranger'
@@ -36,13 +36,13 @@ export interface StoredEnvelope extends EnvelopeHead {
  * test/mail/mailbox/store-compliance.ts.
  */
 export interface EnvelopeStore {
-  /** Returns the metadata of all envelopes, ordered by `seq`. The machine calls it once, in its constructor. */
+  /** Returns the metadata of all envelopes, ordered by `seq`. The machine calls it once, before any other method. */
   heads(): Iterable<EnvelopeHead>
   insert(envelope: StoredEnvelope): void
   /** Deletes envelopes, and replaces the stored counts. */
-  remove(heads: readonly EnvelopeHead[], counts: MailCounts): void
+  remove(heads: readonly EnvelopeHead[], counts: Metrics): void
   /** Returns the stored counts, or undefined before the first deletion. */
-  counts(): MailCounts | undefined
+  counts(): Metrics | undefined
   envelope(head: EnvelopeHead): Uint8Array | undefined
 }
 
@@ -58,13 +58,18 @@ export interface OwnerStore {
   setAccess(rules: AccessRules): void
   /** Returns the signed part of the newest publication, or undefined if nothing has been published. */
   prekeyHead(): Uint8Array | undefined
-  /** Replaces the signed part. Keeps the one-time prekeys of the previous publication, and deletes older ones. */
-  publish(head: Uint8Array, oneTime: readonly OneTimePrekey[]): void
   /**
-   * Removes the oldest one-time prekey and returns it with the signed part of its publication. Returns
-   * undefined if none are left.
+   * Stores a publication and forgets the draws. It deletes all earlier publications, except that it retains the previous one if
+   * `keepsPrevious` is set.
    */
-  drawOneTime(): { readonly head: Uint8Array; readonly oneTime: Uint8Array } | undefined
+  publish(head: Uint8Array, oneTime: readonly Uint8Array[], keepsPrevious: boolean): void
+  /** Returns the draws that were given a one-time prekey since the last publication. */
+  draws(): readonly PrekeyDraw[]
+  /**
+   * Removes the oldest one-time prekey, records the draw, and returns the prekey with the signed part of its publication.
+   * Returns undefined if none are left.
+   */
+  drawOneTime(draw: PrekeyDraw): { readonly head: Uint8Array; readonly oneTime: Uint8Array } | undefined
   readonly oneTimeLeft: number
 }
 
@@ -72,12 +77,6 @@ export interface AccessRules {
   /** Each key is `ACCESS_KEY_BYTES` long. */
   readonly keys: readonly Uint8Array[]
   readonly strangers: boolean
-}
-
-export interface OneTimePrekey {
-  readonly id: number
-  /** The key and its path to the signed root (prekey-publication.ts). */
-  readonly bytes: Uint8Array
 }
 
 /** An envelope to store, whose proof has been verified. */
@@ -94,11 +93,13 @@ export type PutOutcome =
   | { readonly ok: true; readonly known: boolean; readonly expiresAtMs: number }
   | { readonly ok: false; readonly reason: MailRefusal; readonly retryAfterMs: number }
 
-/** Limits the envelopes that have been pushed to the owner but not yet acknowledged. */
-export interface Window {
+export interface Amount {
   readonly envelopes: number
   readonly bytes: number
 }
+
+/** Limits the envelopes that have been pushed to the owner but not yet acknowledged. */
+export type Window = Amount
 
 export type MailboxInput =
   | { readonly kind: 'put'; readonly put: Put }
@@ -131,6 +132,7 @@ export interface Page {
   readonly more: boolean
 }
 
+/** A sender's request for a one-time prekey. */
 export interface PrekeyDraw {
   /** The hash of the sender's network address, as in `EnvelopeHead`. */
   readonly source: number | undefined

@@ -6,10 +6,10 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { openEnvelope } from '../../../protocol/mail/crypto/decryption.ts'
 import { bodyAt, HEADER_BYTES, headerAt } from '../../../protocol/mail/crypto/envelope.ts'
-import { unpackSessionRecord } from '../../../protocol/mail/crypto/serialization.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { flipped, patched } from '../../core/session/handshake/peer-pair.ts'
 import { acquainted, Correspondent, DAY, NOW, pairOf } from './correspondents.ts'
+import { unpackSessionRecord } from './stored-state.ts'
 
 let suite: Suite
 beforeAll(async () => {

@@ -18,17 +18,12 @@ import {
   type Published,
 } from '../../../protocol/mail/crypto/prekeys.ts'
 import {
-  packPrekeys,
-  packSessionRecord,
-  unpackPrekeys,
-  unpackSessionRecord,
-} from '../../../protocol/mail/crypto/serialization.ts'
-import {
   needsBundle,
   newSessionRecord,
   type SessionRecord,
   seal,
 } from '../../../protocol/mail/crypto/session-record.ts'
+import { packPrekeys, packSessionRecord, unpackPrekeys, unpackSessionRecord } from './stored-state.ts'
 
 export const NOW = 1_800_000_000_000
 export const HOUR = 3_600_000
@@ -82,7 +77,7 @@ export class Correspondent {
     this.prekeys = prekeys
     this.publication = publication.slice()
     this.head = split.head.slice()
-    this.oneTime = split.oneTime.map(({ bytes }) => bytes.slice())
+    this.oneTime = split.oneTime.map((bytes) => bytes.slice())
   }
 
   drawn(oneTime = true): Uint8Array {

@@ -4,11 +4,11 @@
 import { createDecipheriv, createHash, createHmac } from 'node:crypto'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { contentMax } from '../../../protocol/mail/crypto/envelope.ts'
-import { packPrekeys, packSessionRecord } from '../../../protocol/mail/crypto/serialization.ts'
 import type { ReceivingPhase, SendingPhase } from '../../../protocol/mail/crypto/session.ts'
 import { MAIL_ENVELOPE_CLASSES } from '../../../protocol/mail/limits.ts'
 import { digest, fixedSuite, hex } from '../../core/crypto/golden.ts'
 import { Correspondent } from './correspondents.ts'
+import { packPrekeys, packSessionRecord } from './stored-state.ts'
 
 const suite = fixedSuite('golden mail')
 let alice: Correspondent

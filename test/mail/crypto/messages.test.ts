@@ -6,7 +6,6 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Bundle } from '../../../protocol/mail/crypto/prekey-publication.ts'
-import { packPrekeys, packSessionRecord } from '../../../protocol/mail/crypto/serialization.ts'
 import {
   needsBundle,
   newSessionRecord,
@@ -18,6 +17,7 @@ import { MAIL_REPEAT_MS, MAIL_SESSIONS_MAX } from '../../../protocol/mail/limits
 import { hex } from '../../core/crypto/golden.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { acquainted, Correspondent, DAY, HOUR, NOW, pairOf } from './correspondents.ts'
+import { packPrekeys, packSessionRecord } from './stored-state.ts'
 
 let suite: Suite
 beforeAll(async () => {

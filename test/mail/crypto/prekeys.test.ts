@@ -21,7 +21,6 @@ import {
   NO_PREKEYS,
   replenish,
 } from '../../../protocol/mail/crypto/prekeys.ts'
-import { packPrekeys, unpackPrekeys } from '../../../protocol/mail/crypto/serialization.ts'
 import {
   MAIL_ONE_TIME_RETAINED_MAX,
   MAIL_PREKEY_MS,
@@ -30,6 +29,7 @@ import {
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { flipped, patched } from '../../core/session/handshake/peer-pair.ts'
 import { Correspondent, DAY, HOUR, NOW } from './correspondents.ts'
+import { packPrekeys, unpackPrekeys } from './stored-state.ts'
 
 let suite: Suite
 let bob: Correspondent
@@ -69,7 +69,8 @@ describe('a prekey publication', () => {
   it('yields a bundle when its head is combined with any of its one-time prekeys', async () => {
     const split = splitPublication(bob.publication)
     expect(split?.oneTime.length).toBe(3)
-    for (const { id, bytes } of split!.oneTime) {
+    for (const [index, bytes] of split!.oneTime.entries()) {
+      const id = bob.prekeys.oneTime[index]?.id
       const bundle = await readBundle(suite, new Uint8Array([...split!.head, ...bytes]), bob.id, NOW)
       expect(bundle).toMatchObject({ kind: 'bundle', owner: bob.id, oneTime: { id } })
     }

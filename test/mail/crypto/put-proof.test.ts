@@ -35,7 +35,7 @@ const deskOf = async (mailbox: Uint8Array): Promise<ProofContext> => ({
   hash,
   ring,
   mailbox,
-  resource: await mailResource(hash, audience, mailbox),
+  audience,
 })
 const desk = await deskOf(mailbox)
 const BOTH = { keys, strangers: true }

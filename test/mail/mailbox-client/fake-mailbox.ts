@@ -6,7 +6,6 @@ import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode } from '../../../protocol/core/wire/frames.ts'
 import {
   CURSOR_BYTES,
-  decodeMail,
   type EnvelopeFrame,
   encodeMail,
   type HelloFrame,
@@ -14,6 +13,7 @@ import {
 } from '../../../protocol/mail/frames.ts'
 import type { ReceivedEnvelope } from '../../../protocol/mail/mailbox-client.ts'
 import { KeptSocketScene } from '../../core/reconnecting-socket/fake-edge.ts'
+import { decodeMail } from '../decode.ts'
 import type { MailboxClientConfig, MailboxClientEffect, MailboxClientInput } from './host.ts'
 import { MailboxClientMachine } from './host.ts'
 

@@ -84,11 +84,11 @@ export class MailboxClientMachine {
   }
 
   get held(): number {
-    return this.#client.envelopes.heldEnvelopes
+    return this.#client.held.size
   }
 
   get heldBytes(): number {
-    return this.#client.envelopes.heldBytes
+    return [...this.#client.held.values()].reduce((sum, bytes) => sum + bytes, 0)
   }
 
   get wakeAtMs(): number | undefined {

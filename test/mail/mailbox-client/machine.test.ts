@@ -10,11 +10,7 @@ import { KEEP_ALIVE_MS } from '../../../protocol/core/room/server/limits.ts'
 import { CLOSE_CODE_BASE, REFUSAL, type RefusalCode } from '../../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../../protocol/core/wire/frames.ts'
 import { encodeMail, type MailFrame } from '../../../protocol/mail/frames.ts'
-import {
-  MAILBOX_FRAME_BYTES_MAX,
-  MAILBOX_WINDOW_BYTES,
-  MAILBOX_WINDOW_ENVELOPES,
-} from '../../../protocol/mail/mailbox/limits.ts'
+import { DEFAULT_WINDOW, MAILBOX_FRAME_BYTES_MAX } from '../../../protocol/mail/mailbox/limits.ts'
 import { envelopeFrame, READY, Scene } from './fake-mailbox.ts'
 
 const ownerSocket = () => new Scene().starts().isReady()
@@ -27,8 +23,7 @@ describe('a mailbox socket that is opening', () => {
     expect(scene.hello).toEqual({
       kind: 'hello',
       version: 1,
-      envelopes: MAILBOX_WINDOW_ENVELOPES,
-      bytes: MAILBOX_WINDOW_BYTES,
+      ...DEFAULT_WINDOW,
       cursor: new Uint8Array(),
     })
     expect([scene.machine.state, scene.told]).toEqual(['connecting', []])

@@ -5,9 +5,9 @@
 // separate step, so that fast-check can shrink a failure to the shortest order of steps.
 
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
+import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
 import { CLOSE_CODE_BASE, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
-import { decodeMail, encodeMail, type HelloFrame } from '../../../protocol/mail/frames.ts'
-import type { MailCounts } from '../../../protocol/mail/mailbox/counters.ts'
+import { encodeMail, type HelloFrame } from '../../../protocol/mail/frames.ts'
 import { MailboxMachine } from '../../../protocol/mail/mailbox/machine.ts'
 import type {
   EnvelopeHead,
@@ -17,6 +17,7 @@ import type {
   StoredEnvelope,
 } from '../../../protocol/mail/mailbox/types.ts'
 import { START_MS } from '../../core/reconnecting-socket/fake-edge.ts'
+import { decodeMail } from '../decode.ts'
 import { DEFAULT_MAILBOX_CONFIG } from '../mailbox/mailbox.ts'
 import { MemoryEnvelopeStore } from '../mailbox/memory-store.ts'
 import { idOf, numberOf } from './fake-mailbox.ts'
@@ -50,11 +51,11 @@ class FlakyStore implements EnvelopeStore {
     this.#check()
     this.#inner.insert(envelope)
   }
-  remove(heads: readonly EnvelopeHead[], counts: MailCounts): void {
+  remove(heads: readonly EnvelopeHead[], counts: Metrics): void {
     this.#check()
     this.#inner.remove(heads, counts)
   }
-  counts(): MailCounts | undefined {
+  counts(): Metrics | undefined {
     return this.#inner.counts()
   }
   envelope(head: EnvelopeHead): Uint8Array | undefined {

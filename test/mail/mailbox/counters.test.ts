@@ -2,7 +2,6 @@
 
 import { describe, expect, it } from 'vitest'
 import { mailboxConfig } from '../../../protocol/mail/mailbox/config.ts'
-import { NO_MAIL_COUNTS } from '../../../protocol/mail/mailbox/counters.ts'
 import { DEFAULT_MAILBOX_CONFIG, HOUR_MS, NO_RATE_LIMITS, TestMailbox } from './mailbox.ts'
 
 function eventful(): TestMailbox {
@@ -21,43 +20,44 @@ function eventful(): TestMailbox {
   return box
 }
 
-describe('mailbox counters', () => {
-  it('count each event in the life of an envelope once', () => {
-    const { machine } = eventful()
-    const none = { critical: 0, high: 0, normal: 0, low: 0 }
-    expect(machine.counters.all()).toEqual({
-      accepted: { ...none, critical: 1, low: 2 },
-      delivered: { ...none, critical: 1, low: 2 },
-      acknowledged: { ...none, low: 1 },
-      expired: { ...none, critical: 1 },
+describe('mailbox metrics', () => {
+  it('count each event in the life of an envelope once, and describe the envelopes that are still stored', () => {
+    expect(eventful().gauges).toEqual({
+      'accepted critical': 1,
+      'accepted low': 2,
+      'delivered critical': 1,
+      'delivered low': 2,
+      'acknowledged low': 1,
+      'expired critical': 1,
       known: 1,
-      refused: { ...NO_MAIL_COUNTS.refused, 'over-quota': 1, malformed: 1 },
+      'refused over-quota': 1,
+      'refused malformed': 1,
+      bytes: 4_096,
+      'depth low': 1,
+      'oldestHour 490000': 1,
     })
   })
 
   it('report a change when an envelope is stored, but not when a put is refused', () => {
-    const { machine } = eventful()
-    const { events } = machine.counters
-    expect(events).toBeGreaterThan(0)
-    machine.counters.all()
-    expect(machine.counters.events).toBe(events)
-    machine.counters.noteRefused('bad-proof-of-work')
-    expect(machine.counters.events).toBe(events)
-    machine.counters.note('accepted', 'low')
-    expect(machine.counters.events).toBeGreaterThan(events)
+    const box = eventful()
+    const { changes } = box.machine
+    expect(changes).toBeGreaterThan(0)
+    box.machine.countRefusal('bad-proof-of-work')
+    expect(box.machine.changes).toBe(changes)
+    box.put(6, { priority: 'high' })
+    expect(box.machine.changes).toBeGreaterThan(changes)
   })
 
   it('survive hibernation, except for the count of repeated puts since the last deletion', () => {
     const box = eventful()
-    const before = box.machine.counters.all()
+    const before = box.gauges
     box.hibernate()
-    expect(box.machine.counters.all()).toEqual(before)
-    expect(box.machine.counters.events).toBe(0)
+    expect(box.gauges).toEqual(before)
+    expect(box.machine.changes).toBe(0)
     box.put(6, { priority: 'high' })
     box.put(6, { priority: 'high' })
     box.hibernate()
-    const { known, accepted } = box.machine.counters.all()
-    expect({ known, accepted }).toEqual({ known: before.known, accepted: { ...before.accepted, high: 1 } })
+    expect(box.gauges).toMatchObject({ known: before.known, 'accepted low': 2, 'accepted high': 1 })
   })
 
   it('count an expired envelope once, however often the object restarts', () => {
@@ -66,12 +66,11 @@ describe('mailbox counters', () => {
     box.nowMs += 2 * HOUR_MS
     for (const _ of [1, 2, 3]) {
       box.hibernate()
-      expect(box.machine.stats(box.nowMs).envelopes).toBe(0)
-      expect(box.machine.counters.all()).toMatchObject({ accepted: { normal: 1 }, expired: { normal: 0 } })
+      expect(box.gauges).toEqual({ bytes: 0, 'accepted normal': 1 })
     }
     box.waits(0)
     box.hibernate()
-    expect(box.machine.counters.all()).toMatchObject({ accepted: { normal: 1 }, expired: { normal: 1 } })
+    expect(box.gauges).toEqual({ bytes: 0, 'accepted normal': 1, 'expired normal': 1 })
   })
 
   it('do not count an acknowledgement if the store could not delete the envelope', () => {
@@ -80,20 +79,10 @@ describe('mailbox counters', () => {
     box.owner()
     box.store.failing.add('remove')
     box.ack(1)
-    expect(box.machine.counters.all().acknowledged.normal).toBe(0)
+    expect(box.gauges['acknowledged normal']).toBeUndefined()
     box.store.failing.clear()
     box.ack(1)
-    expect(box.machine.counters.all().acknowledged.normal).toBe(1)
-  })
-
-  it('describe the envelopes that are currently stored', () => {
-    const box = eventful()
-    expect(box.machine.stats(box.nowMs)).toEqual({
-      envelopes: 1,
-      bytes: 4_096,
-      byPriority: { critical: 0, high: 0, normal: 0, low: 1 },
-      oldestHour: 490_000,
-    })
+    expect(box.gauges['acknowledged normal']).toBe(1)
   })
 })
 

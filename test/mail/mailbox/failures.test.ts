@@ -48,7 +48,7 @@ describe('mailbox with a failing store', () => {
     box.store.failing.add('remove')
     box.ack(1)
     expect(box.taken).toBe(0)
-    expect(box.machine.has(idOf(1), box.nowMs)).toBe(true)
+    expect(box.has(idOf(1))).toBe(true)
     expect(box.numbers()).toEqual([]) // Not immediately, since deleting would fail again.
     box.store.failing.clear()
     box.waits(5_000)

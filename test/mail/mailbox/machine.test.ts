@@ -22,7 +22,7 @@ describe('a mailbox that stores envelopes', () => {
     const outcome = box.put(1)
     expect(outcome).toMatchObject({ ok: true, known: false })
     expect(box.stored()).toEqual([1])
-    expect(box.machine.has(idOf(1), box.nowMs)).toBe(true)
+    expect(box.has(idOf(1))).toBe(true)
   })
 
   it('does not touch the store for a refused put', () => {
@@ -88,7 +88,7 @@ describe('a mailbox that stores envelopes', () => {
     const put = { ...putOf(1), id: new Uint8Array(length) }
     expect(box.submit(put)).toMatchObject({ ok: false, reason: 'malformed' })
     box.dispatch({ kind: 'ack', ids: [put.id] })
-    expect(box.machine.has(put.id, box.nowMs)).toBe(false)
+    expect(box.has(put.id)).toBe(false)
   })
 
   it("copies the id instead of holding on to the request's buffer", () => {
@@ -97,7 +97,7 @@ describe('a mailbox that stores envelopes', () => {
     box.submit({ ...putOf(1), id: message.subarray(0, 16), envelope: message.subarray(16) })
     message.fill(7)
     expect(box.machine.page(undefined, 1, box.nowMs)?.envelopes[0]?.id).toEqual(new Uint8Array(16))
-    expect(box.machine.has(new Uint8Array(16), box.nowMs)).toBe(true)
+    expect(box.has(new Uint8Array(16))).toBe(true)
   })
 })
 
@@ -130,7 +130,7 @@ describe('a mailbox with expiring envelopes', () => {
     expect(box.stored()).toEqual([])
     expect(box.store.calls.remove).toBe(removals + 1)
     expect(box.machine.wakeAtMs).toBeUndefined()
-    expect(box.machine.stats(box.nowMs)).toMatchObject({ envelopes: 0, bytes: 0, oldestHour: undefined })
+    expect(box.machine.stats(box.nowMs)).toMatchObject({ envelopes: 0, bytes: 0 })
   })
 
   it('does not push, return or count an expired envelope, even if the alarm is late', () => {
@@ -139,7 +139,7 @@ describe('a mailbox with expiring envelopes', () => {
     box.put(3, { priority: 'low', ttlMs: HOUR_MS + 1 })
     expect(box.put(4, { priority: 'low' })).toMatchObject({ reason: 'over-quota' })
     box.nowMs += HOUR_MS
-    expect(box.machine.has(idOf(1), box.nowMs)).toBe(false)
+    expect(box.has(idOf(1))).toBe(false)
     expect(box.machine.stats(box.nowMs)).toMatchObject({ envelopes: 0, bytes: 0 })
     expect(box.machine.page(undefined, 10, box.nowMs)).toMatchObject({ envelopes: [], more: false })
     expect(box.put(4, { priority: 'low' })).toMatchObject({ ok: true })

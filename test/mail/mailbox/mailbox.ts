@@ -1,8 +1,9 @@
 // A mailbox for tests, with simulated time and an in-memory store that can be made to fail. Tests can drop
 // the owner's socket, and hibernate or restart the object at any moment.
 
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
 import { type MailboxConfig, mailboxConfig } from '../../../protocol/mail/mailbox/config.ts'
-import { type MailCounts, NO_MAIL_COUNTS } from '../../../protocol/mail/mailbox/counters.ts'
 import { keyOf } from '../../../protocol/mail/mailbox/envelope-index.ts'
 import { MailboxMachine } from '../../../protocol/mail/mailbox/machine.ts'
 import type {
@@ -46,12 +47,12 @@ export class FailingStore implements EnvelopeStore {
     this.#store.insert(envelope)
   }
 
-  remove(heads: readonly EnvelopeHead[], counts: MailCounts): void {
+  remove(heads: readonly EnvelopeHead[], counts: Metrics): void {
     this.#called('remove')
     this.#store.remove(heads, counts)
   }
 
-  counts(): MailCounts | undefined {
+  counts(): Metrics | undefined {
     return this.#store.counts()
   }
 
@@ -63,7 +64,7 @@ export class FailingStore implements EnvelopeStore {
   /** Loses an envelope without notifying the mailbox, as a faulty disk might. */
   lose(id: Uint8Array): void {
     const lost = [...this.heads()].filter((head) => keyOf(head.id) === keyOf(id))
-    this.#store.remove(lost, this.#store.counts() ?? NO_MAIL_COUNTS)
+    this.#store.remove(lost, this.#store.counts() ?? {})
   }
 
   #called(what: keyof FailingStore['calls']): void {
@@ -190,6 +191,15 @@ export class TestMailbox {
       this.dispatch({ kind: 'wake' })
     }
     this.nowMs = untilMs
+  }
+
+  /** Returns true if the envelope is stored and has not expired. */
+  has(id: Uint8Array): boolean {
+    return [...this.store.heads()].some((head) => equalBytes(head.id, id) && head.expiresAtMs > this.nowMs)
+  }
+
+  get gauges(): Metrics {
+    return this.machine.gauges(this.nowMs)
   }
 
   stored(): number[] {

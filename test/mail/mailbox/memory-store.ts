@@ -1,21 +1,21 @@
 // In-memory versions of a mailbox's stores, for tests and simulations. They pass the same compliance suite
 // (store-compliance.ts) as the SQLite stores.
 
-import type { MailCounts } from '../../../protocol/mail/mailbox/counters.ts'
+import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
 import { keyOf } from '../../../protocol/mail/mailbox/envelope-index.ts'
 import type {
   AccessRules,
   EnvelopeHead,
   EnvelopeStore,
-  OneTimePrekey,
   OwnerStore,
+  PrekeyDraw,
   StoredEnvelope,
 } from '../../../protocol/mail/mailbox/types.ts'
 
 export class MemoryEnvelopeStore implements EnvelopeStore {
   readonly #envelopes = new Map<string, StoredEnvelope>()
   readonly #seqs = new Set<number>()
-  #counts: MailCounts | undefined
+  #counts: Metrics | undefined
 
   heads(): Iterable<EnvelopeHead> {
     const heads = [...this.#envelopes.values()].map(({ envelope: _, ...head }) => head)
@@ -30,7 +30,7 @@ export class MemoryEnvelopeStore implements EnvelopeStore {
     this.#seqs.add(stored.seq)
   }
 
-  remove(heads: readonly EnvelopeHead[], counts: MailCounts): void {
+  remove(heads: readonly EnvelopeHead[], counts: Metrics): void {
     if (heads.length > 0) this.#counts = counts
     for (const { id } of heads) {
       const stored = this.#envelopes.get(keyOf(id))
@@ -39,7 +39,7 @@ export class MemoryEnvelopeStore implements EnvelopeStore {
     }
   }
 
-  counts(): MailCounts | undefined {
+  counts(): Metrics | undefined {
     return this.#counts
   }
 
@@ -50,12 +50,13 @@ export class MemoryEnvelopeStore implements EnvelopeStore {
 
 interface Publication {
   readonly head: Uint8Array
-  readonly oneTime: OneTimePrekey[]
+  readonly oneTime: Uint8Array[]
 }
 
 export class MemoryOwnerStore implements OwnerStore {
   #opened = false
   #access: AccessRules = { keys: [], strangers: true }
+  #draws: readonly PrekeyDraw[] = []
   #newest: Publication | undefined
   #before: Publication | undefined
 
@@ -79,19 +80,22 @@ export class MemoryOwnerStore implements OwnerStore {
     return this.#newest?.head
   }
 
-  publish(head: Uint8Array, oneTime: readonly OneTimePrekey[]): void {
-    if (new Set(oneTime.map(({ id }) => id)).size < oneTime.length)
-      throw new Error('duplicate one-time prekey')
-    this.#before = this.#newest
-    const copies = oneTime.map(({ id, bytes }) => ({ id, bytes: bytes.slice() }))
-    this.#newest = { head: head.slice(), oneTime: copies }
+  publish(head: Uint8Array, oneTime: readonly Uint8Array[], keepsPrevious: boolean): void {
+    this.#before = keepsPrevious ? this.#newest : undefined
+    this.#newest = { head: head.slice(), oneTime: oneTime.map((bytes) => bytes.slice()) }
+    this.#draws = []
   }
 
-  drawOneTime(): { readonly head: Uint8Array; readonly oneTime: Uint8Array } | undefined {
+  draws(): readonly PrekeyDraw[] {
+    return this.#draws
+  }
+
+  drawOneTime(draw: PrekeyDraw): { readonly head: Uint8Array; readonly oneTime: Uint8Array } | undefined {
     for (const publication of [this.#before, this.#newest]) {
-      const first = publication?.oneTime.shift()
-      if (publication !== undefined && first !== undefined)
-        return { head: publication.head, oneTime: first.bytes }
+      const oneTime = publication?.oneTime.shift()
+      if (publication === undefined || oneTime === undefined) continue
+      this.#draws = [...this.#draws, draw]
+      return { head: publication.head, oneTime }
     }
     return undefined
   }

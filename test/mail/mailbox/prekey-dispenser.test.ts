@@ -1,61 +1,74 @@
-// Handing out prekeys: each one only once, and at a limited rate.
+// Tests that a mailbox hands out each one-time prekey only once, fairly, and at a limited rate.
 
 import { describe, expect, it } from 'vitest'
+import { coveredHead, HEAD_BYTES, type Split } from '../../../protocol/mail/crypto/prekey-publication.ts'
+import { MAILBOX_FREE_DRAWS, MAILBOX_SOURCE_DRAWS_MAX } from '../../../protocol/mail/mailbox/limits.ts'
 import { PrekeyDispenser } from '../../../protocol/mail/mailbox/prekey-dispenser.ts'
 import { MemoryOwnerStore } from './memory-store.ts'
 
-const HEAD = Uint8Array.of(1, 2, 3)
-const prekeys = (count: number) =>
-  Array.from({ length: count }, (_, id) => ({ id, bytes: Uint8Array.of(id) }))
+/** The dispenser does not verify publications, so this one is not signed. */
+function publicationOf(count: number, signedPrekey = 1): Split {
+  const publicKey = new Uint8Array(1_216).fill(signedPrekey)
+  const head = new Uint8Array(HEAD_BYTES)
+  head.set(coveredHead({ count, madeHour: 0, endHour: 1, publicKey, root: new Uint8Array(32) }))
+  return { head, oneTime: Array.from({ length: count }, (_, index) => Uint8Array.of(index)) }
+}
 
-function published(count: number): { dispenser: PrekeyDispenser; store: MemoryOwnerStore } {
+function published(count: number) {
   const store = new MemoryOwnerStore()
   const dispenser = new PrekeyDispenser(store)
-  expect(dispenser.publish({ head: HEAD, oneTime: prekeys(count) })).toBe(count)
-  return { dispenser, store }
+  dispenser.publish(publicationOf(count))
+  let challenges = 0
+  /** Draws with a new proof of work, and without an address, so that only the rate limit applies. */
+  const draw = (nowMs: number) => dispenser.draw({ source: undefined, challenge: `${challenges++}` }, nowMs)
+  return { dispenser, store, draw }
 }
 
 describe('prekey dispenser', () => {
-  it('has nothing to hand out before the first publication, which opens the mailbox', () => {
-    const store = new MemoryOwnerStore()
-    const empty = new PrekeyDispenser(store)
-    expect(empty.draw(0)).toBeUndefined()
-    expect(store.opened).toBe(false)
-    empty.publish({ head: HEAD, oneTime: [] })
-    expect(store.opened).toBe(true)
-    expect(empty.draw(0)).toEqual({ head: HEAD, oneTime: undefined, left: 0, few: false })
+  it('has nothing to hand out before the first publication', () => {
+    const dispenser = new PrekeyDispenser(new MemoryOwnerStore())
+    expect(dispenser.draw({ source: 1, challenge: undefined }, 0)).toEqual({})
   })
 
-  it('rejects a publication with too many or duplicate prekeys, without opening the mailbox', () => {
-    const store = new MemoryOwnerStore()
-    const empty = new PrekeyDispenser(store)
-    expect(empty.publish({ head: HEAD, oneTime: prekeys(65) })).toBeUndefined()
-    expect(empty.publish({ head: HEAD, oneTime: [...prekeys(1), ...prekeys(1)] })).toBeUndefined()
-    expect(store.opened).toBe(false)
+  it('hands out each prekey once, even if the owner repeats its publication', () => {
+    const { dispenser, draw } = published(3)
+    const first = draw(0)
+    dispenser.publish(publicationOf(3))
+    const draws = [first, draw(0), draw(0), draw(0)]
+    expect(draws.map(({ oneTime }) => oneTime?.[0])).toEqual([0, 1, 2, undefined])
   })
 
-  it('hands out each prekey once, and reports when few are left', () => {
-    const { dispenser: drawn } = published(18)
-    const draws = Array.from({ length: 19 }, () => drawn.draw(0))
-    expect(draws.map((each) => each?.oneTime?.[0])).toEqual([...prekeys(18).map(({ id }) => id), undefined])
-    expect(draws.map((each) => each?.left)).toEqual([...prekeys(18).map(({ id }) => 17 - id), 0])
-    expect(draws.map((each) => each?.few)).toEqual([false, ...Array(17).fill(true), false])
+  it('retains the leftover one-time prekeys only if the signed prekey stays the same', () => {
+    const { dispenser, store } = published(3)
+    dispenser.publish(publicationOf(2))
+    expect(store.oneTimeLeft).toBe(5)
+    dispenser.publish(publicationOf(1, 2))
+    expect(store.oneTimeLeft).toBe(1)
+  })
+
+  it('limits the draws of one address, and requires a new proof of work once the free draws are gone', () => {
+    const { dispenser, store } = published(64)
+    for (let n = 0; n < 20; n++) dispenser.draw({ source: 1, challenge: undefined }, 0)
+    expect(store.oneTimeLeft).toBe(64 - MAILBOX_SOURCE_DRAWS_MAX)
+    for (let source = 2; source < 30; source++) dispenser.draw({ source, challenge: undefined }, 0)
+    expect(store.oneTimeLeft).toBe(64 - MAILBOX_FREE_DRAWS)
+    expect(dispenser.draw({ source: 30, challenge: 'a' }, 0).oneTime).toBeDefined()
+    expect(dispenser.draw({ source: 31, challenge: 'a' }, 0).proofOfWorkNeeded).toBe(true)
   })
 
   it('hands out 32 prekeys at once and then one every ten seconds, and otherwise returns only the signed prekey', () => {
-    const { dispenser: drawn } = published(64)
-    for (let n = 0; n < 32; n++) expect(drawn.draw(1_000)?.oneTime).toBeDefined()
-    expect(drawn.draw(1_000)).toEqual({ head: HEAD, oneTime: undefined, left: 32, few: false })
-
-    expect(drawn.draw(10_999)?.oneTime).toBeUndefined()
-    expect(drawn.draw(11_000)?.oneTime).toBeDefined()
-    expect(drawn.draw(11_000)?.oneTime).toBeUndefined()
+    const { draw } = published(64)
+    for (let n = 0; n < 32; n++) expect(draw(1_000).oneTime).toBeDefined()
+    expect(draw(1_000)).toEqual({ head: publicationOf(64).head })
+    expect(draw(10_999).oneTime).toBeUndefined()
+    expect(draw(11_000).oneTime).toBeDefined()
+    expect(draw(11_000).oneTime).toBeUndefined()
   })
 
   it('does not charge the rate limit when no prekey is left', () => {
-    const { dispenser: drawn } = published(0)
-    for (let n = 0; n < 40; n++) drawn.draw(0)
-    drawn.publish({ head: HEAD, oneTime: prekeys(1) })
-    expect(drawn.draw(0)?.oneTime).toBeDefined()
+    const { dispenser, draw } = published(0)
+    for (let n = 0; n < 40; n++) draw(0)
+    dispenser.publish(publicationOf(1))
+    expect(draw(0).oneTime).toBeDefined()
   })
 })

@@ -7,6 +7,8 @@ import { describe, expect, it } from 'vitest'
 import { PRIORITIES, type Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { HOUR_MS, idOf, KIB, NO_RATE_LIMITS, numberOf, TestMailbox } from './mailbox.ts'
 
+type Counts = Readonly<Record<Priority, number>>
+
 const priority = fc.constantFrom<Priority>(...PRIORITIES)
 const put = fc.record({
   kind: fc.constant('put'),
@@ -194,19 +196,21 @@ class Scenario {
     }
     const alive = [...this.promised].filter(([n, endMs]) => stored.has(n) && endMs > this.box.nowMs)
     expect(this.box.machine.stats(this.box.nowMs).envelopes).toBe(alive.length)
-    for (const [n] of alive) expect(this.box.machine.has(idOf(n), this.box.nowMs)).toBe(true)
+    for (const [n] of alive) expect(this.box.has(idOf(n))).toBe(true)
   }
 
   /** Invariant 6: the counters match the store. */
   expectCounted(): void {
-    const { accepted, acknowledged, expired } = this.box.machine.counters.all()
+    const { gauges } = this.box
+    const [accepted, acknowledged, expired] = ['accepted', 'acknowledged', 'expired'].map((event) =>
+      Object.fromEntries(PRIORITIES.map((each) => [each, gauges[`${event} ${each}`] ?? 0])),
+    ) as [Counts, Counts, Counts]
     const heads = [...this.box.store.heads()]
     for (const each of PRIORITIES) {
       const there = heads.filter(({ priority }) => priority === each).length
       expect(accepted[each] - acknowledged[each] - expired[each], each).toBe(there)
     }
-    const sum = (counts: Readonly<Record<Priority, number>>) =>
-      Object.values(counts).reduce((a, b) => a + b, 0)
+    const sum = (counts: Counts) => Object.values(counts).reduce((a, b) => a + b, 0)
     expect(sum(accepted)).toBeGreaterThanOrEqual(this.promised.size)
     expect(sum(acknowledged)).toBe(this.box.taken)
   }

@@ -3,7 +3,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { type MailCounts, NO_MAIL_COUNTS } from '../../../protocol/mail/mailbox/counters.ts'
+import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
 import type { EnvelopeStore, OwnerStore, StoredEnvelope } from '../../../protocol/mail/mailbox/types.ts'
 
 export interface Stores {
@@ -16,6 +16,7 @@ export interface Stores {
 export type InStores = (test: (stores: Stores) => void) => void | Promise<void>
 
 const KIB = 1024
+export const DRAW = { source: 7, challenge: undefined }
 
 /** Returns pseudo-random bytes, so that reading from the wrong offset is detected. */
 export function noise(seed: number, length: number): Uint8Array {
@@ -50,7 +51,7 @@ export function insertAll(store: EnvelopeStore, envelopes: readonly StoredEnvelo
 const headOf = ({ envelope: _, ...head }: StoredEnvelope) => head
 const headsIn = ({ envelopes }: Stores) => [...envelopes.heads()]
 const prekeysOf = (from: number, count: number) =>
-  Array.from({ length: count }, (_, at) => ({ id: from + at, bytes: noise(from + at, 1_300) }))
+  Array.from({ length: count }, (_, at) => noise(from + at, 1_300))
 
 type Tests = Readonly<Record<string, (stores: Stores) => void>>
 
@@ -115,7 +116,7 @@ const ENVELOPE_TESTS: Tests = {
     const envelopes = [1, 2, 3, 4, 5].map((seq) => storedEnvelopeOf(seq))
     insertAll(stores.envelopes, envelopes)
     const gone = [envelopes[3], envelopes[0]].filter((item) => item !== undefined).map(headOf)
-    stores.envelopes.remove(gone, NO_MAIL_COUNTS)
+    stores.envelopes.remove(gone, {})
     for (const each of [stores, stores.again()]) {
       expect(headsIn(each).map(({ seq }) => seq)).toEqual([2, 3, 5])
       expect(each.envelopes.envelope(headOf(storedEnvelopeOf(1)))).toBeUndefined()
@@ -128,15 +129,15 @@ const ENVELOPE_TESTS: Tests = {
       storedEnvelopeOf(at + 1, { envelope: noise(at, 16) }),
     )
     insertAll(stores.envelopes, envelopes)
-    stores.envelopes.remove([...envelopes.map(headOf), headOf(storedEnvelopeOf(5_000))], NO_MAIL_COUNTS)
-    stores.envelopes.remove(envelopes.map(headOf), NO_MAIL_COUNTS)
-    stores.envelopes.remove([], NO_MAIL_COUNTS)
+    stores.envelopes.remove([...envelopes.map(headOf), headOf(storedEnvelopeOf(5_000))], {})
+    stores.envelopes.remove(envelopes.map(headOf), {})
+    stores.envelopes.remove([], {})
 
     expect(headsIn(stores.again())).toEqual([])
   },
 
   'returns the counters saved with the latest removal, also after a restart': (stores) => {
-    const counted = (known: number): MailCounts => ({ ...NO_MAIL_COUNTS, known })
+    const counted = (known: number): Metrics => ({ known })
     expect(stores.envelopes.counts()).toBeUndefined()
     insertAll(stores.envelopes, [
       storedEnvelopeOf(1),
@@ -172,7 +173,7 @@ const ENVELOPE_TESTS: Tests = {
 
   'accepts an id and a seq again after they were removed': (stores) => {
     insertAll(stores.envelopes, [storedEnvelopeOf(1)])
-    stores.envelopes.remove([headOf(storedEnvelopeOf(1))], NO_MAIL_COUNTS)
+    stores.envelopes.remove([headOf(storedEnvelopeOf(1))], {})
     insertAll(stores.envelopes, [storedEnvelopeOf(1, { priority: 'low' })])
     expect(headsIn(stores).map(({ priority }) => priority)).toEqual(['low'])
   },
@@ -184,7 +185,7 @@ const OWNER_TESTS: Tests = {
     expect(owner.opened).toBe(false)
     expect(owner.access()).toEqual({ keys: [], strangers: true })
     expect(owner.prekeyHead()).toBeUndefined()
-    expect(owner.drawOneTime()).toBeUndefined()
+    expect(owner.drawOneTime(DRAW)).toBeUndefined()
     expect(owner.oneTimeLeft).toBe(0)
     expect(owner.opened || stores.again().owner.opened).toBe(false)
   },
@@ -215,14 +216,14 @@ const OWNER_TESTS: Tests = {
   'hands out each one-time prekey once, the oldest first, with its head': (stores) => {
     const { owner } = stores
     owner.open()
-    owner.publish(noise(1, 6_000), prekeysOf(0, 3))
+    owner.publish(noise(1, 6_000), prekeysOf(0, 3), true)
     expect(owner.prekeyHead()).toEqual(noise(1, 6_000))
     for (let left = 3; left > 0; left--) {
       const { owner } = stores.again() // a prekey must not be handed out again after a restart
       expect(owner.oneTimeLeft).toBe(left)
-      expect(owner.drawOneTime()).toEqual({ head: noise(1, 6_000), oneTime: noise(3 - left, 1_300) })
+      expect(owner.drawOneTime(DRAW)).toEqual({ head: noise(1, 6_000), oneTime: noise(3 - left, 1_300) })
     }
-    expect(stores.again().owner.drawOneTime()).toBeUndefined()
+    expect(stores.again().owner.drawOneTime(DRAW)).toBeUndefined()
     expect(stores.again().owner.oneTimeLeft).toBe(0)
     expect(stores.again().owner.prekeyHead()).toEqual(noise(1, 6_000))
   },
@@ -230,49 +231,46 @@ const OWNER_TESTS: Tests = {
   'pairs leftover prekeys of the previous publication with the head that signed them': (stores) => {
     const { owner } = stores
     owner.open()
-    owner.publish(noise(1, 600), prekeysOf(0, 2))
-    owner.drawOneTime()
-    owner.publish(noise(2, 700), prekeysOf(2, 2))
+    owner.publish(noise(1, 600), prekeysOf(0, 2), true)
+    owner.drawOneTime(DRAW)
+    owner.publish(noise(2, 700), prekeysOf(2, 2), true)
     expect(owner.oneTimeLeft).toBe(3)
     expect(owner.prekeyHead()).toEqual(noise(2, 700))
-    expect(owner.drawOneTime()).toEqual({ head: noise(1, 600), oneTime: noise(1, 1_300) })
-    expect(stores.again().owner.drawOneTime()).toEqual({ head: noise(2, 700), oneTime: noise(2, 1_300) })
+    expect(owner.drawOneTime(DRAW)).toEqual({ head: noise(1, 600), oneTime: noise(1, 1_300) })
+    expect(stores.again().owner.drawOneTime(DRAW)).toEqual({ head: noise(2, 700), oneTime: noise(2, 1_300) })
     expect(owner.oneTimeLeft).toBe(1)
   },
 
   'retains only the last two publications': (stores) => {
     const { owner } = stores
     owner.open()
-    owner.publish(noise(1, 600), prekeysOf(0, 4))
-    owner.publish(noise(2, 600), prekeysOf(4, 1))
-    owner.publish(noise(3, 600), prekeysOf(5, 2))
+    owner.publish(noise(1, 600), prekeysOf(0, 4), true)
+    owner.publish(noise(2, 600), prekeysOf(4, 1), true)
+    owner.publish(noise(3, 600), prekeysOf(5, 2), true)
     expect(stores.again().owner.oneTimeLeft).toBe(3)
-    const heads = [1, 2, 3].map(() => owner.drawOneTime()?.head)
+    const heads = [1, 2, 3].map(() => owner.drawOneTime(DRAW)?.head)
     expect(heads).toEqual([noise(2, 600), noise(3, 600), noise(3, 600)])
-    expect(owner.drawOneTime()).toBeUndefined()
+    expect(owner.drawOneTime(DRAW)).toBeUndefined()
   },
 
-  'accepts a publication that reuses earlier prekey ids': (stores) => {
+  'can replace all earlier publications': (stores) => {
     const { owner } = stores
     owner.open()
-    owner.publish(noise(1, 600), prekeysOf(0, 2))
-    owner.publish(noise(2, 600), prekeysOf(0, 2))
-    const drawn = [1, 2, 3, 4].map(() => owner.drawOneTime())
-    expect(drawn.map((each) => each?.head)).toEqual([1, 1, 2, 2].map((seed) => noise(seed, 600)))
-    expect(drawn.map((each) => each?.oneTime)).toEqual([0, 1, 0, 1].map((seed) => noise(seed, 1_300)))
+    owner.publish(noise(1, 600), prekeysOf(0, 2), true)
+    owner.publish(noise(2, 600), prekeysOf(2, 1), false)
+    expect(stores.again().owner.oneTimeLeft).toBe(1)
+    expect(owner.drawOneTime(DRAW)).toEqual({ head: noise(2, 600), oneTime: noise(2, 1_300) })
   },
 
-  'keeps the current publication if the next one is rejected': (stores) => {
+  'remembers successful draws until the next publication': (stores) => {
     const { owner } = stores
     owner.open()
-    owner.publish(noise(1, 600), prekeysOf(0, 2))
-    const twice = [...prekeysOf(5, 1), ...prekeysOf(5, 1)]
-    expect(() => owner.publish(noise(2, 600), twice)).toThrow()
-    for (const each of [stores, stores.again()]) {
-      expect(each.owner.prekeyHead()).toEqual(noise(1, 600))
-      expect(each.owner.oneTimeLeft).toBe(2)
-    }
-    expect(owner.drawOneTime()?.head).toEqual(noise(1, 600))
+    owner.publish(noise(1, 600), prekeysOf(0, 1), true)
+    owner.drawOneTime(DRAW)
+    owner.drawOneTime(DRAW)
+    expect(stores.again().owner.draws()).toEqual([DRAW])
+    owner.publish(noise(2, 600), prekeysOf(1, 1), true)
+    expect(stores.again().owner.draws()).toEqual([])
   },
 }
 

@@ -4,7 +4,8 @@
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, type Frame } from '../../../protocol/core/wire/frames.ts'
-import { decodeMail, type MailFrame } from '../../../protocol/mail/frames.ts'
+import type { MailFrame } from '../../../protocol/mail/frames.ts'
+import { decodeMail } from '../decode.ts'
 
 export interface TestRequest {
   readonly method: string
