@@ -6,8 +6,8 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { CallOptions, Closable, On } from '../core/index.ts'
 
 /**
- * `timeoutMs` (default: 30 seconds) and `signal` apply to opening the document. Opening only waits for the
- * edge when you join through an invite URL.
+ * `timeoutMs` (default: 30 seconds) and `signal` apply to opening the document. Opening only waits for the edge the first time that
+ * this device opens the document by its URL.
  */
 export interface DocumentOptions extends CallOptions {
   /**
@@ -34,7 +34,7 @@ export interface SharedDocument extends Closable {
   /** The Yjs awareness instance, which editor bindings use for cursors, names and colours. */
   readonly awareness: Awareness
   /** A URL that opens this document for existing members. It does not grant access to anyone else. */
-  readonly link: string
+  readonly url: string
   /** This client's role, or undefined once it has left or been removed. */
   readonly role: Role | undefined
   /** True while this client is connected and has received everything that the edge has stored. */
@@ -92,13 +92,13 @@ export interface DocumentMembers {
    * @example
    * await notes.members.remove(peer.id)
    */
-  remove(peerOrLink: string, options?: CallOptions): Promise<void>
+  remove(peerOrUrl: string, options?: CallOptions): Promise<void>
 }
 
 /** A document that this identity has opened, on any of its devices. */
 export interface ListedDocument {
   /** The URL to pass to `openDocument`. */
-  readonly link: string
+  readonly url: string
   /** Undefined if the identity joined by an invitation. */
   readonly name: string | undefined
   /** The size of the document when it was last opened or closed. */

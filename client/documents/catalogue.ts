@@ -12,7 +12,7 @@ import { parseDocumentFrame, SYNC_ITEM_BYTES } from '../../protocol/documents/fr
 import { SYNC_DOCUMENTS_MAX } from '../../protocol/documents/limits.ts'
 import type { ListedDocument } from './api.ts'
 import { FOLDERS } from './device-log.ts'
-import { formatLink, linkAccess, privateAccess, sharedAccess } from './document-access.ts'
+import { formatUrl, privateAccess, sharedAccess, urlAccess } from './document-access.ts'
 import type { DocumentAccess } from './membership.ts'
 import type { CatalogueNote, OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
@@ -53,7 +53,7 @@ export async function listCatalogue(documents: OpenDocuments, edgeWaitMs: number
   const items = await readCatalogue(documents, edgeWaitMs)
   return [...items]
     .map(([id, { name, bytes, openedAtMs }]) => ({
-      link: formatLink({ id: idOf(id) }),
+      url: formatUrl({ id: idOf(id) }),
       name,
       bytes,
       openedAt: new Date(openedAtMs),
@@ -115,8 +115,8 @@ async function readCatalogue(
 }
 
 /**
- * Asks the edge in one request which documents have changed. A document without a cursor is sent with an
- * all-zero access key, which the edge does not recognise and so reports as changed.
+ * Asks the edge in one request which documents have changed. For a document that has never been synced in the background, we send an
+ * all-zero access key. The edge does not recognise that key, and so reports the document as changed.
  */
 async function findChanged({ host, edge }: OpenDocuments, names: string[]): Promise<boolean[]> {
   if (names.length === 0) return []
@@ -128,13 +128,13 @@ async function findChanged({ host, edge }: OpenDocuments, names: string[]): Prom
   const body = concat(await Promise.all(requests))
   const response = await edge.fetch('v1/documents/sync', { method: 'POST', body, signal: host.signal })
   if (response.status === 403) throw new WaypostError('not-allowed', 'the edge refused to sync documents')
-  if (!response.ok) throw new Error(`the edge answered ${response.status}`)
+  if (!response.ok) throw new Error(`the edge answered the sync request with status ${response.status}`)
   return response.json()
 }
 
 async function syncDocument(documents: OpenDocuments, name: string, item?: CatalogueItem): Promise<void> {
   const { host } = documents
-  const access = await (item?.seed ? sharedAccess(host, item.seed) : linkAccess(host, { id: idOf(name) }))
+  const access = await (item?.seed ? sharedAccess(host, item.seed) : urlAccess(host, { id: idOf(name) }))
   const replica = await documents.load(access, { doc: new Y.Doc(), schema: item?.schema ?? 0 })
   await runSync(documents, access, replica, SYNC_TIMEOUT_MS)
   const cursor = parseDocumentFrame(replica.log.readFrame)?.payload

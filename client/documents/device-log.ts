@@ -2,7 +2,7 @@
 // identity's storage encrypts both.
 //
 // An update stays pending until it is contained in entries received from the edge, no matter which client
-// appended them. This one rule handles offline edits, key rotation, and an edge that has lost its data.
+// appended them. This single rule covers offline edits, key rotation, and an edge that has lost its data.
 //
 // Tabs share the stored rows without a lock. That is safe because a tab only deletes a row after it has
 // written other rows with the same content.
@@ -27,7 +27,10 @@ export interface LogRow extends LogPosition {
 export interface PendingUpdate {
   readonly update: Uint8Array
   readonly coverage: Coverage
-  /** When this client will adopt another writer's edit. 0 for its own edits and for those already adopted. */
+  /**
+   * When this client will append another writer's edit itself. It is 0 for this client's own edits, and for those that it has already
+   * adopted.
+   */
   dueAtMs: number
 }
 
@@ -35,7 +38,7 @@ export interface DeviceLogOptions {
   readonly storage: Storage
   /** The document's id as text. */
   readonly name: string
-  /** Makes the keys of this tab's pending rows unique. */
+  /** A random id for this tab, which makes the storage keys of its pending updates unique. */
   readonly tab: string
   /** Frees storage by deleting data that can be downloaded again. Resolves to true if it deleted anything. */
   freeStorage(): Promise<boolean>
@@ -181,7 +184,10 @@ export class DeviceLog {
     this.extend([])
   }
 
-  /** Clears every log entry and pending update that would damage a Y.Doc, so that the document is intact when it is next opened. */
+  /**
+   * Empties every log entry and deletes every pending update that would damage a Y.Doc, so that the document is intact when it is next
+   * opened.
+   */
   dropHarmful(): void {
     const harmful = harmfulUpdates([...this.rows, ...this.pending.values()].map(({ update }) => update))
     for (const [key, { update }] of this.pending) if (harmful.includes(update)) this.#dropPending(key)

@@ -12,20 +12,20 @@ import type { DocumentAccess } from './membership.ts'
 
 const MARK = '#waypost='
 
-export interface DocumentLink {
+export interface DocumentUrl {
   readonly id: Uint8Array
   /** The secret of an invitation. */
   readonly seed?: Uint8Array
 }
 
 /** In a browser, the URL points to the current page. */
-export function formatLink({ id, seed }: DocumentLink): string {
+export function formatUrl({ id, seed }: DocumentUrl): string {
   const page = globalThis.location?.href.split('#')[0] ?? ''
   return page + MARK + toBase64url(seed ? concat([id, seed]) : id)
 }
 
 /** Returns undefined if the text is a document name rather than a URL. */
-export function parseLink(text: string): DocumentLink | undefined {
+export function parseUrl(text: string): DocumentUrl | undefined {
   // Email clients may percent-encode the equals sign.
   const token = text.replace('#waypost%3D', MARK).split(MARK)[1]
   // Reject other URLs and fragments below, instead of opening an empty document with that name.
@@ -43,10 +43,10 @@ export function parseLink(text: string): DocumentLink | undefined {
 export async function privateAccess(host: FeatureHost, label: string): Promise<DocumentAccess> {
   const salt = await host.secret(label)
   const id = await documentId(host.suite.hash, host.self.bytes, salt)
-  return { ...(await linkAccess(host, { id })), creation: { salt, role: 'admin' } }
+  return { ...(await urlAccess(host, { id })), creation: { salt, role: 'admin' } }
 }
 
-export async function linkAccess(host: FeatureHost, { id, seed }: DocumentLink): Promise<DocumentAccess> {
+export async function urlAccess(host: FeatureHost, { id, seed }: DocumentUrl): Promise<DocumentAccess> {
   const { suite, self } = host
   const own = await memberKeys(suite, await host.secret(`member ${toBase64url(id)}`), {
     id: self.bytes,

@@ -10,7 +10,7 @@ import type { FieldsOptions, SharedDocument, SharedFields } from './api.ts'
 /** A version is stored in the slot `<Yjs client id>/<key>`. */
 const keyOf = (slot: string) => slot.slice(slot.indexOf('/') + 1)
 
-/** Versions dated further ahead than this do not advance this device's logical clock. */
+/** Versions with a timestamp further in the future than this do not advance this device's logical clock. */
 const CLOCK_AHEAD_MAX_MS = 10 * 60_000
 
 interface Version {

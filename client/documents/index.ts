@@ -17,7 +17,7 @@ import {
 } from '../core/index.ts'
 import type { DocumentOptions, ListedDocument, SharedDocument } from './api.ts'
 import { FOLDERS } from './device-log.ts'
-import { linkAccess, parseLink, privateAccess, seedOfPassword, sharedAccess } from './document-access.ts'
+import { parseUrl, privateAccess, seedOfPassword, sharedAccess, urlAccess } from './document-access.ts'
 import { OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
 import { limitsOf } from './synced-document.ts'
@@ -56,22 +56,22 @@ const LIST_WAIT_MS = 3_000
  */
 export async function openDocument(
   waypost: Waypost,
-  nameOrLink: string,
+  nameOrUrl: string,
   options: DocumentOptions = {},
 ): Promise<SharedDocument> {
-  const settings = checkArguments(nameOrLink, options)
+  const settings = checkArguments(nameOrUrl, options)
   const host = hostOf(waypost, 'documents')
   host.edges.forgetRefusal()
   let replica: Replica | undefined
   const deadline = limitsOf('openDocument', options, host, () => replica)
   return within('openDocument', deadline, async (signal) => {
-    const loaded = await load(host, nameOrLink, settings)
+    const loaded = await load(host, nameOrUrl, settings)
     replica = loaded.replica
     const documents = OpenDocuments.of(host)
     // If the deadline has passed, this closes the replica again.
     const limits = { signal, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
     const document = await documents.connect(loaded.access, replica, limits, loaded.note)
-    void documents.link(document, waypost)
+    void documents.syncWithPeers(document, waypost)
     loaded.note()
     if (host.isPersistent) {
       syncLater(documents)
@@ -82,20 +82,20 @@ export async function openDocument(
 }
 
 /** Loads a document from this device. The returned `note` function records it in the catalogue. */
-async function load(host: FeatureHost, nameOrLink: string, settings: ReturnType<typeof checkArguments>) {
-  const { link, password, doc, initial, schema } = settings
+async function load(host: FeatureHost, nameOrUrl: string, settings: ReturnType<typeof checkArguments>) {
+  const { url, password, doc, initial, schema } = settings
   const documents = OpenDocuments.of(host)
-  let seed = password === undefined ? undefined : await seedOfPassword(host, nameOrLink, password)
-  if (link !== undefined && link.seed === undefined)
-    seed = await host.storage.get(FOLDERS.seed + toBase64url(link.id))
+  let seed = password === undefined ? undefined : await seedOfPassword(host, nameOrUrl, password)
+  if (url !== undefined && url.seed === undefined)
+    seed = await host.storage.get(FOLDERS.seed + toBase64url(url.id))
   const access = await (seed
     ? sharedAccess(host, seed)
-    : link
-      ? linkAccess(host, link)
-      : privateAccess(host, `name ${nameOrLink}`))
-  const first = initial && !link ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
+    : url
+      ? urlAccess(host, url)
+      : privateAccess(host, `name ${nameOrUrl}`))
+  const first = initial && !url ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
   const replica = await documents.load(access, { doc, schema, ...first })
-  const item = { schema, openedAtMs: Date.now(), ...(seed && { seed }), ...(!link && { name: nameOrLink }) }
+  const item = { schema, openedAtMs: Date.now(), ...(seed && { seed }), ...(!url && { name: nameOrUrl }) }
   const note = () => {
     const bytes = replica.device.rows.reduce((sum, { update }) => sum + update.length, 0)
     if (replica.membership.slot) documents.note(access, { ...item, bytes })
@@ -119,7 +119,7 @@ function persistAfterFirstEdit(doc: Y.Doc): void {
  * for up to three seconds (or half of `timeoutMs`, if that is less), and then returns what this device knows.
  *
  * @example
- * for (const { name, link } of await listDocuments(waypost)) console.log(name ?? link)
+ * for (const { name, url } of await listDocuments(waypost)) console.log(name ?? url)
  */
 export async function listDocuments(waypost: Waypost, options: CallOptions = {}): Promise<ListedDocument[]> {
   checkOptions('listDocuments', options, ['timeoutMs', 'signal'])
@@ -154,14 +154,14 @@ function syncLater(documents: OpenDocuments, delayMs = FIRST_SYNC_MS): void {
   ;(documents.syncTimer as { unref?: () => void }).unref?.()
 }
 
-function checkArguments(nameOrLink: string, options: DocumentOptions) {
+function checkArguments(nameOrUrl: string, options: DocumentOptions) {
   checkOptions('openDocument', options, ['password', 'doc', 'initial', 'schema', 'timeoutMs', 'signal'])
-  if (typeof nameOrLink !== 'string' || nameOrLink === '')
+  if (typeof nameOrUrl !== 'string' || nameOrUrl === '')
     throw new TypeError('openDocument: expected a name or a URL, as a non-empty string')
-  const link = parseLink(nameOrLink)
+  const url = parseUrl(nameOrUrl)
   const { password, doc = new Y.Doc(), initial, schema = 0 } = options
   // Reject `password: undefined`, which would silently open a private document instead of the shared one.
-  if ('password' in options && (typeof password !== 'string' || password === '' || link !== undefined))
+  if ('password' in options && (typeof password !== 'string' || password === '' || url !== undefined))
     throw new TypeError(
       'openDocument: password must be a non-empty string, and cannot be combined with a URL',
     )
@@ -171,7 +171,7 @@ function checkArguments(nameOrLink: string, options: DocumentOptions) {
     throw new TypeError('openDocument: initial must be a function')
   if (!Number.isInteger(schema) || schema < 0 || schema > 0xffff)
     throw new RangeError('openDocument: schema must be a whole number from 0 to 65535')
-  return { link, password, doc, initial, schema }
+  return { url, password, doc, initial, schema }
 }
 
 /**

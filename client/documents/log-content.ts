@@ -1,5 +1,4 @@
-// Converts between the wire and the device's log: verifies and decrypts pages from the edge, and builds
-// signed entries and checkpoint votes.
+// Verifies and decrypts the log pages that come from the edge, and builds the signed entries and checkpoint votes that go to it.
 
 import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -75,7 +74,7 @@ export class LogConnection {
     this.#response?.reject(new SyncFailure())
   }
 
-  /** Uploads the blob only if the edge asks for it. */
+  /** Appends an entry to the edge's log. Its blob is only uploaded if the edge requests it. */
   async append(entry: LogEntry, blob?: Uint8Array, unreadSeq = 0): Promise<RequestResult | undefined> {
     const append = async () =>
       RESULTS[(await this.#request('append', unreadSeq, encodeLogEntry(entry))).number]
@@ -133,8 +132,8 @@ export class LogContent {
   }
 
   /**
-   * The highest schema version in the log. Only current writers count, so removing a malicious writer also
-   * cancels the version it claimed.
+   * The highest schema version in the log. Only current writers count, so a malicious writer cannot keep the document read-only after
+   * it has been removed.
    */
   get schema(): number {
     const { slots, version } = this.#membership.roster

@@ -29,7 +29,7 @@ import type { Membership } from './membership.ts'
 /** The delay before the first edit after a pause is appended. */
 const APPEND_DELAY_MS = 300
 /**
- * Edits within this period are batched into one entry, because each entry costs a row and a 3.3 kB signature.
+ * Edits within this period are batched into one entry, because each entry costs a database row at the edge and a 3.3 kB signature.
  */
 const APPEND_PERIOD_MS = 5_000
 
@@ -119,7 +119,10 @@ export class LogSync {
   #readProblem: DocumentProblem | undefined
   #writeProblem: DocumentProblem | undefined
   #isDisputed = false
-  /** True from a conflict with the edge's roster until that roster has been read. Otherwise a peer could repeat the conflict forever. */
+  /**
+   * Set when roster entries from a peer conflict with the edge's, until the edge's roster has been read. Meanwhile we accept no entries
+   * from peers, who could otherwise repeat the conflict forever.
+   */
   #hasConflict = false
   #isClosed = false
 
@@ -300,7 +303,7 @@ export class LogSync {
     if (version < membership.roster.version) await this.#uploadRoster(connection, version)
     else if (membership.invitation === undefined) throw new SyncFailure(payload[0] ? 'removed' : 'refused')
     else {
-      // Another tab may have used the invitation already, so try the client's own key once more.
+      // Another tab may have used the invitation already, so we alternate between the invitation's key and this client's own key.
       if (this.#isGuest) membership.invitation = undefined
       this.#isGuest = !this.#isGuest
     }

@@ -1,9 +1,9 @@
 // A hidden room for the members who are editing a document at the same time. It gives them direct links that
 // survive an edge outage, and tells them each other's rights.
 //
-// A peer that leaves the room may only have lost its connection to the edge, so it still counts as a member
-// while our link to it is up. On a closed edge, its access may have been revoked instead. There it only
-// counts as a member while we are disconnected from the room ourselves and cannot tell the difference.
+// A peer that leaves the room may only have lost its connection to the edge, so it still counts as a member while our link to it is up.
+// On a closed edge, its access may have been revoked instead. In that case, the peer only counts as a member while we are disconnected
+// from the room ourselves, and so cannot know why it left.
 
 import { MEMBERS_PREFIX } from '../../protocol/core/base/names.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -49,7 +49,8 @@ export async function joinMemberRoom(
       await log.idle
       if (!room.has(member)) return false
       const { id, connectionId } = member
-      // Report non-members too: a new member can arrive before its roster entry, so the roster is checked per message.
+      // Report peers that are not in the roster too, because a new member can arrive before its roster entry does. The roster is
+      // checked for each message anyway.
       departed.delete(connectionId)
       changed(member, true)
       const isMember = membership.hasPassword || membership.roster.find(parsePeerId(id)) !== undefined

@@ -133,7 +133,10 @@ export class Membership {
     this.#device.saveConfirmedHash(this.roster.hashAt(version))
   }
 
-  /** Returns true if there were any provisional entries. The edge's entries will overwrite their rows on the device. */
+  /**
+   * Discards the roster entries that the edge has not confirmed, and returns true if there were any. Their stored copies are
+   * overwritten when the edge's entries arrive.
+   */
   dropProvisional(): boolean {
     return this.roster.rewind(this.#confirmed)
   }
@@ -173,7 +176,7 @@ export class Membership {
         'too-large',
         `a document can have at most ${DOCUMENT_MEMBERS_MAX} members and open invitations`,
         {
-          hint: 'Remove one first.',
+          hint: 'Remove a member or cancel an invitation first.',
         },
       )
     const record = await memberRecord(this.#suite, guest)
@@ -216,13 +219,13 @@ export class Membership {
     const old = this.#adminKeys()
     const { active } = roster
     const members = roster.members.filter((slot) => slot !== target).map(({ number }) => number)
-    // An admin knows the keys of the invitations it created, so they are cancelled along with it.
+    // An admin knows the keys of the invitations that it created, so removing the admin also cancels those invitations.
     const isValid = ({ invitation }: RosterSlot) =>
       !invitation ||
       (members.includes(invitation.by) && nowMs < invitation.atSeconds * 1_000 + INVITATION_LIFETIME_MS)
     const staying = active.filter((slot) => slot !== target && isValid(slot))
     const ended = active.filter((slot) => !staying.includes(slot))
-    // Do not list harmful entries as retained. That makes them void for devices that join later, too.
+    // Entries that would damage a Y.Doc are left off the list of retained entries, so that devices that join later ignore them too.
     this.#device.dropHarmful()
     const retained = this.#device.rows
       .flatMap(({ sources, update }) => (update.length > 0 ? sources : []))
@@ -239,6 +242,8 @@ export class Membership {
 
   #adminKeys(): EpochKeys {
     if (this.slot?.role === 'admin' && this.keys !== undefined) return this.keys
-    throw new WaypostError('not-allowed', 'only an admin can change the members', { hint: 'Ask an admin.' })
+    throw new WaypostError('not-allowed', 'only an admin can change the members', {
+      hint: 'Ask an admin to make this change.',
+    })
   }
 }

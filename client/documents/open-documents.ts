@@ -25,7 +25,7 @@ import { SyncedDocument } from './synced-document.ts'
 
 const DOCUMENT_PING_MS = 10_000
 
-/** Refusals that are worth retrying later. */
+/** If the socket ends for one of these reasons, the client tries again later. */
 const TEMPORARY: readonly SocketEnd[] = ['room-full', 'superseded', 'pass-refused']
 
 function openLogSocket(edge: EdgeAccess, id: string, listener: SocketListener): LogSocket {
@@ -174,7 +174,7 @@ export class OpenDocuments {
   }
 
   /** Starts syncing an open document with other tabs and with peers. */
-  async link(document: SyncedDocument, waypost: Waypost): Promise<void> {
+  async syncWithPeers(document: SyncedDocument, waypost: Waypost): Promise<void> {
     const opened = this.#open.get(document)
     if (opened === undefined) return
     opened.links = await PeerLinks.open(waypost, opened.replica)
@@ -207,7 +207,7 @@ async function join(document: SyncedDocument, limits?: CallOptions): Promise<voi
   if (document.role === undefined)
     throw new WaypostError(
       'not-allowed',
-      'this URL does not grant access to this identity. The invitation may be used, cancelled or expired',
+      'this URL does not grant access to this identity. The invitation may have been used or cancelled, or may have expired',
       {
         hint: 'Ask an admin for a new invitation. Open a password-protected document by its name and password.',
       },

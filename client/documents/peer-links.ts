@@ -16,7 +16,7 @@ export class PeerLinks {
   readonly #waypost: Waypost
   readonly #host: FeatureHost
   readonly #replica: Replica
-  /** Linked peers, by connection id. */
+  /** The peers that we have a link to, by connection id. */
   readonly #peers = new Map<string, SyncPeer>()
   /**
    * Identifies the document in messages and names its room. Both current and removed members can derive it.
@@ -27,7 +27,7 @@ export class PeerLinks {
   readonly #members = new Map<string, Endpoint>()
   #leaveRoom: Promise<(() => void) | undefined> | undefined
 
-  /** Resolves to undefined if this client has no key. */
+  /** Resolves to undefined if this client does not have the document's key. */
   static async open(waypost: Waypost, replica: Replica): Promise<PeerLinks | undefined> {
     await replica.log.idle
     const firstKey = replica.membership.epochs[0]?.readKey

@@ -4,8 +4,7 @@
 //
 // The sender may be a modified client, so the receiver enforces the same rules as the edge: an update
 // requires a writer's role and the `send` right, and awareness requires the `presence` right. A roster entry
-// requires the same rights as it would at the edge. Peers that peer-links.ts considers strangers are
-// sent nothing.
+// requires the same rights as it would at the edge. Nothing is sent to a peer whose rights are not known (peer-links.ts decides that).
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
@@ -25,7 +24,7 @@ export interface SyncPeer {
   readonly name: string
   /** The peer's id, as authenticated by the link. */
   readonly id: Uint8Array
-  /** Returns the rights that the peer lacks, as bits of `DENIED`, or undefined while it is a stranger. */
+  /** Returns the rights that the peer lacks, as bits of `DENIED`, or undefined while its rights are not known. */
   denied(): number | undefined
   send(message: Uint8Array): void
 }
@@ -102,7 +101,7 @@ export class PeerSync {
 
   /**
    * Forwards an update or an awareness state. Updates from the edge are not forwarded to other tabs, which
-   * have their own sockets. Tabs get no awareness either, because we could not tell when a tab has died.
+   * have their own sockets. Awareness states are not sent to other tabs either, because a tab could not detect when the sender has crashed.
    */
   async forward(
     kind: 'update' | 'awareness',

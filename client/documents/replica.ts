@@ -148,8 +148,8 @@ export class Replica {
 
   readonly #updated = (update: Uint8Array, origin: unknown): void => {
     const isLocal = origin !== this
-    // Yjs cleans up formatting after remote edits. That is not a user's edit, and a reader could not append
-    // it.
+    // Yjs cleans up formatting after remote edits. Such a cleanup is not a user's edit, so we ignore it if this client is not allowed
+    // to write.
     if (isLocal && this.#origin !== undefined && !this.membership.isWriter) return
     const from = isLocal ? undefined : this.#origin
     if (isLocal && this.others > 0) {
@@ -189,15 +189,16 @@ export class Replica {
   }
 
   /**
-   * Applies an update that did not come from the log. A peer's reply repeats all deletions, so the update
-   * only becomes pending if it changes something or is waiting for other updates.
+   * Applies an update that did not come from the log. Yjs repeats all earlier deletions in a peer's reply, so we only record the update
+   * as pending if it changes the document or depends on updates that have not arrived yet.
    */
   #applyUnlogged(update: Uint8Array, origin: SyncPeer | 'edge'): void {
     const { doc } = this
     if (this.isDamaged) return
     if (Coverage.of(update) === undefined) return this.#ports.dropped('malformed')
     const nowMs = this.#ports.time.nowMs()
-    // Without the edge, edits have no other way to arrive, and their authors cannot be expected to append them.
+    // The daily allowance does not apply to peers' edits while we are cut off from the edge, because those edits have no other way to
+    // reach us.
     const isLimited = origin === 'edge' || (origin.name !== '' && this.log.isSynced)
     if (!isLimited && !this.log.isSynced) this.#adoption.adopt(nowMs)
     if (isLimited && !this.#adoption.canAfford(update, nowMs)) return this.#ports.dropped('over-window')
@@ -269,7 +270,7 @@ export class Replica {
   }
 
   /**
-   * Schedules a sweep for dead sockets. A socket can die without closing, and a hibernating object only
+   * Schedules a request for the edge to close dead sockets. A socket can die without closing, and a hibernating object only
    * checks when a client asks it to.
    */
   #sweepLater(): void {

@@ -18,7 +18,7 @@ import {
   within,
 } from '../core/index.ts'
 import type { DocumentMembers, Member, Role, SharedDocument } from './api.ts'
-import { formatLink, parseLink } from './document-access.ts'
+import { formatUrl, parseUrl } from './document-access.ts'
 import type { RosterTask } from './log-sync.ts'
 import type { Replica } from './replica.ts'
 
@@ -30,11 +30,11 @@ type Events = { status(document: SharedDocument): void; members(members: Member[
 export class SyncedDocument implements SharedDocument {
   readonly doc: Doc
   readonly awareness: Awareness
-  readonly link: string
+  readonly url: string
   readonly members: DocumentMembers = {
     list: () => this.#list(),
     invite: (role, options) => this.#invite(role, options),
-    remove: (peerOrLink, options) => this.#remove(peerOrLink, options),
+    remove: (peerOrUrl, options) => this.#remove(peerOrUrl, options),
   }
   readonly #host: FeatureHost
   readonly #id: Uint8Array
@@ -49,7 +49,7 @@ export class SyncedDocument implements SharedDocument {
   constructor(host: FeatureHost, id: Uint8Array, replica: Replica, closed: () => void) {
     this.doc = replica.doc
     this.awareness = replica.presence.awareness
-    this.link = formatLink({ id })
+    this.url = formatUrl({ id })
     this.#host = host
     this.#id = id
     this.#replica = replica
@@ -137,17 +137,17 @@ export class SyncedDocument implements SharedDocument {
     const seed = suite.random(32)
     const guest = await memberKeys(suite, seed)
     await this.#change('invite', () => this.#replica.membership.invite(guest, role, wallClockMs()), options)
-    return formatLink({ id: this.#id, seed })
+    return formatUrl({ id: this.#id, seed })
   }
 
-  async #remove(peerOrLink: string, options?: CallOptions): Promise<void> {
+  async #remove(peerOrUrl: string, options?: CallOptions): Promise<void> {
     const { membership } = this.#replica
     const { suite, self } = this.#host
-    if (peerOrLink === self.id) return this.#change('remove', () => membership.leave(), options)
-    const seed = parseLink(String(peerOrLink))?.seed
-    if (seed === undefined && !isPeerId(peerOrLink))
+    if (peerOrUrl === self.id) return this.#change('remove', () => membership.leave(), options)
+    const seed = parseUrl(String(peerOrUrl))?.seed
+    if (seed === undefined && !isPeerId(peerOrUrl))
       throw new TypeError('remove: expected the id of a member, or a URL from `invite`')
-    const id = seed ? (await memberKeys(suite, seed)).id : parsePeerId(peerOrLink)
+    const id = seed ? (await memberKeys(suite, seed)).id : parsePeerId(peerOrUrl)
     let isFound = false
     const build = async () => {
       const entry = await membership.remove(id, wallClockMs())
@@ -183,7 +183,7 @@ export class SyncedDocument implements SharedDocument {
   }
 }
 
-/** Returns the limits of a call. Its timeout error says why the document is not connected, if that is known. */
+/** Returns the timeout and abort signals for a call. The timeout error says why the document is not connected, if that is known. */
 export function limitsOf(
   what: string,
   { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions = {},

@@ -1,4 +1,4 @@
-// Yjs updates: applies and merges them, and tracks which insertions and deletions they contain.
+// Applies and merges Yjs updates, and tracks which insertions and deletions they contain.
 
 import * as Y from 'yjs'
 

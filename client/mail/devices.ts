@@ -9,8 +9,8 @@ import { wallClockMs } from '../core/index.ts'
 import type { MailServers } from './mailboxes.ts'
 
 /**
- * How long a peer's device list is cached for messages sent over a link. Fetching it each time would cost
- * more than the message.
+ * How long a peer's device list is cached for messages sent over a link. Fetching it for every message would cost more than sending the
+ * message.
  */
 const MAIL_DEVICE_CACHE_MS = 60_000
 
@@ -35,7 +35,7 @@ export class DeviceDirectory {
   }
 
   /**
-   * Returns a device list fetched after the message was sent. Messages that are queued together share one
+   * Returns the peer's devices, from a list that was requested after `sentAtMs`. Messages that are queued together share one
    * request.
    */
   async addressesOf(peer: PeerId, sentAtMs: number): Promise<Addresses> {

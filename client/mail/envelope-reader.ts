@@ -6,6 +6,7 @@ import { concat } from '../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import { Queue } from '../../protocol/core/base/queue.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { openEnvelope } from '../../protocol/mail/crypto/decryption.ts'
@@ -24,10 +25,11 @@ import type { MessageOutlet } from './channel-router.ts'
 import type { MailState } from './state.ts'
 import { type Changes, IN, type InRecord, PART, packIn, partName, unpackIn } from './storage.ts'
 
+/** Maximum number of incomplete messages from all peers together. */
 const MAIL_PARTIALS_MAX = 16
 /**
- * Maximum number and total size of messages that the application has not handled yet. Beyond either, the
- * client stops reading, and envelopes wait in the mailbox, which holds ten times as many.
+ * Maximum number of messages that the application has not handled yet. Beyond it, the client stops reading, and further envelopes wait
+ * in the mailbox.
  */
 const MAIL_INBOX_MESSAGES_MAX = 1_000
 /** Maximum number of envelopes that are decrypted and stored in one commit. */
@@ -45,7 +47,7 @@ interface IncompleteMessage {
  */
 class Reassembly {
   readonly #storage: Storage
-  /** Keyed by peer and message id, oldest first. */
+  /** The incomplete messages, keyed by peer and message id. The oldest comes first. */
   readonly #messages = new Map<string, IncompleteMessage>()
 
   constructor(storage: Storage) {
@@ -285,7 +287,7 @@ export class EnvelopeReader {
     this.#state.ids.save(batch.changes)
     while (!(await this.#commit(batch.changes))) {
       if (this.#isClosed) return
-      await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
+      await sleep(RETRY_MS)
     }
     if (this.#isClosed) return
     this.#listener.stored(envelopes.map(({ id }) => id.slice()))
@@ -296,8 +298,8 @@ export class EnvelopeReader {
   }
 
   /**
-   * Resolves to false if the commit failed, which the status reports. Empty commits are made too, because
-   * they check the fence: a former leader must not acknowledge envelopes that it failed to decrypt only
+   * Resolves to false if the commit failed, which the status reports. We commit even if nothing has changed, because a commit fails
+   * once another tab has become the leader. Otherwise a former leader could acknowledge envelopes that it failed to decrypt only
    * because its keys are stale.
    */
   #commit(changes: Changes): Promise<boolean> {
@@ -324,7 +326,7 @@ export class EnvelopeReader {
     const accessKey = content?.accessKey?.slice() ?? peer.accessKey
     state.setPrekeys(opened.prekeys, batch.changes)
     state.setPeer(address, { ...peer, sessionRecord: opened.sessionRecord, accessKey }, batch.changes)
-    // The session has been advanced above, so that mail works again after an unblock. A blocked peer gets no
+    // The session is updated even for a blocked peer, so that its mail can still be decrypted after it is unblocked. A blocked peer gets no
     // receipt.
     if (await this.#outlet.isBlocked(from)) return this.#listener.dropped('stranger')
     if (content === undefined) return this.#listener.dropped('malformed')

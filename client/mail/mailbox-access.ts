@@ -86,7 +86,7 @@ export class MailboxAccess {
     const answer = await api.getPrekeys(to, 'bundle')
     if (answer.kind === 'refused' || !answer.proofOfWorkNeeded) return answer
     const digest = await envelopeHash(this.#state.suite.hash, PREKEY_PROOF_CONTENT)
-    // This fails if the client closes or the difficulty is too high. The outbox then retries later.
+    // Computing the proof of work fails if the client closes or the difficulty is too high. The outbox then retries later.
     const proofOfWork = await this.#proofOfWork(api, to, answer.challenge, digest).catch(() => undefined)
     if (proofOfWork === undefined) return { kind: 'refused', reason: 'unreachable', retryAfterMs: 0 }
     return api.getPrekeys(to, 'bundle', `${toBase64url(answer.challenge.bytes)}.${toBase64url(proofOfWork)}`)
@@ -150,6 +150,6 @@ function invalidPrekeys(peer: string, reason: PrekeyDrop): WaypostError {
       hint: 'If the clock is right, the peer has been offline for about a month, and must connect once to receive mail again.',
     })
   return new WaypostError('not-allowed', `${problem} are invalid (${reason})`, {
-    hint: 'The edge gave out damaged or forged keys.',
+    hint: 'The edge returned damaged or forged keys.',
   })
 }

@@ -1,5 +1,5 @@
-// The HTTP requests to the mailboxes at one edge. Network failures are returned as values rather than thrown,
-// because callers retry them instead of reporting them.
+// Makes the HTTP requests to the mailboxes at one edge. Requests to other peers' mailboxes return network failures as values rather
+// than throwing, because callers retry them instead of reporting them.
 
 import { type Challenge, readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
@@ -9,7 +9,12 @@ import { readStream } from '../../protocol/core/base/read-stream.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { isDenial } from '../../protocol/core/wire/frame-registry.ts'
-import { encodePutRequest, MAIL_REFUSALS, type MailRefusal, type PutRequest } from '../../protocol/mail/frames.ts'
+import {
+  encodePutRequest,
+  MAIL_REFUSALS,
+  type MailRefusal,
+  type PutRequest,
+} from '../../protocol/mail/frames.ts'
 import { MAIL_DEVICES_MAX, MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
 import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
 import { type EdgeAccess, type EdgeRequest, edgeErrorOf } from '../core/index.ts'

@@ -1,5 +1,5 @@
-// This client's mailboxes: one at each edge that the application configured, all open at the same time. An envelope is usually stored at
-// only one edge. If it is at two, the client reads it once and deletes both copies.
+// Manages this client's mailboxes. It has one at each edge that the application configured, and keeps all of them open. An envelope is
+// usually stored at only one edge. If it is at two, the client reads it once and deletes both copies.
 
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
@@ -8,8 +8,15 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { mailSubprotocols } from '../../protocol/mail/frames.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
-import { type ReceivedEnvelope, MailboxClient } from '../../protocol/mail/mailbox-client.ts'
-import { type Alarm, type EdgeAccess, type FeatureHost, type FeatureSocket, nowMs, setAlarm } from '../core/index.ts'
+import { MailboxClient, type ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
+import {
+  type Alarm,
+  type EdgeAccess,
+  type FeatureHost,
+  type FeatureSocket,
+  nowMs,
+  setAlarm,
+} from '../core/index.ts'
 import { MailboxApi } from './mailbox-api.ts'
 import { PrekeyPublisher } from './prekeys.ts'
 import type { MailState } from './state.ts'
@@ -126,8 +133,8 @@ export class Mailboxes {
   }
 
   /**
-   * Runs at the start and then daily. It erases expired keys, and sets the access key again at each open mailbox, which keeps this device in
-   * the edge's device list. Setting the key may fail without harm, because the list retains a device for a month.
+   * Runs at the start and then daily. It erases expired keys, and sets the access key again at each open mailbox, which keeps this
+   * device in the edge's device list. Setting the key may fail without harm, because the list retains a device for a month.
    */
   #refresh(): void {
     const { address, accessKey } = this.#mailState
@@ -141,7 +148,10 @@ export class Mailboxes {
     return this.#at((working[0] ?? configured[0]) as EdgeAccess)
   }
 
-  /** An edge that the client discovered gets a mailbox when it is first used, and keeps it afterwards. */
+  /**
+   * Opens a mailbox at every edge that is configured or in use. A mailbox at a discovered edge stays open after the client has left
+   * that edge.
+   */
   #addMissing(): void {
     const { working, configured } = this.#host.edges
     for (const edge of [...configured, ...working]) this.#at(edge)

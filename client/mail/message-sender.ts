@@ -64,9 +64,9 @@ interface Flow {
   unread: Set<string>
   /** Messages that a link is trying to deliver. */
   readonly onLink: Set<string>
-  /** The peer's connection id on that link. */
+  /** The connection id of the peer's tab that the link leads to. */
   tab: string | undefined
-  /** Messages that wait for their turn on the link, in order. */
+  /** Messages that are waiting to be sent over the link, in order. */
   readonly waiting: Map<string, MessageLink>
   stall: Alarm | undefined
   /** Messages stay off the link until we know the peer's devices and which earlier mail is unread. */
@@ -96,7 +96,7 @@ export class MessageSender {
   readonly #tabs: MailTabs
   readonly #storage: Storage
   readonly #devices: DeviceDirectory
-  /** The keys of flows that are known to have no unread mail from earlier runs. */
+  /** The keys of the flows for which we know that the peer has read all mail from earlier runs of this client. */
   readonly #prepared = new Set<string>()
   /** Messages that peers recently read or refused. Storage may list them as unread for a moment longer. */
   readonly #read = new Set<string>()
@@ -181,7 +181,7 @@ export class MessageSender {
     this.#add(outbox, toBase64url(message.id) + COPY_SUFFIX, message, false)
   }
 
-  /** Stops relying on the link: whatever it has not delivered goes to the mailbox. */
+  /** Stops relying on the link to this peer, and mails the messages that it has not delivered. */
   peerLeft(peer: PeerId): void {
     for (const flow of [...this.#flows.values()]) {
       if (flow.to !== peer) continue
@@ -306,8 +306,8 @@ export class MessageSender {
   }
 
   /**
-   * Moves waiting messages to the link unless they could overtake mail, and keeps the stall alarm set while
-   * any message is held.
+   * Moves waiting messages to the link unless they could overtake mail, and keeps an alarm set that mails the remaining messages if the
+   * link stalls.
    */
   #advance(flow: Flow): void {
     if (this.#flows.get(flow.key) !== flow) return

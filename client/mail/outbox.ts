@@ -53,7 +53,7 @@ export interface OutboxListener {
 
 type Recipients = Map<DeviceAddress, Bundle | undefined>
 
-/** Refusals that are not worth retrying. */
+/** After one of these refusals, we give up on the device's mailbox instead of retrying. */
 const FINAL_REFUSALS: readonly string[] = ['no-such-mailbox', 'over-quota', 'blocked']
 
 /**
@@ -82,7 +82,7 @@ export class Outbox {
   readonly #messages = new Map<string, OutboxMessage>()
   readonly #access: MailboxAccess
   readonly #problems = new Map<string, unknown>()
-  /** Starts at the current time, so that it is higher than the numbers used by earlier runs. */
+  /** The number of the next message. It starts at the current time, so that it is higher than the numbers used by earlier runs. */
   #nextOrder = Math.floor(wallClockMs())
   #bytes = 0
 
@@ -252,7 +252,7 @@ export class Outbox {
   async #erase(id: string, message: OutboxMessage): Promise<void> {
     await this.#state
       .exclusively(async () => {
-        const { record } = message // Read it now, since encryption may have just replaced it.
+        const { record } = message // Read the record only now, because encryption may have just replaced it.
         const { to } = record
         const changes: Changes = new Map([[OUT + id, undefined]])
         for (let i = 0; i < Math.max(1, record.parts); i++) changes.set(outName(id, i), undefined)

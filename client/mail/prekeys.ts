@@ -1,5 +1,5 @@
-// Publishes what other peers need to write to this client's mailbox at one edge: fresh prekeys, and the
-// access keys for its contacts. Both are stored on this device before they are published.
+// Publishes what other peers need to write to this client's mailbox at one edge: fresh prekeys, and the access key for its contacts.
+// Both are stored on this device before they are published.
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
@@ -14,7 +14,7 @@ import type { Changes } from './storage.ts'
 /**
  * Minimum time between two batches of one-time prekeys, even if the mailbox reports that few are left. A
  * batch takes 0.2 s of CPU, and a lying mailbox could otherwise make the client cycle through all its
- * prekeys. Senders cannot legitimately use up 48 prekeys faster than this.
+ * prekeys. An honest mailbox's rate limit keeps senders from using up a batch faster than this.
  */
 const MAIL_REPLENISH_MS = 120_000
 
@@ -30,7 +30,7 @@ export class PrekeyPublisher {
   /** The storage key under which we record the creation hour of the signed prekey that this edge has. */
   readonly #publishedKey: string | undefined
   #busy: Promise<void> = Promise.resolve()
-  /** The queued run, if any. It is shared by all callers until it starts. */
+  /** The publishing attempt that is queued behind the current one, if any. All callers share it until it starts. */
   #next: Promise<void> | undefined
   #prekeysLeft = 0
   /** A publication that has been generated but not yet accepted by the edge. */

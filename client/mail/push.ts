@@ -2,6 +2,7 @@
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import { type EdgeAccess, type EdgeRequest, hostOf, readEdgeError, type Waypost } from '../core/index.ts'
 import { deviceOf } from './index.ts'
 
@@ -25,16 +26,20 @@ export async function enablePush(waypost: Waypost, registration: ServiceWorkerRe
   const { edges, path } = await mailboxOf(waypost, 'enablePush')
   const manager = registration?.pushManager
   if (manager === undefined)
-    throw new WaypostError('unsupported', 'enablePush: there is no `pushManager`', {
-      hint: 'Pass the registration of a service worker. On iOS, the app must be on the home screen.',
-    })
+    throw new WaypostError(
+      'unsupported',
+      'enablePush: the service worker registration has no `pushManager`',
+      {
+        hint: 'Pass the registration of a service worker. On iOS, the app must be on the home screen.',
+      },
+    )
   const keys = await Promise.all(
     edges.map(async (edge) => String((await (await request(edge, 'v1/push')).json()).key)),
   )
   const [key = '', other] = new Set(keys)
   if (other !== undefined)
-    throw new WaypostError('not-allowed', 'enablePush: the edges have different keys', {
-      hint: 'Give them the same PUSH_SECRET.',
+    throw new WaypostError('not-allowed', 'enablePush: the edges have different push keys', {
+      hint: 'Set the same PUSH_SECRET on all of them.',
     })
   await activated(registration)
   const old = await manager.getSubscription()
@@ -46,8 +51,8 @@ export async function enablePush(waypost: Waypost, registration: ServiceWorkerRe
     .catch((cause: Error) => {
       const isDenied = cause.name === 'NotAllowedError'
       const hint = isDenied
-        ? 'Ask with `Notification.requestPermission()` first.'
-        : 'Its push service may be disabled or unreachable.'
+        ? 'Call `Notification.requestPermission()` first.'
+        : "The browser's push service may be disabled or unreachable."
       throw new WaypostError(
         isDenied ? 'not-allowed' : 'unsupported',
         'enablePush: the browser did not subscribe',
@@ -82,7 +87,8 @@ async function activated({ active, installing, waiting }: ServiceWorkerRegistrat
 
 async function mailboxOf(waypost: Waypost, caller: string) {
   const host = hostOf(waypost, 'push')
-  if (!host.isPersistent) throw new TypeError(`${caller}: only a client with an \`identity\` gets mail`)
+  if (!host.isPersistent)
+    throw new TypeError(`${caller}: only a client with an \`identity\` can receive mail`)
   return {
     edges: host.edges.configured,
     path: `v1/mailboxes/${host.self.id}/push?device=${await deviceOf(waypost)}`,
@@ -102,6 +108,6 @@ async function request(edge: EdgeAccess, path: string, init?: EdgeRequest): Prom
       const isFinal = (response.status < 500 && response.status !== 429) || code === 'push-off'
       throw new WaypostError(isFinal ? 'not-allowed' : 'edge-unreachable', `${edge.url.origin}: ${message}`)
     }
-    await new Promise((resolve) => setTimeout(resolve, OPENING_WAIT_MS))
+    await sleep(OPENING_WAIT_MS)
   }
 }

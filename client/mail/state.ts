@@ -34,8 +34,7 @@ import {
 } from './storage.ts'
 
 /**
- * Maximum number of unsent receipts per peer, which is about a day's conversation. The oldest is dropped
- * first.
+ * Maximum number of unsent receipts per peer, which is enough for about a day of conversation. Beyond it, the oldest is dropped.
  */
 const MAIL_UNSENT_RECEIPTS_MAX = 256
 /**
@@ -238,7 +237,7 @@ export class MailState {
     return devices.slice(-MAIL_DEVICES_MAX).map(([id]) => id)
   }
 
-  /** Most recently used first. */
+  /** The session records of all peers, starting with the most recently used. */
   get sessionRecords(): readonly SessionRecord[] {
     return [...this.#peers.values()].map(({ sessionRecord }) => sessionRecord).reverse()
   }
@@ -254,7 +253,8 @@ export class MailState {
   makeRoom(changes: Changes): boolean {
     if (this.#peers.size < MAIL_PEERS_MAX) return true
     const unanswered = [...this.#peers].filter(([, { sentKey }]) => sentKey === undefined)
-    // An entry without a session holds only an access key from a link. Those cost a stranger nothing to create, so they go first.
+    // An entry without a session holds only an access key from a link. Such entries cost a stranger nothing to create, so they are
+    // evicted first.
     const [id] =
       unanswered.find(([, { sessionRecord }]) => sessionRecord.sessions.length === 0) ?? unanswered[0] ?? []
     if (id === undefined) return false
@@ -279,8 +279,7 @@ export class MailState {
   }
 
   /**
-   * Stores an access key that arrived over a link. Its sender has done no proof of work, so it never evicts
-   * another peer.
+   * Stores an access key that arrived over a link. Its sender has done no proof of work, so no other peer is evicted to make room for it.
    */
   saveAccessKey(id: DeviceAddress, accessKey: Uint8Array): Promise<void> {
     return this.update((changes) => {
@@ -315,7 +314,7 @@ export class MailState {
     return [...this.#receipts.keys()]
   }
 
-  /** `read` and `failed` replace `delivered`, because they are final. */
+  /** Queues a receipt. It replaces any unsent receipt for the same message, so `read` and `failed` replace `delivered`. */
   addReceipt(id: PeerId, receipt: MailReceipt, changes: Changes): void {
     const receipts = [...this.receiptsFor(id).filter((one) => !equalBytes(one.id, receipt.id)), receipt]
     this.#setReceipts(id, receipts.slice(-MAIL_UNSENT_RECEIPTS_MAX), changes)

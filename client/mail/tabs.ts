@@ -8,8 +8,7 @@
 // 1. A tab that is about to be frozen or cached releases the lock, and requests it again when it resumes.
 // 2. A tab can also stop without any event, so followers ping the leader and steal the lock if it stays
 //    silent.
-// 3. Two tabs may still briefly both believe that they lead, so safety comes from fencing. A new leader
-//    raises a fence in storage before reading anything, after which the database rejects the commits of
+// 3. Two tabs may still briefly both believe that they lead, so safety comes from fencing. A new leader writes a fencing token to storage before reading anything, after which the database rejects the commits of
 //    earlier leaders. Mail always commits before it sends or acknowledges an envelope, so a former leader can
 //    do no harm.
 
@@ -51,8 +50,8 @@ export interface MailTabs {
 }
 
 /**
- * Messages are tagged with the device id, because one process may open the same identity from two
- * directories.
+ * Opens the channel to this identity's other tabs. Messages are tagged with the device id, because one Node process may open the same
+ * identity from two directories, which count as separate devices.
  */
 export function connectTabs(
   name: string,
@@ -60,8 +59,8 @@ export function connectTabs(
   receive: (message: TabMessage) => void,
 ): MailTabs {
   const channel = new BroadcastChannel(`waypost mail ${name}`)
-  // A channel does not receive its own messages, so `drain` posts a marker from a second channel. It queues
-  // behind the other tabs' messages.
+  // A channel does not receive its own messages, so `drain` posts a marker from a second channel. The marker arrives after everything
+  // that the other tabs have already posted.
   const echo = new BroadcastChannel(channel.name)
   const echoId = Math.random()
   const draining: (() => void)[] = []

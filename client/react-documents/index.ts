@@ -21,8 +21,8 @@ const DOCUMENTS: Kind<SharedDocument, DocumentOptions> = {
  */
 export function useDocument(
   waypost: Waypost | Promise<Waypost>,
-  nameOrLink: string,
+  nameOrUrl: string,
   options?: DocumentOptions,
 ): SharedDocument | undefined {
-  return useShared(DOCUMENTS, waypost, nameOrLink, options)
+  return useShared(DOCUMENTS, waypost, nameOrUrl, options)
 }

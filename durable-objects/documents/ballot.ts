@@ -11,7 +11,10 @@ import { VOTE_TIMEOUT_MS } from '../../protocol/documents/limits.ts'
 import type { RosterSlot } from '../../protocol/documents/roster.ts'
 import { entryFrom, type LogStore, type Rows, type StoredEntry, storedForm } from './log-store.ts'
 
-/** A round that gets no votes is restarted after this time, since its checkpoint may have been too large. */
+/**
+ * A round of voting that gets no votes is restarted after this time. Its checkpoint may have been too large, and a later one may be
+ * smaller.
+ */
 const EMPTY_ROUND_MS = 10 * 60_000
 /** An admin may confirm its own checkpoint if no other member has done so within this time. */
 const SELF_CONFIRM_MS = 30 * DAY_MS
@@ -56,7 +59,7 @@ export class Ballot {
     return this.#round?.seq
   }
 
-  /** Starts a round that ends at the log's head, unless a round is open. */
+  /** Starts a round of voting on a checkpoint that covers the whole log so far, unless a round is already open. */
   open(nowMs: number): void {
     const round = this.#round
     if (round && (round.votes.length > 0 || nowMs < round.openedAtMs + EMPTY_ROUND_MS)) return

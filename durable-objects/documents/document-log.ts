@@ -10,21 +10,28 @@ import { KIB, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
+import { type Given, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { DOCUMENT_HEADERS, parseDocumentFrame, parseRead } from '../../protocol/documents/frames.ts'
-import { DOCUMENT_BYTES_MAX, DOCUMENT_CHECKPOINT_ENTRIES, DOCUMENT_IDLE_MS } from '../../protocol/documents/limits.ts'
+import {
+  DOCUMENT_BYTES_MAX,
+  DOCUMENT_CHECKPOINT_ENTRIES,
+  DOCUMENT_IDLE_MS,
+} from '../../protocol/documents/limits.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { suite } from '../core/native-suite.ts'
 import { BUSY, LeasedSockets, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { type LogClient, LogServer, type SocketRecord } from './log-server.ts'
-import { type Given, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 
-/** Large enough for the largest possible removal. A larger frame closes the socket with `too-large`. */
+/**
+ * Maximum size of a frame, which is enough for the largest roster entry that removes a member. A larger frame closes the socket with
+ * `too-large`.
+ */
 const DOCUMENT_FRAME_BYTES_MAX = 640 * KIB
 /**
- * Limits the fan-out of live frames. At the limit, one socket is closed with `edge-busy`: either an unauthenticated one, or one that
- * belongs to the member with the most sockets.
+ * Maximum number of sockets per document, which limits the fan-out of live frames. At the limit, one socket is closed with `edge-busy`:
+ * either an unauthenticated one, or one that belongs to the member with the most sockets.
  */
 const DOCUMENT_SOCKETS_MAX = 1_000
 /**
@@ -38,7 +45,10 @@ const DOCUMENT_UNREAD_MAX = 32 * MIB
  */
 const DOCUMENT_RATE: Rate = { perSecond: 200, burst: 2_000 }
 const DOCUMENT_COST = { request: 4, append: 20, live: 1, perByte: 1 / (32 * KIB) } as const
-/** A sweep closes sockets that have not pinged for this long, which also removes their awareness states. */
+/**
+ * When a client requests a sweep, sockets that have not pinged for this long are closed. The other clients then remove their awareness
+ * states.
+ */
 const DOCUMENT_SILENCE_MS = 30_000
 
 const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_CHECKPOINT_ENTRIES, DOCUMENT_IDLE_MS }
@@ -143,8 +153,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
   }
 
   /**
-   * Charges a row for postponing the expiry, so that one address cannot keep any number of documents alive for
-   * free. The first expiry is included in the cost of the document.
+   * Postpones the deletion of this document. The write is charged to the storage budget, so that one address cannot keep any number of
+   * documents alive for free. Storing the first expiry time is included in the cost of creating the document.
    */
   #noteUse(payer: Payer): void {
     const storedAtMs = this.ctx.storage.kv.get<number>(EXPIRY) ?? Number.POSITIVE_INFINITY
@@ -153,7 +163,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     this.ctx.waitUntil(paid.then((isPaid) => isPaid && this.#postponeExpiry()))
   }
 
-  /** The extra 1% means that the expiry is rewritten about every two days instead of with every entry. */
+  /** The expiry time gets a margin of 1%, so by default it is rewritten about every two days instead of with every entry. */
   #postponeExpiry(): void {
     const { kv } = this.ctx.storage
     const idleMs = this.#idleMs
@@ -203,7 +213,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
   #evict(): void {
     const bySlot = Map.groupBy(this.sockets.all, ([, { record }]) => record.slot)
     const [largest] = [...bySlot.values()].sort((a, b) => b.length - a.length)
-    // All users of a password count as one member, so they would only evict each other.
+    // If the roster has only one member, as it does with a password, its sockets are not evicted, since they would only replace each other.
     const [socket] =
       (bySlot.get(undefined) ?? (this.#server.log.roster.version > 1 ? largest : []))?.at(-1) ?? []
     if (socket !== undefined) this.sockets.close(socket, 'edge-busy')

@@ -79,7 +79,8 @@ export interface LogServerOptions {
 /** Encryption overhead allowed for in a live frame: the nonce, the tag and the MAC. */
 const SEAL_BYTES = 64
 /**
- * Enough for two blobs of the maximum size. Beyond that, the upload that has been idle longest is dropped.
+ * Maximum number of uploaded parts held in memory, which is enough for two blobs of the maximum size. Beyond it, the upload that has
+ * been idle longest is dropped.
  */
 const UPLOAD_PARTS_MAX = (2 * BLOB_BYTES_MAX) / CHUNK_BYTES
 /** Uploads in progress. The map is global because all documents in an isolate share its memory limit. */
@@ -182,8 +183,7 @@ export class LogServer {
   }
 
   /**
-   * Builds the next page, starting with the roster. An invitation can read only the roster, so its holder
-   * must join to see the content.
+   * Builds the next page, starting with the roster. The holder of an invitation can read only the roster, and must join to see the content.
    */
   #page(request: ReadRequest, slot: RosterSlot): LogPage {
     const { log } = this
@@ -240,7 +240,8 @@ export class LogServer {
   }
 
   /**
-   * Appends a roster entry. Any socket may do this, because an edge that has lost its data knows no members.
+   * Appends a roster entry. Any socket may upload a validly signed entry, because an edge that has lost its data does not know who the
+   * members are.
    */
   async #changeRoster(
     client: LogClient,
@@ -252,8 +253,8 @@ export class LogServer {
     const { kind } = entry
     const member = this.#memberOf(client)
     const change = await signatures.verifyChange(entry)
-    // Exempt admins: after a restore from backup, they may re-upload a join whose invitation has since
-    // expired.
+    // Admins are exempt from the expiry check, because after a restore from backup they may have to upload a join whose invitation has
+    // since expired.
     const isLate = kind === 'join' && member?.role !== 'admin' && this.#hasExpired(log.roster.signerOf(entry))
     if (change === undefined || isLate) return 'not-allowed'
     const { bytesMax, nowMs } = this.#options
@@ -262,8 +263,7 @@ export class LogServer {
       this.#pausedUntilMs = nowMs() + REMOVAL_PAUSE_MS
       return 'stale'
     }
-    // Only optional entries are subject to the full quota, so a writer cannot block its removal by filling
-    // the log.
+    // The size of the log only counts against `create` and `invite` entries, so a writer cannot block its own removal by filling the log.
     const isOptional = kind === 'create' || kind === 'invite'
     if (isOptional && client.denied() & DENIED.send) return 'not-allowed'
     if ((isOptional ? log.bytes : log.rosterBytes / 2) + sizeOfEntry(entry) > bytesMax) return 'over-quota'

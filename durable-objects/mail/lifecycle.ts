@@ -1,4 +1,4 @@
-// Tracks when a mailbox's owner was last seen: stores the owner's device list, and detects abandoned mailboxes so
+// Tracks when a mailbox's owner was last seen. This file stores the owner's device list, and detects abandoned mailboxes so
 // that their storage and metrics can be deleted.
 
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -56,8 +56,9 @@ export class MailboxExpiry {
   }
 
   /**
-   * Records that the owner has connected. Postponing the expiry is charged to the storage budget, so that one address cannot keep any
-   * number of mailboxes alive for free. The first expiry is included in the cost of the mailbox.
+   * Records that the owner has connected. This postpones the deletion of the mailbox, which is charged to the storage budget so that
+   * one address cannot keep any number of mailboxes alive for free. Storing the first expiry time is included in the cost of creating
+   * the mailbox.
    */
   noteOwnerSeen(budget: Budget, payer: Payer): void {
     const storedMs = this.#ctx.storage.kv.get<number>(EXPIRY_KEY) ?? Number.POSITIVE_INFINITY

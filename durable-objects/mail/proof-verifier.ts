@@ -8,7 +8,10 @@ import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import type { AccessRules } from '../../protocol/mail/mailbox/types.ts'
 import { subtle } from '../core/native-suite.ts'
 
-/** Large enough for the owner's access keys and four challenge keys: today's and yesterday's, for the current and the previous secret. */
+/**
+ * The key cache is large enough for the owner's access keys and four challenge keys: today's and yesterday's, for the current and the
+ * previous secret.
+ */
 const CACHED_KEYS_MAX = MAILBOX_ACCESS_KEYS_MAX + 4
 
 
@@ -23,7 +26,7 @@ export class ProofVerifier {
     this.#mailbox = mailbox
   }
 
-  /** `address` is the keyed hash of the sender's network address, or undefined if addresses are not limited. */
+  /** `address` is the keyed hash of the sender's network address, or undefined if the edge does not apply limits per address. */
   async verify(
     request: PutRequest,
     audience: Uint8Array,

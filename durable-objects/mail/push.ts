@@ -7,7 +7,7 @@ import { isPushService, PUSH_SETTINGS, type Subscription } from '../../protocol/
 
 /** An offline device gets at most one push per interval, however much mail arrives. */
 const PUSH_EVERY_MS = 600_000
-/** The shorter quiet period that applies after the push service failed to accept a push. */
+/** If the push service does not accept a push, the next one may be sent after this shorter delay. */
 const PUSH_RETRY_MS = 30_000
 const PUSH_TIMEOUT_MS = 5_000
 /** How long the push service stores a push for a device that is switched off. */
@@ -36,7 +36,7 @@ export class Pusher {
   }
 
   /**
-   * Replaces or deletes the subscription, without resetting the quiet period. The Worker has already checked
+   * Replaces or deletes the subscription, without resetting the quiet period that follows each push. The Worker has already checked
    * the caller and the endpoint.
    */
   subscribe(subscription: Subscription | null): void {
@@ -48,7 +48,10 @@ export class Pusher {
       this.#store(subscription ?? NONE, quietUntilMs)
   }
 
-  /** Maximum number of rows that `notify` writes, for starting the quiet period, shortening it on failure, and ending it. */
+  /**
+   * Maximum number of row writes that one push causes: one each for starting the quiet period, shortening it after a failure, and
+   * ending it.
+   */
   get rowsPerPush(): number {
     return this.#stored === undefined ? 0 : 3
   }

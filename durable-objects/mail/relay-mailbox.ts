@@ -63,8 +63,8 @@ interface PutResult {
 }
 
 /**
- * Rate limit for the owner's frames, except acknowledgements that delete something. It matches the limit in a
- * room. Exceeding it closes the socket with `flooding`.
+ * The rate limit for the owner's frames, which is the same as in a room. It does not apply to acknowledgements that delete an envelope.
+ * Exceeding it closes the socket with `flooding`.
  */
 const OWNER_RATE: Rate = { perSecond: TOKENS_PER_SECOND, burst: TOKENS_BURST }
 /**
@@ -73,7 +73,7 @@ const OWNER_RATE: Rate = { perSecond: TOKENS_PER_SECOND, burst: TOKENS_BURST }
  */
 const VERIFYING_MAX = 256
 const BUSY_RETRY_MS = 250
-/** Stores how many bytes of prekeys the owner has paid for. */
+/** The storage key for the number of prekey bytes that have already been charged to the owner's budget. */
 const PAID_PREKEYS_KEY = 'paidPrekeyBytes'
 
 export class RelayMailbox extends SocketObject<MailboxEnv> {
@@ -259,8 +259,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   /**
-   * Setting unchanged rules is free, so that owners can still connect and read mail when their budget is used
-   * up.
+   * Stores the access rules. Nothing is charged if they are unchanged, so that owners can still connect and read mail when their budget
+   * is used up.
    */
   async setAccess(rules: AccessRules, payer?: Payer): Promise<void> {
     await this.#open(payer)
@@ -322,7 +322,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   /**
-   * A silent socket counts as offline: when a phone freezes a page, its socket stays open but stops pinging.
+   * An owner whose socket has gone silent counts as offline. When a phone freezes a page, its socket stays open but stops pinging.
    */
   get #isOwnerOffline(): boolean {
     const [socket] = this.sockets.all.keys()
@@ -361,7 +361,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
     this.#sendToOwner(frames)
     this.#alarm.noLaterThan(this.#machine.wakeAtMs)
-    // A connected owner will acknowledge shortly, so wait and cover both changes with one report.
+    // A connected owner will acknowledge the envelope shortly, so we wait and then report both changes to the metrics service at once.
     const awaitsAck = (input.kind === 'put' || input.kind === 'hello') && this.sockets.all.size > 0
     if (!awaitsAck) this.#reportChanges()
     return result

@@ -10,8 +10,8 @@ import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core'
 import { bytes } from '../core/tables.ts'
 
 /**
- * One row per envelope. Deleting an envelope costs a row write anyway, so the row is emptied instead and the
- * updated counters are stored in it for free. New envelopes reuse empty rows first.
+ * One row per envelope. Deleting a row would be billed as a write, so we empty the row instead, and use the same write to store the
+ * updated counters in it. New envelopes reuse empty rows first.
  */
 export const envelopes = sqliteTable('envelopes', {
   rowId: integer().primaryKey(),
@@ -48,8 +48,7 @@ export const publications = sqliteTable('publications', {
   left: integer().notNull(),
   head: bytes().notNull(),
   /**
-   * The remaining one-time prekeys in the order they are handed out, each with its id and Merkle path and a
-   * two-byte length prefix.
+   * The remaining one-time prekeys in the order they are handed out, each preceded by its length in two bytes.
    */
   oneTime: bytes().notNull(),
 })

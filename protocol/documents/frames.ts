@@ -1,4 +1,4 @@
-// The frames of a document's socket. Each consists of a 1-byte type, a 4-byte number and a payload.
+// Defines the frames of a document's socket. Each consists of a 1-byte type, a 4-byte number and a payload.
 
 import * as t from '../core/base/codec.ts'
 import { NO_BYTES } from '../core/base/units.ts'

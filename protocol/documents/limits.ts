@@ -17,7 +17,10 @@ export const DOCUMENT_IDLE_MS = /* @__PURE__ */ integer(
   { default: 180 * DAY_MS, min: 0, max: 3_650 * DAY_MS },
 )
 
-/** Maximum number of members plus unused invitations. Each adds 1.2 kB to a key rotation. `invite` rejects once the limit is reached. */
+/**
+ * Maximum number of members plus unused invitations. Each adds 1.2 kB to the roster entry that rotates the keys. `invite` rejects once
+ * the limit is reached.
+ */
 export const DOCUMENT_MEMBERS_MAX = 256
 export const INVITATION_LIFETIME_MS = 7 * DAY_MS
 /** Maximum time for which the edge pauses edits after rejecting a removal as stale, so that the admin can retry the removal. */
@@ -28,7 +31,7 @@ export const REMOVAL_PAUSE_MS = 10_000
  */
 export const BLOB_BYTES_MAX = 16 * MIB
 /**
- * The size of log pages and blob parts. A slow network must be able to transfer one before a ping times out.
+ * The size of log pages and blob parts. It must be small enough for a slow network to transfer one chunk before a ping times out.
  */
 export const CHUNK_BYTES = 128 * KIB
 /** Maximum size of a live frame. Larger updates are delivered only through the log, and larger awareness states are not sent. */
@@ -44,11 +47,11 @@ export const SYNC_RATE: Rate = { perSecond: 200 / 3_600, burst: 200 }
 /** The edge waits this long for a member's checkpoint before it asks another member. */
 export const VOTE_TIMEOUT_MS = 60_000
 
-/** A writer appends another client's live edit if the log still lacks it after a wait of between one and two times this delay. */
+/** If another client's live edit does not appear in the log, a writer appends it itself. It first waits for one to two times this delay. */
 export const ADOPT_DELAY_MS = 8_000
 /**
- * Daily limits on the edits that an open document appends on behalf of other clients. Over the byte limit, it ignores live
- * edits. Over the entry limit, it appends them only once per `ADOPT_BATCH_MS`.
+ * Daily limits on the edits that an open document appends on behalf of other clients. Above the byte limit, the client ignores live
+ * edits and waits for them to appear in the log. Above the entry limit, it appends them only once per `ADOPT_BATCH_MS`.
  */
 export const ADOPTED_PER_DAY = { bytes: 4 * MIB, entries: 120 } as const
 export const ADOPT_BATCH_MS = 300_000

@@ -81,7 +81,7 @@ export class DocumentRoster {
     return this.epochs.length - 1
   }
 
-  /** Members and unused invitations. */
+  /** The slots of the current members and of the unused invitations. */
   get active(): RosterSlot[] {
     return this.slots.filter(({ until }) => until > this.version)
   }
@@ -114,7 +114,7 @@ export class DocumentRoster {
     return slot && slot.since <= version && version < slot.until && version <= this.version ? slot : undefined
   }
 
-  /** Writers may sign edits. All members may sign votes. */
+  /** Returns true if the signer's role allows this entry. Writers and admins may sign edits, and all members may sign votes. */
   allows(entry: EntryFields): boolean {
     const slot = this.signerOf(entry)
     if (slot === undefined || slot.invitation !== undefined) return false
@@ -143,7 +143,10 @@ export class DocumentRoster {
     return roles[0] === 'admin' || this.slots.length === 1
   }
 
-  /** Returns undefined if the entry may not follow the roster's last entry. Throws a WireError if it is malformed. */
+  /**
+   * Returns the change that the entry makes, or undefined if it is not a valid next entry for the roster. Throws a WireError if it is
+   * malformed.
+   */
   check(entry: EntryFields): RosterChange | undefined {
     if (entry.version !== this.version || !equalBytes(entry.previous, this.hashAt(this.version))) return
     const from = new Reader(entry.body)
@@ -188,7 +191,7 @@ export class DocumentRoster {
     const signer = this.signerOf(entry)
     if (signer === undefined) return undefined
     if (signer.invitation !== undefined) return kind === 'join' ? this.#join(signer, from) : undefined
-    // The single slot of a password-protected document cannot leave, because all its users share it.
+    // Nobody can leave a password-protected document, because all its users share a single slot.
     if (kind === 'leave')
       return signer.number > 0 || signer.role === 'admin' ? { ended: [signer] } : undefined
     if (signer.role !== 'admin') return undefined

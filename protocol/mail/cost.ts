@@ -14,18 +14,18 @@ export const ownerCost = (rows: number, bytes = 0): Cost => ({
 })
 
 /**
- * Covers the tables, the access rules, the expiry and its alarm, and entries in the metrics and the backup
- * catalog.
+ * The cost of creating a mailbox: its tables, its access rules, its expiry time and alarm, and its entries in the metrics and the
+ * backup catalog.
  */
 export const NEW_MAILBOX_COST = ownerCost(16, 32 * KIB)
-/** Covers updating the device list, and deleting an evicted device's prekeys and push subscription. */
+/** The cost of adding a device, which covers updating the device list, and deleting an evicted device's prekeys and push subscription. */
 export const NEW_DEVICE_COST = ownerCost(4)
-/** Covers updating the remaining prekeys and the list of draws. */
+/** The cost of handing out a one-time prekey, which updates the remaining prekeys and the record of who has taken one. */
 export const PREKEY_DRAW_COST = ownerCost(2)
 
 /**
- * Covers the new publication, deleting the one it replaces, clearing the list of draws, and recording what was
- * paid. A mailbox retains two publications, so its owner never pays for the bytes of more than two.
+ * Returns the cost of publishing prekeys: storing the new publication, deleting the old one, clearing the record of who has taken
+ * prekeys, and recording what was paid. A mailbox retains two publications, so its owner never pays for the bytes of more than two.
  */
 export const publicationCost = (bytes: number, paidBytes: number) =>
   ownerCost(6, Math.max(0, Math.min(bytes, 2 * bytes - paidBytes)))
@@ -34,9 +34,9 @@ export const publicationCost = (bytes: number, paidBytes: number) =>
 export const RELEASED_BYTES_MIN = 64 * KIB
 
 /**
- * Covers writing and deleting the envelope, a metrics report for each, and setting the alarm. An envelope
- * that expires within a day may also cause the alarm to fire and be set again. `extraRows` is for a push
- * notification.
+ * Returns the cost of an envelope: writing it, deleting it, reporting both changes to the metrics service, and setting the alarm. An
+ * envelope that expires within a day may also cause the alarm to fire and be set again. `extraRows` is the cost of a push notification,
+ * if one may be sent.
  */
 export function envelopeCost(bytes: number, ttlMs: number, extraRows: number): Cost {
   return {

@@ -8,7 +8,7 @@ import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../core/wire/frame-registr
 import { MAILBOX_ACK_IDS_MAX } from './mailbox/limits.ts'
 
 export const ENVELOPE_ID_BYTES = 16
-/** The size of a read position. Cursors are opaque to everyone but the mailbox (mailbox/cursor.ts). */
+/** The size of a cursor, which encodes how far the owner has read. Cursors are opaque to everyone but the mailbox (mailbox/cursor.ts). */
 export const CURSOR_BYTES = 34
 
 /**
@@ -43,7 +43,7 @@ export const MAIL_CODEC = t.union(
   {
     /** Sent by the owner in the upgrade request, with its flow control window and a cursor. An empty cursor starts from the beginning. */
     hello: { version: t.u8, envelopes: t.u32, bytes: t.u32, cursor: t.rest },
-    /** The mailbox's first frame. Later versions may add fields. */
+    /** The first frame that the mailbox sends. Later versions may add fields. */
     ready: t.extensible(t.record({ version: t.u8, keepAliveMs: t.u32, stored: t.u32, oneTimeLeft: t.u16 })),
     /** Delivers an envelope to the owner. After a reconnect, sending `cursor` in `hello` resumes after this envelope. */
     envelope: {
@@ -77,7 +77,7 @@ export type Proof = t.Infer<typeof PROOF>
 const PUT_REQUEST = t.record({ priority: priorityCodec, ttlS: t.u32, proof: PROOF, envelope: t.rest })
 export type PutRequest = t.Infer<typeof PUT_REQUEST>
 
-/** Space reserved for the fields that precede an envelope, so that the buffer never has to grow. */
+/** The encoder reserves this many bytes for the fields that precede an envelope, so that its buffer never has to grow. */
 const FIELDS_BYTES_MAX = 160
 
 export function encodeMail(frame: MailFrame): Uint8Array<ArrayBuffer> {
@@ -107,7 +107,7 @@ const MAIL_SUBPROTOCOL_PREFIX = 'waypost.mail.'
 /** The header in which the Worker forwards the owner's hello after checking the pass. */
 export const HELLO_HEADER = 'x-waypost-hello'
 
-/** Returns the subprotocols that an owner offers. */
+/** Returns the WebSocket subprotocols that an owner offers when it opens its mailbox's socket. */
 export function mailSubprotocols(hello: HelloFrame, pass: string): string[] {
   return [
     SUBPROTOCOL,

@@ -20,11 +20,9 @@ export const MAIL_MESSAGE_BYTES_MAX = 900 * KIB
  * of them for the largest message.
  */
 export const MAIL_PARTS_MAX = 16
-/**
- * Maximum number of incomplete messages from one peer, and maximum total size of incomplete messages from all peers. Beyond
- * either limit, the oldest is dropped as `too-much-held`.
- */
+/** Maximum number of incomplete messages from one peer. Beyond it, the oldest is dropped as `too-much-held`. */
 export const MAIL_PARTIALS_OF_PEER_MAX = 4
+/** Maximum total size of received messages that the application has not handled yet. Further envelopes wait in the mailbox. */
 export const MAIL_INBOX_BYTES_MAX = 32 * MIB
 /**
  * Maximum number of peers with stored sessions, at a few KiB each. Beyond it, the client evicts the least
@@ -39,14 +37,14 @@ export const MAIL_RECEIPTS_MAX = 100
 
 /**
  * Envelopes are padded to one of these sizes, so an observer learns little about a message's length. A page
- * of text fits the smallest. A first message needs the second, because it includes the sender's key and
+ * of text fits the smallest. A first message needs at least 16 KiB, because it includes the sender's key and
  * signature.
  */
 export const MAIL_ENVELOPE_CLASSES = [4 * KIB, 16 * KIB, 64 * KIB, 256 * KIB] as const
 export const MAIL_ENVELOPE_BYTES_MAX = 256 * KIB
 /**
  * The default, minimum and maximum time for which a mailbox stores an envelope. The default is a week,
- * because people are often offline that long. Other values are clamped, and the response tells the sender the
+ * because people are often offline that long. Values outside this range are clamped, and the response tells the sender the
  * actual expiry.
  */
 export const MAIL_TTL_MS = 604_800_000
@@ -54,11 +52,11 @@ export const MAIL_TTL_MIN_MS = 60_000
 export const MAIL_TTL_MAX_MS = 2_592_000_000
 
 /**
- * The number of one-time prekeys in a publication. They take 89 KiB and 0.2 s to generate in JavaScript, and
- * last two months at one new contact a day.
+ * The number of one-time prekeys in a publication. They take 89 KiB and 0.2 s to generate in JavaScript, and are enough for two months
+ * if one new peer writes each day.
  */
 export const MAIL_ONE_TIME_MAX = 64
-/** How long a signed prekey is valid, and so how long an offline peer stays reachable for new senders. */
+/** How long a signed prekey is valid. A peer that stays offline for longer cannot receive mail from new senders. */
 export const MAIL_PREKEY_MS = 30 * 24 * 3_600_000
 /**
  * How often an online owner publishes a new signed prekey. This limits how long new sessions would use a
@@ -81,8 +79,8 @@ export const MAIL_REPEAT_MS = 7 * 24 * 3_600_000
  */
 export const MAIL_CLOCK_SKEW_MS = 24 * 3_600_000
 /**
- * Maximum number of signed prekeys that an owner retains. Weekly rotation needs seven, because introductions can be resent and
- * can arrive late. A forged envelope costs one decapsulation per retained key.
+ * Maximum number of signed prekeys that an owner retains. With weekly rotation, seven can be in use at once, because first messages can
+ * be resent and can arrive late. A forged envelope costs one decapsulation per retained key.
  */
 export const MAIL_SIGNED_RETAINED_MAX = 8
 /** Maximum number of one-time prekeys that an owner retains, at 44 bytes each: one publication's worth for each retained signed prekey. */
@@ -93,8 +91,8 @@ export const MAIL_ONE_TIME_RETAINED_MAX = MAIL_SIGNED_RETAINED_MAX * MAIL_ONE_TI
  */
 export const MAIL_REMEMBERED_MAX = 8_192
 /**
- * The share of `MAIL_REMEMBERED_MAX` that one sender can use. Four devices that each start a session every
- * week need 40.
+ * Maximum number of those remembered sessions that can come from one sender. A sender with four devices that each start a session every
+ * week needs 40.
  */
 export const MAIL_REMEMBERED_OF_PEER_MAX = 64
 /**
@@ -103,15 +101,15 @@ export const MAIL_REMEMBERED_OF_PEER_MAX = 64
  */
 export const MAIL_SESSIONS_MAX = 4
 /**
- * Maximum number of keys retained for one peer's late messages (45 KB). This is also the longest gap allowed in a chain, which
- * costs 2,000 hashes to skip. A longer gap is dropped as `too-far`.
+ * Maximum number of keys retained for one peer's late messages (45 KB). It also limits how many consecutive messages may be missing,
+ * since skipping 1,000 of them costs 2,000 hashes. A message after a longer gap is dropped as `too-far`.
  */
 export const MAIL_SKIPPED_MAX = 1_000
-/** Maximum number of past turns per session that can still receive late messages. Each costs one HMAC for every incoming envelope. */
+/** Maximum number of ratchet turns per session that can still receive late messages. Each costs one HMAC for every incoming envelope. */
 export const MAIL_CHAINS_MAX = 6
 /**
- * Maximum number of devices per identity. Each costs senders one more envelope. A new device evicts the least
- * recently seen one.
+ * Maximum number of devices per identity. A sender has to encrypt one envelope for each device. At the limit, a new device evicts the
+ * least recently seen one.
  */
 export const MAIL_DEVICES_MAX = 4
 /**

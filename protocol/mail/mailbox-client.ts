@@ -6,7 +6,7 @@
 //
 // Invariants
 // 1. An envelope is not delivered again while it is held or remembered as acknowledged.
-// 2. Nothing is sent on a connection before its `ready` frame, and an envelope is only acknowledged after `ack`.
+// 2. Nothing is sent on a connection before its `ready` frame, and an envelope is only acknowledged after the host has called `ack`.
 // 3. The number and size of held envelopes are limited, even if the mailbox ignores the window. Envelopes beyond
 //    the limit are dropped, and the client reconnects to get them again once it has room.
 
@@ -22,8 +22,8 @@ import { DEFAULT_WINDOW, MAILBOX_ACK_IDS_MAX, MAILBOX_FRAME_BYTES_MAX } from './
 import type { Window } from './mailbox/types.ts'
 
 /**
- * The byte fields are views of the WebSocket message. The id is only good for acknowledging the envelope; the
- * decrypted content identifies the message and its sender.
+ * The byte fields are views of the WebSocket message. The id is only used to acknowledge the envelope. The message and its sender are
+ * identified by the decrypted content.
  */
 export type ReceivedEnvelope = Omit<EnvelopeFrame, 'kind' | 'cursor'>
 
@@ -39,17 +39,17 @@ export interface MailboxSocket {
 export interface MailboxListener {
   /** Called when the mailbox accepts a connection, with its numbers of stored envelopes and remaining one-time prekeys. */
   ready(stored: number, prekeysLeft: number): void
-  /** The new envelopes of one WebSocket message. Acknowledge them at any time and in any order. */
+  /** Called with the new envelopes from one WebSocket message. You can acknowledge them at any time and in any order. */
   received(envelopes: readonly ReceivedEnvelope[]): void
-  /** The mailbox is running out of one-time prekeys. */
+  /** Called when the mailbox is running out of one-time prekeys. */
   prekeysLeft(left: number): void
   dropped(reason: DropReason): void
 }
 
 /**
- * Maximum amount of unacknowledged envelopes that a client holds, as a multiple of its window. More than one window is needed
- * because after a reconnect the mailbox resends the envelopes in flight, possibly after more urgent ones. Further envelopes are
- * dropped as `over-window` and requested again later.
+ * Maximum number and size of unacknowledged envelopes that a client holds, as a multiple of its flow control window. More than one
+ * window is needed because after a reconnect the mailbox resends the envelopes in flight, possibly after more urgent ones. Further
+ * envelopes are dropped as `over-window` and requested again later.
  */
 export const MAILBOX_HELD_WINDOWS = 2
 /**

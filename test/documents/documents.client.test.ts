@@ -64,7 +64,7 @@ it('edits and awareness are encrypted, both live and in the log', async () => {
   ada.awareness.setLocalStateField('user', 'secret Ada')
   const bob = await openDocument(await client(), await ada.members.invite('write'))
   await expect.poll(() => users(bob)).toEqual(['secret Ada'])
-  const spy = await raw(waypost, ada.link)
+  const spy = await raw(waypost, ada.url)
   await expect.poll(() => spy.frames('awareness').length).toBeGreaterThan(0)
   const places: string[] = []
   ada.on('status', (document) => places.push(document.saved))
@@ -89,7 +89,7 @@ it('an invite URL can be used once, by one identity, and grants the role that it
     { id: guest.id, role: 'read' },
   ])
   expect(await codeOf(openDocument(late, link))).toBe('not-allowed')
-  expect(await codeOf(openDocument(late, ada.link))).toBe('not-allowed')
+  expect(await codeOf(openDocument(late, ada.url))).toBe('not-allowed')
   expect(await codeOf(bob.members.invite('admin'))).toBe('not-allowed')
   body(bob).insert(0, 'my ')
   expect(bob.problem).toBe('read-only')
@@ -170,15 +170,15 @@ it('the edge compacts the log after two members have voted, and a new member loa
   const ada = await openDocument(owner, name)
   const links = [await ada.members.invite('read'), await ada.members.invite('read')] as const
   await (await openDocument(guest, links[0])).close()
-  for (const letter of 'abcd') await appendEntry(owner, ada.link, letter)
+  for (const letter of 'abcd') await appendEntry(owner, ada.url, letter)
   const stored = async () => {
-    const reader = await raw(owner, ada.link)
+    const reader = await raw(owner, ada.url)
     const { votes, entries } = await reader.firstPage()
     reader.socket.close()
     return [votes.length, entries.length]
   }
   expect(await stored()).toEqual([0, 4])
-  await openDocument(guest, ada.link)
+  await openDocument(guest, ada.url)
   await expect.poll(stored).toEqual([2, 0])
   await shows(await openDocument(await client(), links[1]), 'abcd')
 })
@@ -203,7 +203,7 @@ it('background sync uploads the edits of closed documents, and downloads them fo
   const listed = await listDocuments(phone)
   expect(listed.map((each) => each.name)).toEqual([name, name])
   await sync(phone)
-  for (const { link } of listed) expect(text(await openDocument(phone, link))).toBe('offline')
+  for (const { url } of listed) expect(text(await openDocument(phone, url))).toBe('offline')
 })
 
 it('a device that is out of space deletes fully synced closed documents, but never unsent edits', async () => {
@@ -251,13 +251,13 @@ it('the log closes sockets that send malicious frames, and reveals nothing to st
   const waypost = await client()
   const ada = await openDocument(waypost, name)
   await synced(ada)
-  const reasonFor = async (...messages: Uint8Array[]) => (await raw(waypost, ada.link, ...messages)).closed
+  const reasonFor = async (...messages: Uint8Array[]) => (await raw(waypost, ada.url, ...messages)).closed
   expect(await reasonFor(Uint8Array.of(1))).toBe('malformed')
   expect(await reasonFor(documentFrame('append', 0, new Uint8Array(60).fill(1)))).toBe('malformed')
   expect(await reasonFor(documentFrame('left'))).toBe('unexpected')
   expect(await reasonFor(documentFrame('edit', 0, new Uint8Array(2 * LIVE_BYTES_MAX)))).toBe('too-large')
   expect(await reasonFor(...Array(900).fill(documentFrame('sweep')))).toBe('rate-limited')
-  const stranger = await raw(await client(), ada.link)
+  const stranger = await raw(await client(), ada.url)
   body(ada).insert(0, 'a')
   await saved(ada)
   expect(stranger.received).toEqual([documentFrame('denied', 1, Uint8Array.of(0))])
@@ -270,7 +270,7 @@ it('a closed edge enforces the rights in tokens, and closes sockets that do not 
   const ada = await openDocument(waypost, name)
   const link = await ada.members.invite('write')
   const token = await withAccessFor(5_000).token()
-  const { received } = await rawSocket(edge.url, await accessOf(waypost, ada.link), { token })
+  const { received } = await rawSocket(edge.url, await accessOf(waypost, ada.url), { token })
   expect(await codeOf(openDocument(await client(undefined, withAccess({ rights: ['mail'] })), link))).toBe(
     'not-allowed',
   )

@@ -2,7 +2,7 @@
 
 import { expect } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
-import { type DocumentLink, linkAccess, parseLink } from '../../client/documents/document-access.ts'
+import { type DocumentUrl, parseUrl, urlAccess } from '../../client/documents/document-access.ts'
 import type { SharedDocument } from '../../client/documents/index.ts'
 import type { DocumentAccess } from '../../client/documents/membership.ts'
 import type { Waypost } from '../../client/index.ts'
@@ -29,7 +29,7 @@ export const shows = (document: SharedDocument, content: string) =>
 
 /** Resolves to the keys with which a client opens a document that has members. */
 export function accessOf(waypost: Waypost, link: string): Promise<DocumentAccess> {
-  return linkAccess(hostOf(waypost, 'documents'), parseLink(link) as DocumentLink)
+  return urlAccess(hostOf(waypost, 'documents'), parseUrl(link) as DocumentUrl)
 }
 
 /** Reads a log from the start over a socket that never renews its lease, and sends the given messages on that socket. */

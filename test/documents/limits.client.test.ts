@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
-import { parseLink } from '../../client/documents/document-access.ts'
+import { parseUrl } from '../../client/documents/document-access.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -34,7 +34,7 @@ it('an open edge deletes an idle document, and a member uploads it again', async
   const link = await ada.members.invite('read')
   await saved(ada)
   await ada.close()
-  const id = parseLink(link)?.id as Uint8Array
+  const id = parseUrl(link)?.id as Uint8Array
   await expect.poll(async () => (await visit(id)).rosterVersion, { interval: 500 }).toBe(0)
   await synced(await openDocument(waypost, 'idle'))
   await shows(await openDocument(await openClient(edge.url), link), 'kept')
@@ -44,7 +44,7 @@ it('the log verifies entries against the document id, however the URL encodes it
   const waypost = await openClient(edge.url)
   const ada = await openDocument(waypost, 'spelling')
   await synced(ada)
-  const access = await accessOf(waypost, ada.link)
+  const access = await accessOf(waypost, ada.url)
   const path = toBase64url(access.id).replace(/./, (letter) => `%${letter.charCodeAt(0).toString(16)}`)
   const { socket, frames, firstPage } = await rawSocket(edge.url, access, { path })
   const fields = { kind: 'leave', schema: 0, version: 1, signer: 0, body: NO_BYTES } as const

@@ -10,7 +10,7 @@ import { openDocument, type SharedDocument } from '../../client/documents/index.
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { body, saved, shows, synced, text } from './helpers.ts'
-import { downloadByLink } from './reader/main.ts'
+import { downloadByUrl } from './reader/main.ts'
 import { type Entry, type StoredDocument, verifiedUpdates } from './reader/verify.ts'
 
 const FOLDER = join(import.meta.dirname, 'reader')
@@ -64,7 +64,7 @@ it('the independent reader joins by invitation, reads two epochs and a large edi
   await append(ada, '.'.repeat(200_000))
   expect(await runReader(link)).toEqual({ roster: 6, votes: 0, edits: 3, body: text(ada) })
 
-  const { stored, readKey } = await downloadByLink(edge.url, await ada.members.invite('read'))
+  const { stored, readKey } = await downloadByUrl(edge.url, await ada.members.invite('read'))
   const reading = (changes: Partial<StoredDocument>) => () =>
     verifiedUpdates({ ...stored, ...changes }, readKey)
   const forged = (entries: Entry[], index: number) =>

@@ -33,7 +33,7 @@ export interface MailboxStub extends LeaseStub {
   page(cursor: Uint8Array | undefined, limit: number, payer: Payer): Promise<Page | undefined>
   /** Returns how many envelopes were deleted, or undefined if storage failed. */
   deleteEnvelopes(ids: readonly Uint8Array[]): Promise<number | undefined>
-  /** Returns how many one-time prekeys are left. */
+  /** Stores a publication of prekeys, and returns how many one-time prekeys the mailbox now has. */
   publish(publication: Uint8Array, payer: Payer): Promise<number>
   opened(): Promise<boolean>
   /** Returns undefined if the mailbox does not exist. */
@@ -90,7 +90,7 @@ export function refuseUnknownDevice(c: EdgeContext): Response {
   return refuse(c, 404, 'no-such-mailbox', 'the owner has no such device; see GET /v1/mailboxes/:id/devices')
 }
 
-/** Returns the hash of this origin and network, to which a sender's proof of work must be bound. */
+/** Returns the hash of this edge's origin and the request's network. A sender's proof of work must be bound to that hash. */
 export async function proofOfWorkAudience(c: EdgeContext): Promise<Uint8Array> {
   const { hash } = await passCheck(c.env)
   return audienceOf(hash, new URL(c.req.url).origin, c.get('network'))

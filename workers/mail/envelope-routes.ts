@@ -114,7 +114,7 @@ const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> 
   malformed: [400, 'the body must be a priority, a TTL, a proof and an envelope of 4, 16, 64 or 256 KiB'],
   'too-large': [413, `the body must have at most ${MAILBOX_FRAME_BYTES_MAX} bytes`],
   'over-quota': [507, 'the mailbox is full for this priority and sender; try again later'],
-  'rate-limited': [429, 'the mailbox receives too many envelopes; try again later'],
+  'rate-limited': [429, 'the mailbox is receiving too many envelopes; try again later'],
   'bad-access': [
     403,
     'the access MAC is invalid; compute it with a current access key, for this mailbox, envelope and day',
@@ -200,7 +200,7 @@ async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
   return c.json({ deleted })
 }
 
-/** Decodes a cursor or an id. Invalid base64url yields an empty array, which matches neither. */
+/** Decodes a cursor or an id. Invalid base64url yields an empty array, which is not a valid cursor or id. */
 function bytesOf(text: string): Uint8Array {
   return fromBase64url(text) ?? new Uint8Array()
 }

@@ -1,4 +1,4 @@
-// Routes of a mailbox: its socket, the prekeys that its owner publishes, and the access rules for senders.
+// The routes for a mailbox's socket, for the prekeys that its owner publishes, and for the rules that say who may send to it.
 
 import { makeChallenge, SCOPE } from '../../protocol/core/admission/challenge.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -42,7 +42,7 @@ import {
   SENDER,
 } from './admission.ts'
 
-/** An invalid proof of work is treated as missing. */
+/** Reads a sender's request for a one-time prekey. An invalid proof of work is treated as if there were none. */
 async function prekeyDrawOf(c: EdgeContext, keys: ProofContext): Promise<PrekeyDraw> {
   const source = await senderSource(keys.hash, keys.mailbox, await addressTag(c.req.raw, c.env))
   const [challenge, proofOfWork] = (c.req.query('proofOfWork') ?? '')
@@ -165,7 +165,7 @@ export const mailboxRoutes: Routes = {
     path,
     query,
     body: s.json('The complete access rules, which replace the previous ones', AccessRulesBody),
-    // Enough for four keys of 43 characters, and the JSON around them.
+    // This limit leaves room for four keys of 43 characters each, plus the JSON around them.
     bytesMax: KIB,
     responses: { 204: { description: 'The rules have been applied' } },
     errors: { 404: ['no-such-mailbox'], 415: ['unsupported-media-type'] },
@@ -189,13 +189,13 @@ async function listDevices(c: EdgeContext): Promise<Response> {
 }
 
 const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, HttpRefusal>> = {
-  malformed: [400, 'malformed', 'the body must be a publication of prekeys'],
+  malformed: [400, 'malformed', 'the body is not a valid publication of prekeys'],
   'wrong-owner': [403, 'wrong-key', 'the publication belongs to another mailbox'],
   'too-early': [410, 'expired', 'the publication is dated in the future; check the clock'],
   expired: [410, 'expired', 'the publication has expired, or is valid for too long'],
   signature: [403, 'wrong-signature', 'the publication is not signed by the owner of the mailbox'],
   root: [403, 'wrong-signature', 'the one-time prekeys do not match the signed root'],
-  path: [403, 'wrong-signature', 'the path of a one-time prekey does not lead to the signed root'],
+  path: [403, 'wrong-signature', 'the Merkle path of a one-time prekey does not lead to the signed root'],
   'not-a-key': [400, 'malformed', 'a prekey is not a valid key'],
 }
 

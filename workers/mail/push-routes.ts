@@ -1,4 +1,4 @@
-// Routes of Web Push: the edge's public key, and the subscription of a mailbox's owner.
+// The Web Push routes, which serve the edge's public key and store the push subscription of a mailbox's owner.
 
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { ownerCost } from '../../protocol/mail/cost.ts'

@@ -105,7 +105,7 @@ export class EpochKeys {
     )
   }
 
-  /** Only writers can check the MAC. */
+  /** Decrypts a live edit. Only writers have the key to check its MAC, so readers skip that check. */
   async openLive(sealed: Uint8Array, isWriter: boolean): Promise<Uint8Array | undefined> {
     const update = await this.open('live', sealed.subarray(0, -SIZES.tag))
     if (update === undefined || !isWriter) return update
@@ -113,8 +113,8 @@ export class EpochKeys {
   }
 
   /**
-   * Encrypts the keys for a member. A member with an invalid sealing key gets zeros, so that it cannot block
-   * a removal.
+   * Encrypts the keys for a member. If the member's public key is invalid, the result is all zeros rather than an error, so that such a
+   * member cannot block a removal.
    */
   async envelopeFor({ sealingKey, role }: Pick<RosterSlot, 'sealingKey' | 'role'>): Promise<Uint8Array> {
     const shared = await this.#suite.kem.encapsulate(sealingKey)
@@ -128,8 +128,8 @@ export class EpochKeys {
 const forReader = (readKey: Uint8Array) => concat([readKey, new Uint8Array(KEY_BYTES)])
 
 /**
- * Decrypts the keys of every epoch that a slot can access, indexed by epoch. Each epoch's key decrypts the
- * previous read key.
+ * Decrypts the keys of every epoch that a slot can access, indexed by epoch. Each epoch's read key decrypts the read key of the epoch
+ * before it.
  */
 export async function openEpochs(
   suite: Suite,

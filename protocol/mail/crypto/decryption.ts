@@ -1,8 +1,7 @@
 // Decrypts envelopes.
 //
-// An envelope does not name its sender. To find its session, we compute one HMAC for each turn that we could
-// be receiving and compare it with the envelope's tag. If none matches, the envelope may be a first message,
-// so we try our prekeys.
+// An envelope does not name its sender. To find its session, we compute one HMAC for each ratchet turn that it could belong to, and
+// compare it with the envelope's tag. If none matches, the envelope may be a first message, so we try our prekeys.
 //
 // Nothing here mutates state. The caller must commit the returned state before acknowledging the envelope.
 
@@ -48,7 +47,7 @@ export interface Recipient {
   /** The 32 bytes of our PeerId. */
   readonly id: Uint8Array
   readonly prekeys: Prekeys
-  /** Most recently used first, which is the order in which they are tried. */
+  /** The records are tried in this order, so pass the most recently used one first. */
   readonly sessionRecords: readonly SessionRecord[]
 }
 
@@ -61,7 +60,7 @@ export interface Opened {
    * The updated state for this sender. Commit it together with the prekeys before acknowledging the envelope.
    */
   readonly sessionRecord: SessionRecord
-  /** The same object as before if the message used no prekey. */
+  /** The updated prekeys. This is the object that was passed in, unless the message began a session. */
   readonly prekeys: Prekeys
   /** True if this message began a session. */
   readonly introduced: boolean
@@ -155,8 +154,7 @@ async function openLater(
 }
 
 /**
- * Advances the session to the peer's next turn. The caller discards the result unless the message then
- * decrypts.
+ * Advances the session to the peer's next turn. The caller only keeps the result if the message's body can then be decrypted.
  */
 async function nextTurn(
   suite: Suite,
@@ -277,8 +275,8 @@ interface PrekeyMatch {
 }
 
 /**
- * Finds the signed prekey by trial decryption, newest first. A plaintext key id would reveal that this is a
- * first message.
+ * Finds the signed prekey by trial decryption, newest first. The envelope does not name the prekey, because that would show observers
+ * that it is a first message.
  */
 async function findPrekey(
   suite: Suite,

@@ -53,7 +53,7 @@ export function sizeFor(kind: MessageKind, contentBytes: number): EnvelopeSize {
   throw new RangeError(`a ${kind} message holds at most ${max} bytes, not ${contentBytes}`)
 }
 
-/** The encrypted header of a message after the first turn. */
+/** The header that is encrypted into every message of a session, except for the first messages that carry an introduction. */
 export const HEADER = t.record({
   ciphertext: t.bytes(SIZES.kemCiphertext),
   ratchetKey: t.bytes(SIZES.kemPublicKey),
@@ -121,7 +121,7 @@ export async function salted(
   return made
 }
 
-/** Returns the whole envelope: the bytes in `before`, then the encrypted content, padded to the size. */
+/** Returns the whole envelope, which consists of `before` followed by the encrypted content. The content is padded to fill `size` bytes. */
 export async function sealBody(
   { key, nonce }: SealingKey,
   before: Uint8Array,

@@ -10,7 +10,7 @@ const EMPTY = new Uint8Array()
 
 export interface Psk {
   readonly id: Uint8Array
-  /** Needs at least 32 bytes of entropy. */
+  /** The key must have at least 32 bytes of entropy. */
   readonly key: Uint8Array
 }
 

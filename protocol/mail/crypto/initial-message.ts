@@ -51,8 +51,8 @@ function transcriptOf(
 }
 
 /**
- * Derives the key that encrypts the address. The recipient tries each of its prekeys on the address, which is
- * kept small to make that cheap.
+ * Derives the key that encrypts the address, which is the part of a first message that names its session and one-time prekey. The
+ * address is small, so the recipient can cheaply try to decrypt it with each of its signed prekeys.
  */
 export function addressBox(suite: Suite, shared: Uint8Array, recipient: Uint8Array): Promise<SealingKey> {
   return schedule(suite, shared, { info: concat([BOX_ADDRESS, recipient]) })
@@ -143,7 +143,7 @@ export async function acceptSession(
 ): Promise<AcceptedSession | MailDrop> {
   const from = await peerIdOf(suite.hash, initialMessage.publicKey)
   if (equalBytes(from, to.recipient)) return 'self'
-  // Introductions timestamped in the future are accepted, because that only indicates a wrong clock, and the sender has already
+  // An introduction with a timestamp in the future is accepted. The sender's clock is probably just wrong, and the sender has already
   // been told that the message was stored.
   if (initialMessage.hour * HOUR_MS < nowMs - MAIL_REPEAT_MS - MAIL_LATE_MS - MAIL_CLOCK_SKEW_MS)
     return 'hour'
@@ -156,7 +156,7 @@ export async function acceptSession(
   const session: Session = {
     id,
     isInitiator: false,
-    // Without the upper bound, a session from the far future would be preferred to all later ones.
+    // Without the upper bound, a session with a timestamp in the far future would be preferred over every session that follows it.
     peerCreatedAtMs: Math.max(1, Math.min(initialMessage.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS)),
     turn: 0,
     root,

@@ -10,12 +10,18 @@ export const SIGN_PREKEYS = utf8('waypost/1 prekeys')
  */
 export const SIGN_FIRST = utf8('waypost/1 first message')
 
-/** Label for MACs made with an access key. Contacts know that key, so it must not be useful for anything else. */
+/** Label for MACs made with an access key. Contacts know that key, so the label keeps these MACs from being valid for any other purpose. */
 export const ACCESS = utf8('waypost/1 mailbox access')
-/** Label for the resource of a proof of work. The audience follows the label, so a proof for one edge is not valid at another. */
-export const PROOF_OF_WORK = utf8('waypost/1 mailbox stamp')
+/**
+ * Label for the resource of a proof of work. It is hashed together with the edge's origin, so a proof for one edge is not valid at
+ * another.
+ */
+export const PROOF_OF_WORK = utf8('waypost/1 mailbox proof of work')
 
-/** HPKE info strings: for the address, which the recipient tries its prekeys on, and for the introduction, which names the sender. */
+/**
+ * The HPKE info strings for the two encrypted parts of a first message: the address names the session, and the introduction names the
+ * sender.
+ */
 export const BOX_ADDRESS = utf8('waypost/1 mail address')
 export const BOX_INTRODUCTION = utf8('waypost/1 mail introduction')
 /** Label for the transcript that the sender signs. The transcript's hash is also the source of the session id. */

@@ -1,4 +1,4 @@
-// The format and verification of published prekeys.
+// Defines the format of published prekeys, and verifies them.
 //
 // An owner uploads a publication: a signed head, followed by a batch of one-time prekeys. The edge verifies and
 // splits it, and gives each new sender a bundle of the head and one of those prekeys. The sender verifies the
@@ -50,7 +50,7 @@ export const readHead = (bytes: Uint8Array) => t.tryDecode(HEAD, bytes)
 const readOneTime = (bytes: Uint8Array) => t.tryDecode(ONE_TIME, bytes)
 export const writeOneTime = (prekey: t.Infer<typeof ONE_TIME>) => t.encode(ONE_TIME, prekey, ONE_TIME_BYTES)
 
-/** Returns the bytes that the owner signs, without the owner's PeerId. */
+/** Encodes the part of the head that the owner signs. `signedHead` prepends the owner's PeerId to form the signed message. */
 export function coveredHead(terms: t.RecordOf<typeof TERMS>): Uint8Array {
   return concat([MAGIC, t.encode(t.record(TERMS), terms, COVERED_BYTES)])
 }

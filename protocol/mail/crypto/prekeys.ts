@@ -1,6 +1,6 @@
-// An owner's prekeys. Only their seeds are stored, and each is erased once it has been used or no message for
-// it can arrive any more. Sessions that began without a one-time prekey are remembered, so that their first
-// message cannot be replayed.
+// Generates and erases an owner's prekeys. Only their seeds are stored. A prekey is erased once no message for it can arrive any more,
+// and a one-time prekey is also erased as soon as it has been used. Sessions that began without a one-time prekey are remembered, so
+// that their first message cannot be replayed.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -25,7 +25,10 @@ import { coveredHead, signedHead, writeOneTime } from './prekey-publication.ts'
 const VERSION = 1
 const seed = copied(SIZES.kemSeed)
 
-/** An owner's secret prekeys, in the format in which the host stores them. An entry is erased at its `eraseHour`, when no message can need it any more. */
+/**
+ * An owner's secret prekeys, in the format in which the host stores them. An entry is erased at its `eraseHour`, when no message can
+ * need it any more.
+ */
 export const PREKEYS = t.prefixed(
   VERSION,
   t.record({
@@ -83,7 +86,7 @@ export async function replenish(
   const retained = forgetOldPrekeys(before, nowMs)
   const newest = retained.signed[0]
   if (newest === undefined || newest.endHour <= hourOf(nowMs))
-    throw new TypeError('one-time prekeys need a signed prekey')
+    throw new TypeError('cannot add one-time prekeys, because there is no valid signed prekey')
   return publish(suite, owner, retained, hourOf(nowMs), count)
 }
 
@@ -95,7 +98,7 @@ async function publish(
   count: number,
 ): Promise<Published> {
   const signed = retained.signed[0]
-  if (signed === undefined) throw new TypeError('nothing to publish')
+  if (signed === undefined) throw new TypeError('there is no signed prekey to publish')
   if (!Number.isInteger(count) || count < 0 || count > MAIL_ONE_TIME_MAX)
     throw new RangeError(`a publication has at most ${MAIL_ONE_TIME_MAX} one-time prekeys`)
   const { publicKey } = await keyPairOf(suite, signed)
@@ -156,7 +159,7 @@ export function canRemember({ remembered }: Prekeys): boolean {
   return remembered.length < MAIL_REMEMBERED_MAX
 }
 
-/** Returns false if the sender has used up its share of the remembered sessions. */
+/** Returns false if we already remember the maximum number of sessions that this sender began without a one-time prekey. */
 export function canRememberSender({ remembered }: Prekeys, sender: Uint8Array): boolean {
   const prefix = sender.subarray(0, SENDER_PREFIX_BYTES)
   const own = remembered.filter((one) => equalBytes(one.session.subarray(SESSION_PREFIX_BYTES), prefix))

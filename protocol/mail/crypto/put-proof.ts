@@ -22,7 +22,7 @@ import { ACCESS, PROOF_OF_WORK } from './labels.ts'
 /** Maximum number of days by which a MAC's date may differ from today, to allow for wrong clocks and delayed envelopes. */
 const DAYS_OFF_MAX = 1
 
-/** Days since 1970. */
+/** Returns the number of whole days since 1970. */
 export const dayOf = (nowMs: number): number => Math.floor(nowMs / DAY_MS)
 
 /** Proofs authenticate this hash of the whole envelope. Its first 16 bytes are the envelope's id. */
@@ -70,11 +70,11 @@ export function mailResource(hash: Hash, audience: Uint8Array, mailbox: Uint8Arr
   return hash.sha256(PROOF_OF_WORK, audience, mailbox)
 }
 
-/** A proof of work for a one-time prekey covers these bytes instead of an envelope. */
+/** A request for a one-time prekey has no envelope, so its proof of work is bound to these empty bytes instead. */
 export const PREKEY_PROOF_CONTENT = new Uint8Array()
 
 /**
- * Reduces the keyed hash of a network address to a number from 1 to 65,535, which differs between mailboxes.
+ * Reduces the keyed hash of a network address to a number from 1 to 65,535. The same address gets different numbers in different mailboxes.
  */
 export async function senderSource(
   hash: Hash,

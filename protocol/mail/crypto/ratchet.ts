@@ -75,7 +75,8 @@ export async function nextSendingKey(suite: Suite, session: Session): Promise<Se
 
 async function beginTurn(suite: Suite, session: Session): Promise<Session> {
   const { phase, root } = session
-  if (phase.kind !== 'receiving') throw new TypeError('it is our turn already')
+  if (phase.kind !== 'receiving')
+    throw new TypeError('cannot begin a sending turn, because one is already in progress')
   const turn = session.turn + 1
   const seed = suite.random(SIZES.kemSeed)
   const { publicKey: ratchetKey } = await suite.kem.keyPair(seed)
@@ -128,8 +129,8 @@ async function advanceTo(
 }
 
 /**
- * Closes one of the peer's turns, retaining the keys of its missing messages. `length` comes from the header
- * of the peer's next turn.
+ * Closes one of the peer's turns, retaining the keys of its missing messages. `length` is the number of messages in that turn, which
+ * the peer states in the header of its next turn.
  */
 export async function closeChain(
   hash: Hash,
@@ -147,7 +148,7 @@ export interface ReceivingStep {
   readonly messageKey: Uint8Array
 }
 
-/** Returns the key of one message, and the chain without that key. */
+/** Returns the key that decrypts one message, together with an updated chain that can no longer produce that key. */
 export async function receivingKey(
   hash: Hash,
   chain: ReceivingChain,

@@ -44,9 +44,9 @@ export function newSessionRecord(peer: Uint8Array, nowMs: number): SessionRecord
 /**
  * Chooses the session to send on, or returns undefined if a new one is needed.
  *
- * Sessions in which the peer has sent a message are preferred. Only those from its latest session record count, because a peer
- * that lost its state no longer has the others. Among these, both sides pick the smallest id. If the peer has not sent anything
- * yet, we use our own session for as long as its introduction is valid.
+ * Sessions in which the peer has sent a message are preferred. Of these, we only consider the ones that belong to the peer's newest
+ * session record, because a peer that lost its state no longer has the older ones. Among these, both sides pick the smallest id. If the
+ * peer has not sent anything yet, we use our own session for as long as its introduction is valid.
  */
 export function sessionToSendOn({ sessions }: SessionRecord, nowMs: number): Session | undefined {
   const createdAtMs = Math.max(...sessions.map(({ peerCreatedAtMs }) => peerCreatedAtMs))
@@ -98,7 +98,8 @@ export async function seal(
   content: Uint8Array,
   { nowMs, bundle }: Sealing,
 ): Promise<Sealed> {
-  if (me.mailbox.length !== MAILBOX_BYTES) throw new RangeError(`a mailbox has ${MAILBOX_BYTES} bytes`)
+  if (me.mailbox.length !== MAILBOX_BYTES)
+    throw new RangeError(`a mailbox id must have ${MAILBOX_BYTES} bytes`)
   const kind = nextKind(sessionRecord, nowMs)
   const size = sizeFor(kind, content.length)
   const known = sessionToSendOn(sessionRecord, nowMs)
@@ -159,7 +160,7 @@ async function sealLater(
   if (headerKeys === undefined) throw new TypeError('the session has neither header keys nor an introduction')
   const salt = suite.random(SALT_BYTES)
   const outside = writeOutside({ salt, tag: await tagOf(suite.hash, headerKeys.tags, salt) })
-  // All ciphertexts look alike, so the decoy may use any key. Its secret is discarded.
+  // All KEM ciphertexts look alike, so the decoy can be encapsulated to any key. The resulting secret is discarded.
   const decoy = hasSlot(size) ? (await encapsulated(suite, ratchetKey)).ciphertext : new Uint8Array()
   const open = concat([outside, decoy])
   const header = t.encode(HEADER, { ciphertext, ratchetKey, createdAtMs, number, before }, HEADER_BYTES)
@@ -168,7 +169,7 @@ async function sealLater(
   return sealBody(await salted(suite, messageKey, SEAL_BODY, salt), withHeader, content, size)
 }
 
-/** Adds or replaces a session, marks it as the most recently used, and applies the limits. */
+/** Adds or replaces a session, marks it as the most recently used, and deletes any sessions and keys that exceed the limits. */
 export function withSession(sessionRecord: SessionRecord, session: Session, nowMs: number): SessionRecord {
   const others = sessionRecord.sessions.filter(({ id }) => !equalBytes(id, session.id))
   const sessions = [session, ...others].slice(0, MAIL_SESSIONS_MAX)

@@ -22,7 +22,7 @@ export interface VapidSubtle {
 }
 
 /**
- * The PKCS #8 encoding of a P-256 key, up to the private scalar. The runtime computes the public key on
+ * The bytes that precede the private scalar in the PKCS #8 encoding of a P-256 key. The runtime computes the public key on
  * import.
  */
 const PKCS8_START = 'MEECAQAwEwYHKoZIzj0CAQYIKoZIzj0DAQcEJzAlAgEBBCA'

@@ -63,8 +63,8 @@ export const MAILBOX_SETTINGS = {
 export type MailboxSettings = RawValuesOf<typeof MAILBOX_SETTINGS>
 
 /** Throws RangeError naming the setting that is invalid. */
-export function mailboxConfig(given: MailboxSettings): MailboxConfig {
-  const settings = readSettings(MAILBOX_SETTINGS, given)
+export function mailboxConfig(env: MailboxSettings): MailboxConfig {
+  const settings = readSettings(MAILBOX_SETTINGS, env)
   const rate = (perSecond: number, burstSeconds: number): Rate => ({
     perSecond,
     burst: perSecond * burstSeconds,
@@ -78,7 +78,7 @@ export function mailboxConfig(given: MailboxSettings): MailboxConfig {
         envelopes: rate(settings.MAILBOX_CONTACTS_PER_SECOND, 10),
         bytes: rate(settings.MAILBOX_CONTACTS_BYTES_PER_SECOND, 8),
       },
-      // A proof of work takes about a second, so an honest stranger is not slowed down by the default rate.
+      // A stranger needs about a second to compute each proof of work, so the default rate does not slow down an honest one.
       stranger: {
         envelopes: rate(settings.MAILBOX_STRANGERS_PER_SECOND, 50),
         bytes: rate(settings.MAILBOX_STRANGERS_BYTES_PER_SECOND, 32),

@@ -1,6 +1,6 @@
-// A read position in a mailbox: the last envelope read at each priority, and the scheduler state that decides
-// which priority is next. The object saves it with the owner's socket. Clients receive it as a cursor, which
-// adds the object's incarnation.
+// A read position in a mailbox: the last envelope read at each priority, and the scheduler state that decides which priority is next.
+// The object saves it with the owner's socket. Clients receive it as a cursor, together with a random number called the incarnation,
+// which changes whenever the object restarts.
 //
 //   cursor     incarnation 6 ‖ position 28
 //   position   4 × (seq 6 ‖ lead 1), most urgent priority first
@@ -12,14 +12,17 @@ import * as t from '../../core/base/codec.ts'
 import { COST, PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 
 /**
- * Upper bound for sequence numbers and incarnations. It allows one envelope per microsecond for nine years.
+ * Upper bound for sequence numbers and incarnations. Even at one envelope per microsecond, a mailbox would take nine years to reach it.
  */
 export const SEQ_LIMIT = 2 ** 48
 
 interface QueuePosition {
   /** The last sequence number that was read, or 0. */
   seq: number
-  /** How far this priority is ahead of the least served one, from 0 to its `COST`. The priority with the lowest value is served next. */
+  /**
+   * How much more service this priority has had than the least served one, from 0 to its `COST`. The priority with the lowest value is
+   * served next.
+   */
   lead: number
 }
 

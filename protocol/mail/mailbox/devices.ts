@@ -5,8 +5,8 @@ import { isNetworkName } from '../../core/base/names.ts'
 import { isPeerId, type PeerId, parsePeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { MAIL_DEVICE_IDLE_MS, MAIL_DEVICES_MAX } from '../limits.ts'
 
-// Names of mailbox objects. A name consists of the network and the owner's id, so the object can read both
-// from it. The mailboxes of additional devices append their slot.
+// The name of a mailbox object consists of the network and the owner's id, so the object can read both from its own name. For every
+// device but the first, the slot number is appended.
 
 export interface MailboxAddress {
   readonly network: string
@@ -49,7 +49,7 @@ export function activeDevices(devices: readonly ListedDevice[]): string[] {
 }
 
 /**
- * `<peer>.<device>`, or just `<peer>` for an owner without a device id. A device id is random, and is
+ * Identifies one device of a peer as `<peer>.<device>`, or as just `<peer>` if the peer has no device id. A device id is random, and is
  * formatted like a PeerId.
  */
 export type DeviceAddress = string

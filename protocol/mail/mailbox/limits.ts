@@ -16,7 +16,7 @@ export const MAILBOX_FULL_RETRY_MS = 60_000
 export const DEFAULT_WINDOW = { envelopes: 64, bytes: MIB }
 export const MAILBOX_WINDOW_ENVELOPES_MAX = 1_024
 export const MAILBOX_WINDOW_BYTES_MAX = 4 * MIB
-/** Maximum number of envelopes and bytes in one HTTP page. */
+/** Maximum number of envelopes in one HTTP page. */
 export const MAILBOX_PAGE_ENVELOPES_MAX = 100
 /** Maximum number of envelopes acknowledged in one request or frame. */
 export const MAILBOX_ACK_IDS_MAX = 1_024
@@ -31,7 +31,7 @@ export const MAILBOX_FREE_DRAWS = 16
 export const MAILBOX_PREKEYS_LOW = 16
 
 /**
- * An empty mailbox is deleted once its owner has been offline this long. By then its prekeys have been
- * expired for two months.
+ * An empty mailbox is deleted once its owner has been offline this long. By then, its prekeys will have expired at least two months
+ * earlier.
  */
 export const MAILBOX_ABANDONED_MS = 90 * 24 * 3_600_000

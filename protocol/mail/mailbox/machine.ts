@@ -49,8 +49,8 @@ import type {
 const MAILBOX_STORE_RETRY_MS = 5_000
 const MAILBOX_PAGE_BYTES_MAX = MIB
 /**
- * How many ids of deleted envelopes a mailbox remembers in order to recognise repeated puts. Clients catch
- * any duplicates that it misses.
+ * How many ids of deleted envelopes a mailbox remembers in order to recognise repeated puts. If it stores an envelope twice anyway, the
+ * owner's client drops the duplicate.
  */
 export const MAILBOX_DELETED_IDS_MAX = 4_096
 
@@ -343,7 +343,10 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     this.#push(nowMs)
   }
 
-  /** Fills the owner's window. `fresh` was stored just now, so it does not have to be read back. */
+  /**
+   * Sends envelopes to the owner until its flow control window is full. `fresh` is an envelope that has just been stored, and so does
+   * not have to be read back from storage.
+   */
   #push(nowMs: number, fresh?: Put): void {
     const owner = this.#owner
     if (owner === undefined) return
@@ -360,8 +363,8 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   /**
-   * Loads an envelope. Returns undefined if the store fails, which pauses delivery, or if the envelope is
-   * missing, which removes it from the index.
+   * Loads an envelope, or returns undefined if it cannot. A storage error pauses delivery, and a missing envelope is removed from the
+   * index.
    */
   #read(head: EnvelopeHead, nowMs: number): StoredEnvelope | undefined {
     try {
@@ -399,13 +402,13 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       this.#effects.push({ kind: 'deleted', envelopes: deleted.size })
       return this.#push(nowMs)
     }
-    // The deletion failed, but the owner believes it succeeded. Push the envelopes again after the pause, so
-    // that it acknowledges them again.
+    // The deletion failed, but the owner believes it succeeded. Push the envelopes again after the pause, so that the owner
+    // acknowledges them again.
     this.#owner?.rewind(deleted, this.#heads)
     this.#moved = true
   }
 
-  /** Removes expired envelopes from the index (invariant 4). The alarm deletes them from the store. */
+  /** Removes expired envelopes from the index, so that they are never pushed, read or counted. The alarm deletes them from the store. */
   #hideExpired(nowMs: number): void {
     for (const head of this.#heads.expiredBy(nowMs)) {
       this.#forget(head)

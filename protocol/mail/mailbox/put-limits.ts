@@ -26,7 +26,7 @@ const MAILBOX_STRANGERS_SHARE = 0.25
 const MAILBOX_SOURCE_SHARE = 0.25
 /** The share of the strangers' rate limits that one network address can use. */
 const MAILBOX_SOURCE_RATE_SHARE = 0.5
-/** The envelope size of a short first message. Bigger envelopes count as large. */
+/** Envelopes above this size count as large. A short first message has exactly this size. */
 const MAILBOX_SMALL_BYTES_MAX = 16 * KIB
 /** The share of the strangers' space that large envelopes can fill. */
 const MAILBOX_LARGE_SHARE = 0.5
@@ -71,7 +71,7 @@ interface Buckets {
 /** The state that the token buckets would have after a put. */
 type Charge = Map<SenderKind | number, Buckets>
 
-/** The senders' rate limits. A put is only charged once it has been stored, so failed puts cost nothing. */
+/** Enforces the senders' rate limits. A put is only charged once its envelope has been stored, so failed puts cost nothing. */
 export class RateLimits {
   readonly #rates: MailboxConfig['rates']
   readonly #buckets: Charge = new Map()
@@ -106,6 +106,8 @@ export class RateLimits {
   }
 }
 
+type Measured = Pick<EnvelopeHead, 'priority' | 'sender' | 'source' | 'bytes'>
+
 const NOTHING: Amount = { envelopes: 0, bytes: 0 }
 
 /** Envelopes that share a quota: those of a priority or below, those of strangers, large ones of strangers, or those of one address. */
@@ -116,7 +118,7 @@ type Group = Priority | 'strangers' | 'large' | number
  * own priority and every more urgent one. A stranger's envelope always counts as `low`, so that a flood cannot fill the space reserved
  * for urgent messages.
  */
-function quotasOf({ priority, sender, source, bytes }: EnvelopeHead): [Group, share: number][] {
+function quotasOf({ priority, sender, source, bytes }: Measured): [Group, share: number][] {
   const priorities =
     sender === 'stranger' ? PRIORITIES : PRIORITIES.slice(0, PRIORITIES.indexOf(priority) + 1)
   const quotas = priorities.map((each): [Group, number] => [each, MAILBOX_SHARES[each]])
@@ -137,7 +139,7 @@ export class Usage {
   }
 
   /** Returns true if the envelope fits all its quotas. A group's first envelope always fits, even in the smallest mailbox. */
-  hasRoomFor(head: EnvelopeHead, { envelopesMax, bytesMax }: MailboxConfig): boolean {
+  hasRoomFor(head: Measured, { envelopesMax, bytesMax }: MailboxConfig): boolean {
     return quotasOf(head).every(([group, share]) => {
       const used = this.#groups.get(group)
       if (used === undefined) return true
@@ -146,7 +148,7 @@ export class Usage {
   }
 
   /** Adds the envelope if `by` is 1, and removes it if `by` is -1. */
-  change(head: EnvelopeHead, by: 1 | -1): void {
+  change(head: Measured, by: 1 | -1): void {
     for (const [group] of quotasOf(head)) {
       const { envelopes, bytes } = this.#groups.get(group) ?? NOTHING
       if (envelopes + by === 0) this.#groups.delete(group)

@@ -18,7 +18,7 @@ export interface EnvelopeHead {
   readonly id: Uint8Array
   readonly priority: Priority
   readonly sender: SenderKind
-  /** A hash of a stranger's network address, 1 to 65,535. Absent if addresses are not limited. */
+  /** A hash of a stranger's network address, from 1 to 65,535. It is absent if the edge does not apply limits per address. */
   readonly source?: number | undefined
   readonly bytes: number
   /** When the envelope was stored, in hours since 1970. */
@@ -63,7 +63,7 @@ export interface OwnerStore {
    * `keepsPrevious` is set.
    */
   publish(head: Uint8Array, oneTime: readonly Uint8Array[], keepsPrevious: boolean): void
-  /** Returns the draws that were given a one-time prekey since the last publication. */
+  /** Returns the requests that have received a one-time prekey since the last publication. */
   draws(): readonly PrekeyDraw[]
   /**
    * Removes the oldest one-time prekey, records the draw, and returns the prekey with the signed part of its publication.
@@ -74,7 +74,7 @@ export interface OwnerStore {
 }
 
 export interface AccessRules {
-  /** Each key is `ACCESS_KEY_BYTES` long. */
+  /** The access keys that identify contacts. Each is `ACCESS_KEY_BYTES` long. */
   readonly keys: readonly Uint8Array[]
   readonly strangers: boolean
 }

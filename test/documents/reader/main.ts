@@ -17,7 +17,7 @@ export async function downloadByPassword(edge: string, name: string, password: s
   return { stored: await socket.readAll(), readKey: derive(seed, 'read') }
 }
 
-export async function downloadByLink(edge: string, link: string) {
+export async function downloadByUrl(edge: string, link: string) {
   const secret = Buffer.from(link.split('#waypost=')[1] ?? '', 'base64url')
   const [id, invitation, member] = [
     secret.subarray(0, 32),
@@ -40,10 +40,10 @@ export async function downloadByLink(edge: string, link: string) {
 }
 
 if (import.meta.main) {
-  const [edge = '', nameOrLink = '', password] = process.argv.slice(2)
+  const [edge = '', nameOrUrl = '', password] = process.argv.slice(2)
   const { stored, readKey } = await (password === undefined
-    ? downloadByLink(edge, nameOrLink)
-    : downloadByPassword(edge, nameOrLink, password))
+    ? downloadByUrl(edge, nameOrUrl)
+    : downloadByPassword(edge, nameOrUrl, password))
   const doc = new Y.Doc()
   for (const update of verifiedUpdates(stored, readKey)) Y.applyUpdate(doc, update)
   const { roster, votes, log } = stored

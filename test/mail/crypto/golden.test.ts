@@ -4,7 +4,7 @@
 import { createDecipheriv, createHash, createHmac } from 'node:crypto'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { contentMax } from '../../../protocol/mail/crypto/envelope.ts'
-import type { ReceivingPhase, SendingPhase } from '../../../protocol/mail/crypto/session.ts'
+import type { SendingPhase } from '../../../protocol/mail/crypto/session.ts'
 import { MAIL_ENVELOPE_CLASSES } from '../../../protocol/mail/limits.ts'
 import { digest, fixedSuite, hex } from '../../core/crypto/golden.ts'
 import { Correspondent } from './correspondents.ts'
@@ -128,7 +128,7 @@ describe('a message in an established session', () => {
     await other.reads(await one.writes(other, 'hello'))
     const [before] = other.with(one)!.sessions
     const [pending] = one.with(other)!.sessions
-    expect((before!.phase as ReceivingPhase).kind).toBe('receiving')
+    expect((before!.phase as { peerKey: Uint8Array }).kind).toBe('receiving')
     const envelope = await other.writes(one, 'an answer')
     const [salt, tag] = [envelope.subarray(1, 17), envelope.subarray(17, 33)]
     const [tags, headers] = ['tags', 'headers'].map((label) => expand(before!.root, label, [u32(1)]))

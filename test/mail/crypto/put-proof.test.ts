@@ -155,6 +155,6 @@ it('the bytes of an access proof and of a challenge match the documentation', as
   const key = keys[0] as Uint8Array
   const macOf = await hash.hmac(key, text('waypost/1 mailbox access'), mailbox, dayBytes, ofEnvelope)
   expect(await accessMac(hash, key, mailbox, day, ofEnvelope)).toEqual(macOf.slice(0, 16))
-  const resource = await hash.sha256(text('waypost/1 mailbox stamp'), audience, mailbox)
+  const resource = await hash.sha256(text('waypost/1 mailbox proof of work'), audience, mailbox)
   expect(await mailResource(hash, audience, mailbox)).toEqual(resource)
 })

@@ -92,14 +92,14 @@ describe('mailbox quota', () => {
       sender: fc.constantFrom('contact', 'stranger'),
       bytes: fc.constantFrom(4, 16, 64, 256),
     })
-    const most = { envelopes: 20, bytes: 1_600 }
+    const config = { ...DEFAULT_MAILBOX_CONFIG, envelopesMax: 20, bytesMax: 1_600 }
     fc.assert(
       fc.property(fc.array(stored, { maxLength: 80, size: 'max' }), (envelopes) => {
         const usage = new Usage()
         const kept: typeof envelopes = []
         for (const each of envelopes) {
-          if (!usage.hasRoomFor(each, most)) continue
-          usage.add(each)
+          if (!usage.hasRoomFor(each, config)) continue
+          usage.change(each, 1)
           kept.push(each)
         }
         const sum = (of: typeof kept, what: 'envelopes' | 'bytes') =>
@@ -111,8 +111,9 @@ describe('mailbox quota', () => {
           expect(sum(below, 'envelopes')).toBeLessThanOrEqual(20 * MAILBOX_SHARES[priority])
           expect(sum(below, 'bytes')).toBeLessThanOrEqual(1_600 * MAILBOX_SHARES[priority])
         }
-        expect(usage.strangers.envelopes).toBeLessThanOrEqual(5)
-        expect(usage.strangers.bytes).toBeLessThanOrEqual(400)
+        const strangers = kept.filter(({ sender }) => sender === 'stranger')
+        expect(strangers.length).toBeLessThanOrEqual(5)
+        expect(sum(strangers, 'bytes')).toBeLessThanOrEqual(400)
       }),
     )
   })
