@@ -70,7 +70,7 @@ export class HostileDevice extends SimulatedDevice {
       },
       received: (frame) => {
         if (frame.kind === 'voteWanted') this.#voteFalsely(tab.replica, frame.number)
-        else if (frame.kind === 'result' && this.#connection?.isOpen) this.#connection.answered(frame)
+        else if (frame.kind === 'result' && this.#connection?.isOpen) this.#connection.receiveResult(frame)
         else listener.received(frame)
       },
     })

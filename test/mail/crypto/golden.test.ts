@@ -128,7 +128,7 @@ describe('a message in an established session', () => {
     await other.reads(await one.writes(other, 'hello'))
     const [before] = other.with(one)!.sessions
     const [pending] = one.with(other)!.sessions
-    expect((before!.phase as { peerKey: Uint8Array }).kind).toBe('receiving')
+    expect(before!.phase.kind).toBe('receiving')
     const envelope = await other.writes(one, 'an answer')
     const [salt, tag] = [envelope.subarray(1, 17), envelope.subarray(17, 33)]
     const [tags, headers] = ['tags', 'headers'].map((label) => expand(before!.root, label, [u32(1)]))
