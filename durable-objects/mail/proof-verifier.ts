@@ -14,7 +14,6 @@ import { subtle } from '../core/native-suite.ts'
  */
 const CACHED_KEYS_MAX = MAILBOX_ACCESS_KEYS_MAX + 4
 
-
 export class ProofVerifier {
   readonly #hash = nativeHash(subtle, cachedHmacKeys(subtle, CACHED_KEYS_MAX))
   readonly #secrets: PassSecrets

@@ -13,32 +13,69 @@ import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { BookkeeperEnv } from '../../protocol/core/edge/bookkeeper.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
-import { KEEP_ALIVE_MS, TOKEN_COST, TOKENS_BURST, TOKENS_PER_SECOND } from '../../protocol/core/room/server/limits.ts'
+import {
+  KEEP_ALIVE_MS,
+  TOKEN_COST,
+  TOKENS_BURST,
+  TOKENS_PER_SECOND,
+} from '../../protocol/core/room/server/limits.ts'
 import { messagesOf } from '../../protocol/core/wire/batch.ts'
 import { FRAME, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
-import { envelopeCost, NEW_DEVICE_COST, NEW_MAILBOX_COST, ownerCost, publicationCost, RELEASED_BYTES_MIN } from '../../protocol/mail/cost.ts'
-import { encodeMail, HELLO_HEADER, helloOf, tryDecodeMail, tryDecodePutRequest } from '../../protocol/mail/frames.ts'
+import {
+  envelopeCost,
+  NEW_DEVICE_COST,
+  NEW_MAILBOX_COST,
+  ownerCost,
+  publicationCost,
+  RELEASED_BYTES_MIN,
+} from '../../protocol/mail/cost.ts'
+import { splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
+import {
+  encodeMail,
+  HELLO_HEADER,
+  helloOf,
+  tryDecodeMail,
+  tryDecodePutRequest,
+} from '../../protocol/mail/frames.ts'
 import { type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
 import { type MailboxAddress, parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_FRAME_BYTES_MAX, MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
 import { MailboxMachine } from '../../protocol/mail/mailbox/machine.ts'
+import { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
 import { refused } from '../../protocol/mail/mailbox/put-limits.ts'
-import type { AccessRules, MailboxInput, Page, PrekeyDraw, PutOutcome } from '../../protocol/mail/mailbox/types.ts'
+import type {
+  AccessRules,
+  MailboxInput,
+  Page,
+  PrekeyDraw,
+  PutOutcome,
+} from '../../protocol/mail/mailbox/types.ts'
 import type { Subscription } from '../../protocol/mail/push.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 import { renewedPassFrame } from '../core/pass-renewal.ts'
-import { BAD_REQUEST, BUSY, LeasedSockets, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
+import {
+  BAD_REQUEST,
+  BUSY,
+  LeasedSockets,
+  SocketObject,
+  type SocketSettings,
+  type Upgrade,
+} from '../core/sockets.ts'
 import { sendTo } from '../core/websocket.ts'
-import { MailboxExpiry, type MailboxNamespace, SEEN_PRECISION_MS, storeDevice, storedDevices } from './lifecycle.ts'
+import {
+  MailboxExpiry,
+  type MailboxNamespace,
+  SEEN_PRECISION_MS,
+  storeDevice,
+  storedDevices,
+} from './lifecycle.ts'
 import { ProofVerifier } from './proof-verifier.ts'
 import { Pusher, type PushSettings } from './push.ts'
-import { SqliteEnvelopeStore, SqliteOwnerStore, mailboxTables } from './sqlite-store.ts'
-import { splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
-import { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
+import { mailboxTables, SqliteEnvelopeStore, SqliteOwnerStore } from './sqlite-store.ts'
 
 interface MailboxEnv
   extends MailboxSettings,
