@@ -77,7 +77,7 @@ export class Member {
     const type = frame[0]
     if (type === FRAME.relay || type === FRAME.broadcast) return this.onFrame(frame)
     if (type === FRAME.refusal || type === FRAME.undeliverable) {
-      throw new Error(`the room would not: ${JSON.stringify(decode(frame))}`)
+      throw new Error(`the room refused a frame: ${JSON.stringify(decode(frame))}`)
     }
     if (type !== FRAME.welcome) return
     const welcome = decode(frame)

@@ -4,9 +4,9 @@
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import { peopleIn, seededLatency, seededRegion } from '../../test/sim/latency.ts'
 import { Random } from '../../test/sim/random.ts'
-import { BOUNDED_LOAD, byScore, least, STRATEGIES, type Strategy, type Target } from './strategies.ts'
+import { BOUNDED_LOAD, byScore, indexOfMin, STRATEGIES, type Strategy, type Target } from './strategies.ts'
 
-export interface CrowdTerms {
+export interface CrowdSetup {
   readonly clients: number
   readonly relays: number
   readonly seed: number
@@ -22,7 +22,7 @@ export const PINGED = 6
  */
 const OVERLOADED = 1.15
 
-export type Way =
+export type Method =
   | keyof typeof STRATEGIES
   | 'random'
   | 'score'
@@ -31,7 +31,7 @@ export type Way =
   | 'oracle, bounded'
   | 'oracle'
 
-export const WAYS: readonly Way[] = [
+export const METHODS: readonly Method[] = [
   ...(Object.keys(STRATEGIES) as (keyof typeof STRATEGIES)[]),
   'score',
   'nearest-of-six',
@@ -41,7 +41,7 @@ export const WAYS: readonly Way[] = [
 ]
 
 export interface CrowdOutcome {
-  readonly way: Way
+  readonly method: Method
   /** Number of clients on the busiest relay, divided by that relay's fair share. */
   readonly maxOverMean: number
   readonly p50Ms: number
@@ -57,15 +57,15 @@ interface Relay extends Target {
 }
 
 export class Crowd {
-  readonly #terms: CrowdTerms
+  readonly #setup: CrowdSetup
   readonly #regionOf: (client: number) => Region
   readonly #relays: readonly { readonly region: Region; readonly weight: number }[]
   /** Round trips, with a row for each client. */
   readonly #ms: Float32Array
 
-  constructor(terms: CrowdTerms) {
-    const { clients, relays, seed } = terms
-    this.#terms = terms
+  constructor(setup: CrowdSetup) {
+    const { clients, relays, seed } = setup
+    this.#setup = setup
     const random = new Random(`crowd ${seed}`)
     const [latency, region] = [seededLatency(random), seededRegion(random)]
     this.#regionOf = (client) => region(`client ${client}`)
@@ -81,10 +81,10 @@ export class Crowd {
         this.#ms[client * relays + relay] = 2 * latency(`client ${client}`, `relay ${relay}`)
   }
 
-  play(way: Way): CrowdOutcome {
-    const { clients, stale, seed } = this.#terms
+  play(method: Method): CrowdOutcome {
+    const { clients, stale, seed } = this.#setup
     const random = new Random(`choices ${seed}`)
-    const strategy = strategyOf(way, () => random.unit())
+    const strategy = strategyOf(method, () => random.unit())
     const now: Relay[] = this.#relays.map((known, i) => ({
       ...known,
       id: `relay ${i}`,
@@ -92,24 +92,24 @@ export class Crowd {
       inFlight: 0,
       load: 0,
     }))
-    let told: readonly Relay[] = now.map((relay) => ({ ...relay }))
+    let known: readonly Relay[] = now.map((relay) => ({ ...relay }))
     const [chosen, ratios]: [number[], number[]] = [[], []]
     const shares = sharesOf(now, clients)
-    const prices = way === 'oracle, bounded' ? this.#prices(BOUNDED_LOAD) : undefined
-    const knows = way !== 'nearest-of-six, loads unknown'
+    const prices = method === 'oracle, bounded' ? this.#prices(BOUNDED_LOAD) : undefined
+    const knows = method !== 'nearest-of-six, loads unknown'
     for (let client = 0; client < clients; client++) {
-      if (client % stale === 0 && knows) told = reported(now, client)
-      const place =
-        prices === undefined ? this.#choose(way, strategy, told, client) : this.#cheapest(client, prices)
-      ;(now[place] as Relay).inFlight++
-      const [ms, best] = [this.#msOf(client, place), Math.min(...this.#row(client))]
+      if (client % stale === 0 && knows) known = reported(now, client)
+      const index =
+        prices === undefined ? this.#choose(method, strategy, known, client) : this.#cheapest(client, prices)
+      ;(now[index] as Relay).inFlight++
+      const [ms, best] = [this.#msOf(client, index), Math.min(...this.#row(client))]
       chosen.push(ms)
       ratios.push(ms / best)
     }
     chosen.sort((one, other) => one - other)
     ratios.sort((one, other) => one - other)
     return {
-      way,
+      method,
       maxOverMean: Math.max(...now.map((relay, i) => relay.inFlight / (shares[i] as number))),
       p50Ms: quantile(chosen, 0.5),
       p90Ms: quantile(chosen, 0.9),
@@ -117,20 +117,21 @@ export class Crowd {
     }
   }
 
-  #choose(way: Way, strategy: Strategy | undefined, told: readonly Relay[], client: number): number {
-    if (way === 'oracle') return this.#cheapest(client, [])
-    const asked = { region: this.#regionOf(client), key: `network ${client % 500}` }
-    const measures = way === 'power-of-two' || way === 'weighted-response-time' || way.startsWith('nearest')
-    const order = measures || way === 'score' ? byScore(told, asked) : told
-    const placeOf = (target: Target) => Number(target.id.slice('relay '.length))
-    if (way === 'score') return placeOf(order[0] as Target)
+  #choose(method: Method, strategy: Strategy | undefined, known: readonly Relay[], client: number): number {
+    if (method === 'oracle') return this.#cheapest(client, [])
+    const request = { region: this.#regionOf(client), key: `network ${client % 500}` }
+    const measures =
+      method === 'power-of-two' || method === 'weighted-response-time' || method.startsWith('nearest')
+    const order = measures || method === 'score' ? byScore(known, request) : known
+    const indexOf = (target: Target) => Number(target.id.slice('relay '.length))
+    if (method === 'score') return indexOf(order[0] as Target)
     const head = measures
       ? order
           .slice(0, PINGED)
-          .map((target) => ({ ...target, latencyMs: this.#msOf(client, placeOf(target)) }))
+          .map((target) => ({ ...target, latencyMs: this.#msOf(client, indexOf(target)) }))
       : order
-    const at = strategy?.(head, asked) ?? least(head, ({ latencyMs = 0 }) => latencyMs)
-    return placeOf(head[at] as Target)
+    const at = strategy?.(head, request) ?? indexOfMin(head, ({ latencyMs = 0 }) => latencyMs)
+    return indexOf(head[at] as Target)
   }
 
   #cheapest(client: number, prices: readonly number[]): number {
@@ -148,15 +149,15 @@ export class Crowd {
    * cheapest. The result is nearly optimal.
    */
   #prices(bound: number): readonly number[] {
-    const { clients } = this.#terms
+    const { clients } = this.#setup
     const each = Math.max(1, Math.floor(clients / 5_000))
     const shares = sharesOf(this.#relays, Math.ceil(clients / each))
     let prices: readonly number[] = shares.map(() => 0)
     for (let round = 0; round < 300; round++) {
       const loads = shares.map(() => 0)
       for (let client = 0; client < clients; client += each) {
-        const place = this.#cheapest(client, prices)
-        loads[place] = (loads[place] ?? 0) + 1
+        const index = this.#cheapest(client, prices)
+        loads[index] = (loads[index] ?? 0) + 1
       }
       const step = 20 / (1 + round / 30)
       prices = prices.map((price, i) => {
@@ -177,9 +178,9 @@ export class Crowd {
   }
 }
 
-function strategyOf(way: Way, random: () => number): Strategy | undefined {
-  if (way === 'random') return (targets) => Math.floor(random() * targets.length)
-  return way in STRATEGIES ? STRATEGIES[way as keyof typeof STRATEGIES](random) : undefined
+function strategyOf(method: Method, random: () => number): Strategy | undefined {
+  if (method === 'random') return (targets) => Math.floor(random() * targets.length)
+  return method in STRATEGIES ? STRATEGIES[method as keyof typeof STRATEGIES](random) : undefined
 }
 
 /** The relays as a bootstrap reports them: their loads, and whether they are overloaded. */

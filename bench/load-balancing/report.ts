@@ -1,7 +1,7 @@
 // Prints the load balancing results shown in test/sim/README.md: `npm run test:long -- core --balancing 100000`.
 
 import { simulateFailover } from '../../test/core/load-balancing/failover-clients.ts'
-import { Crowd, WAYS } from './clients.ts'
+import { Crowd, METHODS } from './clients.ts'
 
 const RELAYS = 24
 
@@ -13,16 +13,16 @@ export function balanceReport(clients: number, seed: number): void {
     '| strategy | max / mean | p50 ms | p90 ms | p90 / p90 of the bounded oracle | p90 of round trip / round trip to the nearest relay |',
   )
   console.log('|---|---|---|---|---|---|')
-  const outcomes = WAYS.map((way) => crowd.play(way))
-  const oracleMs = outcomes.find(({ way }) => way === 'oracle, bounded')?.p90Ms ?? 1
-  for (const { way, maxOverMean, p50Ms, p90Ms, p90OfRatios } of outcomes) {
+  const outcomes = METHODS.map((method) => crowd.play(method))
+  const oracleMs = outcomes.find(({ method }) => method === 'oracle, bounded')?.p90Ms ?? 1
+  for (const { method, maxOverMean, p50Ms, p90Ms, p90OfRatios } of outcomes) {
     const columns = [
       maxOverMean.toFixed(2),
       p50Ms.toFixed(0),
       p90Ms.toFixed(0),
       (p90Ms / oracleMs).toFixed(2),
     ]
-    console.log(`| ${way} | ${columns.join(' | ')} | ${p90OfRatios.toFixed(1)} |`)
+    console.log(`| ${method} | ${columns.join(' | ')} | ${p90OfRatios.toFixed(1)} |`)
   }
   for (const outageMs of [20_000, 600_000])
     for (const networks of [1, 1_000]) {

@@ -27,18 +27,18 @@ export type Strategy = (targets: readonly Target[], client: Client) => number
 export const STRATEGIES = {
   'round-robin': () => roundRobin(),
   'least-connections': (random) => (targets) =>
-    least(targets, ({ inFlight, weight }) => (inFlight + random()) / weight),
+    indexOfMin(targets, ({ inFlight, weight }) => (inFlight + random()) / weight),
   'weighted-response-time': (random) => (targets) =>
     draw(targets, random, ({ latencyMs = 1, weight }) => weight / Math.max(1, latencyMs)),
   geographic:
     () =>
     (targets, { region }) => {
-      const most = Math.max(...targets.map(({ inFlight, weight }) => inFlight / weight))
+      const maxLoad = Math.max(...targets.map(({ inFlight, weight }) => inFlight / weight))
       const milesTo = (target: Target) => (region === undefined ? 0 : milesBetween(region, target.region))
       // The load decides only between targets in the same region.
-      return least(
+      return indexOfMin(
         targets,
-        (target) => milesTo(target) + (100 * target.inFlight) / target.weight / (most + 1),
+        (target) => milesTo(target) + (100 * target.inFlight) / target.weight / (maxLoad + 1),
       )
     },
   'consistent-hash': () => boundedHash,
@@ -63,7 +63,7 @@ export function byScore<Each extends Target>(targets: readonly Each[], { region 
 }
 
 /** Returns the index of the cheapest healthy target. */
-export function least(targets: readonly Target[], costOf: (target: Target) => number): number {
+export function indexOfMin(targets: readonly Target[], costOf: (target: Target) => number): number {
   const costs = targets.map((target) => costOf(target) + (target.isWell ? 0 : 1e9))
   return costs.indexOf(Math.min(...costs))
 }
@@ -85,10 +85,10 @@ function roundRobin(): Strategy {
   const owed = new Map<string, number>()
   return (targets) => {
     for (const { id, weight } of targets) owed.set(id, (owed.get(id) ?? 0) + weight)
-    const place = least(targets, ({ id }) => -(owed.get(id) ?? 0))
-    const { id } = targets[place] as Target
+    const index = indexOfMin(targets, ({ id }) => -(owed.get(id) ?? 0))
+    const { id } = targets[index] as Target
     owed.set(id, (owed.get(id) ?? 0) - targets.reduce((sum, { weight }) => sum + weight, 0))
-    return place
+    return index
   }
 }
 
@@ -98,7 +98,7 @@ export const BOUNDED_LOAD = 1.25
 function boundedHash(targets: readonly Target[], { key }: Client): number {
   const clients = 1 + targets.reduce((sum, { inFlight }) => sum + inFlight, 0)
   const weights = targets.reduce((sum, { weight }) => sum + weight, 0)
-  return least(targets, ({ id, weight, inFlight }) => {
+  return indexOfMin(targets, ({ id, weight, inFlight }) => {
     const isFull = inFlight + 1 > Math.ceil((BOUNDED_LOAD * clients * weight) / weights)
     return -Math.log((hash(`${key}\n${id}`) + 1) / (2 ** 32 + 1)) / weight + (isFull ? 1e6 : 0)
   })

@@ -2,7 +2,7 @@
 // choose.
 
 import type { Random } from '../../test/sim/random.ts'
-import { least } from './internet.ts'
+import { minBy } from './internet.ts'
 
 export interface Route {
   /** Routes with the same key share what was learned. */
@@ -26,10 +26,10 @@ export function measured(ms: number, random: Random): number {
 export function baselines(random: Random): Record<string, Strategy> {
   return {
     random: (routes) => random.pick(routes),
-    'static score': (routes) => least(routes, ({ expectedMs }) => expectedMs),
+    'static score': (routes) => minBy(routes, ({ expectedMs }) => expectedMs),
     Thompson: thompson(random),
     LinUCB: linUcb(random),
-    oracle: (routes) => least(routes, ({ trueMs }) => trueMs),
+    oracle: (routes) => minBy(routes, ({ trueMs }) => trueMs),
   }
 }
 
@@ -51,7 +51,7 @@ class Means {
 function thompson(random: Random): Strategy {
   const means = new Means()
   return (routes) => {
-    const route = least(routes, (each) => {
+    const route = minBy(routes, (each) => {
       const { count, meanMs } = means.of(each)
       return meanMs + (40 * gaussian(random)) / Math.sqrt(1 + count)
     })
@@ -73,7 +73,7 @@ function linUcb(random: Random): Strategy {
     return { features, gains: inverse.map((row) => dot(row, features)) }
   }
   return (routes) => {
-    const route = least(routes, (each) => {
+    const route = minBy(routes, (each) => {
       const { features, gains } = featuresOf(each)
       return dot(gains, targets) - 0.2 * Math.sqrt(dot(gains, features))
     })

@@ -25,12 +25,12 @@ export class Internet {
     while (this.#centres.length < AREAS) {
       const before = nearestMs
       const withCentre = (centre: number) => before.map((ms, host) => Math.min(ms, this.#ms(centre, host)))
-      const centre = least(all, (each) => withCentre(each).reduce((sum, ms) => sum + ms))
+      const centre = minBy(all, (each) => withCentre(each).reduce((sum, ms) => sum + ms))
       this.#centres.push(centre)
       nearestMs = withCentre(centre)
     }
     const nearest = (host: number, count: number) =>
-      least(all.slice(0, count), (at) => this.#toCentre(host, at))
+      minBy(all.slice(0, count), (at) => this.#toCentre(host, at))
     this.hosts = all.map((index) => ({ index, region: nearest(index, REGIONS), area: nearest(index, AREAS) }))
   }
 
@@ -57,7 +57,7 @@ export class Internet {
 }
 
 /** Calls `costOf` once for each item. */
-export function least<Item>(items: readonly Item[], costOf: (item: Item) => number): Item {
+export function minBy<Item>(items: readonly Item[], costOf: (item: Item) => number): Item {
   const costs = items.map(costOf)
   return items[costs.indexOf(Math.min(...costs))] as Item
 }

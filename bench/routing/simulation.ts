@@ -162,8 +162,8 @@ export function simulateRouting(links: number, { seed, print }: LongRunOptions):
   ] as const
   return {
     faults: goals
-      .filter(([, ratio, most]) => !(ratio <= most))
-      .map(([what, , most]) => `${what} is above ${most}`),
+      .filter(([, ratio, max]) => !(ratio <= max))
+      .map(([what, , max]) => `${what} is above ${max}`),
     counts: {
       ...Object.fromEntries(goals.map(([what, ratio]) => [what, ratio.toFixed(3)])),
       'links slower than direct': paths.slowerThanDirect,

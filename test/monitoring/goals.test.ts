@@ -53,7 +53,7 @@ describe('metrics', () => {
     expect(alertsOf({ 'rooms split': 10, 'rooms whole': 90 })).toEqual(['partitions'])
   })
 
-  it('identifies a slow region that would be hidden in the overall figures', () => {
+  it('identifies a slow region that would be hidden in the overall metrics', () => {
     const metrics: Metrics = {}
     for (let sample = 0; sample < 10_000; sample++) addRoundTrip(metrics, 'edgeRtt', 'weur', 20)
     for (let sample = 0; sample < 100; sample++) addRoundTrip(metrics, 'edgeRtt', 'sam', 200)

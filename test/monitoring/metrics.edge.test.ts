@@ -18,13 +18,13 @@ describe('GET /metrics', () => {
   })
 
   it('includes the mailbox metrics of the requested networks, and limits the number of networks', async () => {
-    const owner = await newOwner('figures')
+    const owner = await newOwner('busy')
     await allows(owner)
     await put(owner, await contactPut(owner, { priority: 'high' }))
-    await expect.poll(async () => (await service.status('figures')).queues.total.depth).toBe(1)
-    const metrics = await Metrics.read('?network=figures&network=silence')
-    expect(metrics.value('waypost_network_mailboxes', { network: 'figures' })).toBe(1)
-    expect(metrics.value('waypost_network_messages', { network: 'figures', priority: 'high' })).toBe(1)
+    await expect.poll(async () => (await service.status('busy')).queues.total.depth).toBe(1)
+    const metrics = await Metrics.read('?network=busy&network=silence')
+    expect(metrics.value('waypost_network_mailboxes', { network: 'busy' })).toBe(1)
+    expect(metrics.value('waypost_network_messages', { network: 'busy', priority: 'high' })).toBe(1)
     expect(metrics.value('waypost_network_messages', { network: 'silence' })).toBe(0)
     expect(metrics.value('waypost_network_peers', { network: 'silence' })).toBe(0)
     expect(metrics.value('waypost_network_health', { network: 'silence', status: 'unknown' })).toBe(1)

@@ -1,5 +1,5 @@
 // A client in the simulation: the unchanged membership machine, and a link machine for each peer, wired together as in client/. Direct
-// connections are created by the scenario (direct-line.ts), because WebRTC negotiation is not simulated.
+// connections are created by the scenario (direct-connection.ts), because WebRTC negotiation is not simulated.
 
 import { concat } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

@@ -131,7 +131,7 @@ export class RoomHost implements Members {
         if (joining === undefined) throw new Error('admitted without a socket')
         return this.#add(effect.member, joining)
       case 'refuseJoin':
-        if (joining !== undefined) tellAndClose(joining, effect.code)
+        if (joining !== undefined) refuseAndClose(joining, effect.code)
         return
       case 'send':
         return this.#send(this.#connectionOf(effect.to), effect.frame, nowMs)
@@ -146,7 +146,7 @@ export class RoomHost implements Members {
         const connection = this.#connectionOf(effect.member)
         if (connection === undefined) return
         this.#remove(connection)
-        if (effect.code !== undefined) tellAndClose(connection.socket, effect.code)
+        if (effect.code !== undefined) refuseAndClose(connection.socket, effect.code)
         return
       }
       case 'reduceUnread': {
@@ -174,7 +174,7 @@ export class RoomHost implements Members {
     const before = this.#bySlot.get(slotOf(member.address))
     if (before !== undefined) {
       this.#remove(before)
-      tellAndClose(before.socket, 'superseded')
+      refuseAndClose(before.socket, 'superseded')
     }
     const connection = { member, socket, lastPingMs: 0, unreadBytes: 0 }
     this.#connections.set(socket, connection)
@@ -192,7 +192,7 @@ export class RoomHost implements Members {
   }
 }
 
-function tellAndClose(socket: RoomSocketPort, code: RefusalCode): void {
+function refuseAndClose(socket: RoomSocketPort, code: RefusalCode): void {
   socket.send(encode({ kind: 'refusal', code, refusedType: 0, retryAfterMs: 0 }))
   socket.close(CLOSE_CODE_BASE + REFUSAL[code], code)
 }

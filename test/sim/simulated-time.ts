@@ -12,14 +12,14 @@ export function simulatedTime(world: World, name: string, failed: (error: unknow
   return {
     nowMs: () => world.nowMs,
     setAlarm: (atMs, fire) => {
-      const planned = world.at(atMs, () => {
+      const scheduled = world.at(atMs, () => {
         firings = firedAtMs === world.nowMs ? firings + 1 : 0
         firedAtMs = world.nowMs
         if (firings > WAKES_AT_ONCE_MAX)
           failed(new Error(`${name} keeps waking at ${world.nowMs} without time advancing`))
         else fire()
       })
-      return { atMs, cancel: () => planned.cancel() }
+      return { atMs, cancel: () => scheduled.cancel() }
     },
   }
 }

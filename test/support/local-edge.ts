@@ -248,7 +248,7 @@ function configOf(toml: string, port: number, objects: string, vars: EdgeVars, h
 const config :Workerd.Config = (
   services = [
     (name = "edge", worker = .edge),
-    # Collectors of tests, and what stands for others' services, are on this machine, which is not the public's.
+    # Trace collectors and fake third-party services run on this machine, so the Worker must be allowed to reach local addresses.
     (name = "internet", network = (allow = ["public", "private", "local"])),
     (name = "objects", disk = (path = ${JSON.stringify(objects)}, writable = true)),
   ],

@@ -55,10 +55,16 @@ it('counts subscribers as they join and leave', async () => {
   expect(await codeOf(bob.topic.send('late'))).toBe('closed')
 })
 
-it('grows into a tree of relay objects that delivers to everyone, and is listed with its topology', async () => {
+/** Subscribes eight clients to a new topic, which is more than one relay object accepts on this edge. */
+async function eightSubscribers() {
   const name = newRoom()
   const all: Awaited<ReturnType<typeof subscribe>>[] = []
   for (let i = 0; i < 8; i++) all.push(await subscribe(edge.url, name))
+  return { name, all }
+}
+
+it('grows into a tree of relay objects that delivers to everyone', async () => {
+  const { all } = await eightSubscribers()
   const [first, last] = [all[0], all[7]] as [(typeof all)[0], (typeof all)[0]]
   await last.topic.send('up')
   await first.has('up')
@@ -66,6 +72,13 @@ it('grows into a tree of relay objects that delivers to everyone, and is listed 
   for (const each of all.slice(1, -1)) await each.has('up', 'down')
   await last.has('down')
   expect(all.map(({ topic }) => topic.size)).toEqual(Array(8).fill(8))
+})
+
+// Relay objects report their metrics only after a delay.
+it('lists a topic with its size and its relay objects, until the last subscriber leaves', {
+  tags: ['slow'],
+}, async () => {
+  const { name, all } = await eightSubscribers()
   const listed = async () => {
     const { topics } = (await (await fetch(`${edge.url}/network/topics`)).json()) as {
       topics: { name: string }[]
