@@ -209,7 +209,7 @@ const changes = { body: { description: 'Not checked here' } }
 const edgeWith = (vars: object, authorize?: () => Access) =>
   probeEdge({ ADMIN_TOKEN, NETWORK_VIEW: 'admin', ...vars }, { changes, ...(authorize && { authorize }) })
 const closedEdge = edgeWith({ TOKEN_SECRET, TOKENS_REVOKED: 'revoked' })
-const REFUSALS = /^(not-allowed|pass-\w+|admin-missing|admin-wrong)$/
+const REFUSALS = /^(not-allowed|token-expired|pass-\w+|admin-missing|admin-wrong)$/
 
 async function expectAdmitted(probe: typeof closedEdge, caller: Caller, admitted: readonly Policy[]) {
   const wrong: string[] = []
