@@ -8,6 +8,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
+import { VERSION } from '../../protocol/core/base/version.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { LATE_ATTEMPT_MS } from '../../protocol/core/reconnecting-socket/limits.ts'
 import { JOIN_WITHIN_MS, TIMEOUT_MAX_MS } from '../../protocol/core/room/client/limits.ts'
@@ -20,6 +21,7 @@ import type {
   Fields,
   JoinOptions,
   Room,
+  Status,
   To,
   Via,
   Waypost,
@@ -29,7 +31,7 @@ import { Listeners } from './base/listeners.ts'
 import { oncePerMicrotask } from './base/machine-runner.ts'
 import { checkOptions } from './base/options.ts'
 import { watchNetwork, watchPageHide } from './base/page-events.ts'
-import { contactOf, type Endpoint } from './base/types.ts'
+import { type ClientReport, contactOf, type Endpoint } from './base/types.ts'
 import { Channels } from './channels/channels.ts'
 import {
   type ChannelOwner,
@@ -49,7 +51,6 @@ import { block } from './room/blocked-peers.ts'
 import { type RoomConnection, wrongPasswordError } from './room/room-connection.ts'
 import { FormerRooms } from './room/room-delivery.ts'
 import { mergePresence, RoomView } from './room/room-view.ts'
-import { statusOf } from './status.ts'
 import type { PeerStream } from './streams/stream.ts'
 
 /** Delay between the first join and loading the features that the application has not used yet. */
@@ -376,7 +377,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     if (kind === 'networkChanged') this.links.networkChanged()
   }
 
-  // ---- the end -------------------------------------------------------------------------------------------------------
+  // ---- closing -------------------------------------------------------------------------------------------------------
 
   /** Leaves all rooms once our last messages have arrived, or after a second. */
   async #close(): Promise<void> {
@@ -395,6 +396,48 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     this.parts.edges.close()
     this.links.close()
     await this.parts.release()
+  }
+}
+
+/** Builds the result of `waypost.status()`: a few fields for applications, and the details for a bug report. */
+function statusOf(client: WaypostClient): Status {
+  const report = reportOf(client)
+  return {
+    online: client.parts.edges.isOnline,
+    edge: report.edge,
+    transport: client.parts.edges.current.tunnel ? 'http' : 'websocket',
+    nat: client.links.direct?.nat,
+    unsent: client.unsent,
+    links: report.links.map(({ peer, via, roundTripMs, direct }) => {
+      const ms = via && roundTripMs[via]
+      return {
+        peer,
+        ...(via === undefined ? {} : { via }),
+        ...(ms === undefined ? {} : { roundTripMs: ms }),
+        ...('reason' in direct ? { notDirect: direct.reason } : {}),
+      }
+    }),
+    report,
+  }
+}
+
+function reportOf({ parts, links, rooms, streams, features, drops }: WaypostClient): ClientReport {
+  const { identity, edges, network, suite } = parts
+  return {
+    version: VERSION,
+    id: identity.id,
+    edge: edges.current.url.href,
+    edges: edges.status,
+    network,
+    turn: links.direct?.turn,
+    rooms: [...rooms.values()].filter(({ isHidden }) => !isHidden).map(({ status }) => status),
+    links: [...links.all.values()]
+      .filter(({ isVisible, isReachable }) => isVisible || isReachable)
+      .map((link) => ({ ...link.status, streams: streams?.count(link) ?? 0 })),
+    ...features?.status,
+    crypto: suite.status,
+    failures: parts.failures.counts,
+    drops: drops.all(),
   }
 }
 

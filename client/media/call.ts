@@ -64,7 +64,7 @@ export class Call {
     this.#endpoint = endpoint
     this.#host = host
     this.#isPolite = host.self.connectionId < endpoint.connectionId
-    this.#work = this.#open()
+    this.#work = this.#open().catch(host.reportFailure('starting a call'))
   }
 
   async #open(): Promise<void> {
@@ -168,27 +168,30 @@ export class Call {
   }
 
   #signal(signal: Signal): void {
-    this.#host.send(this.#endpoint, utf8(JSON.stringify(signal))).catch(() => {}) // See `linkReturned`.
+    this.#host.send(this.#endpoint, utf8(JSON.stringify(signal))).catch(() => {}) // `linkReturned` repeats a pending offer.
   }
 
   receive(bytes: Uint8Array): void {
-    this.#do(async (pc) => {
-      const { description, candidate, rooms } = JSON.parse(new TextDecoder().decode(bytes)) as Signal
-      if (candidate !== undefined) return pc.addIceCandidate(candidate).catch(() => {}) // The candidate may belong to an offer that we ignored.
-      if (description === undefined) return
-      const isOffer = description.type === 'offer'
-      const isCrossing = isOffer && (this.#isOffering || pc.signalingState !== 'stable')
-      if (isCrossing && !this.#isPolite) return
-      this.#rooms = { ...rooms }
-      for (const room of Object.values(this.#rooms)) this.#allRooms.add(room)
-      if (!isOffer) return pc.setRemoteDescription(description)
-      const answering = isCrossing && pc.remoteDescription === null ? this.#replace(pc) : pc
-      const sdp = withCurrentRole(description.sdp ?? '', answering)
-      await answering.setRemoteDescription({ type: 'offer', sdp })
-      await answering.setLocalDescription()
-      this.#describe(answering)
-      if (answering !== pc) await this.#scaleVideos()
-    })
+    this.#do(
+      async (pc) => {
+        const { description, candidate, rooms } = JSON.parse(new TextDecoder().decode(bytes)) as Signal
+        if (candidate !== undefined) return pc.addIceCandidate(candidate).catch(() => {}) // The candidate may belong to an offer that we ignored.
+        if (description === undefined) return
+        const isOffer = description.type === 'offer'
+        const isCrossing = isOffer && (this.#isOffering || pc.signalingState !== 'stable')
+        if (isCrossing && !this.#isPolite) return
+        this.#rooms = { ...rooms }
+        for (const room of Object.values(this.#rooms)) this.#allRooms.add(room)
+        if (!isOffer) return pc.setRemoteDescription(description)
+        const answering = isCrossing && pc.remoteDescription === null ? this.#replace(pc) : pc
+        const sdp = withCurrentRole(description.sdp ?? '', answering)
+        await answering.setRemoteDescription({ type: 'offer', sdp })
+        await answering.setLocalDescription()
+        this.#describe(answering)
+        if (answering !== pc) await this.#scaleVideos()
+      },
+      () => this.#host.dropped('malformed'),
+    )
   }
 
   #received(stream: MediaStream): void {
@@ -242,12 +245,16 @@ export class Call {
     this.#remote.clear()
   }
 
-  #do(step: (pc: RTCPeerConnection) => Promise<unknown>): void {
+  /** Runs the step after all earlier ones have finished. */
+  #do(
+    step: (pc: RTCPeerConnection) => Promise<unknown>,
+    failed: (error: unknown) => void = this.#host.reportFailure('updating a call'),
+  ): void {
     this.#work = this.#work
       .then(async () => {
         if (this.#pc !== undefined && !this.#isOver) await step(this.#pc)
       })
-      .catch(() => this.#host.dropped('malformed'))
+      .catch(failed)
   }
 }
 

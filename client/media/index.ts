@@ -1,6 +1,7 @@
 // The media feature, which carries the audio and video that applications share in rooms.
 
-import { accessOf, hostOf, type Waypost } from '../core/index.ts'
+import { lazy } from '../../protocol/core/base/promises.ts'
+import { accessOf, hostOf, loadFailed, type Waypost } from '../core/index.ts'
 import type { CallStatus } from './call.ts'
 import type { Calls } from './calls.ts'
 
@@ -16,21 +17,18 @@ export function openMedia(waypost: Waypost): void {
   if (typeof RTCPeerConnection !== 'function') return
   const host = hostOf(waypost, 'media')
   let calls: Calls | undefined
-  const open = async () => {
-    const { Calls } = await import('./calls.ts')
-    calls ??= new Calls(host)
+  const open = lazy(async () => {
+    calls = new (await import('./calls.ts').catch(loadFailed)).Calls(host)
     return calls
-  }
+  })
   host.extend({
     addMedia: async (room, stream, to) => (await open()).share(accessOf(room, 'addMedia'), stream, to),
     hasRealtimeTraffic: () => calls?.isActive === true,
   })
   host.rooms.onMembersChange(() => calls?.membersChanged())
-  // Concurrent imports of one module can resolve in any order, so signals are chained to keep an offer ahead of its candidates.
-  let received = Promise.resolve()
+  // All signals wait for the same promise, which keeps an offer ahead of its candidates.
   host.onMessage((from, bytes) => {
-    const receive = async () => (await open()).receive(from, bytes)
-    received = received.then(receive, receive)
+    open().then((loaded) => loaded.receive(from, bytes), host.reportFailure('loading'))
   })
   host.signal.addEventListener('abort', () => calls?.close(), { once: true })
 }

@@ -2,7 +2,9 @@
 // are retried for as long as a component needs it.
 
 import { useEffect, useRef, useState } from 'react'
+import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import { RECONNECT_BASE_MS, RECONNECT_MAX_MS } from '../../protocol/core/reconnecting-socket/limits.ts'
 import type { Closable } from '../core/index.ts'
 import type { Waypost } from '../index.ts'
@@ -114,8 +116,10 @@ function acquire<Resource extends Closable>(
       if (--entry.users > 0) return
       entry.wanted.abort()
       entry.closed = entry.opened
-        .then((resource) => resource.close())
-        .catch(() => {}) // It never opened, and no component is left to show the error.
+        .then(
+          (resource) => resource.close(),
+          () => {},
+        ) // If it never opened, the components were given that error.
         .finally(() => entries.delete(entry))
     })
   return { opened: entry.opened as Promise<Resource>, release }
@@ -126,23 +130,19 @@ const TEMPORARY = ['edge-unreachable', 'timeout', 'rate-limited', 'quota']
 
 /** Repeats `open` with backoff until it succeeds or fails permanently. `open` rejects once the signal has aborted. */
 async function keepTrying<Resource>(open: () => Promise<Resource>, signal: AbortSignal): Promise<Resource> {
-  for (let capMs = RECONNECT_BASE_MS; ; capMs = Math.min(RECONNECT_MAX_MS, 2 * capMs)) {
+  for (let failures = 0; ; failures++) {
     try {
       return await open()
     } catch (error) {
       if (signal.aborted || !(error instanceof WaypostError && TEMPORARY.includes(error.code))) throw error
-      const { promise, resolve } = Promise.withResolvers()
-      const timer = setTimeout(resolve, Math.max(error.retryAfterMs ?? 0, capMs * Math.random()))
-      signal.addEventListener('abort', resolve)
-      await promise
-      clearTimeout(timer)
-      signal.removeEventListener('abort', resolve)
+      const delayMs = backoffMs(failures, RECONNECT_BASE_MS, RECONNECT_MAX_MS) * Math.random()
+      await sleep(Math.max(error.retryAfterMs ?? 0, delayMs), signal).catch(() => {}) // `open` reports the abort.
     }
   }
 }
 
 /** A component that changes the password releases its old entry in a timer. The new entry waits until the old one has closed. */
 async function whenClosed(earlier: readonly Entry[]): Promise<void> {
-  if (earlier.length > 0) await new Promise((resolve) => setTimeout(resolve))
+  if (earlier.length > 0) await sleep(0)
   await Promise.all(earlier.map(({ closed }) => closed))
 }

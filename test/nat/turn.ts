@@ -51,7 +51,7 @@ async function talk(a: Page, b: Page, room: string) {
     const ways = [...new Set(here.heard.map(({ via }) => via))]
     return { heard: here.heard.map(({ text }) => text), ways, silenceMs: Math.round(Math.max(...gaps)) }
   })
-  const given = await a.evaluate(() => (here.waypost.status().report as Report).turn?.given ?? 0)
+  const given = await a.evaluate(() => (here.waypost.status().report as Report).turn?.successes ?? 0)
   for (const page of [a, b]) await page.evaluate(() => here.waypost.close())
   const right = heard.length === said && heard.every((text, i) => text === String(i))
   return { directAfterMs, said, heard: heard.length, right, ways, silenceMs, given }

@@ -59,8 +59,8 @@ export function leaseClockMs(): number {
   return atMs + sleptMs
 }
 
-/** Maximum delay that `setTimeout` supports. */
-const TIMER_MAX_MS = 2 ** 31 - 1
+/** Maximum delay that `setTimeout` supports, which is about 24 days. */
+export const TIMER_MAX_MS = 2 ** 31 - 1
 
 interface PendingAlarm extends Alarm {
   readonly ring: () => void
@@ -122,28 +122,22 @@ function ringDue(): boolean {
   return pending.size > 0
 }
 
-/** For each pending lease alarm, the function that sets its timer again. */
-const leaseAlarms = new Set<() => void>()
-
-/**
- * Calls `ring` when `leaseClockMs` reaches `atMs`. If that happens during a sleep, the alarm fires soon after the device wakes, provided
- * that a client is open.
- */
+/** Calls `ring` when `leaseClockMs` reaches `atMs`. If that happens while the device sleeps, the alarm fires soon after it wakes. */
 export function setLeaseAlarm(atMs: number, ring: () => void): Alarm {
-  let alarm: Alarm | undefined
-  const cancel = () => {
-    alarm?.cancel()
-    leaseAlarms.delete(arm)
-  }
-  const arm = () => {
-    alarm?.cancel()
-    alarm = setAlarm(nowMs() + atMs - leaseClockMs(), () => {
-      cancel()
+  const arm = () =>
+    setAlarm(nowMs() + atMs - leaseClockMs(), () => {
+      stopWatching()
       ring()
     })
+  let alarm = arm()
+  const stopWatching = watchClock(() => {
+    alarm.cancel()
+    alarm = arm()
+  })
+  const cancel = () => {
+    alarm.cancel()
+    stopWatching()
   }
-  leaseAlarms.add(arm)
-  arm()
   return { atMs, cancel }
 }
 
@@ -183,7 +177,6 @@ function checkClock(): void {
   checkedAtWallMs += wallElapsedMs
   if (elapsedMs < SUSPENDED_MS && Math.abs(wallElapsedMs - elapsedMs) < CLOCK_JUMP_MS) return
   leaseClockMs() // The lease clock must see each jump, or a later jump could cancel it out.
-  for (const arm of leaseAlarms) arm()
   for (const jumped of [...clockWatchers]) if (clockWatchers.has(jumped)) jumped()
 }
 

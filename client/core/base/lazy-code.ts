@@ -1,6 +1,7 @@
 // Helpers for loading code on demand, which can fail if the network is down.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { sleep } from '../../../protocol/core/base/promises.ts'
 
 /** Use as `import(…).catch(loadFailed)`. The network may have dropped, so callers treat the failure as temporary and import again later. */
 export function loadFailed(cause: unknown): never {
@@ -21,7 +22,7 @@ export async function loadPersistently<Code>(
       return isUnneeded() ? undefined : code
     } catch {
       // The browser has logged the failed download. Retrying indefinitely is safe, because callers have their own timeouts.
-      await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
+      await sleep(RETRY_MS)
     }
   }
   return undefined

@@ -2,9 +2,7 @@
 // because ignoring a misspelt one would hide the mistake.
 
 import type { CallOptions } from '../api.ts'
-
-/** Maximum delay that timers support, which is about 24 days. */
-const TIMER_MAX_MS = 2 ** 31 - 1
+import { TIMER_MAX_MS } from './clock.ts'
 
 /** Also checks `timeoutMs` and `signal`, which mean the same in all calls. */
 export function checkOptions(

@@ -79,10 +79,10 @@ export interface RoomStatus {
 /** The state of our credentials for TURN servers, which relay traffic when NATs prevent a direct connection. */
 export interface TurnStatus {
   /** `idle`: no connection currently needs credentials. `failed`: the last request failed and will be retried. */
-  readonly state: 'idle' | 'asking' | 'held' | 'failed'
+  readonly state: 'idle' | 'requesting' | 'valid' | 'failed'
   readonly expiresInMs: number | undefined
-  /** The number of credential requests that have succeeded (`given`) and failed (`failures`). */
-  readonly given: number
+  /** The number of credential requests that have succeeded, and that have failed. */
+  readonly successes: number
   readonly failures: number
 }
 

@@ -11,7 +11,6 @@ import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/message
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type {
-  ByteStream,
   CallOptions,
   ChannelEvents,
   ChannelOptions,
@@ -22,9 +21,9 @@ import type {
   Schema,
   SendOptions,
   To,
-  Transfer,
 } from '../api.ts'
 import { nowMs, setAlarm } from '../base/clock.ts'
+import { loadFailed } from '../base/lazy-code.ts'
 import { FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
 import { checkChoice, checkOptions } from '../base/options.ts'
 import type { Endpoint } from '../base/types.ts'
@@ -55,7 +54,7 @@ class Requests {
   }
 
   /** Waits for the reply to a request that has been sent. */
-  async answer(
+  async waitForReply(
     { endpoint, number, sending }: SentRequest,
     { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
   ): Promise<unknown> {
@@ -161,7 +160,7 @@ export class Channels<From extends Contact> {
   #lastRequest = Math.floor(Math.random() * 2 ** 32)
   #waitingBytes = 0
   /** The channels that the application has not opened, each with the peer whose waiting limit it counts against. */
-  readonly #namedBy = new Map<string, From>()
+  readonly #chargedTo = new Map<string, From>()
   readonly #waitingBytesOf = new Map<string, number>()
   /** Messages whose listeners have not finished yet. They still occupy their link's flow control window. */
   readonly #busy = new Set<Handling>()
@@ -183,9 +182,9 @@ export class Channels<From extends Contact> {
       throw new RangeError(`channel: the name must have 1 to ${NAME_LENGTH_MAX} characters`)
     if (isReservedChannel(name))
       throw new RangeError(`channel: names that begin with ${RESERVED} are reserved`)
-    const namedBy = this.#namedBy.get(name)
-    if (namedBy !== undefined) this.#hold(namedBy, -CHANNEL_BYTES)
-    this.#namedBy.delete(name)
+    const chargedTo = this.#chargedTo.get(name)
+    if (chargedTo !== undefined) this.#hold(chargedTo, -CHANNEL_BYTES)
+    this.#chargedTo.delete(name)
     const channel = this.#channel(name)
     channel.schema = options.schema ?? channel.schema
     return channel.api as RoomChannel<Message, Reply, From>
@@ -239,18 +238,20 @@ export class Channels<From extends Contact> {
   #channel(name: string): NamedChannel<From> {
     const known = this.#channels.get(name)
     if (known !== undefined) return known
-    const channel = new NamedChannel<From>({
+    const calls: ChannelCalls<From> = {
       send: (message, options) => this.#send(name, message, options),
       request: (message, options) => this.#request(name, message, options),
-      reply: (message, results) => this.#requests.reply(message, results),
       open: async (options = {} as never) => {
         checkOptions('open', options, TRANSFER_OPTIONS)
-        return (await import('./transfers.ts')).openStream(this.#owner, name, options)
+        return (await import('./transfers.ts').catch(loadFailed)).openStream(this.#owner, name, options)
       },
       sendFile: async (file, options = {}) => {
         checkOptions('sendFile', options, TRANSFER_OPTIONS)
-        return (await import('./transfers.ts')).sendFile(this.#owner, name, file, options)
+        return (await import('./transfers.ts').catch(loadFailed)).sendFile(this.#owner, name, file, options)
       },
+    }
+    const channel = new NamedChannel<From>(calls, {
+      reply: (message, results) => this.#requests.reply(message, results),
       hold: (from, bytes) => this.#hold(from, bytes),
       busy: this.#busy,
       isClosed: () => this.#owner.isClosed === true,
@@ -261,9 +262,9 @@ export class Channels<From extends Contact> {
   }
 
   #admitName(name: string, from: From): boolean {
-    const hasRoom = this.#hold(from, CHANNEL_BYTES)
-    if (hasRoom) this.#namedBy.set(name, from)
-    return hasRoom
+    const hasSpace = this.#hold(from, CHANNEL_BYTES)
+    if (hasSpace) this.#chargedTo.set(name, from)
+    return hasSpace
   }
 
   /** Reserves space for waiting messages, or releases it if `bytes` is negative. Returns false if there is not enough space. */
@@ -311,16 +312,14 @@ export class Channels<From extends Contact> {
       to: endpoint,
       isUnordered: isReservedChannel(channel),
     })
-    return this.#requests.answer({ endpoint, number, sending }, options)
+    return this.#requests.waitForReply({ endpoint, number, sending }, options)
   }
 }
 
+type ChannelCalls<From> = Omit<RoomChannel<unknown, unknown, From>, 'on'>
+
 interface ChannelPort<From> {
-  send(message: unknown, options?: SendOptions & { readonly to?: To }): Promise<Receipt>
-  request(message: unknown, options: SendOptions & { readonly to: To }): Promise<unknown>
   reply(message: ChannelMessage<From>, results: readonly unknown[]): void
-  open(options: CallOptions & { readonly to: To }): Promise<ByteStream>
-  sendFile(file: Blob, options?: Transfer & { readonly to?: To }): Promise<void>
   hold(from: From, bytes: number): boolean
   readonly busy: Set<Handling>
   isClosed(): boolean
@@ -354,13 +353,10 @@ class NamedChannel<From> {
   readonly #inWindow = new Set<WaitingMessage<From>>()
   #isDelivering = false
 
-  constructor(port: ChannelPort<From>) {
+  constructor(calls: ChannelCalls<From>, port: ChannelPort<From>) {
     this.#port = port
     this.api = {
-      send: port.send,
-      request: port.request,
-      open: port.open,
-      sendFile: port.sendFile,
+      ...calls,
       on: (event, listener) => {
         const remove = this.listeners.add(event, listener)
         // Deliver in a microtask, because the caller of `on()` may not be ready until the call has returned.
@@ -393,7 +389,7 @@ class NamedChannel<From> {
   }
 
   /** Buffers the message until the first listener is added. */
-  #keep(waiting: WaitingMessage<From>): void {
+  #buffer(waiting: WaitingMessage<From>): void {
     const { from, size, handling } = waiting.message
     this.#inWindow.delete(waiting)
     if (handling.isStored) return
@@ -453,7 +449,7 @@ class NamedChannel<From> {
       this.#remove(waiting)
       this.#deliver(waiting.message, waiting.checked.value)
     }
-    if (!this.listeners.has('message')) for (const waiting of this.#inWindow) this.#keep(waiting)
+    if (!this.listeners.has('message')) for (const waiting of this.#inWindow) this.#buffer(waiting)
     this.#isDelivering = false
   }
 

@@ -1,7 +1,9 @@
 // Finds out why a socket failed. The URL may not belong to a Waypost edge, or the network may block WebSockets.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { Edge } from './edge.ts'
+import { untilClosed } from './edge-info.ts'
 
 /** Timeout for the first message on a probe socket. It allows for a slow handshake on a mobile network. */
 const SOCKET_PROBE_MS = 3_000
@@ -14,8 +16,8 @@ export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boole
   if (!wasAccepted && !edge.isKnown)
     await edge.fetchInfo().catch((problem: unknown) => noteRefusal(edge, problem))
   // When a tunnel breaks, the device may have moved to a network in which WebSockets work.
-  const isInDoubt = edge.tunnel === undefined ? isSilent && !wasAccepted : wasAccepted
-  if (!isInDoubt || !(await answersHttp(edge))) return
+  const mayNeedSwitch = edge.tunnel === undefined ? isSilent && !wasAccepted : wasAccepted
+  if (!mayNeedSwitch || !(await answersHttp(edge))) return
   if (await answersWebSocket(edge)) edge.tunnel = undefined
   // HTTP is tested both before and after the WebSocket, so that a restarting edge is not mistaken for a blocking proxy.
   else if (edge.tunnel === undefined && (await answersHttp(edge))) {
@@ -41,18 +43,14 @@ async function answersWebSocket(edge: Edge): Promise<boolean> {
   const url = edge.address('v1/rooms/probe')
   url.protocol = url.protocol.replace('http', 'ws')
   const { promise, resolve } = Promise.withResolvers<boolean>()
-  const timer = setTimeout(resolve, SOCKET_PROBE_MS, false)
-  const stop = () => resolve(false)
-  edge.client.closed?.addEventListener('abort', stop)
   try {
     const socket = edge.openWebSocket(url)
     socket.onmessage = () => resolve(true)
-    socket.onclose = stop
-    return await promise.finally(() => edge.closeSocket(socket))
+    socket.onclose = () => resolve(false)
+    return await withDeadline(orAborted(promise, untilClosed(edge)), SOCKET_PROBE_MS).finally(() =>
+      edge.closeSocket(socket),
+    )
   } catch {
-    return false // The page's content policy forbids WebSockets.
-  } finally {
-    clearTimeout(timer)
-    edge.client.closed?.removeEventListener('abort', stop)
+    return false // The probe timed out, the client has closed, or the page's content security policy forbids WebSockets.
   }
 }

@@ -164,7 +164,7 @@ export class Edge {
   }
 
   /** Stores a challenge from the edge, which the next request for a pass will answer. */
-  answer(challenge: string): void {
+  setChallenge(challenge: string): void {
     this.#challenge = challenge
   }
 

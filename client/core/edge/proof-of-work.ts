@@ -8,14 +8,10 @@ import {
 } from '../../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
 import { proofOfWorkBinding } from '../../../protocol/core/admission/proof-of-work.ts'
-import {
-  type NonceSearcher,
-  nonceSearcher,
-  type Sha256Block,
-  sha256Block,
-} from '../../../protocol/core/admission/proof-of-work-solver.ts'
+import { nonceSearcher, sha256Block } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { orAborted } from '../../../protocol/core/base/promises.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 
 export interface ProofOfWorkTask {
@@ -72,61 +68,51 @@ export async function solveChallenge(
 }
 
 /** Returns the nonces of the puzzles. Rejects with `aborted` when the signal fires. */
-export async function solve(task: ProofOfWorkTask, { signal }: ProofOfWorkOptions = {}): Promise<Uint8Array> {
-  throwIfAborted(signal)
-  const solved = task.bits > INLINE_BITS_MAX ? await solveInWorker(task, signal) : undefined
-  return solved ?? solveInSlices(task, signal)
+export async function solve(
+  task: ProofOfWorkTask,
+  { signal = new AbortController().signal }: ProofOfWorkOptions = {},
+): Promise<Uint8Array> {
+  try {
+    signal.throwIfAborted()
+    const solved = task.bits > INLINE_BITS_MAX ? await solveInWorker(task, signal) : undefined
+    return solved ?? (await solveInSlices(task, signal))
+  } catch (cause) {
+    throw signal.aborted ? new WaypostError('aborted', 'the proof of work was aborted', { cause }) : cause
+  }
 }
 
 /** Resolves to undefined if no Worker is available or the Worker fails. The caller then does the work on this thread. */
-function solveInWorker(
-  task: ProofOfWorkTask,
-  signal: AbortSignal | undefined,
-): Promise<Uint8Array | undefined> {
-  if (typeof Worker !== 'function' || typeof URL.createObjectURL !== 'function')
-    return Promise.resolve(undefined)
+async function solveInWorker(task: ProofOfWorkTask, signal: AbortSignal): Promise<Uint8Array | undefined> {
+  if (typeof Worker !== 'function' || typeof URL.createObjectURL !== 'function') return undefined
   // The Worker's program is built from source text, so that it needs no file of its own and works with any bundler. These functions must
   // therefore not refer to anything outside themselves. If a bundler breaks that, the Worker fails and we fall back to slices.
   const program = `(${workerLoop})(${sha256Block},${nonceSearcher})`
   const url = URL.createObjectURL(new Blob([program], { type: 'text/javascript' }))
   let worker: Worker | undefined
-  let abort = () => {}
-  return new Promise<Uint8Array | undefined>((resolve, reject) => {
-    abort = () => reject(aborted(signal))
-    signal?.addEventListener('abort', abort)
+  try {
     worker = new Worker(url)
+    const { promise, resolve } = Promise.withResolvers<Uint8Array | undefined>()
     worker.addEventListener('error', (event) => {
       event.preventDefault() // Otherwise the browser would report an uncaught error.
       resolve(undefined)
     })
     worker.addEventListener('message', ({ data }: MessageEvent<Uint8Array>) => resolve(data))
     worker.postMessage(task)
-  })
-    .catch((problem: unknown) => {
-      if (signal?.aborted) throw problem
-      return undefined // The page's content policy forbids Workers.
-    })
-    .finally(() => {
-      worker?.terminate()
-      URL.revokeObjectURL(url)
-      signal?.removeEventListener('abort', abort)
-    })
+    return await orAborted(promise, signal)
+  } catch {
+    signal.throwIfAborted()
+    return undefined // The page's content security policy forbids Workers.
+  } finally {
+    worker?.terminate()
+    URL.revokeObjectURL(url)
+  }
 }
 
 /**
  * Runs in the Worker. It returns to its event loop often, because Chromium lets a busy Worker keep running for two seconds after it has
  * been terminated.
  */
-function workerLoop(
-  block: () => Sha256Block,
-  searcherOf: (
-    block: Sha256Block,
-    challenge: Uint8Array,
-    place: Uint8Array,
-    bits: number,
-    puzzles: number,
-  ) => NonceSearcher,
-): void {
+function workerLoop(block: typeof sha256Block, searcherOf: typeof nonceSearcher): void {
   addEventListener('message', (event: MessageEvent<ProofOfWorkTask>) => {
     const { challenge, place, bits, puzzles } = event.data
     const searcher = searcherOf(block(), challenge, place, bits, puzzles)
@@ -139,7 +125,7 @@ function workerLoop(
   })
 }
 
-async function solveInSlices(task: ProofOfWorkTask, signal: AbortSignal | undefined): Promise<Uint8Array> {
+async function solveInSlices(task: ProofOfWorkTask, signal: AbortSignal): Promise<Uint8Array> {
   const { challenge, place, bits, puzzles } = task
   const searcher = nonceSearcher(sha256Block(), challenge, place, bits, puzzles)
   const { port1, port2 } = new MessageChannel()
@@ -148,7 +134,7 @@ async function solveInSlices(task: ProofOfWorkTask, signal: AbortSignal | undefi
       const untilMs = performance.now() + SLICE_MS
       while (performance.now() < untilMs) if (searcher.step(SLICE_TRIES)) return searcher.proofOfWork()
       await nextTurn(port1, port2)
-      throwIfAborted(signal)
+      signal.throwIfAborted()
     }
   } finally {
     port1.close()
@@ -166,12 +152,4 @@ function nextTurn(receiver: MessagePort, sender: MessagePort): Promise<void> {
     receiver.onmessage = () => resolve()
     sender.postMessage(null)
   })
-}
-
-function throwIfAborted(signal: AbortSignal | undefined): void {
-  if (signal?.aborted) throw aborted(signal)
-}
-
-function aborted(signal: AbortSignal | undefined): WaypostError {
-  return new WaypostError('aborted', 'the proof of work was aborted', { cause: signal?.reason })
 }

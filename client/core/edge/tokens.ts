@@ -12,6 +12,7 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
+import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { ConnectOptions } from '../api.ts'
 
 type TokenSource = NonNullable<ConnectOptions['token']>
@@ -67,12 +68,11 @@ export class Tokens {
 
   async #call(room: string | undefined): Promise<string> {
     const { signal } = this.#closing
-    const timeout = Promise.withResolvers<never>()
-    const giveUp = () => timeout.reject(new Error(`it has not answered in ${TOKEN_TIMEOUT_MS} ms`))
-    const timer = setTimeout(giveUp, TOKEN_TIMEOUT_MS)
-    signal.addEventListener('abort', giveUp)
     try {
-      const suffix = `.${toBase64url(utf8(await Promise.race([this.#read(room), timeout.promise])))}`
+      const token = await withDeadline(orAborted(this.#read(room), signal), TOKEN_TIMEOUT_MS, () => {
+        throw new Error(`it has not answered in ${TOKEN_TIMEOUT_MS} ms`)
+      })
+      const suffix = `.${toBase64url(utf8(token))}`
       this.#last.set(room, suffix)
       this.#failures.delete(room)
       return suffix
@@ -83,9 +83,6 @@ export class Tokens {
       this.#failures.set(room, error)
       if (isRefusal) this.#last.delete(room)
       throw error
-    } finally {
-      clearTimeout(timer)
-      signal.removeEventListener('abort', giveUp)
     }
   }
 

@@ -3,12 +3,7 @@
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import {
-  decodeEntry,
-  type EntryEncryption,
-  encodeEntry,
-  entryEncryption,
-} from '../../../protocol/core/identity/storage/entry-encryption.ts'
+import { decodeEntry, type EntryEncryption, encodeEntry, entryEncryption } from '../../../protocol/core/identity/storage/entry-encryption.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Changes, Entry, EntryRange, LockOptions, Storage } from './storage.ts'
 
@@ -39,7 +34,22 @@ export interface Database {
   close(): void
 }
 
-/** A fencing token. Its row key begins with '~', which sorts after the keys of all entries. */
+/** The row key of the identity, and the prefix for the row keys of fences. They begin with '~', which sorts after the keys of all entries. */
+export const IDENTITY_ROW = '~identity'
+export const FENCE_ROW = '~fence '
+
+/** Runs a database operation, and converts any failure into a `storage-failed` error. */
+export async function attempt<Result>(work: () => Result | Promise<Result>): Promise<Result> {
+  try {
+    return await work()
+  } catch (cause) {
+    throw new WaypostError('storage-failed', `the database on this device failed: ${String(cause)}`, {
+      cause,
+    })
+  }
+}
+
+/** A fencing token. See `Storage.fence`. */
 export interface Fence {
   readonly name: string
   readonly token: string
@@ -59,7 +69,7 @@ export interface Device {
 }
 
 export interface Row {
-  readonly place: string
+  readonly rowKey: string
   readonly bytes: Uint8Array
 }
 
@@ -140,9 +150,9 @@ async function readEntry(
   encryption: EntryEncryption,
   key: string,
 ): Promise<Uint8Array | undefined> {
-  const place = await encryption.encryptKey(key)
-  const [row] = await database.read(place, after(place), 1)
-  const entry = row && (await encryption.open(place, row.bytes))
+  const rowKey = await encryption.encryptKey(key)
+  const [row] = await database.read(rowKey, after(rowKey), 1)
+  const entry = row && (await encryption.open(rowKey, row.bytes))
   return entry && decodeEntry(entry)[1]
 }
 
@@ -152,11 +162,11 @@ async function readFolder(
   folder: string,
   { after: first, before, limit }: EntryRange = {},
 ): Promise<readonly Entry[]> {
-  const place = await encryption.encryptKey(folder)
-  const from = first === undefined ? place : after(await encryption.encryptKey(first))
-  const to = before === undefined ? `${place}~` : await encryption.encryptKey(before)
+  const rowKey = await encryption.encryptKey(folder)
+  const from = first === undefined ? rowKey : after(await encryption.encryptKey(first))
+  const to = before === undefined ? `${rowKey}~` : await encryption.encryptKey(before)
   const rows = await database.read(from, to, limit)
-  const entries = await Promise.all(rows.map(({ place, bytes }) => encryption.open(place, bytes)))
+  const entries = await Promise.all(rows.map(({ rowKey, bytes }) => encryption.open(rowKey, bytes)))
   return entries.flatMap((entry) => (entry === undefined ? [] : [decodeEntry(entry)]))
 }
 
@@ -164,8 +174,8 @@ async function readFolder(
 async function sealAll(encryption: EntryEncryption, changes: Changes): Promise<Changes> {
   const entries = [...changes].map(([key, value]) => [key, value && encodeEntry(key, value)] as const)
   const sealed = entries.map(async ([key, entry]) => {
-    const place = await encryption.encryptKey(key)
-    return [place, entry && (await encryption.seal(place, entry))] as const
+    const rowKey = await encryption.encryptKey(key)
+    return [rowKey, entry && (await encryption.seal(rowKey, entry))] as const
   })
   return new Map(await Promise.all(sealed))
 }
@@ -173,6 +183,6 @@ async function sealAll(encryption: EntryEncryption, changes: Changes): Promise<C
 /**
  * Returns the lowest row key after this one. Row keys contain only letters, digits, '-', '_' and '/', and a space sorts before all of them.
  */
-function after(place: string): string {
-  return `${place} `
+function after(rowKey: string): string {
+  return `${rowKey} `
 }

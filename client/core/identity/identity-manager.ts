@@ -5,7 +5,6 @@ import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors
 import { isNetworkName } from '../../../protocol/core/base/names.ts'
 import { FEATURE_KEY_LABEL } from '../../../protocol/core/crypto/contexts.ts'
 import type { Subtle, SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { identityFromRoot } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { type BackupProblem, makeBackup, openBackup } from '../../../protocol/core/identity/storage/backup.ts'
@@ -30,25 +29,18 @@ import { browserDevice } from './indexeddb.ts'
 import { PassStore } from './pass-store.ts'
 import { nodeDevice } from './sqlite.ts'
 
-interface ChosenIdentity {
-  readonly name: string
-  readonly passphrase: string | undefined
-  readonly directory: string | undefined
-}
-
-function checkChosen(what: string, choice: IdentityChoice): ChosenIdentity {
+function checkChosen(what: string, choice: IdentityChoice): Exclude<IdentityChoice, string> {
   if (typeof choice === 'string') {
     checkName(what, choice)
-    return { name: choice, passphrase: undefined, directory: undefined }
+    return { name: choice }
   }
   if (typeof choice !== 'object' || choice === null)
     throw new TypeError(`${what} must be a name, or { name, passphrase?, directory? }`)
   checkOptions(what, choice, ['name', 'passphrase', 'directory'])
-  const { name, passphrase, directory } = choice
-  checkName(`${what}: name`, name)
-  if (passphrase !== undefined) checkPassphrase(`${what}: passphrase`, passphrase)
-  checkDirectory(what, directory)
-  return { name, passphrase, directory }
+  checkName(`${what}: name`, choice.name)
+  if (choice.passphrase !== undefined) checkPassphrase(`${what}: passphrase`, choice.passphrase)
+  checkDirectory(what, choice.directory)
+  return choice
 }
 
 function checkName(what: string, name: string): void {
@@ -63,10 +55,6 @@ function checkPassphrase(what: string, passphrase: string): void {
   if (passphrase === '') throw new RangeError(`${what} must not be empty`)
   if (passphrase.length > PASSPHRASE_LENGTH_MAX)
     throw new RangeError(`${what} must have at most ${PASSPHRASE_LENGTH_MAX} characters`)
-}
-
-function checkBackup(what: string, backup: string): void {
-  if (typeof backup !== 'string') throw new TypeError(`${what} must be a string`)
 }
 
 function checkDirectory(what: string, directory: string | undefined): void {
@@ -88,9 +76,7 @@ function takeOption<Name extends string>(
 }
 
 /** Opens an identity for connect(). Creates it if this name is new. */
-export async function openPersistentIdentity(
-  chosen: IdentityChoice,
-): Promise<OpenIdentity & { readonly suite: Suite }> {
+export async function openPersistentIdentity(chosen: IdentityChoice): Promise<OpenIdentity> {
   const { name, passphrase, directory } = checkChosen('connect: identity', chosen)
   const { device, cryptography } = await deviceFor(directory)
   const { suite } = cryptography
@@ -106,7 +92,7 @@ export async function openPersistentIdentity(
     }
     const storage = await encryptedStorage(cryptography, secrets.store, database)
     wipe(secrets)
-    return { suite, identity, storage, passes: new PassStore(storage), release: storage.close }
+    return { identity, storage, passes: new PassStore(storage), release: storage.close }
   } catch (problem) {
     database.close()
     throw problem
@@ -159,7 +145,7 @@ async function importBackup(
   options?: { readonly lock?: string },
 ): Promise<PeerId> {
   checkName('import: name', name)
-  checkBackup('import: backup', backup)
+  if (typeof backup !== 'string') throw new TypeError('import: backup must be a string')
   checkPassphrase('import: passphrase', passphrase)
   const lock = takeOption('import', 'lock', options)
   const { device, cryptography } = await deviceFor(directory)
@@ -184,7 +170,7 @@ async function importBackup(
 async function forget(directory: string | undefined, name: string): Promise<void> {
   checkName('forget: name', name)
   const { device } = await deviceFor(directory)
-  if (!(await device.names()).includes(name)) throw notFound(device, name, undefined)
+  if (!(await device.names()).includes(name)) throw notFound(device, name)
   await device.erase(name)
 }
 
@@ -251,16 +237,18 @@ async function secretsOf(
   stored: StoredIdentity | 'damaged' | undefined,
   passphrase: string | undefined,
 ): Promise<Secrets> {
-  if (stored === undefined || stored === 'damaged') throw notFound(device, name, stored)
+  const failed = (problem: OpenProblem, more = '') => {
+    const [code, why] = OPEN_CODES[problem]
+    return new WaypostError(code, `the identity '${name}' ${device.where} ${why}${more}`)
+  }
+  if (stored === undefined) throw notFound(device, name)
+  if (stored === 'damaged') throw failed(stored)
   const { id, locked, sealed, key } = stored
   const secrets = await openSecrets(cryptography, key, { name, id, locked }, sealed, passphrase)
-  if (typeof secrets === 'string') {
-    const [code, why] = OPEN_CODES[secrets]
-    const more = !locked && secrets === 'wrong-passphrase' ? '; it has none' : ''
-    throw new WaypostError(code, `the identity '${name}' ${device.where} ${why}${more}`)
-  }
+  if (typeof secrets === 'string')
+    throw failed(secrets, !locked && secrets === 'wrong-passphrase' ? '; it has none' : '')
   const opened = await identityFromRoot(cryptography.suite, secrets.root)
-  if (!equalBytes(opened.id, id)) throw notFound(device, name, 'damaged')
+  if (!equalBytes(opened.id, id)) throw failed('damaged')
   return secrets
 }
 
@@ -272,11 +260,8 @@ function describe(
   return stored && { name, id: peerIdText(stored.id), locked: stored.locked }
 }
 
-function notFound(device: Device, name: string, stored: 'damaged' | undefined): WaypostError {
-  if (stored === undefined)
-    return new WaypostError('identity-unknown', `there is no identity '${name}' ${device.where}`)
-  const [code, why] = OPEN_CODES[stored]
-  return new WaypostError(code, `the identity '${name}' ${device.where} ${why}`)
+function notFound(device: Device, name: string): WaypostError {
+  return new WaypostError('identity-unknown', `there is no identity '${name}' ${device.where}`)
 }
 
 function wipe(secrets: Secrets): void {

@@ -1,16 +1,22 @@
 // Identities in a browser: one IndexedDB database for each. Clearing the site's data or forgetting the identity closes
 // the database in all tabs.
 
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PEER_ID_BYTES } from '../../../protocol/core/identity/peer-id.ts'
-import type { Database, Device, Fence, Row, StoredIdentity } from './encrypted-storage.ts'
+import {
+  attempt,
+  type Database,
+  type Device,
+  FENCE_ROW,
+  type Fence,
+  IDENTITY_ROW,
+  type Row,
+  type StoredIdentity,
+} from './encrypted-storage.ts'
 import type { LockOptions } from './storage.ts'
 
 const PREFIX = 'waypost identity '
 const STORE = 'rows'
-/** This row key sorts after the keys of all entries. */
-const IDENTITY = '~identity'
-const FENCE = '~fence '
 
 export const browserDevice: Device = {
   where: 'in this browser',
@@ -21,11 +27,11 @@ export const browserDevice: Device = {
   },
   open: (name) =>
     attempt(async () => {
-      const request = indexedDB.open(PREFIX + name, 2)
-      request.onupgradeneeded = ({ oldVersion }) => {
-        if (oldVersion === 0) request.result.createObjectStore(STORE, { keyPath: 'place' })
-        request.transaction?.objectStore(STORE).createIndex('fence', 'fence', { unique: true })
-      }
+      const request = indexedDB.open(PREFIX + name)
+      request.onupgradeneeded = () =>
+        request.result
+          .createObjectStore(STORE, { keyPath: 'rowKey' })
+          .createIndex('fence', 'fence', { unique: true })
       return new IndexedDb(name, await resultOf(request))
     }),
   erase: async (name) => {
@@ -44,12 +50,14 @@ class IndexedDb implements Database {
   }
 
   async identity(): Promise<StoredIdentity | 'damaged' | undefined> {
-    const found = await this.#transact('readonly', (store) => store.get(IDENTITY))
+    const found = await this.#transact('readonly', (store) => store.get(IDENTITY_ROW))
     return found && asIdentity(found)
   }
 
   add(identity: StoredIdentity): Promise<boolean> {
-    return isAccepted(this.#transact('readwrite', (store) => store.add({ place: IDENTITY, ...identity })))
+    return isAccepted(
+      this.#transact('readwrite', (store) => store.add({ rowKey: IDENTITY_ROW, ...identity })),
+    )
   }
 
   async read(from: string, to: string, limit?: number): Promise<readonly Row[]> {
@@ -65,9 +73,9 @@ class IndexedDb implements Database {
    */
   write(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
     const writing = this.#transact('readwrite', (store) => {
-      for (const [place, bytes] of changes) {
-        if (bytes === undefined) store.delete(place)
-        else store.put({ place, bytes })
+      for (const [rowKey, bytes] of changes) {
+        if (bytes === undefined) store.delete(rowKey)
+        else store.put({ rowKey, bytes })
       }
       return fence && store.put(rowOf(fence))
     })
@@ -76,7 +84,7 @@ class IndexedDb implements Database {
 
   async raise(fence: Fence): Promise<void> {
     await this.#transact('readwrite', (store) => {
-      store.delete(IDBKeyRange.bound(`${FENCE}${fence.name} `, `${FENCE}${fence.name} ~`))
+      store.delete(IDBKeyRange.bound(`${FENCE_ROW}${fence.name} `, `${FENCE_ROW}${fence.name} ~`))
       return store.put(rowOf(fence))
     })
   }
@@ -124,7 +132,7 @@ class IndexedDb implements Database {
 }
 
 function rowOf({ name, token }: Fence): object {
-  return { place: `${FENCE}${name} ${token}`, fence: name }
+  return { rowKey: `${FENCE_ROW}${name} ${token}`, fence: name }
 }
 
 /** Resolves to false if the transaction was aborted because a key or an indexed value exists already. */
@@ -147,19 +155,11 @@ function resultOf<Result>(request: IDBRequest<Result>): Promise<Result> {
 
 function asIdentity(found: unknown): StoredIdentity | 'damaged' {
   const { id, locked, sealed, key } = found as Partial<Record<keyof StoredIdentity, unknown>>
-  const isWhole =
+  const isIntact =
     id instanceof Uint8Array &&
     id.length === PEER_ID_BYTES &&
     typeof locked === 'boolean' &&
     sealed instanceof Uint8Array &&
     key instanceof CryptoKey
-  return isWhole ? { id, locked, sealed, key } : 'damaged'
-}
-
-async function attempt<Result>(work: () => Promise<Result>): Promise<Result> {
-  try {
-    return await work()
-  } catch (cause) {
-    throw new WaypostError('storage-failed', `IndexedDB failed: ${String(cause)}`, { cause })
-  }
+  return isIntact ? { id, locked, sealed, key } : 'damaged'
 }

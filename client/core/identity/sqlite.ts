@@ -5,9 +5,19 @@
 
 import { concat, Reader, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { PEER_ID_BYTES } from '../../../protocol/core/identity/peer-id.ts'
-import type { Database, Device, Fence, Row, StoredIdentity } from './encrypted-storage.ts'
+import {
+  attempt,
+  type Database,
+  type Device,
+  FENCE_ROW,
+  type Fence,
+  IDENTITY_ROW,
+  type Row,
+  type StoredIdentity,
+} from './encrypted-storage.ts'
 
 interface Sqlite {
   readonly DatabaseSync: new (path: string) => Connection
@@ -36,9 +46,6 @@ interface Process {
 
 const SUFFIX = '.sqlite'
 const KEY_BYTES = 32
-/** This row key sorts after the keys of all entries. */
-const IDENTITY = '~identity'
-const FENCE = '~fence '
 /** How long a call waits for the transaction of another process. */
 const BUSY_TIMEOUT_MS = 5_000
 /** How often a process retries a lock that another process holds. */
@@ -51,7 +58,7 @@ const SETUP = `
   PRAGMA busy_timeout = ${BUSY_TIMEOUT_MS};
   PRAGMA journal_mode = WAL;
   PRAGMA synchronous = FULL;
-  CREATE TABLE IF NOT EXISTS rows (place TEXT PRIMARY KEY, bytes BLOB NOT NULL);`
+  CREATE TABLE IF NOT EXISTS rows (rowKey TEXT PRIMARY KEY, bytes BLOB NOT NULL);`
 
 /** Returns undefined outside Node. */
 export function nodeDevice(subtle: Subtle, directory?: string): Device | undefined {
@@ -114,7 +121,7 @@ class SqliteDatabase implements Database {
 
   async identity(): Promise<StoredIdentity | 'damaged' | undefined> {
     if (this.#isDamaged) return 'damaged'
-    const [row] = await this.read(IDENTITY, `${IDENTITY} `)
+    const [row] = await this.read(IDENTITY_ROW, `${IDENTITY_ROW} `)
     return row && decodeIdentity(this.#subtle, row.bytes)
   }
 
@@ -123,16 +130,16 @@ class SqliteDatabase implements Database {
     if (!(raw instanceof ArrayBuffer)) throw new TypeError('a raw key must be bytes')
     const bytes = concat([Uint8Array.of(locked ? 1 : 0), id, new Uint8Array(raw), sealed])
     const sql = 'INSERT INTO rows VALUES (?, ?) ON CONFLICT DO NOTHING'
-    return attempt(() => Number(this.#connection.prepare(sql).run(IDENTITY, bytes).changes) > 0)
+    return attempt(() => Number(this.#connection.prepare(sql).run(IDENTITY_ROW, bytes).changes) > 0)
   }
 
   read(from: string, to: string, limit = -1): Promise<readonly Row[]> {
-    const sql = 'SELECT place, bytes FROM rows WHERE place >= ? AND place < ? ORDER BY place LIMIT ?'
+    const sql = 'SELECT rowKey, bytes FROM rows WHERE rowKey >= ? AND rowKey < ? ORDER BY rowKey LIMIT ?'
     return attempt(() => this.#connection.prepare(sql).all(from, to, limit) as readonly Row[])
   }
 
   async raise({ name, token }: Fence): Promise<void> {
-    await this.write(new Map([[FENCE + name, utf8(token)]]))
+    await this.write(new Map([[FENCE_ROW + name, utf8(token)]]))
   }
 
   write(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
@@ -140,11 +147,11 @@ class SqliteDatabase implements Database {
       this.#connection.exec('BEGIN IMMEDIATE')
       try {
         const put = this.#connection.prepare('INSERT OR REPLACE INTO rows VALUES (?, ?)')
-        const remove = this.#connection.prepare('DELETE FROM rows WHERE place = ?')
+        const remove = this.#connection.prepare('DELETE FROM rows WHERE rowKey = ?')
         const isValid = fence === undefined || this.#isCurrent(fence)
-        for (const [place, bytes] of isValid ? changes : []) {
-          if (bytes === undefined) remove.run(place)
-          else put.run(place, bytes)
+        for (const [rowKey, bytes] of isValid ? changes : []) {
+          if (bytes === undefined) remove.run(rowKey)
+          else put.run(rowKey, bytes)
         }
         this.#connection.exec('COMMIT')
         return isValid
@@ -156,8 +163,8 @@ class SqliteDatabase implements Database {
   }
 
   #isCurrent({ name, token }: Fence): boolean {
-    const sql = 'SELECT 1 FROM rows WHERE place = ? AND bytes = ?'
-    return this.#connection.prepare(sql).all(FENCE + name, utf8(token)).length > 0
+    const sql = 'SELECT 1 FROM rows WHERE rowKey = ? AND bytes = ?'
+    return this.#connection.prepare(sql).all(FENCE_ROW + name, utf8(token)).length > 0
   }
 
   /** Each lock is an open transaction on a separate file, so it is released when the process exits. */
@@ -170,7 +177,7 @@ class SqliteDatabase implements Database {
         return () => connection.close()
       } catch (problem) {
         if (!signal.aborted && codeOf(problem) === BUSY) {
-          await new Promise((resolve) => setTimeout(resolve, LOCK_RETRY_MS))
+          await sleep(LOCK_RETRY_MS)
           continue
         }
         connection.close()
@@ -199,7 +206,7 @@ async function decodeIdentity(subtle: Subtle, bytes: Uint8Array): Promise<Stored
 
 /** Escapes a name for use as a file name, because file systems may ignore case and forbid many characters. */
 function escapeName(name: string): string {
-  return name.replace(/[^a-z0-9_-]/g, (letter) => `%${letter.charCodeAt(0).toString(16)}`)
+  return name.replace(/[^a-z0-9_-]/g, (character) => `%${character.charCodeAt(0).toString(16)}`)
 }
 
 function unescapeName(name: string): string {
@@ -208,14 +215,4 @@ function unescapeName(name: string): string {
 
 function codeOf(problem: unknown): number {
   return (problem as { errcode?: number } | null)?.errcode ?? 0
-}
-
-async function attempt<Result>(work: () => Result): Promise<Result> {
-  try {
-    return work()
-  } catch (cause) {
-    throw new WaypostError('storage-failed', `the device could not store or read: ${String(cause)}`, {
-      cause,
-    })
-  }
 }

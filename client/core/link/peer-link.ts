@@ -4,7 +4,7 @@
 // A link never changes its endpoint. A reloaded page is a new endpoint, and gets a new link.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
@@ -103,35 +103,25 @@ class Deliveries {
   }
 }
 
-/** The error's `cause` is the receiver's reason. */
+/** The error code and message for each reason why a receiver rejects a message. */
+const REJECTIONS: Record<Rejection, readonly [ErrorCode, string, { hint: string }?]> = {
+  'not-in-room': [
+    'peer-unreachable',
+    'the peer is not in the room with us',
+    { hint: 'It may just have left.' },
+  ],
+  'not-allowed': ['not-allowed', 'the peer rejected the message, because we lack the right to send it'],
+  invalid: ['declined', "the peer rejected the message, because it does not match the channel's schema"],
+  overloaded: [
+    'declined',
+    'the peer rejected the message, because too many messages are waiting for a listener there',
+  ],
+  unwanted: ['declined', 'the peer rejected the message'],
+}
+
 function rejectionError(cause: Rejection): WaypostError {
-  switch (cause) {
-    case 'not-in-room':
-      return new WaypostError('peer-unreachable', 'the peer is not in the room with us', {
-        cause,
-        hint: 'It may just have left.',
-      })
-    case 'not-allowed':
-      return new WaypostError(
-        'not-allowed',
-        'the peer rejected the message, because we lack the right to send it',
-        { cause },
-      )
-    case 'invalid':
-      return new WaypostError(
-        'declined',
-        "the peer rejected the message, because it does not match the channel's schema",
-        { cause },
-      )
-    case 'overloaded':
-      return new WaypostError(
-        'declined',
-        'the peer rejected the message, because too many are already waiting for a listener there',
-        { cause },
-      )
-    case 'unwanted':
-      return new WaypostError('declined', 'the peer rejected the message', { cause })
-  }
+  const [code, problem, options] = REJECTIONS[cause]
+  return new WaypostError(code, problem, { ...options, cause })
 }
 
 /** Reports the outcome of a received message to the transport that delivered it. Only the first outcome counts. */
@@ -219,7 +209,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.secure = options.makeSecure(this.#secureListener())
   }
 
-  // ---- where the tab is ---------------------------------------------------------------------------------------------
+  // ---- rooms and paths ----------------------------------------------------------------------------------------------
 
   get access(): Endpoint['access'] {
     const room = [...this.#rooms.keys()].findLast(({ name }) => !isReservedName(name))

@@ -66,7 +66,7 @@ export class LinkStreams {
         hint: 'Close one first.',
       })
     }
-    const stream = this.#keep(id, label)
+    const stream = this.#add(id, label)
     this.#runner.dispatch({ kind: 'open', stream: id, label })
     return stream
   }
@@ -99,7 +99,7 @@ export class LinkStreams {
     this.#runner.stop()
   }
 
-  #keep(id: number, label: string): PeerStream {
+  #add(id: number, label: string): PeerStream {
     const stream = new PeerStream(id, this.#peer, label, this.#port)
     this.#open.set(id, stream)
     return stream
@@ -119,7 +119,7 @@ export class LinkStreams {
       case 'drop':
         return this.#listener.dropped(effect.reason)
       case 'opened':
-        return this.#listener.opened(this.#keep(effect.stream, effect.label))
+        return this.#listener.opened(this.#add(effect.stream, effect.label))
       case 'accepted':
         return this.#open.get(effect.stream)?.accepted()
       case 'data':

@@ -26,7 +26,7 @@ const SHARED_BYTES = 4_096
 class ByteQueue {
   readonly #pieces = new Queue<Uint8Array<ArrayBuffer>>()
   /** The last piece, while more bytes can be appended to it: its buffer, and the used length. */
-  #growing: { readonly room: Uint8Array<ArrayBuffer>; length: number } | undefined
+  #growing: { readonly buffer: Uint8Array<ArrayBuffer>; length: number } | undefined
 
   get empty(): boolean {
     return this.#pieces.length === 0 && this.#growing === undefined
@@ -34,18 +34,18 @@ class ByteQueue {
 
   push(bytes: Uint8Array<ArrayBuffer>): void {
     if (bytes.length > SMALL_BYTES) {
-      this.#settle()
+      this.#flushLast()
       this.#pieces.push(bytes)
       return
     }
-    if (this.#growing !== undefined && this.#growing.length + bytes.length > SHARED_BYTES) this.#settle()
-    this.#growing ??= { room: new Uint8Array(SHARED_BYTES), length: 0 }
-    this.#growing.room.set(bytes, this.#growing.length)
+    if (this.#growing !== undefined && this.#growing.length + bytes.length > SHARED_BYTES) this.#flushLast()
+    this.#growing ??= { buffer: new Uint8Array(SHARED_BYTES), length: 0 }
+    this.#growing.buffer.set(bytes, this.#growing.length)
     this.#growing.length += bytes.length
   }
 
   shift(): Uint8Array<ArrayBuffer> | undefined {
-    if (this.#pieces.length === 0) this.#settle()
+    if (this.#pieces.length === 0) this.#flushLast()
     return this.#pieces.shift()
   }
 
@@ -54,9 +54,9 @@ class ByteQueue {
     this.#growing = undefined
   }
 
-  #settle(): void {
+  #flushLast(): void {
     if (this.#growing === undefined) return
-    this.#pieces.push(this.#growing.room.slice(0, this.#growing.length))
+    this.#pieces.push(this.#growing.buffer.slice(0, this.#growing.length))
     this.#growing = undefined
   }
 }
@@ -81,11 +81,6 @@ export interface StreamPort {
   over(stream: PeerStream): void
 }
 
-interface Waiting {
-  resolve(): void
-  reject(error: unknown): void
-}
-
 export class PeerStream implements WaypostStream {
   readonly id: number
   readonly peer: PeerId
@@ -103,16 +98,16 @@ export class PeerStream implements WaypostStream {
   readonly #port: StreamPort
   readonly #received = new ByteQueue()
   /** True while a reader waits for data. */
-  #wanted = false
+  #isReading = false
   #reader!: ReadableStreamDefaultController<Uint8Array<ArrayBuffer>>
   #writer!: WritableStreamDefaultController
   /** A write that is waiting for buffer space, or a close that is waiting for confirmation. */
-  #waiting: Waiting | undefined
+  #waiting: PromiseWithResolvers<void> | undefined
   #receiving: 'open' | 'ended' | 'over' | 'failed' = 'open'
   #sending: 'open' | 'over' = 'open'
   #error: WaypostError | undefined
   #isAccepted = false
-  #accepting: Waiting | undefined
+  #accepting: PromiseWithResolvers<void> | undefined
 
   constructor(id: number, peer: PeerId, label: string, port: StreamPort) {
     this.id = id
@@ -192,10 +187,8 @@ export class PeerStream implements WaypostStream {
   async untilAccepted(): Promise<void> {
     if (this.#isAccepted) return
     if (this.#error !== undefined) throw this.#error
-    const accepting = new Promise<void>((resolve, reject) => {
-      this.#accepting = { resolve, reject }
-    })
-    await this.watch(accepting, 'the peer did not answer')
+    this.#accepting = Promise.withResolvers()
+    await this.watch(this.#accepting.promise, 'the peer did not answer')
   }
 
   /** Accepts the stream, which guarantees to the peer that the application will receive it. */
@@ -237,7 +230,7 @@ export class PeerStream implements WaypostStream {
 
   data(bytes: Uint8Array<ArrayBuffer>): void {
     if (this.#receiving !== 'open') return
-    if (this.#wanted) this.#hand(bytes)
+    if (this.#isReading) this.#enqueue(bytes)
     else this.#received.push(bytes)
   }
 
@@ -280,13 +273,13 @@ export class PeerStream implements WaypostStream {
 
   #pull(): void {
     const bytes = this.#received.shift()
-    if (bytes === undefined) this.#wanted = true
-    else this.#hand(bytes)
+    if (bytes === undefined) this.#isReading = true
+    else this.#enqueue(bytes)
     this.#closeIfRead()
   }
 
-  #hand(bytes: Uint8Array<ArrayBuffer>): void {
-    this.#wanted = false
+  #enqueue(bytes: Uint8Array<ArrayBuffer>): void {
+    this.#isReading = false
     const { length } = bytes // Read the length first, because the reader may transfer the buffer.
     this.#reader.enqueue(bytes)
     this.#port.dispatch({ kind: 'read', stream: this.id, bytes: length })
@@ -339,10 +332,9 @@ export class PeerStream implements WaypostStream {
   }
 
   #wait(problem: string): Promise<void> {
-    const waiting = new Promise<void>((resolve, reject) => {
-      this.#waiting = { resolve, reject }
-    })
-    return this.hasWriteTimeout ? this.watch(waiting, problem) : waiting
+    this.#waiting = Promise.withResolvers()
+    const { promise } = this.#waiting
+    return this.hasWriteTimeout ? this.watch(promise, problem) : promise
   }
 
   #abort(code: number): void {

@@ -30,7 +30,7 @@ export interface IceSource {
   readonly custom: readonly IceServer[] | undefined
 }
 
-interface Held {
+interface Credentials {
   readonly servers: readonly IceServer[]
   readonly turnServers: readonly TurnServer[]
   readonly untilMs: number
@@ -47,13 +47,13 @@ export function checkedIceServers(servers: unknown): readonly IceServer[] {
 export class IceServers {
   readonly #source: IceSource
   readonly #connections = new Set<() => void>()
-  #held: Held | undefined
+  #credentials: Credentials | undefined
   /** When to request new credentials. */
-  #askAtMs = 0
-  #asking: Promise<void> | undefined
+  #requestAtMs = 0
+  #pending: Promise<void> | undefined
   #alarm: Alarm | undefined
   #stopWatching: (() => void) | undefined
-  #given = 0
+  #successes = 0
   #failures = 0
   /** Number of failures since the last success. */
   #failedInARow = 0
@@ -65,7 +65,12 @@ export class IceServers {
   /** The servers that are known now. */
   get now(): readonly IceServer[] {
     const { custom, edges } = this.#source
-    return custom ?? (this.#good ? this.#held?.servers : undefined) ?? edges.current.info?.iceServers ?? []
+    return (
+      custom ??
+      (this.#isValid ? this.#credentials?.servers : undefined) ??
+      edges.current.info?.iceServers ??
+      []
+    )
   }
 
   /**
@@ -74,7 +79,7 @@ export class IceServers {
    */
   forLinks(turnHost?: string): readonly IceServer[] {
     const stun = this.#source.edges.current.info?.iceServers ?? []
-    if (this.#wanted && !this.hasTurnForLinks) return stun
+    if (this.#usesEdgeTurn && !this.hasTurnForLinks) return stun
     const chosen = this.turnServers.find(({ host }) => host === turnHost)
     return chosen === undefined ? this.now : [...stun, chosen.server]
   }
@@ -84,7 +89,7 @@ export class IceServers {
   }
 
   get hasTurnForLinks(): boolean {
-    return this.#wanted && this.prices.turnCents <= this.prices.centsMax
+    return this.#usesEdgeTurn && this.prices.turnCents <= this.prices.centsMax
   }
 
   get prices(): PathInfo {
@@ -93,17 +98,19 @@ export class IceServers {
 
   /** The TURN servers that two peers can choose from. */
   get turnServers(): readonly TurnServer[] {
-    return (this.#good ? this.#held?.turnServers : undefined) ?? []
+    return (this.#isValid ? this.#credentials?.turnServers : undefined) ?? []
   }
 
   /** Undefined if this client never requests credentials. */
   get status(): TurnStatus | undefined {
-    if (!this.#wanted) return undefined
+    if (!this.#usesEdgeTurn) return undefined
     const failed = this.#failedInARow > 0 ? 'failed' : 'idle'
     return {
-      state: this.#good ? 'held' : this.#asking === undefined ? failed : 'asking',
-      expiresInMs: this.#good ? Math.max(0, (this.#held?.untilMs ?? 0) - leaseClockMs()) : undefined,
-      given: this.#given,
+      state: this.#isValid ? 'valid' : this.#pending === undefined ? failed : 'requesting',
+      expiresInMs: this.#isValid
+        ? Math.max(0, (this.#credentials?.untilMs ?? 0) - leaseClockMs())
+        : undefined,
+      successes: this.#successes,
       failures: this.#failures,
     }
   }
@@ -116,10 +123,10 @@ export class IceServers {
     const { custom, edges } = this.#source
     if (custom !== undefined) return undefined
     if (edges.current.info === undefined)
-      return this.#awaited(this.requestEdgeInfo().then(() => edges.current.info && this.ready(purpose)))
-    if (!(purpose === 'link' ? this.hasTurnForLinks : this.#wanted)) return undefined
-    if (leaseClockMs() >= this.#askAtMs) this.#ask()
-    return this.#good || this.#asking === undefined ? undefined : this.#awaited(this.#asking)
+      return this.#withTimeout(this.requestEdgeInfo().then(() => edges.current.info && this.ready(purpose)))
+    if (!(purpose === 'link' ? this.hasTurnForLinks : this.#usesEdgeTurn)) return undefined
+    if (leaseClockMs() >= this.#requestAtMs) this.#request()
+    return this.#isValid || this.#pending === undefined ? undefined : this.#withTimeout(this.#pending)
   }
 
   /** Asks the edge for its ICE servers. Called when a link is created, so that they are known by the time it connects directly. */
@@ -128,7 +135,7 @@ export class IceServers {
     if (custom === undefined) await edges.current.fetchInfo().catch(() => {}) // `edge.problem` records the error.
   }
 
-  #awaited(answer: Promise<void>): Promise<void> {
+  #withTimeout(answer: Promise<void>): Promise<void> {
     return withDeadline(answer, TURN_AWAITED_MS, () => {})
   }
 
@@ -147,18 +154,18 @@ export class IceServers {
     }
   }
 
-  get #wanted(): boolean {
+  get #usesEdgeTurn(): boolean {
     return this.#source.custom === undefined && this.#source.edges.current.info?.turn === true
   }
 
-  get #good(): boolean {
-    return this.#held !== undefined && leaseClockMs() < this.#held.untilMs
+  get #isValid(): boolean {
+    return this.#credentials !== undefined && leaseClockMs() < this.#credentials.untilMs
   }
 
   #networkChanged(): void {
     if (this.#failedInARow === 0) return
     this.#failedInARow = 1
-    this.#askAtMs = 0
+    this.#requestAtMs = 0
     this.#schedule()
   }
 
@@ -166,19 +173,22 @@ export class IceServers {
   #schedule(): void {
     this.#alarm?.cancel()
     this.#alarm = undefined
-    if (this.#connections.size === 0 || this.#asking !== undefined) return
-    if ((this.#held === undefined && this.#failedInARow === 0) || this.#askAtMs === Number.POSITIVE_INFINITY)
+    if (this.#connections.size === 0 || this.#pending !== undefined) return
+    if (
+      (this.#credentials === undefined && this.#failedInARow === 0) ||
+      this.#requestAtMs === Number.POSITIVE_INFINITY
+    )
       return
-    this.#alarm = setLeaseAlarm(this.#askAtMs, () => {
+    this.#alarm = setLeaseAlarm(this.#requestAtMs, () => {
       this.#alarm = undefined
-      this.#ask()
+      this.#request()
     })
   }
 
-  #ask(): void {
-    if (this.#asking !== undefined || !this.#wanted) return
-    this.#asking = this.#fetch().then((after) => {
-      this.#asking = undefined
+  #request(): void {
+    if (this.#pending !== undefined || !this.#usesEdgeTurn) return
+    this.#pending = this.#fetch().then((after) => {
+      this.#pending = undefined
       this.#schedule()
       if (after === 'renewed') for (const renewed of [...this.#connections]) renewed()
     })
@@ -191,7 +201,7 @@ export class IceServers {
       const request = { withPass: true, isBackground: true, cache: 'no-store', signal } as const
       const response = await fetchFromEdge(this.#source.edges.current, 'v1/turn', request)
       const body = (await response.json()) as Record<string, unknown> | null
-      if (response.ok && this.#take(body)) return 'renewed'
+      if (response.ok && this.#store(body)) return 'renewed'
       retryAfterMs = Math.min(edgeErrorOf(body).retryAfterMs, TURN_FAILED_RETRY_MAX_MS)
     } catch (error) {
       this.#source.edges.client.failures.reporter('requesting TURN credentials')(error)
@@ -203,7 +213,7 @@ export class IceServers {
       TURN_FAILED_RETRY_MAX_MS,
       Math.random,
     )
-    this.#askAtMs = leaseClockMs() + Math.max(retryAfterMs, delayMs)
+    this.#requestAtMs = leaseClockMs() + Math.max(retryAfterMs, delayMs)
     return 'failed'
   }
 
@@ -211,18 +221,18 @@ export class IceServers {
    * Stores credentials. Their expiry is computed from their lifetime rather than from a timestamp, because our clock may differ from the
    * edge's.
    */
-  #take(body: Record<string, unknown> | null): boolean {
+  #store(body: Record<string, unknown> | null): boolean {
     const servers = parseIceServers(body?.iceServers)
     const lifetimeMs = body?.lifetimeMs ?? Number.POSITIVE_INFINITY
     if (servers === undefined || typeof lifetimeMs !== 'number' || !(lifetimeMs > 0)) return false
     const share = TURN_RENEW_AT + (Math.random() * 2 - 1) * TURN_RENEW_SPREAD
-    this.#held = {
+    this.#credentials = {
       servers,
       turnServers: parseTurnServers(body?.turnServers),
       untilMs: leaseClockMs() + lifetimeMs,
     }
-    this.#askAtMs = leaseClockMs() + lifetimeMs * share
-    this.#given++
+    this.#requestAtMs = leaseClockMs() + lifetimeMs * share
+    this.#successes++
     this.#failedInARow = 0
     return true
   }

@@ -24,9 +24,9 @@ import type { IceServers } from './ice-servers.ts'
 export function stunUrls(servers: readonly IceServer[]): string[] {
   const found = new Set<string>()
   for (const url of servers.flatMap(({ urls }) => urls)) {
-    const [, scheme, place, transport] = /^(stun|turn):([^?]+)(?:\?transport=(\w+))?$/.exec(url) ?? []
-    if (scheme !== undefined && place !== undefined && transport !== 'tcp')
-      found.add(`stun:${/:\d+$/.test(place) ? place : `${place}:3478`}`)
+    const [, scheme, host, transport] = /^(stun|turn):([^?]+)(?:\?transport=(\w+))?$/.exec(url) ?? []
+    if (scheme !== undefined && host !== undefined && transport !== 'tcp')
+      found.add(`stun:${/:\d+$/.test(host) ? host : `${host}:3478`}`)
   }
   return [...found]
 }

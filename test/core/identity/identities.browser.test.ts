@@ -230,7 +230,7 @@ describe('an identity in IndexedDB', () => {
           reading.onsuccess = () => {
             const stored = reading.result
             if (how === 'a bit') stored.sealed[20] ^= 1
-            store.put(how === 'a bit' ? stored : { place: '~identity' }).onsuccess = () => resolve()
+            store.put(how === 'a bit' ? stored : { rowKey: '~identity' }).onsuccess = () => resolve()
           }
         })
         database.close()

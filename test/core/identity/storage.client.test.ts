@@ -47,9 +47,9 @@ describe('storage in SQLite', () => {
       changesOf({ a: bytesOf(1, 9), b: bytesOf(2, 9), c: bytesOf(3, 9), d: bytesOf(4, 9) }),
     )
     await first.release()
-    const entries = "FROM rows WHERE place < '~' ORDER BY place"
-    changeFile(`UPDATE rows SET bytes = (SELECT bytes ${entries} LIMIT 1) WHERE place = (SELECT place ${entries} LIMIT 1, 1);
-      UPDATE rows SET bytes = x'00' WHERE place = (SELECT place ${entries} LIMIT 2, 1);
+    const entries = "FROM rows WHERE rowKey < '~' ORDER BY rowKey"
+    changeFile(`UPDATE rows SET bytes = (SELECT bytes ${entries} LIMIT 1) WHERE rowKey = (SELECT rowKey ${entries} LIMIT 1, 1);
+      UPDATE rows SET bytes = x'00' WHERE rowKey = (SELECT rowKey ${entries} LIMIT 2, 1);
       INSERT INTO rows VALUES ('1nonsense', x'0102')`)
     const { storage, release } = await open()
     expect(await storage.list('')).toHaveLength(2)

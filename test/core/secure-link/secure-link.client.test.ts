@@ -5,8 +5,10 @@ import type { Path } from '../../../client/core/base/path.ts'
 import {
   OPENING_BYTES_MAX,
   OPENING_OVERHEAD_BYTES,
+  REKEY_MS,
 } from '../../../protocol/core/session/key-exchange/limits.ts'
 import { EpochKeys } from '../../../protocol/core/session/records/epoch.ts'
+import { KeyUpdater } from '../../../protocol/core/session/records/key-update.ts'
 import { OLD_EPOCH_MS } from '../../../protocol/core/session/records/receiver.ts'
 import { STEP_MS } from '../../../protocol/core/session/records/sender.ts'
 import { type End, frame, meet, securePair } from './secure-link-pair.ts'
@@ -48,6 +50,21 @@ describe('link encryption', () => {
     await expect.poll(() => bob.drops.length).toBe(fit + 100)
     alice.link.transmit('relay', 'control', [frame('after all')])
     await expect.poll(() => bob.frames).toEqual(['after all'])
+  })
+
+  it('updates its keys after the code for that has failed to load once', async () => {
+    const path = '../../../client/core/link/later-keys.ts'
+    vi.useFakeTimers({ toFake: ['performance'] })
+    const { alice } = await connected()
+    const offers = vi.spyOn(KeyUpdater.prototype, 'offerIfDue')
+    vi.doMock(path, () => Promise.reject(new TypeError('Failed to fetch dynamically imported module')))
+    vi.advanceTimersByTime(REKEY_MS)
+    alice.link.transmit('relay', 'control', [frame('one')])
+    await expect.poll(() => alice.drops).toContain('stale')
+    vi.doUnmock(path)
+    vi.advanceTimersByTime(REKEY_MS)
+    alice.link.transmit('relay', 'control', [frame('two')])
+    await expect.poll(() => offers).toHaveBeenCalled()
   })
 
   it('erases old keys on time, even if no more records arrive', async () => {

@@ -107,7 +107,7 @@ describe('TURN credentials', () => {
     expect(ice.now).toEqual(turnServers(1))
     expect(asked).toEqual([{ url: '/v1/turn?network=demo', pass: 'Bearer a-pass', atMs: expect.any(Number) }])
     expect(ice.ready()).toBeUndefined()
-    expect(ice.status).toMatchObject({ state: 'held', given: 1, failures: 0 })
+    expect(ice.status).toMatchObject({ state: 'valid', successes: 1, failures: 0 })
     expect(ice.status?.expiresInMs).toBeGreaterThan(3_590_000)
   })
 
@@ -197,13 +197,13 @@ describe('TURN credentials', () => {
     const ice = servers()
     const told = connection(ice)
     await ice.ready()
-    expect(ice.status).toMatchObject({ state: 'failed', given: 0, failures: 1, expiresInMs: undefined })
+    expect(ice.status).toMatchObject({ state: 'failed', successes: 0, failures: 1, expiresInMs: undefined })
     expect([ice.now, told.renewals]).toEqual([STUN, 0])
     // A connection does not wait again right after a failure.
     expect(ice.ready()).toBeUndefined()
     answer = gives(3_600_000)
     await expect.poll(() => told.renewals).toBe(1)
-    expect(ice.status).toMatchObject({ state: 'held', given: 1, failures: 1 })
+    expect(ice.status).toMatchObject({ state: 'valid', successes: 1, failures: 1 })
     const [first, second] = asked.map(({ atMs }) => atMs) as [number, number]
     expect(second - first).toBeGreaterThanOrEqual(950)
   })
@@ -218,7 +218,7 @@ describe('TURN credentials', () => {
     const beforeMs = Date.now()
     await ice.ready()
     expect(Date.now() - beforeMs).toBeGreaterThanOrEqual(TURN_AWAITED_MS - 20)
-    expect([ice.now, ice.status?.state]).toEqual([STUN, 'asking'])
+    expect([ice.now, ice.status?.state]).toEqual([STUN, 'requesting'])
     give()
     await expect.poll(() => told.renewals).toBe(1)
     expect(ice.now).toEqual(turnServers(1))

@@ -143,7 +143,7 @@ describe.skipIf(lacking !== '')(`with a real TURN server${lacking}`, () => {
         async () => {
           for (const user of await turn.endExpired()) ended.add(user)
           return Math.min(
-            ...(await Promise.all([alice.report(), bob.report()])).map((s) => s.turn?.given ?? 0),
+            ...(await Promise.all([alice.report(), bob.report()])).map((s) => s.turn?.successes ?? 0),
           )
         },
         { timeout: 60_000, interval: 100 },
@@ -158,7 +158,7 @@ describe.skipIf(lacking !== '')(`with a real TURN server${lacking}`, () => {
     await bob.reaches(alice, 'direct')
     expect(silenceMs).toBeLessThan(SILENCE_MS_MAX)
     const { turn: held } = await alice.report()
-    expect(held).toMatchObject({ state: 'held', failures: 0 })
+    expect(held).toMatchObject({ state: 'valid', failures: 0 })
     expect(held?.expiresInMs).toBeGreaterThan(0)
   })
 
@@ -259,7 +259,7 @@ describe('without TURN', () => {
       .poll(async () => (await alice.report()).turn?.failures, { timeout: 30_000 })
       .toBeGreaterThanOrEqual(2)
     const { turn } = await alice.report()
-    expect(turn).toMatchObject({ given: 0, expiresInMs: undefined })
+    expect(turn).toMatchObject({ successes: 0, expiresInMs: undefined })
     expect(await bob.sends('still', { to: alice })).toBe('relay')
   })
 })
