@@ -152,7 +152,7 @@ async function runSync(
     const document = await documents.connect(access, replica, { timeoutMs })
     const isDone = () => document.problem !== undefined || (document.synced && document.saved === 'edge')
     await document.until('sync', isDone, { timeoutMs }).finally(() => document.close())
-  } catch {
-    // The next background sync tries again.
+  } catch (error) {
+    documents.host.reportFailure('syncing in the background')(error) // The next background sync tries again.
   }
 }

@@ -67,6 +67,6 @@ export async function seedOfPassword(host: FeatureHost, name: string, password: 
   const stored = await storage.get(key)
   if (stored !== undefined) return stored
   const seed = await passwordSeed(crypto.subtle as unknown as Subtle, network, name, password)
-  storage.commit(new Map([[key, seed]])).catch(() => {}) // The stored seed is only a cache.
+  storage.commit(new Map([[key, seed]])).catch(host.reportFailure('caching the key of a password'))
   return seed
 }

@@ -117,7 +117,7 @@ export class OpenDocuments {
     rows.set(`${FOLDERS.opened}${idText}/${Math.floor(note.openedAtMs / DAY_MS)}`, encodeCbor([note], 'note'))
     if (note.seed) rows.set(FOLDERS.seed + idText, note.seed)
     // The document's own log reports `storage-failed`, and the next opening or closing writes the note again.
-    this.host.storage.commit(rows).catch(() => {})
+    this.host.storage.commit(rows).catch(this.host.reportFailure('listing a document'))
   }
 
   /** Loads a replica from storage without connecting it. */

@@ -110,9 +110,9 @@ export class PeerLinks {
         ),
       )
       // The module failed to load. Updates still go through the edge, and the next change retries the import.
-      .catch(() => {
+      .catch((error) => {
         this.#leaveRoom = undefined
-        return undefined
+        return this.#host.reportFailure("joining the members' room")(error)
       })
   }
 

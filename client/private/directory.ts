@@ -68,7 +68,9 @@ export class Directory {
       })
     directory.every(POLL_TICKS, () => directory.#read(), POLL_TICKS)
     // Monotonic time may have stood still during a sleep. If this read fails, the next poll corrects the clock.
-    const stopWatching = watchClock(() => void directory.#read().catch(() => {}))
+    const stopWatching = watchClock(
+      () => void directory.#read().catch(host.reportFailure('reading the directory')),
+    )
     if (closed.aborted) stopWatching()
     else closed.addEventListener('abort', stopWatching)
     return directory

@@ -122,7 +122,9 @@ export class RunningHop {
       }
       case 'put':
         // A failure can be ignored, because the sender tries another hop if the directory does not list its envelope as stored.
-        return void requestEdge(host, `mailboxes/${effect.mailbox}`, closed, effect.put).catch(() => {})
+        return void requestEdge(host, `mailboxes/${effect.mailbox}`, closed, effect.put).catch(
+          host.reportFailure('storing an envelope'),
+        )
       case 'drop':
         return host.dropped(effect.reason)
     }

@@ -110,7 +110,7 @@ export class Inbox {
       const body = await this.open(fromBase64url(envelope) ?? new Uint8Array())
       Promise.resolve(body && this.receive(body, 'mailbox')).then(
         () => this.#handled.push(id),
-        () => {}, // The envelope stays in the mailbox, so the next session reads it again.
+        host.reportFailure('receiving an envelope'), // The envelope stays in the mailbox, so the next session reads it again.
       )
     }
   }

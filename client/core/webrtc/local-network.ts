@@ -173,11 +173,12 @@ export class LocalNetwork {
 
   async #probe() {
     const edge = this.#edges.current
-    const { failures } = edge.client
     const isOutdated = this.#maySkip && (this.#hasMoved || this.nat !== undefined)
     const [nat, info] = await Promise.all([
       gather(this.#servers.forLinks()).then(natOf, () => 'unknown' as const),
-      isOutdated ? requestEdgeInfo(edge).catch(failures.reporter('locating this client')) : edge.info,
+      isOutdated
+        ? requestEdgeInfo(edge).catch(edge.client.failures.reporter('locating this client'))
+        : edge.info,
     ])
     return { nat, info }
   }
