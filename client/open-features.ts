@@ -3,7 +3,7 @@
 import type { Waypost } from './core/api.ts'
 import * as features from './features.ts'
 
-/** Opens all features at once, except those in `opened`. A feature that fails does not stop the others, and the call rejects with its error. */
+/** Opens all features that are not yet in `opened`. If one fails, the others still open, and the call then rejects with that error. */
 export async function openFeatures(waypost: Waypost, opened: Set<unknown>): Promise<void> {
   const missing = Object.values<(waypost: Waypost) => unknown>(features).filter((open) => !opened.has(open))
   const results = await Promise.allSettled(

@@ -7,19 +7,19 @@ import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 
 export type { ErrorCode, Priority, WaypostError }
 
-/** A client's public id. It is the hash of a key, so no other client can use it. */
+/** A client's public id. It is the hash of the client's public key, so no other client can claim it. */
 export type PeerId = string
 
-/** How a message travelled: straight to the peer, through the edge, or into the peer's mailbox. */
+/** How a message travelled: directly to the peer, through the edge, or into the peer's mailbox. */
 export type Via = 'direct' | 'relay' | 'mailbox'
 
 export type Fields = Record<string, unknown>
 
 /** Options that every long-running call accepts. */
 export interface CallOptions {
-  /** Reject with `timeout` after this many milliseconds. */
+  /** Maximum time to wait, in milliseconds. After that, the call rejects with `timeout`. */
   readonly timeoutMs?: number
-  /** Reject with `aborted` when the signal fires. */
+  /** Cancels the call, which then rejects with `aborted`. */
   readonly signal?: AbortSignal
 }
 
@@ -38,14 +38,17 @@ export interface ConnectOptions extends CallOptions {
    * NETWORKS setting.
    */
   readonly network?: string
-  /** Names a persistent identity, which keeps its id across reloads and is shared by all tabs on this device. Default: a new id each time. */
+  /**
+   * Names a persistent identity, which keeps its id across reloads and is shared by all tabs on this device. By default, each client gets a
+   * new id.
+   */
   readonly identity?: string | { readonly name: string; readonly passphrase: string }
   /**
    * Returns a token from your server, for a closed edge. The client calls it for each new socket, and when a token has expired. `room` is
    * undefined for mail, documents, the DHT and TURN credentials.
    *
    * Return the token, or the `Response` whose body is the token. If the function throws, hangs or returns an error status, the client tries
-   * again with backoff. To refuse the user for good, return a response with status 401 or 403, or throw a `WaypostError` with the code
+   * again with backoff. To refuse the user permanently, return a response with status 401 or 403, or throw a `WaypostError` with the code
    * `not-allowed`.
    *
    * @example
@@ -109,7 +112,7 @@ export interface Status {
   readonly online: boolean
   /** Address of the edge in use. */
   readonly edge: string
-  /** `http` while the network blocks WebSockets. The client detects that and switches by itself. */
+  /** How the client talks to the edge. It switches to `http` automatically while the network blocks WebSockets. */
   readonly transport: 'websocket' | 'http'
   /** The type of NAT that this device is behind. It is measured during the first attempt at a direct connection. */
   readonly nat: 'open' | 'cone' | 'symmetric' | 'udp-blocked' | 'unknown' | undefined
@@ -122,7 +125,7 @@ export interface Status {
     /** The reason why messages to this peer go through the relay. */
     readonly notDirect?: string
   }[]
-  /** Everything a bug report needs. Its fields may change. */
+  /** Diagnostic details to include in a bug report. Their format may change between versions. */
   readonly report: object
 }
 
@@ -172,7 +175,7 @@ export interface JoinOptions<Presence> extends CallOptions {
 export interface Room<Presence extends object = Fields> extends Closable {
   readonly name: string
   readonly state: RoomState
-  /** Everyone else in the room. The array is replaced after each change. */
+  /** All other peers in the room. Each change produces a new array. */
   readonly peers: readonly Peer<Presence>[]
   /** Our presence, which all other peers see. Each field is optional, because a peer may not have set it yet. */
   readonly presence: Partial<Presence>
@@ -229,10 +232,13 @@ export interface RoomEvents<Presence extends object> {
   state(state: RoomState, error?: WaypostError): void
 }
 
-/** A peer that can receive messages. Its id is verified with its key. */
+/** A peer that can receive messages. The peer has proved that it owns the key behind its id. */
 export interface Contact {
   readonly id: PeerId
-  /** Set by your server, in the peer's token or by `authorize`. The peer cannot choose it. Mail from a mailbox has no user. */
+  /**
+   * Set by your server, in the peer's token or by `authorize`. The peer cannot choose it. It is undefined for messages that arrive through
+   * a mailbox.
+   */
   readonly userId?: string | undefined
   /** Set by your server, in the same way as `userId`. */
   readonly claims?: Readonly<Fields> | undefined
@@ -260,7 +266,7 @@ export type To = Contact | PeerId
 export interface SendOptions extends CallOptions {
   /** Decides which of the waiting messages is sent first. Default: 'normal'. */
   readonly priority?: Priority
-  /** If false, the message is never queued and may be lost. Use this for data that is soon out of date, such as positions. */
+  /** If false, the message is not retransmitted and may be lost. Use this for data that is soon out of date, such as positions. */
   readonly reliable?: boolean
 }
 

@@ -75,7 +75,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   readonly connections = new Set<RoomConnection>()
   readonly drops = new DropCounts()
   readonly streamHandlers = new Map<string, StreamHandler>()
-  /** Undefined until the first stream. */
+  /** Undefined until either side opens the first stream. */
   streams: Streams | undefined
   /** Undefined until the first feature is open. */
   features: ClientFeatures | undefined
@@ -109,7 +109,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     ]
     parts.edges.events.add('moved', () => this.#networkChanged('moved'))
     parts.edges.events.add('online', this.#statusChanged)
-    parts.edges.events.add('outage', () => void this.loadFeatures()) // A feature may know other edges.
+    parts.edges.events.add('outage', () => void this.loadFeatures()) // A feature may know of other edges to fail over to.
     const close = () => this.#close()
     this.api = {
       id: parts.identity.id,
@@ -217,7 +217,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
       this.dropped('wrong-room')
       return handling.refuse('not-in-room')
     }
-    // A link that is hidden from the application is used only by features, but its endpoint may be about to join one of our rooms.
+    // So far only features use this link, but its endpoint may be about to join one of the application's rooms.
     if (!from.isVisible)
       return this.features
         ? this.features.hold(from, bytes, via, handling)
@@ -274,7 +274,10 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
 
   // ---- channels of the client ------------------------------------------------------------------------------------------
 
-  /** Sends to the endpoint in `to` if it is connected. Otherwise the message is addressed to the peer as a whole. */
+  /**
+   * Sends a message on one of the client's own channels: to the endpoint in `to` if it is connected, and otherwise to any endpoint of that
+   * peer.
+   */
   async send(
     bytes: Uint8Array,
     { to, ...options }: OwnerSendOptions,
@@ -371,7 +374,9 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     this.streams?.linkEnded(link)
   }
 
-  /** `moved` means that the client has switched edges. Rooms then reconnect to the new edge, but direct links are unaffected. */
+  /**
+   * `moved` means that the client has switched edges. The client then rejoins its rooms at the new edge, but keeps its direct connections.
+   */
   #networkChanged(kind: 'networkChanged' | 'moved'): void {
     for (const connection of this.connections) connection.dispatch({ kind })
     if (kind === 'networkChanged') this.links.networkChanged()
@@ -379,7 +384,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
 
   // ---- closing -------------------------------------------------------------------------------------------------------
 
-  /** Leaves all rooms once our last messages have arrived, or after a second. */
+  /** Closes the client. It waits up to a second for our last messages to be delivered before it leaves each room. */
   async #close(): Promise<void> {
     if (this.#isClosed) return
     this.#isClosed = true
@@ -441,7 +446,7 @@ function reportOf({ parts, links, rooms, streams, features, drops }: WaypostClie
   }
 }
 
-/** True for a message or a request outside any room. A reply has a number in place of the channel's name. */
+/** True for a message or a request outside any room. Replies do not count; they carry a request number instead of a channel name. */
 function isForClientChannel({ room, values }: ReceivedMessage): boolean {
   return room === '' && typeof values[0] === 'string'
 }

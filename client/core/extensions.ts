@@ -7,7 +7,7 @@ import type { Endpoint, FeatureStatus, PeerId } from './base/types.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
 import type { DirectExtensions } from './webrtc/direct-path.ts'
 
-/** Only one feature of a client may supply each of these. */
+/** The extension points of the core. In each client, only one feature may use a given extension point. */
 export interface Extensions extends DirectExtensions {
   /** Takes over the reliable messages of the client's own channels, which otherwise travel only over links. */
   readonly messageRouter?: MessageRouter
@@ -27,11 +27,13 @@ export interface MessageRouter {
   install(port: RouterPort): void
   /** Number of undelivered messages that no call of `send()` is waiting for. `status().unsent` includes it. */
   readonly unsent: number
-  /** Sends a message that is addressed to a peer, and not to one of its endpoints. The application's `send()` settles with the result. */
+  /**
+   * Sends a message that is addressed to a peer rather than to one particular endpoint. The application's `send()` settles with the result.
+   */
   send(message: RoutedMessage): Promise<Via>
   /** Inspects a message that arrived over a link. The router either calls `deliver`, or settles the message's `handling` itself. */
   receive(message: LinkedMessage, deliver: (handling: Handling) => void): void
-  /** The peer has left, so its link will deliver nothing for now. */
+  /** Called when a peer has left or become unreachable, so that its link cannot deliver messages for now. */
   peerLeft(peer: PeerId): void
 }
 
@@ -51,7 +53,7 @@ export interface RoutedMessage {
   readonly id: Uint8Array
   readonly data: Uint8Array
   readonly options: MailOptions
-  /** Undefined if no link leads to the peer. */
+  /** Undefined if the client has no link to the peer. */
   readonly link: MessageLink | undefined
 }
 

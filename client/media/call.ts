@@ -1,5 +1,5 @@
-// Audio and video between two endpoints. A call uses its own RTCPeerConnection, which the endpoints negotiate over their link. The link is
-// encrypted, so no third party can join.
+// Audio and video between two endpoints. A call uses its own RTCPeerConnection, which the endpoints negotiate over their link. That link is
+// encrypted and authenticated, so no third party can intercept the call.
 //
 // Both sides may change their streams at any time. If two offers collide, the polite side rolls back its own (W3C WebRTC, "perfect
 // negotiation").
@@ -7,7 +7,7 @@
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { type Endpoint, type FeatureHost, type RoomAccess, withCurrentRole } from '../core/index.ts'
 
-/** The total video bitrate for all receivers of a stream. Most connections can upload twice as much. */
+/** The total video bitrate for all receivers of a stream. Most internet connections can upload twice this rate. */
 const VIDEO_BITS_PER_SECOND = 3_000_000
 /** Video is unusable below this rate. */
 const VIDEO_BITS_MIN = 150_000
@@ -89,8 +89,8 @@ export class Call {
   }
 
   /**
-   * In Chromium 156, a connection sometimes stays `new` forever after its first offer was rolled back (2026-12-25). So we answer with a
-   * fresh connection.
+   * In Chromium 156, a connection sometimes stays `new` forever after its first offer was rolled back (2026-12-25). We therefore replace
+   * the connection instead of rolling back.
    */
   #replace(old: RTCPeerConnection): RTCPeerConnection {
     const pc = this.#create(old.getConfiguration())
@@ -223,7 +223,7 @@ export class Call {
     return room?.members.some(({ connectionId }) => connectionId === this.#endpoint.connectionId) === true
   }
 
-  /** Looks for a new path, because the network changed or the path is lost. */
+  /** Restarts ICE to find a new path, unless the call is still connected. */
   reconnect(): void {
     this.#do(async (pc) => {
       // Leave a working path alone. After an ICE restart on one, Firefox ESR 153 sometimes received nothing more from Chromium (2026-12-25).
@@ -269,5 +269,5 @@ async function scaleVideo(sender: RTCRtpSender, receivers: number): Promise<void
   if (encoding === undefined) return // Firefox has no encodings before the first offer.
   encoding.maxBitrate = Math.max(VIDEO_BITS_MIN, VIDEO_BITS_PER_SECOND / receivers)
   encoding.scaleResolutionDownBy = Math.sqrt(Math.max(1, receivers))
-  await sender.setParameters(parameters).catch(() => {}) // This fails while an offer is under way. The next change sets the parameters again.
+  await sender.setParameters(parameters).catch(() => {}) // This fails during a negotiation. The parameters are set again when the streams or receivers next change.
 }

@@ -69,7 +69,7 @@ interface PendingAlarm extends Alarm {
 const pending = new Set<PendingAlarm>()
 let isWatching = false
 
-/** Calls `ring` when `nowMs` reaches `atMs`. Unlike a plain timer, it is not slowed down in a hidden page. */
+/** Calls `ring` when `nowMs` reaches `atMs`. Unlike a plain timer, it fires within about a second even in a hidden page. */
 export function setAlarm(atMs: number, ring: () => void): Alarm {
   const cancel = () => {
     clearTimeout(timer)
@@ -111,7 +111,7 @@ function tickIfHidden(): void {
     }
     ticker.onerror = (event) => event.preventDefault()
   } catch {
-    // The page's content security policy forbids Workers, so the throttled timers are all we have.
+    // The page's content security policy forbids Workers, so we have to rely on the throttled timers.
   }
 }
 
@@ -143,7 +143,7 @@ export function setLeaseAlarm(atMs: number, ring: () => void): Alarm {
 
 /** How often the clocks are compared. This is also the maximum delay before a wake-up is detected. */
 const CLOCK_CHECK_MS = 2_000
-/** A longer gap between two checks means that we were suspended. A shorter one may only be a busy event loop. */
+/** If two clock checks are at least this far apart, the page or process was suspended. A busy event loop can cause shorter gaps. */
 const SUSPENDED_MS = 15_000
 
 const clockWatchers = new Set<() => void>()
@@ -153,7 +153,7 @@ let checkedAtWallMs = 0
 
 /**
  * Calls `jumped` soon after the device slept, the process was suspended, or the date was changed. Where monotonic time stops during sleep,
- * a sleep looks exactly like a date that was set forward, so the caller is not told which it was. Returns a function that stops watching.
+ * a sleep looks exactly like a date that was set forward, so the two cases are not distinguished. Returns a function that stops watching.
  */
 export function watchClock(jumped: () => void): () => void {
   if (clockWatchers.size === 0) {
@@ -176,7 +176,7 @@ function checkClock(): void {
   checkedAtMs += elapsedMs
   checkedAtWallMs += wallElapsedMs
   if (elapsedMs < SUSPENDED_MS && Math.abs(wallElapsedMs - elapsedMs) < CLOCK_JUMP_MS) return
-  leaseClockMs() // The lease clock must see each jump, or a later jump could cancel it out.
+  leaseClockMs() // Record this jump now, because a later jump in the other direction would hide it.
   for (const jumped of [...clockWatchers]) if (clockWatchers.has(jumped)) jumped()
 }
 

@@ -3,7 +3,7 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 
-/** Use as `import(…).catch(loadFailed)`. The network may have dropped, so callers treat the failure as temporary and import again later. */
+/** Use as `import(…).catch(loadFailed)`. It converts a failed download into a temporary error, so that callers try again later. */
 export function loadFailed(cause: unknown): never {
   const hint = 'Check the network connection, or reload the page.'
   throw new WaypostError('edge-unreachable', `a part of the client did not load: ${cause}`, { cause, hint })

@@ -2,7 +2,7 @@
 
 import { refuseUnknown } from './options.ts'
 
-// biome-ignore lint/suspicious/noExplicitAny: listeners of all events are kept together
+// biome-ignore lint/suspicious/noExplicitAny: one map holds the listeners of all events
 type Listener = (...args: any[]) => unknown
 
 /** A sentinel that replaces the result of a listener that threw or rejected. */

@@ -4,7 +4,7 @@
 import type { CallOptions } from '../api.ts'
 import { TIMER_MAX_MS } from './clock.ts'
 
-/** Also checks `timeoutMs` and `signal`, which mean the same in all calls. */
+/** Rejects unknown options, and validates `to`, `timeoutMs` and `signal`, which mean the same in all calls. */
 export function checkOptions(
   what: string,
   options: unknown,

@@ -9,15 +9,15 @@ import type { Role } from '../../../protocol/core/session/handshake/session.ts'
 export interface Path {
   readonly via: PathName
   /**
-   * Returns the properties of the path that both ends can see. They are hashed into the keys, so a path that leads to the wrong peer cannot
-   * carry messages.
+   * Returns the properties of the path that both ends can see. They are hashed into the session keys, so the handshake fails if the two
+   * ends are not on the same path.
    */
   binding(role: Role): Binding
   /** The first handshake message, if the peer already received it together with our join. */
   readonly sentHello?: Hello | undefined
   /** Takes ownership of the bytes, and may overwrite the `RECORD_FRONT_BYTES` that precede them in their buffer. */
   send(channel: ChannelName, bytes: Uint8Array): void
-  /** Announces a record that is being encrypted, so that the path can send it together with others. */
+  /** Tells the path that a record is still being encrypted, so that it can wait and send several records in one batch. */
   expect?(record: Promise<unknown>): void
   /** Called when the path turns out not to lead to the peer, or when an ordered channel has lost or reordered records. */
   giveUp(): void

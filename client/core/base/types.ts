@@ -24,7 +24,7 @@ export function contactOf({ id, access }: Endpoint): Contact {
   return access === undefined ? { id } : { id, userId: access.userId, claims: access.claims }
 }
 
-/** How messages travel on a link. Only mail uses a mailbox. */
+/** How messages travel on a link. Other routes need a message router (see extensions.ts). */
 export type LinkVia = Exclude<Via, 'mailbox'>
 
 /** Selects a persistent identity by its name, optionally with its passphrase. Only Node supports `directory`. */
@@ -43,7 +43,10 @@ export interface WaypostStream extends ByteStream {
 /** The state of the direct connection to a peer, with the reason if it failed. */
 export type DirectStatus =
   | { readonly state: 'idle' | 'attempting' }
-  /** `turnServer` is set if the connection goes through TURN. It is `any` unless the peers have measured several servers. */
+  /**
+   * `turnServer` is set if the connection goes through TURN. Its value is the server's host if the peers have chosen one, and otherwise
+   * `any`.
+   */
   | { readonly state: 'open'; readonly turnServer?: string; readonly reason?: 'relay-better' }
   | { readonly state: 'failed'; readonly reason: FailureReason; readonly retryInMs: number }
   | { readonly state: 'declined'; readonly reason: DeclineReason }
@@ -98,7 +101,7 @@ export interface EdgeStatus {
   readonly discovered: boolean
 }
 
-/** Each feature adds its own status by declaring it here, from its own folder. */
+/** The status of all features. Each feature adds its field to this interface by declaration merging. */
 // biome-ignore lint/suspicious/noEmptyInterface: features add their fields by declaration merging
 export interface FeatureStatus {}
 

@@ -5,10 +5,10 @@ import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { nowMs, setAlarm } from './clock.ts'
 
 export interface CallLimits {
-  /** Limits the whole call. Without it, the call times out after `DEFAULT_TIMEOUT_MS` without progress. */
+  /** Timeout for the whole call. Without it, the call times out after `DEFAULT_TIMEOUT_MS` without progress. */
   readonly timeoutMs?: number | undefined
   readonly signal?: AbortSignal | undefined
-  /** The call rejects with the reason of this signal. */
+  /** Aborted when the feature closes. The call then rejects with this signal's reason. */
   readonly closed: AbortSignal
   /** For long operations: returns the time of the latest progress, as a reading of `nowMs`. */
   readonly progressAtMs?: (() => number) | undefined

@@ -44,7 +44,7 @@ interface Waiting {
   readonly reject: (error: unknown) => void
 }
 
-/** Waits for the replies to our requests, and sends the replies of our listeners. */
+/** Matches incoming replies to our requests, and sends our replies to the requests of peers. */
 class Requests {
   readonly #owner: ChannelOwner
   readonly #waiting = new Map<number, Waiting>()
@@ -82,7 +82,7 @@ class Requests {
     else request.reject(new WaypostError('declined', 'request: the listener of the peer threw an error'))
   }
 
-  /** The reply is the first result that is not undefined. */
+  /** Replies to a request with the first value that a listener returned, ignoring undefined. */
   reply({ endpoint, values }: ReceivedMessage, results: readonly unknown[]): void {
     const reply = results.find((result) => result !== undefined && result !== FAILED)
     const hasFailed = reply === undefined && results.includes(FAILED)
@@ -130,8 +130,8 @@ const MESSAGE_ID_BYTES = 16
 const WAITING_BYTES_OF_PEER_MAX = 20 * MIB
 const WAITING_BYTES_MAX = 64 * MIB
 /**
- * Peers can send to any channel name. A channel that the application has not opened is charged at this size to the waiting limit of the
- * peer that first used it.
+ * Peers can send to any channel name, and each name takes memory. So a channel that the application has not opened counts as this many
+ * bytes against the buffer limit of the peer that first used it.
  */
 const CHANNEL_BYTES = 8_192
 /** Added to the size of each waiting message, to account for the memory of its bookkeeping. */
@@ -156,10 +156,10 @@ export class Channels<From extends Contact> {
   readonly #owner: ChannelOwner
   readonly #channels = new Map<string, NamedChannel<From>>()
   readonly #requests: Requests
-  /** Request numbers start at a random value, so that a late reply to an earlier page matches no request. */
+  /** Request numbers start at a random value, so that a late reply that was meant for an earlier page load matches none of our requests. */
   #lastRequest = Math.floor(Math.random() * 2 ** 32)
   #waitingBytes = 0
-  /** The channels that the application has not opened, each with the peer whose waiting limit it counts against. */
+  /** The channels that the application has not opened, each with the peer whose buffer limit it counts against. */
   readonly #chargedTo = new Map<string, From>()
   readonly #waitingBytesOf = new Map<string, number>()
   /** Messages whose listeners have not finished yet. They still occupy their link's flow control window. */
@@ -231,7 +231,7 @@ export class Channels<From extends Contact> {
 
   close(error: WaypostError): void {
     this.#requests.close(error)
-    // Other rooms share the links, and must not wait for the listeners of this one.
+    // Release the flow control window, because other rooms use the same links and must not wait for this room's listeners.
     if (this.#owner.room !== '') for (const handling of this.#busy) handling.finish()
   }
 
@@ -332,7 +332,7 @@ interface WaitingMessage<From> {
   schema?: Schema<unknown> | undefined
   /** The result of validation. Undefined while an asynchronous schema is still running. */
   checked?: Validation | undefined
-  /** The bytes that the message counts against the waiting limits. Undefined until it has to wait for a listener. */
+  /** How many bytes the message counts against the buffer limits. Undefined until it has to wait for a listener. */
   cost?: number
 }
 
@@ -396,7 +396,7 @@ class NamedChannel<From> {
     const cost = size + WAITING_OVERHEAD_BYTES
     if (!this.#port.hold(from, cost)) return this.#reject(waiting, 'overloaded')
     waiting.cost = cost
-    handling.finish() // Otherwise, a channel without a listener would fill the link's window and block all others.
+    handling.finish() // Otherwise, a channel without a listener would fill the link's window and block all other channels.
   }
 
   #reject(waiting: WaitingMessage<From>, reason: Rejection): void {
@@ -410,7 +410,7 @@ class NamedChannel<From> {
     if (waiting.cost !== undefined) this.#port.hold(waiting.message.from, -waiting.cost)
   }
 
-  /** Streams that wait for a listener hold little memory, because their senders send no data until the stream is accepted. */
+  /** Accepts a stream or a file offer, and holds it until the channel has a listener. Flow control limits the data that it can buffer. */
   receiveStream(incoming: IncomingStream, from: From): void {
     this.#deliverStreams()
     if (!this.listeners.has(incoming.file ? 'file' : 'stream') && this.#streams.length >= WAITING_STREAMS_MAX)
@@ -442,7 +442,7 @@ class NamedChannel<From> {
     this.#isDelivering = true
     for (const waiting of this.#waiting) {
       if (!this.listeners.has('message') || this.#port.isClosed()) break
-      // The application may have opened the channel with its schema only after the message came.
+      // The application may have opened the channel with its schema only after the message arrived.
       if (waiting.schema !== this.schema) this.#check(waiting)
       if (waiting.checked === undefined) break
       if (!this.#waiting.has(waiting)) continue

@@ -48,7 +48,7 @@ export class Streams {
     return this.open(CHANNEL_STREAM, link)
   }
 
-  /** Passes the stream to its channel, which accepts it, unless the sender is not entitled to open it. */
+  /** Passes an incoming stream to its channel, or refuses it if the sender is not allowed to open it. */
   async #receiveForChannel(stream: PeerStream, from: PeerLink): Promise<void> {
     const { views, links, channels, dropped } = this.#owner
     let incoming: IncomingStream
@@ -62,7 +62,7 @@ export class Streams {
     const view = views.get(incoming.room)
     // A blocked peer gets the same refusal as a peer that shares no room with us.
     if (links.blocked.has(from.id)) stream.refuse('not-a-member')
-    // The room holds the stream until it knows the sender, whose link may so far have served only a feature.
+    // The sender may not have been announced as a member yet. In that case, the room holds the stream until it is.
     else if (view !== undefined) view.receiveStream(from, incoming)
     else if (incoming.room !== '' || !from.isVisible) stream.refuse('not-a-member')
     else if (lacks(from, DENIED.mail)) stream.refuse('not-allowed')

@@ -93,7 +93,7 @@ export async function sendFile(
   })
 }
 
-/** The usual hint for an offline peer is to send mail. That does not work for files and streams, so this error has its own hint. */
+/** The default hint for `peer-unreachable` suggests sending to the offline peer, which is impossible for files and streams. */
 export function notConnectedError(options: { readonly cause?: unknown } = {}): WaypostError {
   const hint = 'Files and streams need a peer that is online, and in a room with this client.'
   return new WaypostError('peer-unreachable', 'the peer is not connected', { ...options, hint })
@@ -152,7 +152,7 @@ async function sendContents(
   const reader = file.stream().getReader()
   const read = () =>
     reader.read().catch((cause: unknown) => {
-      const hint = 'It may have been changed or deleted. `cause` says more.'
+      const hint = 'It may have been changed or deleted. `cause` has the details.'
       throw new WaypostError('storage-failed', 'sendFile: the file could not be read', { cause, hint })
     })
   try {
@@ -169,7 +169,7 @@ async function sendContents(
     // If the stream has already failed, `close()` rejects with a TypeError, whereas `closed` rejects with the real cause.
     await Promise.all([writer.closed, writer.close()])
   } catch (error) {
-    stream.reset() // The failure may be our own, and the peer must not wait for the rest.
+    stream.reset() // If the failure was on our side, the peer would otherwise keep waiting for the rest of the file.
     throw error
   }
   onProgress(1)
@@ -225,7 +225,7 @@ function incomingFile(stream: PeerStream, header: unknown): IncomingFile {
     ...file,
     stream: (options = {}) => receiveContents(stream, file.size, options),
     accept: async (options = {}) => {
-      // Chromium replaces the error of the stream with "TypeError: Failed to fetch", so we keep the real one.
+      // When Chromium reads a failing stream into a Blob, it reports only "TypeError: Failed to fetch", so we record the real error.
       let failure: unknown
       const contents = receiveContents(stream, file.size, options, (error) => {
         failure = error

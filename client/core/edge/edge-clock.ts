@@ -1,10 +1,9 @@
-// A clock that follows the edge's date, so that peers agree on the time even if their devices do not. Signed records are timestamped and
-// checked for expiry with this clock.
+// A clock that is synchronized with the edge, so that peers agree on the time even if their devices do not. Signed records are timestamped
+// and checked for expiry with this clock.
 //
 // The clock starts at the device's date and runs on monotonic time. The first feature that depends on it calls `ready`, which synchronizes
-// it with the edge. It is synchronized again whenever the device has slept or its date was changed. Until the edge has answered, the clock
-// keeps running as before, so changing the device's date does not disturb it. If the edge does not answer, the clock follows the device,
-// with the last known correction.
+// it with the edge. It is synchronized again whenever the device has slept or its date was changed. While it waits for the edge's response,
+// the clock keeps running as before. If that request fails, the clock uses the device's date plus the last known correction.
 //
 // An edge that lies about the time could pass off expired records as valid. The client therefore only queries edges that the application
 // configured, and corrections are limited to CORRECTION_MAX_MS.
@@ -32,7 +31,7 @@ export class EdgeClock {
   readonly #handlers = new Set<() => void>()
   /** The offset that converts monotonic time to a date. */
   #offsetMs = wallClockMs() - nowMs()
-  /** How far the edge was ahead of the device when it last answered. */
+  /** How far the edge's clock was ahead of the device's clock at the last synchronization. */
   #skewMs = 0
   #ready: Promise<void> | undefined
   #setting: Promise<void> | undefined

@@ -38,7 +38,7 @@ export interface EdgeSocketOptions {
   readonly edge?: Edge | undefined
   /** Relative to the edge's URL. */
   readonly path: string
-  /** Set for sockets that join this room. */
+  /** The room or topic that the socket joins, if any. The token is requested for this name. */
   readonly room?: string | undefined
   readonly dispatch: (input: EdgeSocketInput) => void
 }
@@ -101,9 +101,10 @@ export class EdgeSocket {
     try {
       this.#socket = this.edge.tunnel?.(url, offered) ?? this.edge.openWebSocket(url, offered)
     } catch (cause) {
-      // The page forbids the socket, for example by its content security policy. To the machine, this looks like an edge that does not
-      // answer.
-      this.#admissionError = new WaypostError('edge-unreachable', `no WebSocket opens: ${cause}`, { cause })
+      // The page forbids the socket, for example by its content security policy. We report that to the machine as a failed connection.
+      this.#admissionError = new WaypostError('edge-unreachable', `could not open a WebSocket: ${cause}`, {
+        cause,
+      })
       queueMicrotask(() => closed({ code: ABNORMAL, reason: '' }))
       return
     }
@@ -227,7 +228,7 @@ export class EdgeSocket {
     if (this.#socket?.readyState === WebSocket.OPEN) this.#socket.send(message)
   }
 
-  /** Closes a socket that the machine has abandoned. The machine ignores its later events. */
+  /** Closes a socket that the machine has abandoned. The machine ignores any later events from that socket. */
   #close(code: number): void {
     if (this.#socket !== undefined) this.edge.closeSocket(this.#socket, code)
     this.#socket = undefined

@@ -1,4 +1,4 @@
-// Represents one edge: its address, and the pass that admits this client to it.
+// Represents one edge: its URL, and the pass that admits this client to it.
 
 import { PROOF_OF_WORK_BYTES } from '../../../protocol/core/admission/challenge.ts'
 import { PASS_LIFETIME_MS, PASS_RENEWAL_MS } from '../../../protocol/core/admission/limits.ts'
@@ -38,7 +38,7 @@ export interface EdgeClient {
   readonly passes?: PassStore | undefined
   /** Aborts when the client has closed. This cancels all requests to edges. */
   readonly closed?: AbortSignal
-  /** True for a persistent identity, which also stores the other edges that this edge lists. */
+  /** True for a persistent identity. Such a client fetches and stores each edge's list of fallback edges. */
   readonly isPersistent?: boolean
   /** Returns the `traceparent` of the application's own trace (W3C Trace Context). The edge adds its spans to that trace. */
   readonly traceparent?: (() => string | undefined) | undefined
@@ -54,8 +54,8 @@ export interface PassOptions {
 const MARGIN_MS = 300_000
 
 /**
- * How long a permanent refusal is remembered. That is long enough to end every reconnecting socket. Afterwards, a new call asks the edge
- * again.
+ * How long a permanent refusal is remembered. Every reconnecting socket makes an attempt within this time, and stops because of the
+ * refusal. After that, new calls contact the edge again.
  */
 const REFUSAL_MS = 2 * RECONNECT_MAX_MS
 
@@ -65,8 +65,8 @@ export class Edge {
   /** The edge's latest description of itself. */
   info: EdgeInfo | undefined
   /**
-   * When to ask a room for the next pass, in monotonic time. The pass itself expires by wall-clock time, which keeps advancing during
-   * sleep.
+   * When to request the next pass over a socket, in monotonic time. The pass itself expires by wall-clock time, which keeps advancing
+   * during sleep.
    */
   renewAtMs = Number.POSITIVE_INFINITY
   /**
@@ -76,7 +76,7 @@ export class Edge {
   problem: WaypostError | undefined
   /** Set while the network blocks WebSockets. Opens a socket over HTTP. */
   tunnel: ((url: URL, subprotocols: string[]) => TunnelSocket) | undefined
-  /** Resolves when the client knows why the last socket failed. The next socket waits for it. */
+  /** Pending while the client investigates why the last socket failed. The next connection attempt waits for the result. */
   diagnosis: Promise<unknown> | undefined
   /**
    * The kinds of background work for which this edge has rejected a fresh token, with the edge's reason. Further attempts fail immediately,
@@ -150,7 +150,7 @@ export class Edge {
 
   /** Stores a new pass from the edge. The pass is opaque to the client. */
   renewed(pass: string): void {
-    // The pass is new, so its lifetime begins now, whatever our clock says.
+    // We compute the expiry from the pass's lifetime, because our clock may differ from the edge's.
     this.#hold({ pass, untilMs: Date.now() + PASS_LIFETIME_MS - MARGIN_MS })
     this.#storePass()
   }

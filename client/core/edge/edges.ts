@@ -10,9 +10,9 @@ import type { Failover, SocketOutcome } from './failover.ts'
 export interface EdgeEvents {
   /** The client has switched to another edge. */
   moved(): void
-  /** An edge has failed, and no other one is known to work. */
+  /** A socket has failed, and none of the configured edges is known to work. */
   outage(): void
-  /** A socket has opened or closed. `hadFailed` is true if no edge was known to work before this event. */
+  /** A socket has opened or closed. `hadFailed` is true if there was an outage before this event. */
   online(isOnline: boolean, hadFailed: boolean): void
 }
 
@@ -28,7 +28,7 @@ export class Edges {
   /** What `status()` shows if peers have recommended other edges, but failover has not been loaded. */
   statusBeforeFailover: readonly EdgeStatus[] | undefined
   readonly events = new Listeners<EdgeEvents>('edges', ['moved', 'outage', 'online'])
-  /** True while no edge is known to work. */
+  /** True from an `outage` event until an edge accepts a socket. */
   hasOutage = false
   #openSockets = 0
   #loading: Promise<Failover | undefined> | undefined
@@ -104,7 +104,7 @@ export class Edges {
     this.failover?.close()
   }
 
-  /** Resolves to undefined if there is no edge to fail over to. In that case, the search is repeated after the next failure. */
+  /** Resolves to undefined if there is no edge to fail over to. In that case, we look for one again after the next failure. */
   #load(): Promise<Failover | undefined> {
     this.#loading ??= import('./failover.ts')
       .then(({ openFailover }) => openFailover(this))

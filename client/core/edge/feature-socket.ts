@@ -21,13 +21,13 @@ import { roomErrorOf } from './socket-error.ts'
 export interface FeatureSocketOptions {
   /** Relative to the edge's URL, such as `v1/topics/news`. */
   readonly path: string
-  /** The edge admits the socket as it would admit a member of this room, with the same token. */
+  /** If set, the socket needs the same token and access as joining the room of this name. */
   readonly room?: string
   /** Returns the subprotocols for a connection attempt. By default, they are the same as for joining a room. */
   subprotocols?(pass: string): string[]
   /** Receives each binary message. Call `accepted` here as soon as a frame shows that the edge has accepted the socket. */
   received(bytes: Uint8Array): void
-  /** The edge answered the ping that we sent at this time, so everything that it wrote before then has arrived. */
+  /** Called when the edge has answered the ping that we sent at `pingedAtMs`. Everything that the edge sent before that time has arrived. */
   answered?(pingedAtMs: number): void
   /**
    * Called shortly before the pass expires. If the feature's protocol can request a new pass, it does so here, and then calls
@@ -47,8 +47,8 @@ type Input =
   | { readonly kind: 'sent'; readonly bytes: number }
 
 /**
- * The slowest upload rate that we allow for (64 kbit/s). A ping queues behind a large message, so the early ping is delayed by the time
- * that the message needs at this rate.
+ * The slowest upload rate that we allow for (64 kbit/s). After each message, a ping checks that the socket is alive. That ping would queue
+ * behind a large message, so we delay it by the message's upload time at this rate.
  */
 const SLOW_UPLOAD_BYTES_PER_MS = 8
 

@@ -28,10 +28,10 @@ export interface ProofOfWorkOptions {
 /** Duration of one slice of work. It is half a frame at 60 Hz, so the page stays responsive. */
 const SLICE_MS = 8
 /**
- * Maximum difficulty that is solved on the main thread. It takes 16,000 hashes, or about 10 ms, whereas a Worker needs 30 ms just to start.
+ * Maximum difficulty that is solved on the main thread. It takes about 16,000 hashes (10 ms), whereas a Worker needs 30 ms just to start.
  */
 const INLINE_BITS_MAX = 10
-/** Number of attempts between clock checks. They take less than a millisecond, so a slice ends on time. */
+/** Number of nonces to try between two checks of the clock. That takes less than a millisecond, so a slice ends on time. */
 const SLICE_TRIES = 512
 
 /** A challenge and its proof of work, which may still be in progress. */
@@ -55,7 +55,7 @@ export async function answerChallenge(
   return { challenge, proofOfWork: solveChallenge(challenge, place, options) }
 }
 
-/** Rejects with `aborted` when the signal fires. */
+/** Computes the proof of work for a challenge from the edge. Rejects with `aborted` when the signal fires. */
 export async function solveChallenge(
   challenge: Challenge,
   place: Uint8Array,
@@ -67,7 +67,7 @@ export async function solveChallenge(
   )
 }
 
-/** Returns the nonces of the puzzles. Rejects with `aborted` when the signal fires. */
+/** Resolves to the nonces that solve the task's puzzles. Rejects with `aborted` when the signal fires. */
 export async function solve(
   task: ProofOfWorkTask,
   { signal = new AbortController().signal }: ProofOfWorkOptions = {},

@@ -27,13 +27,13 @@ export function roomErrorOf(reason: EndReason, room: string, cause: unknown, edg
   return new WaypostError(code, `${message} (room '${room}')`, { cause })
 }
 
-/** All other reasons are refusals by the edge, whose names are clear enough. */
+/** Reasons that are not listed here are refusals by the edge. Their error message simply includes the refusal's name. */
 const ENDS: Partial<Record<EndReason, { readonly code: ErrorCode; readonly message: string }>> = {
   left: { code: 'closed', message: 'the room was left' },
   forbidden: { code: 'not-allowed', message: 'the edge does not serve this origin, country or network' },
   'room-full': { code: 'room-full', message: 'the room is full' },
   'version-mismatch': {
     code: 'version-mismatch',
-    message: 'the edge has another protocol version',
+    message: 'the edge uses a different protocol version',
   },
 }

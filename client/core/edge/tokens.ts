@@ -1,7 +1,7 @@
 // Gets tokens from the application's `token()`, and caches the latest token for each room.
 //
-// A failure is temporary unless the application says otherwise: it rejects with `edge-unreachable`, and callers retry with their own
-// backoff. A refusal (status 401 or 403, or a `not-allowed` error) rejects with `not-allowed`, and closes the socket that needed the token.
+// If `token()` fails, we assume that the failure is temporary and reject with `edge-unreachable`, so callers retry with their own backoff.
+// A refusal (status 401 or 403, or a `not-allowed` error) rejects with `not-allowed`, and closes the socket that needed the token.
 //
 // Mail, documents, TURN and the hidden rooms of features all share one token that is not tied to a room, and some of them retry
 // automatically. So a refusal of that token is remembered, and the application's server is not called again until the user may have signed
@@ -17,10 +17,10 @@ import type { ConnectOptions } from '../api.ts'
 
 type TokenSource = NonNullable<ConnectOptions['token']>
 
-/** A `token()` that hangs must not stop a socket from reconnecting. */
+/** Timeout for `token()`, so that a call that hangs cannot stop a socket from reconnecting. */
 const TOKEN_TIMEOUT_MS = 15_000
 
-/** `cached` and `fresh` resolve to the text that follows a pass: a dot, and the token in base64url. */
+/** `cached` and `fresh` resolve to the suffix that is appended to a pass: a dot, followed by the token in base64url. */
 export class Tokens {
   readonly #source: TokenSource
   readonly #last = new Map<string | undefined, string>()
@@ -107,7 +107,7 @@ async function tokenIn(response: Response): Promise<string> {
 }
 
 function failed(why: unknown, options?: ErrorOptions): WaypostError {
-  const hint = 'Check the server that makes your tokens.'
+  const hint = 'Check the server that issues your tokens.'
   return new WaypostError('edge-unreachable', `token() failed: ${why}`, { ...options, hint })
 }
 

@@ -73,8 +73,8 @@ export interface FeatureHost {
   /** Counts a message from a peer that the feature has discarded. */
   dropped(reason: string): void
   /**
-   * Returns a handler for the errors of background work, which no caller waits for. They are counted in `status().report.failures`, with
-   * the last message, unless the client is closing.
+   * Returns a handler for the errors of background work, which no caller waits for. The handler counts them in `status().report.failures`
+   * and records the latest one, unless the client is closing.
    *
    * @example
    * storage.commit(changes).catch(host.reportFailure('storing a contact'))
@@ -108,7 +108,7 @@ export interface LinkControl {
   readonly canConnect: boolean
   /** False if this client is behind a NAT or a firewall that most peers cannot traverse. */
   readonly isReachable: boolean
-  /** True if the edge checks access. In that case, a peer has no rights until a room's roster has reported them. */
+  /** True if the edge checks access. In that case, assume that a peer has no rights until a room has reported them. */
   readonly isEdgeClosed: boolean
   readonly all: readonly LinkView[]
   /** Returns the link to an endpoint, or to the peer's latest endpoint. */
@@ -121,7 +121,7 @@ export interface LinkControl {
   reveal(endpoint: Endpoint): void
   /** Ends the link, unless it is still needed (see `LinkView.isUsed`). */
   close(endpoint: Endpoint): void
-  /** Opens a link through another peer. Returns undefined if the endpoint is blocked, or has a path already. */
+  /** Opens a link that a third peer relays. Returns undefined if the endpoint is blocked, or can already be reached in another way. */
   openCircuit(endpoint: Endpoint, forward: Forward): Pick<Circuit, 'receive' | 'close'> | undefined
   readonly activity: LinkActivity
   /** Resolves to the configuration for an `RTCPeerConnection`, with current TURN credentials. */
@@ -161,13 +161,13 @@ export interface LinkView {
 export interface RoomLinks {
   readonly name: string
   readonly links: readonly RoomLink[]
-  /** Sends bytes to the same feature in the room's Durable Object, batched with the other frames of this event loop turn. */
+  /** Sends bytes to this feature's handler in the room's Durable Object, batched with the other frames of this event loop turn. */
   sendToEdge(bytes: Uint8Array): void
 }
 
 export interface RoomLink {
   readonly peer: PeerId
-  /** The peer's address in this room. */
+  /** The number by which the edge identifies the peer within this room. */
   readonly address: number
   /** Undefined while the link cannot carry messages. */
   readonly via: Via | undefined

@@ -30,7 +30,7 @@ interface HeldMessages {
   bytes: number
 }
 
-/** Holds messages from endpoints that the application cannot see yet. A sender may see us in a room before the edge has announced it to us. */
+/** Holds messages from endpoints that the application cannot see yet. A sender can learn that we share a room before we do. */
 class EarlyMessages {
   readonly #client: WaypostClient
   readonly #held = new Map<PeerLink, HeldMessages>()
@@ -197,7 +197,8 @@ class FeatureRegistry implements ClientFeatures {
     const { links } = this.#client
     const link = links.all.get(connectionId)
     const access = link?.featureAccess
-    // An endpoint has no known rights if it was reached only through a circuit, or was found with a key that the application supplied.
+    // We do not know the rights of an endpoint that we never met in a room. On a closed edge, it is allowed only if the application can see
+    // it.
     const isAllowed = access ? !lacks({ access }, DENIED[right]) : link?.isVisible || !links.hasSeenRights
     if (!isAllowed) this.#client.dropped('not-allowed')
     return isAllowed
@@ -284,7 +285,10 @@ function roomControl(client: WaypostClient, onMembersChange: RoomControl['onMemb
   }
 }
 
-/** Features use only direct paths to endpoints that the application cannot see, so that their traffic costs the edge nothing. */
+/**
+ * If the application cannot see an endpoint, features may use its link only while it is direct, so that they cause no relay costs at the
+ * edge.
+ */
 function isForFeatures({ isReachable, isVisible, via }: PeerLink): boolean {
   return isReachable && (isVisible || via === 'direct')
 }
@@ -292,7 +296,9 @@ function isForFeatures({ isReachable, isVisible, via }: PeerLink): boolean {
 function restrictedIdentity({ id, bytes, session, connectionId, key }: Identity): FeatureHost['self'] {
   const sign = async (context: Uint8Array, message: Uint8Array) => {
     if (Object.values(CONTEXTS).some((reserved) => equalBytes(reserved, context)))
-      throw new RangeError('sign: this context belongs to the core; give the feature a context of its own')
+      throw new RangeError(
+        'sign: this context is reserved for the core; define a separate context for the feature',
+      )
     return key.sign(context, message)
   }
   return { id, bytes, session, connectionId, key: { publicKey: key.publicKey, sign } }

@@ -3,11 +3,16 @@
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { decodeEntry, type EntryEncryption, encodeEntry, entryEncryption } from '../../../protocol/core/identity/storage/entry-encryption.ts'
+import {
+  decodeEntry,
+  type EntryEncryption,
+  encodeEntry,
+  entryEncryption,
+} from '../../../protocol/core/identity/storage/entry-encryption.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Changes, Entry, EntryRange, LockOptions, Storage } from './storage.ts'
 
-/** An identity as it is stored on a device. It cannot be opened without the key, which browsers do not let scripts export. */
+/** An identity as it is stored on a device. Decrypting `sealed` requires `key`, which browsers do not let scripts export. */
 export interface StoredIdentity {
   /** The 32 bytes of the PeerId. */
   readonly id: Uint8Array
@@ -170,7 +175,7 @@ async function readFolder(
   return entries.flatMap((entry) => (entry === undefined ? [] : [decodeEntry(entry)]))
 }
 
-/** Copies the values at once, so the caller may change them afterwards. */
+/** Encrypts the changes. It copies the values synchronously, so the caller may modify them as soon as it returns. */
 async function sealAll(encryption: EntryEncryption, changes: Changes): Promise<Changes> {
   const entries = [...changes].map(([key, value]) => [key, value && encodeEntry(key, value)] as const)
   const sealed = entries.map(async ([key, entry]) => {

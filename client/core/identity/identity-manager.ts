@@ -227,7 +227,7 @@ async function add(
 const OPEN_CODES: Readonly<Record<OpenProblem, readonly [ErrorCode, string]>> = {
   damaged: ['identity-damaged', 'is damaged; forget it and import a backup'],
   locked: ['identity-locked', 'needs its passphrase'],
-  'wrong-passphrase': ['wrong-passphrase', 'does not open with this passphrase'],
+  'wrong-passphrase': ['wrong-passphrase', 'cannot be opened with this passphrase'],
 }
 
 async function secretsOf(

@@ -32,13 +32,13 @@ export interface Identity {
   readonly session: Uint8Array
   /** The session id, encoded as text. */
   readonly connectionId: string
-  /** Proves to the edge that the session is ours. */
+  /** The secret from which the session id is derived. It proves to the edge that the session belongs to us. */
   readonly sessionSecret: Uint8Array
   /** Features derive their secrets from this key. Only a persistent identity has one. */
   readonly featureKey?: Uint8Array
 }
 
-/** Several tabs may have the same identity open. */
+/** An identity that is in use by this client, together with its storage. Several tabs may have the same identity open. */
 export interface OpenIdentity {
   readonly identity: Identity
   /** Storage that has the same lifetime as the identity. */

@@ -1,5 +1,5 @@
-// Identities in a browser: one IndexedDB database for each. Clearing the site's data or forgetting the identity closes
-// the database in all tabs.
+// Stores identities in a browser, each in its own IndexedDB database. Clearing the site's data or forgetting the identity closes the
+// database in all tabs.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { PEER_ID_BYTES } from '../../../protocol/core/identity/peer-id.ts'

@@ -1,4 +1,4 @@
-// Identities in Node: one SQLite database for each, which only the user may read. The key is stored next to the data that it encrypts,
+// Stores identities in Node, each in its own SQLite file that only the user may read. The key is stored next to the data that it encrypts,
 // because Node has nowhere to hide it. Only a passphrase really protects the key.
 //
 // Node's modules are taken from `process`, so that bundlers for web pages have nothing to resolve.
@@ -66,7 +66,8 @@ export function nodeDevice(subtle: Subtle, directory?: string): Device | undefin
   if (process?.versions?.node === undefined) return undefined
   const builtin = (name: string) => process.getBuiltinModule?.(name)
   const sqlite = builtin('node:sqlite') as Sqlite | undefined
-  if (sqlite === undefined) throw new WaypostError('unsupported', 'this Node has no SQLite')
+  if (sqlite === undefined)
+    throw new WaypostError('unsupported', 'this version of Node has no built-in SQLite')
   const files = builtin('node:fs') as Files
   const { homedir } = builtin('node:os') as { homedir(): string }
   return deviceOf(sqlite, files, subtle, directory ?? `${homedir()}/.waypost/identities`)

@@ -18,7 +18,7 @@ export class Circuit implements Relay {
   readonly name = 'waypost/circuit'
   readonly network: string
   readonly sentHello = undefined
-  /** A circuit grants no rights. */
+  /** A circuit has no roster from the edge, so it reports no rights for either endpoint. */
   readonly machine = { roster: { access: new Map() } }
   readonly #links: Links
   readonly #forward: Forward

@@ -70,7 +70,7 @@ export class HandshakeTasks {
     void task.then((begun) => begun ?? this.#report(effect.task, { kind: 'impossible' }))
   }
 
-  /** Feeds messages to a task one at a time. Otherwise two that arrive together would both be answered. */
+  /** Feeds messages to a task one at a time. If two handshake messages were processed concurrently, the task would answer both. */
   feed(id: number, bytes: Uint8Array): void {
     const begun = this.#tasks.get(id)
     if (begun === undefined) return
@@ -100,7 +100,10 @@ export class HandshakeTasks {
     for (const id of [...this.#sessions.keys()]) this.retire(id)
   }
 
-  /** Results of a task that was ended are ignored, and its session is erased. */
+  /**
+   * Passes a task's result to the machine. If the task has been ended, its result is ignored, and any session that it established is
+   * erased.
+   */
   #report(id: number, result: TaskResult): void {
     if (this.#tasks.has(id)) this.#done(id, result)
     else if (result.kind === 'established') this.retire(id)

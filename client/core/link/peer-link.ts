@@ -136,7 +136,7 @@ export interface Handling {
   finish(): void
 }
 
-/** For datagrams and frames, whose senders do not wait for an acknowledgement. */
+/** The `Handling` for datagrams and broadcasts, whose senders do not wait for an acknowledgement. */
 export const UNACKNOWLEDGED: Handling = { accept() {}, refuse() {}, finish() {} }
 
 export interface PeerLinkOptions {
@@ -144,7 +144,7 @@ export interface PeerLinkOptions {
   /** True on exactly one side. It decides whose handshake and whose offer wins if both sides start at once. */
   readonly isFirst: boolean
   readonly counts: DeliveryCounts
-  /** Where an earlier link to this endpoint stopped reading. */
+  /** The position up to which an earlier link to this endpoint had received messages. */
   readonly resumeAt: ReadPosition | undefined
   makeSecure(listener: SecureLinkListener): SecureLink
   /** Loads the code for direct connections. Resolves to undefined if that fails. */
@@ -217,8 +217,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   /**
-   * Like `access`, but it also considers hidden rooms. The rights still apply after the endpoint has left, because features keep their
-   * links.
+   * Like `access`, but it also considers hidden rooms. The last known rights still apply after the endpoint has left all rooms, because
+   * features go on using the link.
    */
   get featureAccess(): Endpoint['access'] {
     const stated = [...this.#rooms.keys()].map(({ machine }) => machine.roster.access.get(this.connectionId))
@@ -242,7 +242,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return this.#rooms.size > 0
   }
 
-  /** A path through a room counts even before the handshake, because a message that is sent now will take it. */
+  /** The route that a message would take now. It is `relay` as soon as a room can reach the endpoint, even before the handshake. */
   get via(): LinkVia | undefined {
     return this.#link.path === undefined ? this.#relay && 'relay' : viaOf(this.#link.path)
   }
@@ -447,8 +447,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   // ---- the direct connection ----------------------------------------------------------------------------------------
 
   /**
-   * Starts a direct connection, unless one exists. The first messages go through the relay before that, because creating a connection blocks
-   * the page for ten milliseconds.
+   * Starts a direct connection, unless one exists. It is deferred until the first messages have gone through the relay, because creating a
+   * connection blocks the page for about ten milliseconds.
    */
   connect(): void {
     if (!this.isReachable) this.secure.want()
@@ -506,8 +506,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
 let lastEpoch = 0
 
 /**
- * A link that replaces a forgotten one to the same endpoint must have a higher epoch number. A reloaded page is a new endpoint, so a
- * counter is enough.
+ * A new link to an endpoint must have a higher epoch number than any earlier link to it. A counter in memory is enough, because after a
+ * reload we are a different endpoint ourselves.
  */
 function newEpoch(): number {
   return ++lastEpoch

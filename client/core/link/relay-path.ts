@@ -60,6 +60,6 @@ export class RelayPath implements Path {
     this.#room.expect?.(record)
   }
 
-  /** A room is allowed to lose and repeat frames, and the link retransmits them, so there is nothing to do here. */
+  /** Does nothing, because a relay is expected to lose or repeat frames, and the link recovers from that by itself. */
   giveUp(): void {}
 }

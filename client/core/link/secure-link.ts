@@ -56,7 +56,7 @@ const LANES: Readonly<Record<ChannelName, Omit<RecordChannel, 'path'>>> = {
 const GOSSIP_BODY_BYTES_MAX = 1_100
 /** The first byte ('W') of every handshake message. Records never start with this byte. */
 const HANDSHAKE_MARK = 0x57
-/** An unanswered key update is offered again after this time, if there is traffic. */
+/** Minimum delay before we repeat a key update that the peer has not answered. It is repeated only when we send data. */
 const REKEY_AGAIN_MS = 5_000
 
 interface PathState {
@@ -66,7 +66,7 @@ interface PathState {
   open: boolean
   /** The channels on which a record of the current session has arrived. */
   readonly receivedOn: Set<ChannelName>
-  /** True if the path had another session before, whose records may still be in a channel's buffer. */
+  /** True if an earlier session used this path. Records from that session may still be in transit. */
   inherited: boolean
   readonly writers: Map<ChannelName, RecordWriter>
 }
@@ -290,7 +290,10 @@ export class SecureLink {
     })
   }
 
-  /** Returns undefined if the peer sends faster than we decrypt, so that its records cannot fill our memory. */
+  /**
+   * Decrypts a record. If the peer sends faster than we can decrypt, it drops the record and returns undefined, which limits our memory
+   * use.
+   */
   #decrypt(layer: RecordLayer, from: RecordChannel, bytes: Uint8Array) {
     const cost = bytes.length + OPENING_OVERHEAD_BYTES
     if (this.#openingBytes + cost > OPENING_BYTES_MAX) {

@@ -173,11 +173,12 @@ export class LinkStreams {
 
 const REFUSALS: Record<StreamRefusal, string> = {
   unwanted: 'the peer does not listen for streams',
-  'too-many': 'the peer has as many streams open as it may',
+  'too-many': 'the peer has reached its limit of open streams',
   'not-allowed': 'the peer refused the transfer, because this client has no right to send',
   'not-a-member': 'the peer refused the transfer, because it does not share this room with us',
-  'too-many-waiting': 'too many streams and files already wait for a listener at the peer',
-  malformed: 'the peer could not read the header of the transfer, which holds at most 4,096 bytes of names',
+  'too-many-waiting': 'too many streams and files are already waiting for a listener at the peer',
+  malformed:
+    'the peer could not read the header of the transfer, whose room, channel and file names must fit into 4,096 bytes',
 }
 
 /** Returns a random instance id. It is never 0, because 0 stands for an unknown instance. */

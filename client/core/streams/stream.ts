@@ -25,7 +25,7 @@ const SHARED_BYTES = 4_096
  */
 class ByteQueue {
   readonly #pieces = new Queue<Uint8Array<ArrayBuffer>>()
-  /** The last piece, while more bytes can be appended to it: its buffer, and the used length. */
+  /** The buffer that small pieces are currently appended to, and the number of bytes used. */
   #growing: { readonly buffer: Uint8Array<ArrayBuffer>; length: number } | undefined
 
   get empty(): boolean {
@@ -122,7 +122,7 @@ export class PeerStream implements WaypostStream {
         pull: () => this.#pull(),
         cancel: (reason) => this.#cancel(codeOf(reason)),
       },
-      // Do not read ahead. The flow control window is the buffer, and only bytes that the application has taken make room for more.
+      // Do not read ahead. The flow control window is the buffer, and it reopens only as the application reads.
       { highWaterMark: 0 },
     )
     this.writable = new WritableStream<Uint8Array>(
@@ -172,8 +172,7 @@ export class PeerStream implements WaypostStream {
     const beganAtMs = nowMs()
     const check = () => {
       const progressAtMs = Math.max(beganAtMs, this.#port.progressAtMs(this.id, expectsData))
-      // The grace period for reconnecting starts some time after the stream stalls, so the default timeout alone would cut that period
-      // short.
+      // While the peer is reconnecting, we extend the default timeout. Otherwise the stream would fail before the peer's grace period ends.
       const isReconnecting = this.#timeoutMs === undefined && !this.#port.isReachable()
       const dueAtMs = progressAtMs + this.timeoutMs + (isReconnecting ? RECONNECT_GRACE_MS : 0)
       if (nowMs() < dueAtMs) alarm = setAlarm(dueAtMs, check)

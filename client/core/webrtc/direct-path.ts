@@ -14,10 +14,10 @@ export const DATA_CHANNELS = {
   gossip: { negotiated: true, id: 2, ordered: false, maxRetransmits: 2 },
 } as const satisfies Record<ChannelName, RTCDataChannelInit>
 
-/** One connection, from its offer until it is closed. Its methods are the effects of the negotiation machine. */
+/** One connection, from its offer until it is closed. Its methods perform the effects of the negotiation machine. */
 export interface DirectPath extends Path {
   readonly usesTurn: boolean
-  /** Called when the connection opens. Returns false if the descriptions do not identify both ends. */
+  /** Called when the connection opens. Returns false if the session descriptions lack an unambiguous fingerprint for either end. */
   readFingerprints(): boolean
   makeOffer(round: number, restart: boolean): void
   acceptOffer(round: number, sdp: string): void

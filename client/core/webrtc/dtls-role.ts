@@ -1,7 +1,7 @@
 // Preserves the DTLS roles of a connection across ICE restarts.
 //
-// Firefox ESR 153 may change its role when it answers a restart (2026-12-25). Chromium refuses that answer with "Failed to set SSL role
-// for the transport". An offer that names its role leaves the answer no choice (RFC 4145, section 4.1).
+// Firefox ESR 153 may change its role when it answers a restart (2026-12-25). Chromium refuses that answer with "Failed to set SSL role for
+// the transport". If the offer specifies a role, the answer must take the opposite one (RFC 4145, section 4.1).
 
 type Description = { readonly sdp: string } | null
 
@@ -12,7 +12,7 @@ interface Negotiated {
 
 const roleIn = (description: Description) => description?.sdp.match(/^a=setup:(active|passive)/m)?.[1]
 
-/** Writes the peer's current role into its offer. The first offer of a connection stays as it is. */
+/** Writes the peer's current role into its offer. The first offer on a connection is returned unchanged. */
 export function withCurrentRole(offer: string, connection: Negotiated): string {
   const ours = roleIn(connection.currentLocalDescription)
   const theirs =

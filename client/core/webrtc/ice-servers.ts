@@ -74,8 +74,8 @@ export class IceServers {
   }
 
   /**
-   * Returns the ICE servers for a link. TURN servers are left out if they cost too much. If the peers have chosen one, only that one is
-   * included.
+   * Returns the ICE servers for a link. TURN servers are left out if their price exceeds the edge's limit. If the peers have chosen a TURN
+   * server, no other one is included.
    */
   forLinks(turnHost?: string): readonly IceServer[] {
     const stun = this.#source.edges.current.info?.iceServers ?? []
@@ -129,7 +129,7 @@ export class IceServers {
     return this.#isValid || this.#pending === undefined ? undefined : this.#withTimeout(this.#pending)
   }
 
-  /** Asks the edge for its ICE servers. Called when a link is created, so that they are known by the time it connects directly. */
+  /** Requests the edge's ICE servers. Called when a link is created, so that they are known by the time it connects directly. */
   async requestEdgeInfo(): Promise<void> {
     const { custom, edges } = this.#source
     if (custom === undefined) await edges.current.fetchInfo().catch(() => {}) // `edge.problem` records the error.
@@ -139,7 +139,7 @@ export class IceServers {
     return withDeadline(answer, TURN_AWAITED_MS, () => {})
   }
 
-  /** Renews credentials until the returned function is called, and calls `renewed` each time. */
+  /** Keeps the TURN credentials valid, and calls `renewed` after each renewal. Returns a function that unsubscribes. */
   follow(renewed: () => void): () => void {
     this.#connections.add(renewed)
     this.#stopWatching ??= watchNetwork(() => this.#networkChanged())

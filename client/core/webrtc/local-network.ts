@@ -1,5 +1,5 @@
-// What we know about this client's network: the type of its NAT, the site and ticket that the edge assigned to it, and the latency of TURN
-// servers. All links of the client share this knowledge.
+// What we know about this client's network: the type of its NAT, the identifiers (site and ticket) that the edge assigned to it, and the
+// latency of TURN servers. All links of the client share this knowledge.
 
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import {
@@ -51,8 +51,8 @@ export async function gather(servers: readonly IceServer[]): Promise<Gathered> {
 }
 
 /**
- * Resolves to the time that the server needs to allocate a port, which is two round trips over UDP. Resolves to undefined if it allocates
- * none.
+ * Measures how long a TURN server takes to allocate a port, which is two round trips over UDP. Resolves to undefined if the allocation
+ * fails.
  */
 function timeTurnServer(server: IceServer): Promise<number | undefined> {
   return probe({ iceServers: [server as RTCIceServer], iceTransportPolicy: 'relay' }, (pc, done) => {
@@ -112,7 +112,8 @@ export class LocalNetwork {
     if (!this.#maySkip) return {}
     if (this.#known === undefined) return this.#hasMoved ? {} : { site: this.#edges.current.info?.paths.site }
     const { nat, info } = this.#known
-    // Without UDP, our candidates do not reveal our address, so the ticket must not reveal our provider either.
+    // If UDP is blocked, our ICE candidates do not reveal our IP address. We then omit the ticket, because it would reveal our internet
+    // provider.
     return { nat, site: info?.paths.site, ticket: nat === 'udp-blocked' ? undefined : info?.attempts?.ticket }
   }
 
@@ -164,8 +165,8 @@ export class LocalNetwork {
   }
 
   /**
-   * Attempts are never skipped if TURN is available, because any of them could succeed. The application's own servers may include a TURN
-   * server.
+   * Direct attempts are never skipped if TURN is available, because TURN can connect any two peers. We assume that the application's own
+   * ICE servers include TURN.
    */
   get #maySkip(): boolean {
     return !this.#servers.isCustom && !this.#servers.hasTurnForLinks

@@ -97,7 +97,7 @@ export class Negotiation {
   }
 
   signalled(payload: Uint8Array): void {
-    // A peer whose offers we decline must learn nothing about our network.
+    // If we would decline this peer's offer, we must not send it any information about our network.
     const isDeclined = !this.isConnecting && this.#config.declineReason() !== undefined
     if (payload[0] === PROFILE_SIGNAL) {
       if (isDeclined) return
@@ -167,7 +167,7 @@ export class Negotiation {
     }
   }
 
-  /** Features use only direct paths, so that they cost the edge nothing. */
+  /** Returns the cost of each path. The relay is ruled out for links that only features use, so that they cause no costs at the edge. */
   #prices() {
     const { centsMax, turnCents } = this.#servers.prices
     const mayRelay = this.#link.isVisible && RELAY_CENTS <= centsMax
