@@ -16,7 +16,7 @@ import type { Hash } from '../../../protocol/core/crypto/suite.ts'
 
 export interface ProofOfWorkTask {
   readonly challenge: Uint8Array
-  readonly place: Uint8Array
+  readonly binding: Uint8Array
   readonly bits: number
   readonly puzzles: number
 }
@@ -51,18 +51,18 @@ export async function answerChallenge(
   const challenge = readChallenge(fromBase64url(text) ?? new Uint8Array())
   if (challenge === undefined) return undefined
   if (challenge.bits === 0) return { challenge, proofOfWork: new Uint8Array(PROOF_OF_WORK_BYTES) }
-  const place = await proofOfWorkBinding(hash, audience, peer)
-  return { challenge, proofOfWork: solveChallenge(challenge, place, options) }
+  const binding = await proofOfWorkBinding(hash, audience, peer)
+  return { challenge, proofOfWork: solveChallenge(challenge, binding, options) }
 }
 
 /** Computes the proof of work for a challenge from the edge. Rejects with `aborted` when the signal fires. */
 export async function solveChallenge(
   challenge: Challenge,
-  place: Uint8Array,
+  binding: Uint8Array,
   options: ProofOfWorkOptions = {},
 ): Promise<Uint8Array> {
   return solve(
-    { challenge: challenge.bytes, place, bits: challenge.bits, puzzles: PROOF_OF_WORK_PUZZLES },
+    { challenge: challenge.bytes, binding, bits: challenge.bits, puzzles: PROOF_OF_WORK_PUZZLES },
     options,
   )
 }
@@ -114,8 +114,8 @@ async function solveInWorker(task: ProofOfWorkTask, signal: AbortSignal): Promis
  */
 function workerLoop(block: typeof sha256Block, searcherOf: typeof nonceSearcher): void {
   addEventListener('message', (event: MessageEvent<ProofOfWorkTask>) => {
-    const { challenge, place, bits, puzzles } = event.data
-    const searcher = searcherOf(block(), challenge, place, bits, puzzles)
+    const { challenge, binding, bits, puzzles } = event.data
+    const searcher = searcherOf(block(), challenge, binding, bits, puzzles)
     const turns = new MessageChannel()
     turns.port1.onmessage = () => {
       if (searcher.step(16_384)) postMessage(searcher.proofOfWork())
@@ -126,8 +126,8 @@ function workerLoop(block: typeof sha256Block, searcherOf: typeof nonceSearcher)
 }
 
 async function solveInSlices(task: ProofOfWorkTask, signal: AbortSignal): Promise<Uint8Array> {
-  const { challenge, place, bits, puzzles } = task
-  const searcher = nonceSearcher(sha256Block(), challenge, place, bits, puzzles)
+  const { challenge, binding, bits, puzzles } = task
+  const searcher = nonceSearcher(sha256Block(), challenge, binding, bits, puzzles)
   const { port1, port2 } = new MessageChannel()
   try {
     for (;;) {

@@ -35,8 +35,8 @@ beforeAll(async () => {
 })
 
 async function found(peer: Uint8Array, era = ERA, bits = BITS): Promise<NodeClaim> {
-  const { challenge, place, bits: wanted, puzzles } = await nodePuzzle(suite.hash, peer, era, bits)
-  const searcher = nonceSearcher(sha256Block(), challenge, place, wanted, puzzles)
+  const { challenge, binding, bits: wanted, puzzles } = await nodePuzzle(suite.hash, peer, era, bits)
+  const searcher = nonceSearcher(sha256Block(), challenge, binding, wanted, puzzles)
   while (!searcher.step(1_024));
   return { era, proofOfWork: searcher.proofOfWork() }
 }

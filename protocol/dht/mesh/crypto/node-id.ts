@@ -41,7 +41,7 @@ export function isEra(era: number, nowMs: number): boolean {
 /** The input of the proof-of-work solver. `place` is the PeerId. */
 export interface NodePuzzle {
   readonly challenge: Uint8Array
-  readonly place: Uint8Array
+  readonly binding: Uint8Array
   readonly bits: number
   readonly puzzles: number
 }
@@ -53,7 +53,7 @@ export async function nodePuzzle(
   bits: number = DHT_NODE_PROOF_OF_WORK_BITS,
 ): Promise<NodePuzzle> {
   const challenge = await hash.sha256(NODE_PROOF_OF_WORK, peer, u32(era))
-  return { challenge, place: peer, bits, puzzles: 1 }
+  return { challenge, binding: peer, bits, puzzles: 1 }
 }
 
 /** Derives the node id without verifying the claim. Use `checkNode` for other peers' claims. */
@@ -73,8 +73,8 @@ export async function checkNode(
   bits: number = DHT_NODE_PROOF_OF_WORK_BITS,
 ): Promise<Uint8Array | undefined> {
   if (claim.proofOfWork.length !== NODE_PROOF_OF_WORK_BYTES || !isEra(claim.era, nowMs)) return undefined
-  const { challenge, place } = await nodePuzzle(hash, peer, claim.era, bits)
-  const digest = await hash.sha256(challenge, FIRST_PUZZLE, place, claim.proofOfWork)
+  const { challenge, binding } = await nodePuzzle(hash, peer, claim.era, bits)
+  const digest = await hash.sha256(challenge, FIRST_PUZZLE, binding, claim.proofOfWork)
   return leadingZeros(digest) >= bits ? nodeId(hash, peer, claim) : undefined
 }
 
