@@ -174,7 +174,7 @@ export async function passFinding(
   challenge: string,
 ): Promise<{ finding: Finding; pass?: string }> {
   const { ok, warn, bad } = check('pass', 'Access')
-  edge.answer(challenge)
+  edge.setChallenge(challenge)
   const startedAtMs = performance.now()
   try {
     const pass = await edge.pass()

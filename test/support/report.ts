@@ -32,7 +32,7 @@ export interface Report {
   readonly links: readonly LinkReport[]
   readonly turn?: {
     readonly state: string
-    readonly given: number
+    readonly successes: number
     readonly failures: number
     readonly expiresInMs?: number
   }
