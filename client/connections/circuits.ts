@@ -8,7 +8,7 @@ import type { Endpoint, FeatureHost, LinkControl } from '../core/index.ts'
 import { isRelayPeer } from './device.ts'
 import type { Traffic } from './traffic.ts'
 
-/** Maximum number of incoming circuits through a single neighbour. Further circuits are ignored. */
+/** Maximum number of incoming circuits through a single neighbour. Requests for further circuits are ignored. */
 const CIRCUITS_PER_NEIGHBOUR_MAX = 4
 
 interface OpenCircuit {
@@ -21,9 +21,9 @@ export class Circuits {
   readonly #settings: ConnectionSettings
   readonly #traffic: Traffic
   readonly #isHeld: (peer: string) => boolean
-  /** Open circuits, keyed by the peer at the other end. */
+  /** The open circuits, keyed by the peer at the other end. */
   readonly #open = new Map<string, OpenCircuit>()
-  /** The relay peer that introduced each link. This is remembered after the circuit has closed. */
+  /** For each link that began as a circuit, the relay peer of that circuit. The entry remains after the circuit has closed. */
   readonly #introducers = new WeakMap<Endpoint, string>()
 
   constructor(
@@ -73,7 +73,7 @@ export class Circuits {
     circuit?.end.close()
   }
 
-  /** Called when the edge is reachable again, because it is a better relay than a neighbour. */
+  /** Closes all circuits. This is called when the edge is reachable again, because the edge is a better relay than a neighbour. */
   closeAll(): void {
     for (const peer of [...this.#open.keys()]) this.close(peer)
   }
@@ -111,7 +111,7 @@ export class Circuits {
       : undefined
   }
 
-  /** Circuits are limited to two hops, so each hop must be a direct link. */
+  /** A circuit may pass through only one relay peer, so the links on both sides of that peer must be direct. */
   #holdsDirect(peer: string): boolean {
     return this.#isHeld(peer) && this.#isDirect(peer)
   }

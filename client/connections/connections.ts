@@ -65,7 +65,7 @@ function checkNumber(name: string, value: unknown): void {
   if (name in NUMBERS && !Number.isFinite(value)) throw new RangeError(`configure: ${name} must be finite`)
 }
 
-/** Holds one link until it is released, and reconnects whenever it fails. */
+/** Keeps one link open until the application releases it, and reconnects whenever the link fails. */
 function holdLink({ id, connectionId }: Endpoint, host: FeatureHost, pool: Pool, traffic: Traffic): HeldLink {
   const peer = { id, connectionId }
   let state: HeldLink['state'] = 'connecting'
@@ -79,7 +79,7 @@ function holdLink({ id, connectionId }: Endpoint, host: FeatureHost, pool: Pool,
       if (next !== 'failed') return
       // The pool applies a backoff before the next attempt. An endpoint that the client has forgotten will never come back.
       if (host.links.of(peer) === undefined) release()
-      else setAlarm(nowMs(), () => holder.hold(peer)) // Deferred, so that other events are handled first.
+      else setAlarm(nowMs(), () => holder.hold(peer)) // The retry is deferred, so that other events are handled first.
     },
     leastUseful: () => undefined,
   })
@@ -109,12 +109,12 @@ export interface JoinedOverlay {
 
 export class Connections {
   readonly host: FeatureHost
-  /** All machines share this object, so a change takes effect at their next decision. */
+  /** The pool, bandwidth and topology machines all read this object, so a changed setting applies to their next decision. */
   readonly settings: ConnectionSettings = { ...DEFAULTS }
   readonly pool: Pool
   readonly traffic: Traffic
   readonly circuits: Circuits
-  /** Joined overlays, keyed by the number that identifies them in frames. */
+  /** The overlays that this client has joined, keyed by the number that identifies each overlay in frames. */
   readonly overlays = new Map<number, JoinedOverlay>()
 
   constructor(host: FeatureHost, isLive: () => boolean) {

@@ -1,4 +1,4 @@
-// Decides whether this device should relay messages for other peers. Phones, data saver mode and hidden tabs should not.
+// Decides whether this device should relay messages for other peers. By default, phones, hidden tabs and devices in data saver mode do not.
 
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 
@@ -7,10 +7,13 @@ interface Device {
   readonly connection?: { readonly saveData?: boolean }
 }
 
-/** True in Node, which has no page to keep responsive. */
+/** Returns true outside a browser page, for example in Node. */
 export const isServer = () => typeof document === 'undefined'
 
-/** Returns false for a light peer: a phone, a device in data saver mode or a hidden tab. */
+/**
+ * Returns true if this client should forward messages for others. In `auto` mode, phones, devices in data saver mode and hidden tabs do
+ * not.
+ */
 export function isRelayPeer({ mode }: ConnectionSettings): boolean {
   if (mode !== 'auto' || isServer()) return mode !== 'light'
   const { userAgent, connection } = navigator as Device

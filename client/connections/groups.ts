@@ -1,8 +1,8 @@
 // Finds candidate neighbours for an overlay. Peers meet in hidden rooms called groups: each peer stays in a home group, and briefly joins a
 // second group to open links to random peers.
 //
-// A member's metadata consists of its origin (location, network and join time), which the edge writes, and one byte of flags, which the
-// member writes itself.
+// A member's metadata consists of its origin (location, network and join time), which the edge writes, followed by one byte of flags, which
+// the member writes itself.
 
 import { keyOf } from '../../protocol/connections/frames.ts'
 import { RETRY_MS } from '../../protocol/connections/limits.ts'
@@ -25,7 +25,7 @@ type Traits = Pick<Member, 'isRelayPeer' | 'isReachable' | 'isServer'>
 
 interface GroupOptions {
   readonly name: string
-  /** True for a temporary join, in which we connect to the group's permanent members but are not offered to them as a candidate. */
+  /** True if we join the group only temporarily. We can then connect to its permanent members, but they do not pick us as a neighbour. */
   readonly isTemporary: boolean
   readonly traits: Traits
   /** Called when the roster or the room's state has changed. */
@@ -35,7 +35,7 @@ interface GroupOptions {
 const FLAG = { relayPeer: 1, reachable: 2, server: 4, temporary: 8 } as const
 const JOIN_TIMEOUT_MS = 15_000
 
-/** The room of one group, with its roster in the form that the topology machine needs. */
+/** Joins the room of one group, and converts its roster into the form that the topology machine needs. */
 class GroupRoom {
   readonly name: string
   state: 'joining' | 'joined' | 'interrupted' | 'closed' = 'joining'
@@ -69,7 +69,7 @@ class GroupRoom {
     })
   }
 
-  /** The members for which this is the home group. This can include the local client. */
+  /** The permanent members of the group. The list includes this client if this is its home group. */
   get residents(): readonly Member[] {
     return [...this.#members]
       .filter(([, { isTemporary }]) => !isTemporary)

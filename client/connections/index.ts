@@ -14,7 +14,10 @@ import type {
   OverlayListener,
 } from './types.ts'
 
-/** With `yieldToChat`, a client counts as live for this long after a reliable message, because people pause while they chat. */
+/**
+ * While `yieldToChat` is active, bulk streams keep yielding for this long after each reliable message, because people pause while they
+ * chat.
+ */
 const CHAT_MS = 60_000
 
 export type { ConnectionSettings } from '../../protocol/connections/settings.ts'
@@ -60,7 +63,7 @@ export async function hold(waypost: Waypost, peer: To): Promise<HeldLink> {
 }
 
 /**
- * For feature authors: joins an overlay, which is a mesh of direct links among all peers that use the same name.
+ * Joins an overlay, which is a mesh of direct links among all peers that pass the same name. This function is meant for feature authors.
  *
  * @example
  * const overlay = await joinOverlay(waypost, 'news', { neighbour() {}, message: (from, bytes) => console.log(bytes) })
@@ -79,12 +82,17 @@ export async function joinOverlay(
   return new ManagedOverlay(name, listener, connections)
 }
 
-/** For features that choose their own peers. The connection pool opens the links, monitors them and limits their number. */
+/**
+ * Lets a feature keep links open to peers of its own choice. The connection pool opens the links, monitors them and limits their number.
+ */
 export async function openHolder(waypost: Waypost, listener: HolderListener): Promise<Holder> {
   return (await loaderOf(waypost).load()).pool.holder(listener)
 }
 
-/** For features that stream continuously. Until the signal is aborted, bulk streams also yield to the application's reliable messages. */
+/**
+ * Makes bulk streams also yield to the application's reliable messages, until the signal is aborted. Features that stream continuously call
+ * this.
+ */
 export function yieldToChat(waypost: Waypost, signal: AbortSignal): void {
   const loader = loaderOf(waypost)
   loader.chatRequests++
@@ -149,5 +157,5 @@ class Loader {
   }
 }
 
-/** `load` has already reported the error. */
+/** Ignores a failure to load the implementation, which `load` has already reported. */
 const ignore = () => {}

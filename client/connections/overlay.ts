@@ -20,7 +20,7 @@ import type { Connections, JoinedOverlay } from './connections.ts'
 import { Groups } from './groups.ts'
 import type { Holder, Overlay, OverlayListener, OverlaySendOptions, OverlayStatus } from './types.ts'
 
-/** Minimum size at which a message is compressed, on normal and on slow links. */
+/** Messages are compressed from this size on. A lower threshold applies if any link is slow. */
 const COMPRESS_MIN_BYTES = 512
 const SLOW_COMPRESS_MIN_BYTES = 128
 
@@ -175,7 +175,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     const neighbour = this.#neighbours.get(peer)
     if (neighbour !== undefined && state !== 'failed') this.#suspect(neighbour, state === 'suspected')
     if (state === 'suspected') return
-    this.#groups.describe() // The first connections reveal our NAT type.
+    this.#groups.describe() // A connection attempt may have revealed our NAT type, which the group needs to know.
     this.#runner.dispatch({
       kind: 'link',
       peer,

@@ -50,7 +50,9 @@ export class Pool {
     this.configured()
   }
 
-  /** Sets the core's connection limit a little above the pool's, which leaves room for attempts and incoming connections. */
+  /**
+   * Sets the core's limit on direct connections a little above the size of the pool, to leave room for connections that are still opening.
+   */
   configured(): void {
     this.#host.extend({ featureLinksMax: this.#machine.linksMax + CONNECTING_MAX })
     this.#runner.dispatch({ kind: 'wake' })
@@ -92,7 +94,10 @@ export class Pool {
     this.#runner.dispatch({ kind: 'heldByPeer', peer: keyOf(endpoint), isHeld })
   }
 
-  /** Circuits have no pings and always count as alive. The relay peer monitors both hops, and tells us when one closes. */
+  /**
+   * Reports the state of each link. A circuit is never pinged and always counts as alive, because its relay peer notifies us if the other
+   * end is lost.
+   */
   *#reports(): Iterable<LinkReport> {
     for (const { endpoint, isReachable, isConnecting, isUsed, receivedAtMs } of this.#host.links.all) {
       const peer = keyOf(endpoint)

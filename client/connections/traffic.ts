@@ -1,4 +1,4 @@
-// Runs the bandwidth machine (protocol/connections/bandwidth). Messages and streams wait here until it allows them to be sent.
+// Runs the bandwidth machine (protocol/connections/bandwidth). Messages and stream data wait here until the machine allows them to be sent.
 
 import {
   Bandwidth,
@@ -47,7 +47,7 @@ export class Traffic implements StreamShaper {
     return this.#isLive() || nowMs() < this.#liveStreamAtMs + LIVE_MS
   }
 
-  /** Resolves to false if the frame is refused or lost. */
+  /** Sends a frame as soon as the bandwidth limits allow it. Resolves to false if the frame is refused or lost. */
   send(to: Endpoint, frame: Frame, options: OverlaySendOptions): Promise<boolean> {
     const { priority = 'normal', share = 'live', forOthers = false, reliable = true } = options
     const bytes = encodeFrame(frame)

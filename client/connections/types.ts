@@ -11,22 +11,25 @@ export interface HeldLink extends Disposable {
   /** The state is also `connecting` while the link waits to retry. */
   readonly state: 'connecting' | 'up' | 'suspected' | 'released'
   readonly roundTripMs: number | undefined
-  /** The latest throughput of our streams to the peer. Undefined until they have transferred data for a second. */
+  /** The most recently measured throughput of our streams to the peer. It is undefined until they have transferred data for one second. */
   readonly rateKbps: number | undefined
   /** Stops holding the link. If nothing else uses it, the link closes a minute later. */
   release(): void
 }
 
 export interface HolderListener {
-  /** Called when a link changes state. After `failed`, the link is no longer held. */
+  /** Called when a link changes state. Once a link has failed, the pool no longer holds it for this feature. */
   changed(peer: Endpoint, state: LinkState): void
-  /** Called when the pool is full. Returns the link to give up, or undefined if all of them are needed. */
+  /** Called when the pool is full. Returns the peer whose link may be closed, or undefined if the feature needs all of these links. */
   leastUseful(peers: readonly Endpoint[]): Endpoint | undefined
 }
 
 /** The links that one feature holds in the pool. */
 export interface Holder {
-  /** Opens a link as soon as the pool has room. Pass `connect` if the peer is in a selective room, which connects only on request. */
+  /**
+   * Opens a link as soon as the pool has room. If the peer is in a room whose members connect only on request (a `SelectiveRoom`), pass a
+   * `connect` function that makes that request.
+   */
   hold(peer: Endpoint, connect?: () => void): void
   /** Stops holding a link. With `avoid`, the link closes immediately and the peer is not tried again for a while. */
   release(peer: Endpoint, options?: { readonly avoid?: boolean }): void
@@ -52,7 +55,7 @@ export interface OverlaySendOptions {
   readonly priority?: Priority
   /** Default: `live`. */
   readonly share?: Share
-  /** Marks a message that is forwarded for another peer. It is dropped if it exceeds the forwarding limits. */
+  /** Marks a message that is forwarded on behalf of another peer. Such a message is dropped if it exceeds the forwarding limits. */
   readonly forOthers?: boolean
   readonly reliable?: boolean
 }
@@ -69,11 +72,13 @@ export interface Overlay {
   /** False for a light peer, which should not forward messages for others. */
   readonly isRelayPeer: boolean
   readonly neighbours: readonly Endpoint[]
-  /** Resolves to true once the neighbour has the message or, if it is unreliable, once it has been sent. Never rejects. */
+  /**
+   * Resolves to true once the neighbour has received a reliable message, or once an unreliable one has been sent, and to false on failure.
+   */
   send(to: Endpoint, bytes: Uint8Array, options?: OverlaySendOptions): Promise<boolean>
   /** Reports that a neighbour delivered a message that it had advertised, failed to deliver one, or forwarded a forged one. */
   report(peer: Endpoint, conduct: Conduct): void
-  /** Minimum size at which a message is compressed, which depends on the speed of this client's links. */
+  /** The size from which messages are worth compressing. It is lower if one of this client's links is slow. */
   readonly compressFromBytes: number
   leave(): void
 }
@@ -93,7 +98,7 @@ export interface ConnectionsStatus {
   readonly circuits: number
   /** True during a call, a game or a live stream. Bulk streams yield to that traffic. */
   readonly isLive: boolean
-  /** The peers that `configure()` or the network's agreement has named as supernodes. */
+  /** The ids of the preferred supernodes, as set by `configure()` or chosen through the agreement feature. */
   readonly supernodes: readonly string[]
   readonly overlays: readonly OverlayStatus[]
 }

@@ -5,8 +5,8 @@ import { rendezvousOrder } from '../../protocol/core/base/rendezvous-hash.ts'
 import type { ReferredEdge } from '../../protocol/core/edge/bootstrap.ts'
 import {
   EDGE_REFERRERS_MAX,
-  REFERRED_EDGE_KEPT_MS,
-  REFERRED_EDGES_KEPT_MAX,
+  REFERRED_EDGE_RETENTION_MS,
+  REFERRED_EDGES_STORED_MAX,
 } from '../../protocol/core/failover/limits.ts'
 import { edgeUrl, type FeatureHost, wallClockMs } from '../core/index.ts'
 
@@ -26,12 +26,12 @@ export async function readReferredEdges(
     .get(STORAGE_KEY)
     .then((bytes) => bytes && JSON.parse(new TextDecoder().decode(bytes)))
     .catch(host.reportFailure('reading recommended edges'))
-  return (Array.isArray(stored) ? stored : []).slice(0, REFERRED_EDGES_KEPT_MAX).flatMap((entry) => {
+  return (Array.isArray(stored) ? stored : []).slice(0, REFERRED_EDGES_STORED_MAX).flatMap((entry) => {
     const { url: text, referrers, referredAtMs } = (entry ?? {}) as Record<string, unknown>
     const url = referredUrl(host, text)
     const hasReferrers = Array.isArray(referrers) && referrers.every((each) => typeof each === 'string')
     if (url === undefined || !hasReferrers || typeof referredAtMs !== 'number') return []
-    if (dateMs - referredAtMs >= REFERRED_EDGE_KEPT_MS) return []
+    if (dateMs - referredAtMs >= REFERRED_EDGE_RETENTION_MS) return []
     return [{ url, referrers: referrers.slice(0, EDGE_REFERRERS_MAX), referredAtMs }]
   })
 }

@@ -20,7 +20,10 @@ interface Entry {
 export class Backoff {
   readonly #entries = new BoundedMap<string, Entry>(BACKOFF_PEERS_MAX)
 
-  /** Each failure doubles the delay. The count resets after `AVOID_MS` without a failure. */
+  /**
+   * Records a failure, which doubles the delay before the next attempt. The delay is reset once the peer could have been retried for
+   * `AVOID_MS`.
+   */
   failed(peer: string, nowMs: number): void {
     if (this.isAvoided(peer, nowMs)) return
     const last = this.#entries.get(peer)

@@ -12,13 +12,13 @@ export interface Datagram {
   readonly bytes: Uint8Array
 }
 
-/** A datagram is dropped if it arrives this number of positions out of order. */
+/** The size of the window for detecting duplicates. A datagram that has been overtaken by this many others may be dropped. */
 const WINDOW = 64
 
 export class Datagrams {
   #sent = 0
   #last: Uint8Array = NO_BYTES
-  /** The highest sequence number received for each position in the window. */
+  /** The highest sequence number received so far, for each remainder modulo `WINDOW`. */
   readonly #seen = new Uint32Array(WINDOW)
 
   pack(bytes: Uint8Array, repeats: boolean): Datagram {

@@ -1,11 +1,14 @@
-// The messages between the connection managers of two peers. README.md describes their layout.
+// Defines the frames that the connections feature exchanges with other peers. README.md describes their layout.
 
 import * as t from '../core/base/codec.ts'
 import { type PeerId, peerIdCodec } from '../core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../core/wire/frame-registry.ts'
 import { INTRODUCTIONS_MAX } from './limits.ts'
 
-/** Machines identify an endpoint by both its peer id and its connection id, so a false introduction cannot impersonate a known endpoint. */
+/**
+ * Returns the key under which the machines track an endpoint. It includes both ids, so a peer that claims another's connection id gets a
+ * different key.
+ */
 export function keyOf({ id, connectionId }: { readonly id: PeerId; readonly connectionId: string }): string {
   return `${id}/${connectionId}`
 }
@@ -22,7 +25,7 @@ const peer = t.mapped(
 )
 /** `relay` and `signal` stand in for the room frames of the same names. `closed` means that the relay peer cannot reach the other end. */
 const circuit = { as: t.oneOf('relay', 'signal', 'closed'), peer, bytes: t.rest }
-/** The largest value means unlimited. Zero is invalid, because it would stall a stream forever. */
+/** A rate limit, in which 0xffffffff means unlimited. Zero is invalid, because it would stall a stream forever. */
 const kbps = t.mapped(
   t.checked(t.u32, (raw) => raw > 0),
   (raw) => (raw === t.u32.max ? Number.POSITIVE_INFINITY : raw),

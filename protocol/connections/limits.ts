@@ -1,12 +1,17 @@
 // Constants of the connection pool, overlays and bandwidth shaping that several files share. settings.ts has the configurable values.
 
-/** How long to wait for the reply to a graft, or for the roster of a group. */
+/** Timeout for the reply to a `graft` message, and for the roster of a group that we have just joined. */
 export const ANSWER_WAIT_MS = 5_000
 /** Maximum number of peers in an `introduce` message. A longer list is malformed. */
 export const INTRODUCTIONS_MAX = 12
-/** A client counts as live for this long after an unreliable message. A limit that a peer sends us expires after the same time. */
+/**
+ * Bulk streams keep yielding for this long after an unreliable message, which suggests a game or a call. A download limit that a peer sends
+ * us expires after the same time.
+ */
 export const LIVE_MS = 5_000
-/** Maximum number of links that are being opened at the same time. Each offer blocks the page's main thread for about 10 ms. */
+/**
+ * Maximum number of links that are being opened at the same time. Creating a WebRTC offer blocks the page's main thread for about 10 ms.
+ */
 export const CONNECTING_MAX = 4
 /** The initial delay before a failed peer is tried again. */
 export const RETRY_MS = 15_000

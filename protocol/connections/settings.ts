@@ -11,10 +11,10 @@ export const CHOICES = {
 
 /** Bandwidth limits in kbit/s, in total and per peer. `Infinity` means unlimited. */
 export const RATES = {
-  /** Limits for all outgoing streams, and for the messages of features such as topics. */
+  /** The upload limits apply to all outgoing streams, and to the messages of features such as topics. */
   uploadKbps: Number.POSITIVE_INFINITY,
   peerUploadKbps: Number.POSITIVE_INFINITY,
-  /** Limits for incoming streams, which the senders are asked to respect. */
+  /** The download limits apply to incoming streams. They are sent to the other peers, who are expected to respect them. */
   downloadKbps: Number.POSITIVE_INFINITY,
   peerDownloadKbps: Number.POSITIVE_INFINITY,
   /** Limits for the messages that this client forwards for others. Messages over the limit are dropped. */
@@ -23,9 +23,12 @@ export const RATES = {
 }
 
 export const NUMBERS = {
-  /** Burst size, expressed as a duration. After an idle period, a sender may send at once what its limit allows in this time. */
+  /** The burst size, expressed as a duration. After an idle period, a sender may send this much time's worth of data at once. */
   burstMs: 1_000,
-  /** Number of links that each feature is guaranteed even in a full pool. A light peer opens this number of links in each overlay. */
+  /**
+   * Number of links that each feature is guaranteed even in a full pool. It is also the number of links that a light peer opens in each
+   * overlay.
+   */
   linksMin: 3,
   /** The size of the connection pool. Each direct connection takes about a megabyte of memory. */
   linksMax: 24,
@@ -39,15 +42,15 @@ export const NUMBERS = {
   /** A peer is suspected after `suspectMs` of silence, and its link has failed after `failMs`. */
   suspectMs: 5_000,
   failMs: 15_000,
-  /** The target number of neighbours in an overlay. Half of them are near, and half are random. */
+  /** The target number of neighbours in an overlay. Half of them are chosen for low latency, and the other half at random. */
   degree: 6,
-  /** A peer accepts neighbours up to `degreeHigh`, and a few more if they have fewer than `degreeLow` neighbours themselves. */
+  /** A peer accepts up to `degreeHigh` neighbours. Beyond that, it accepts only a few peers that have fewer than `degreeLow` neighbours. */
   degreeLow: 4,
   degreeHigh: 8,
-  /** In a star overlay, the number of links to supernodes, and the number of near links that go to hubs. */
+  /** In a star-shaped overlay, how many links a peer opens to supernodes, and how many of its low-latency links go to hubs. */
   superLinks: 2,
   hubLinks: 2,
-  /** The rate limit for one neighbour's messages in one overlay. Honest peers in a busy topic need about half of it. */
+  /** The rate limit for one neighbour's messages in one overlay. An honest peer in a busy topic sends at about half of this rate. */
   messagesPerSecond: 400,
   messagesBurst: 800,
 }

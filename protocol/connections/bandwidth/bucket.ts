@@ -1,4 +1,4 @@
-// A token bucket for bytes. Its rate may change at any time, and a sender can reserve tokens for a future send.
+// A token bucket that counts bytes. Its rate may change at any time, and a sender can reserve tokens for data that it will send later.
 
 const ROUNDING_MS = 0.001
 

@@ -1,10 +1,11 @@
-// Decides when each message and stream chunk may be sent. A request first waits for the limits that apply to its peer: the upload limit,
-// the limit that the receiver asked for, and the pacer. It then waits for its share of the total upload, which is divided by weighted fair
-// queueing. See ../README.md.
+// Decides when each message and stream chunk may be sent. A request to send first waits for the limits that apply to its destination: our
+// upload limit per peer, the receiver's download limit, and the pacer (pacer.ts). It then waits for the total upload bandwidth, which is
+// divided among the kinds of traffic (the *shares*) by weighted fair queueing. See ../README.md.
 //
 // Invariants
-// 1. Each request gets exactly one grant.
-// 2. A message is refused only if it is forwarded for another peer or the queue is full. A refusal costs no tokens.
+// 1. Each request to send is answered by exactly one `grant` effect.
+// 2. A message is refused only if it is forwarded for another peer or the queue is full. A refused message does not count towards any
+//    limit.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { type Priority, PriorityQueue } from '../../core/base/priority-queue.ts'
@@ -29,7 +30,7 @@ const QUIET_FACTOR = 1.2
 const QUEUE_DELAY_MS = 25
 /** A link counts as high-latency above this round-trip time. */
 const FAR_MS = 200
-/** How long messages are batched on slow links and on high-latency links. */
+/** On slow links and on high-latency links, messages are collected for this long and then sent together. */
 const SLOW_BATCH_MS = 100
 const FAR_BATCH_MS = 20
 
@@ -64,7 +65,7 @@ export type BandwidthInput =
   /** The peer acknowledged the probe, or the probe was lost. */
   | { readonly kind: 'probed'; readonly peer: string }
   | ({ readonly kind: 'limit'; readonly peer: string } & Limit)
-  /** The link has ended or changed its path, so its measurements are no longer valid. */
+  /** The link has ended or switched to another path, so earlier measurements no longer apply. */
   | { readonly kind: 'linkChanged'; readonly peer: string; readonly hasEnded: boolean }
   | { readonly kind: 'wake' }
 
@@ -77,7 +78,7 @@ export type BandwidthEffect =
 
 /** How to send to one peer, depending on the quality of the link. */
 export interface SendPolicy {
-  /** Messages are delayed this long, so that they can share packets. */
+  /** How long messages are delayed so that several of them can share a packet. */
   readonly batchMs: number
   /** If true, each unreliable message also contains the previous one, as in RFC 2198. */
   readonly repeats: boolean
@@ -100,7 +101,7 @@ class PeerState {
   batchUntilMs = 0
   receivedAtMs = Number.NEGATIVE_INFINITY
   limitSentAtMs = Number.NEGATIVE_INFINITY
-  /** The latest throughput of our streams. Undefined until they have transferred data for a second. */
+  /** The most recently measured throughput of our streams. It is undefined until they have transferred data for one second. */
   measuredKbps: number | undefined
   #sample: { readonly fromMs: number; lastMs: number; bytes: number } | undefined
 
@@ -130,11 +131,13 @@ interface ShareQueue {
   readonly requests: PriorityQueue<Request>
   readonly floor: Bucket
   readonly ceiling: Bucket
-  /** Bytes served, divided by the share's weight. The share with the lowest value goes next. */
+  /** The number of bytes sent, divided by the share's weight. The share with the lowest value is served next. */
   served: number
 }
 
-/** Divides the upload between shares by weighted fair queueing. Within a share, priorities are served in the ratio 4 : 2 : 1 : 0.5. */
+/**
+ * Divides the upload between shares by weighted fair queueing. Within a share, the four priorities are served in the ratio 8 : 4 : 2 : 1.
+ */
 class Shares {
   readonly #settings: ConnectionSettings
   readonly #upload = new Bucket()
@@ -147,7 +150,7 @@ class Shares {
       served: 0,
     }),
   )
-  /** The value of `served` at which an idle share restarts, so that it cannot save up credit. */
+  /** When an idle share becomes active, its `served` count is raised to this value, so that it gains no advantage from having been idle. */
   #level = 0
 
   constructor(settings: ConnectionSettings) {
@@ -162,7 +165,8 @@ class Shares {
   get readyAtMs(): number {
     const { uploadKbps, burstMs } = this.#settings
     const ownMs = Math.min(...this.#queues.map((queue) => this.#readyAtMs(queue)))
-    // The upload bucket may go into debt by one request. Otherwise, small requests would always overtake large ones.
+    // A request may be sent as soon as the upload bucket has any tokens, whatever its size. Otherwise, small requests would always overtake
+    // large ones.
     return Math.max(ownMs, this.#upload.readyAtMs(0, uploadKbps, burstMs))
   }
 
@@ -202,7 +206,7 @@ class Shares {
 /** A paced stream sends chunks that take this long to transmit at its current rate. A chunk is never smaller than one packet. */
 const CHUNK_MS = 10
 const CHUNK_BYTES_MIN = 1_000
-/** A receiver resends its limit at this interval, well before the limit expires at the sender. */
+/** A receiver resends its download limit at this interval, well before the limit expires at the sender. */
 const RESEND_LIMIT_MS = LIVE_MS / 3
 /** A link counts as slow for this long after it was congested. */
 const SLOW_MS = 60_000
@@ -214,7 +218,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   readonly #config: BandwidthConfig
   readonly #shares: Shares
   readonly #states = new Map<string, PeerState>()
-  /** Requests that wait for their peer's limits, earliest first. */
+  /** The requests that are delayed by a per-peer limit, sorted by the time at which they may proceed. */
   readonly #delayed: { readonly request: Request; readonly atMs: number }[] = []
   readonly #forwarded = new Bucket()
   #forwardedBytes = 0
@@ -240,7 +244,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return Math.min(uploadKbps, peerUploadKbps, requestedKbps) < UNLIMITED || this.#yields(peer, share, nowMs)
   }
 
-  /** The latest throughput of our streams to the peer. Undefined until they have transferred data for a second. */
+  /** The most recently measured throughput of our streams to the peer. It is undefined until they have transferred data for one second. */
   measuredKbps(peer: string): number | undefined {
     return this.#states.get(peer)?.measuredKbps
   }
@@ -322,7 +326,9 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return true
   }
 
-  /** Shrinks the per-peer forwarding limit while the total is nearly used up, so that a few peers cannot take all of it. */
+  /**
+   * Lowers the per-peer forwarding limit while the total limit is nearly reached, so that a few peers cannot use up all of the bandwidth.
+   */
   #adapt(): void {
     const { forwardKbps } = this.#config.settings
     this.#adaptedAtMs ??= this.#nowMs
@@ -362,7 +368,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return state.pacer
   }
 
-  /** Bulk streams yield to live traffic at either end, because the bottleneck may be at either end. */
+  /** Bulk streams slow down if either peer has live traffic, because the bottleneck may be in either peer's network. */
   #yields(peer: string, share: Request['share'], nowMs: number): boolean {
     if (share !== 'bulk' || this.#config.settings.bulkYields === 'never') return false
     return this.#isLive || this.#limitOf(peer, nowMs)?.isLive === true
@@ -373,7 +379,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return bulkYields === 'always' || (bulkYields === 'auto' && this.#config.isLive())
   }
 
-  /** Only the sender can keep the network queue short, so a receiver sends its limits to every peer that streams to it. */
+  /** Only the sender of a stream can control its rate, so a receiver sends its download limit to every peer that streams to it. */
   #sendLimit(peer: string): void {
     const { downloadKbps, peerDownloadKbps } = this.#config.settings
     const state = this.#state(peer)

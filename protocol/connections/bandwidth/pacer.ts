@@ -6,27 +6,34 @@ import { Bucket } from './bucket.ts'
 
 const PROBE_MS = 50
 /**
- * A busy page or a wireless link delays some probes, but a queue delays all of them. We therefore use the fastest of the last few probes.
+ * A busy page or a wireless link delays only some probes, whereas congestion delays all of them. We therefore measure the delay by the
+ * fastest of the last few probes.
  */
 const FILTER_PROBES = 4
 const JITTER_PROBES = 16
 const START_KBPS = 200
 /** The minimum rate, so that a file still makes progress while a call saturates the link. */
 const FLOOR_KBPS = 32
-/** Rate increase per probe: slow near the rate at which the link was last congested, and fast elsewhere. */
+/**
+ * The fraction by which the rate grows after each probe. It grows more slowly when it is near the rate at which the link was last
+ * congested.
+ */
 const GROWTH = { near: 0.007, far: 0.05 }
-/** Minimum rate increase. A busy page can look like congestion, and smaller steps would take seconds to recover from that. */
+/**
+ * The minimum step of the slower growth. A busy page can be mistaken for congestion, and with smaller steps the rate would take seconds to
+ * recover.
+ */
 const STEP_KBPS_MIN = 10
 /**
- * The range that counts as near the congested rate, as multiples of it. That rate is measured while the queue grows, so it comes out about
- * 10% too low.
+ * A rate counts as near the congested rate if the ratio of the two is in this range. The range extends further upwards, because the
+ * congested rate is underestimated by about 10%.
  */
 const NEAR = { from: 0.85, to: 1.3 }
-/** After congestion, streams stay far enough below the link's capacity to drain the queue in this time. */
+/** After congestion, the rate is set far enough below the link's capacity that the queued packets drain within this time. */
 const DRAIN_MS = 500
-/** The rate is halved each time a probe is overdue by another such interval, which happens when a call starts on a congested link. */
+/** While the response to a probe is overdue, the rate is halved at this interval. That happens when a call starts on a congested link. */
 const OVERDUE_MS = 150
-/** Timers fire late, so a sender may burst for this long to catch up. */
+/** Timers can fire late, so a sender may catch up by sending this much time's worth of data at once. */
 const BURST_MS = 20
 /** The base round-trip time is the minimum over the last one or two periods of this length, because routes change. */
 const BASE_PERIOD_MS = 60_000
@@ -43,7 +50,7 @@ export class Pacer {
   readonly #bucket = new Bucket()
   #probedAtMs = Number.NEGATIVE_INFINITY
   #isProbing = false
-  /** The latest probes since the rate was last reduced, at most `FILTER_PROBES`. */
+  /** The last `FILTER_PROBES` probes. The list is cleared when congestion is detected. */
   #latest: readonly Probe[] = []
   #shortestMs: [earlier: number, current: number]
   #periodEndsAtMs = 0

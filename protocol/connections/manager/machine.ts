@@ -3,9 +3,9 @@
 //
 // Invariants
 // 1. A link that the application uses is never closed.
-// 2. A hold ends either with the holder's `release` or with exactly one `failed`.
-// 3. A peer is not reconnected before its backoff has passed.
-// 4. A period of silence causes only one `failed`, so a holder can respond with a new hold without causing a loop.
+// 2. A feature holds a link until it releases the link, or until it receives exactly one `failed` notification.
+// 3. The manager does not reconnect to a peer before that peer's backoff has ended.
+// 4. An unresponsive link is reported as `failed` only once per attempt, so a feature can hold it again right away without causing a loop.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
@@ -30,7 +30,7 @@ interface ManagerConfig {
   readonly isServer: boolean
   /** Returns all of the client's links, including those that the manager did not open. */
   readonly links: () => Iterable<LinkReport>
-  /** Returns the peer whose link the holder can best do without, or undefined if the holder needs all of these links. */
+  /** Returns the peer whose link is least useful to the holder, or undefined if the holder needs all of these links. */
   readonly leastUseful: (holder: string, peers: readonly string[]) => string | undefined
 }
 
@@ -48,7 +48,7 @@ export type ManagerEffect =
   | { readonly kind: 'close'; readonly peer: string }
   /** Notify the peer of whether this client holds the link. */
   | { readonly kind: 'announce'; readonly peer: string; readonly isHeld: boolean }
-  /** Notifies a holder of a link's state. After `failed`, the link is no longer held. */
+  /** Notify a holder of a link's state. Once a link has failed, the holder no longer holds it. */
   | { readonly kind: 'state'; readonly holder: string; readonly peer: string; readonly state: LinkState }
 
 interface Entry {
@@ -71,7 +71,7 @@ const CHECK_MS = 1_000
 export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   readonly #config: ManagerConfig
   readonly #backoff = new Backoff()
-  /** Oldest first. */
+  /** The links in the pool, oldest first. */
   readonly #entries = new Map<string, Entry>()
   #nowMs = 0
   #effects: ManagerEffect[] = []
@@ -149,8 +149,8 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     const { connectTimeoutMs, suspectMs, failMs } = this.#config.settings
     entry.isUsed = report?.isUsed ?? entry.isUsed
     const silentMs = report?.isUp === true ? this.#nowMs - report.receivedAtMs : NEVER
-    // A failed link stays open while the application uses it, and keeps being reported as silent. Until the peer responds, we treat it as
-    // a new attempt with the connect timeout (invariant 4).
+    // If the application is using a link that has failed, the link stays open and is reported again, still without traffic. Until the peer
+    // responds, we treat such a link as a new connection attempt (invariant 4).
     if (report !== undefined && silentMs < Math.min(failMs, isOpen(entry.state) ? NEVER : suspectMs)) {
       const state = silentMs >= suspectMs ? 'suspected' : 'up'
       entry.sinceMs = report.receivedAtMs
@@ -170,8 +170,8 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   // ---- the pool ----------------------------------------------------------------------------------
 
   /**
-   * A full pool accepts an incoming link and evicts an older one. If peers with a full pool refused instead, joining peers would find only
-   * peers that never refuse, such as attackers. Connection attempts do not count towards the limit, because they may fail.
+   * A full pool accepts an incoming link and evicts an older one. If honest peers refused links whenever their pool was full, new peers
+   * would end up connected only to attackers, who never refuse. Connection attempts do not count towards the limit, because they may fail.
    */
   #evict(): void {
     for (let open = this.#counted; open.length > this.linksMax; open = this.#counted) {
@@ -181,7 +181,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     }
   }
 
-  /** Links that nobody holds are evicted first. After that, the holder with the most links has to give one up. */
+  /** Links that nobody holds are evicted first. If all links are held, the feature that holds the most has to release one. */
   #leastUseful(entries: readonly Entry[]): Entry | undefined {
     const unheld = entries.filter(({ holders }) => holders.size === 0)
     if (unheld.length > 0) return unheld.find(({ isHeldByPeer }) => !isHeldByPeer) ?? unheld[0]
@@ -276,7 +276,10 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     return [...this.#entries.values()]
   }
 
-  /** The open links that count towards the limit. An incoming link counts once a feature holds it, or has had time to do so. */
+  /**
+   * The open links that count towards the limit. An incoming link counts only once it is held or used, or once features have had
+   * `ANSWER_WAIT_MS` to claim it.
+   */
   get #counted(): readonly Entry[] {
     const isKnown = ({ holders, isUsed, openedAtMs }: Entry) =>
       holders.size > 0 || isUsed || this.#nowMs >= openedAtMs + ANSWER_WAIT_MS

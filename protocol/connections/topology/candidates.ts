@@ -1,5 +1,5 @@
-// Picks the peers that could become neighbours. Candidates come from the peer's home group and from a second group that it joins
-// temporarily (the visited group). While the edge is unreachable, they come from the introductions of existing neighbours.
+// Picks the peers that could become neighbours. Candidates come from this peer's home group and from a second group that it joins
+// temporarily. While the edge is unreachable, they come from the introductions of existing neighbours.
 
 import { pickOne } from '../../core/base/random.ts'
 import { distanceKm } from '../../core/room/origin.ts'
@@ -9,10 +9,10 @@ import { type Candidate, lowest, type Neighbour, scoreOf } from './neighbour.ts'
 import type { Group, Slots } from './slots.ts'
 import type { Member, Slot, TopologyConfig } from './types.ts'
 
-/** A near neighbour is replaced by a peer whose score is higher by this fraction in two consecutive rounds. */
+/** A neighbour that was chosen for low latency is replaced if another peer's score is higher by this fraction in two consecutive rounds. */
 const BETTER_BY = 0.2
 
-/** Light in fibre needs 1 ms for a round trip of 100 km each way, and cables are about 50% longer than the direct distance. */
+/** The distance that adds 1 ms to a round trip. Light in fibre would cover 100 km, but cables are about 50% longer than a straight line. */
 const KM_PER_MS = 67
 
 export class Candidates {
@@ -21,7 +21,7 @@ export class Candidates {
   isEdgeOffline = false
   readonly #config: TopologyConfig
   readonly #slots: Slots
-  /** Introduced peers, keyed by the neighbour that introduced them. */
+  /** For each neighbour, the peers that it has introduced to us. */
   readonly introductions = new Map<string, readonly string[]>()
 
   constructor(config: TopologyConfig, slots: Slots) {
@@ -30,7 +30,8 @@ export class Candidates {
   }
 
   /**
-   * Near links go to the home group and random links to the visited group. The first supernode link is near, and the others are random.
+   * Picks a candidate for a slot. A `near` slot gets the closest member of the home group, and a `random` slot preferably gets a member of
+   * the temporary group. The first supernode is picked like a `near` neighbour, and further supernodes like `random` ones.
    */
   pick(slot: Slot, nowMs: number, leaving?: Neighbour): Candidate | undefined {
     if (this.isEdgeOffline) return slot === 'super' ? undefined : this.#introduced(nowMs)
@@ -47,7 +48,8 @@ export class Candidates {
 
   /** Returns a member whose expected score is clearly higher than that of the given near neighbour. */
   betterThan(neighbour: Neighbour, nowMs: number): Candidate | undefined {
-    // A round trip also includes the access links at both ends. We estimate that overhead from the best neighbour.
+    // Besides the distance, a round trip includes the delay of each peer's local network. We estimate that delay as the lowest among our
+    // neighbours.
     const accessMs = Math.min(
       ...this.#slots.joined.map(
         ({ member, roundTripMs = SCORE_ROUND_TRIP_MS }) => roundTripMs - this.#distanceMs(member),
@@ -60,7 +62,10 @@ export class Candidates {
     return best !== undefined && expected(best) >= needed ? best : undefined
   }
 
-  /** An introduced peer counts as part of its introducer's network, so that one neighbour cannot fill all slots. */
+  /**
+   * An introduced peer that is not in our roster is assumed to be in its introducer's network. The per-network limit then keeps one
+   * neighbour from filling all our slots.
+   */
   introducedBy(through: string | undefined, peer: string, nowMs: number): Member | undefined {
     const introducer = through === undefined ? undefined : this.#slots.taken.get(through)
     if (introducer?.state !== 'joined') return undefined

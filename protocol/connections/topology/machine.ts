@@ -4,8 +4,8 @@
 //
 // Invariants
 // 1. Two peers are neighbours only while both agree.
-// 2. Each `hold` is followed by exactly one `release`.
-// 3. A replacement joins before the neighbour that it replaces is pruned.
+// 2. Each `hold` effect is eventually followed by exactly one `release` effect for the same peer.
+// 3. A neighbour that is being replaced is pruned only after its replacement has accepted.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
@@ -25,12 +25,12 @@ import type {
   TopologyInput,
 } from './types.ts'
 
-/** A peer that has enough neighbours stops sending grafts after this number of refusals, until its next round. */
+/** After this number of refusals, a peer that already has enough neighbours sends no more `graft` messages until its next round. */
 const REFUSALS_MAX = 3
 /** The sizes at which a growing overlay changes its shape. */
 const REGULAR_FROM = 10
 const LARGE_FROM = 100
-/** A shrinking overlay returns to its previous shape at this fraction of those sizes. */
+/** A shrinking overlay returns to its previous shape when its size falls to this fraction of the threshold. */
 const SHRINK_AT = 0.8
 const SHAPE_DELAY_MS = MINUTE_MS
 /** How often a peer tries to fill empty slots. */
@@ -42,10 +42,13 @@ const ROTATE_MS = 5 * MINUTE_MS
 const ROTATE_AGE_MS = HOUR_MS
 /** A neighbour is replaced after it has failed to deliver messages for this long. */
 export const FAILING_MS_MAX = 30_000
-/** A neighbour is dropped after this many forged messages. */
+/** Number of forged messages after which a neighbour is dropped. */
 const FORGED_MAX = 3
 
-/** Chooses an overlay's shape from its size. Hysteresis and a delay keep a size near a threshold from rebuilding the mesh repeatedly. */
+/**
+ * Chooses an overlay's shape from its size. Hysteresis and a delay prevent the mesh from being rebuilt repeatedly while the size hovers
+ * around a threshold.
+ */
 export class ShapeChoice {
   /** Undefined until the overlay's size is known. */
   shape: Shape | undefined
@@ -87,7 +90,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #discoverAtMs = NEVER
   #optimiseAtMs = NEVER
   #rotateAtMs = NEVER
-  /** Refusals and failures since the last round of discovery. */
+  /** The number of candidates that have refused us or failed to connect since the last round. */
   #refusals = 0
   /** While the peer has temporarily joined another group, the deadline for that group's roster to arrive. */
   #rosterDeadlineMs: number | undefined
@@ -125,7 +128,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     return atMs === NEVER ? undefined : atMs
   }
 
-  /** Returns which of these neighbours the pool should evict. */
+  /** Returns the neighbour whose link the connection pool should evict, out of the given peers. */
   leastUseful(peers: readonly string[]): string | undefined {
     const neighbours = peers.flatMap((peer) => this.#slots.taken.get(peer) ?? [])
     return this.#slots.leastUseful(neighbours, this.#nowMs)?.member.peer
@@ -224,7 +227,10 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
   }
 
-  /** Backs off from a neighbour that left, so that it cannot clear its record or reset its rate limit by rejoining. */
+  /**
+   * Handles a `prune` message. A neighbour that misbehaved or left quickly is refused for a while, so that it cannot reset its score or
+   * rate limit by rejoining.
+   */
   #pruned(neighbour: Neighbour): void {
     const hasMisbehaved = neighbour.forged > 0 || neighbour.deliveryRatio < DELIVERY_RATIO_MIN
     const isBrief = neighbour.state === 'joined' && this.#nowMs - neighbour.sinceMs < RETRY_MS
@@ -264,7 +270,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     if (slots.count(({ state }) => state !== 'joined') === 0) this.#leaveTemporary()
   }
 
-  /** Each refused graft wastes a WebRTC connection, so a peer that has enough neighbours soon stops trying. */
+  /** Each refused `graft` wastes a WebRTC connection, so a peer that has enough neighbours stops sending them after a few refusals. */
   get #mayGraft(): boolean {
     return this.#refusals < REFUSALS_MAX || this.#slots.isUnderconnected || this.#slots.shape === 'complete'
   }
@@ -317,7 +323,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   // ---- rounds ------------------------------------------------------------------------------------
 
-  /** Rounds begin at a random time, so that peers that joined together do not act together. */
+  /** The first round starts after a random delay, so that peers that joined together do not all act at the same moment. */
   #startRounds(): void {
     const startMs = this.#nowMs - (this.#config.random() * DISCOVER_MS) / 2
     this.#discoverAtMs = startMs + DISCOVER_MS

@@ -28,7 +28,7 @@ export class Neighbour {
   /** When the current state began. */
   sinceMs: number
   roundTripMs: number | undefined
-  /** The neighbour that is pruned when this one has joined. */
+  /** The neighbour that this one replaces, and that is pruned once this one has accepted. */
   replaces: string | undefined
   forged = 0
   /** Set while the neighbour delivers too few of the messages that it advertises. */
@@ -56,7 +56,7 @@ export class Neighbour {
     this.failingSinceMs = isFailing ? (this.failingSinceMs ?? nowMs) : undefined
   }
 
-  /** Halves the weight of past deliveries, so that a good hour cannot hide a bad minute. */
+  /** Halves the weight of past deliveries, so that a long good record cannot hide recent failures. */
   decay(): void {
     this.#advertised /= 2
     this.#delivered /= 2

@@ -1,4 +1,4 @@
-// The neighbour slots of one peer in an overlay: which slots are empty, who may fill them, and who is pruned first.
+// Tracks the neighbour slots of one peer in an overlay. It decides which slots are empty, who may fill them, and who is pruned first.
 
 import { MINUTE_MS } from '../../core/base/units.ts'
 import { endpointOf } from '../frames.ts'
@@ -9,14 +9,20 @@ import type { Member, Role, Shape, Slot } from './types.ts'
 
 /** The target number of neighbours outside a browser. */
 export const SERVER_DEGREE = 14
-/** Light neighbours are accepted in addition to `DEGREE_MAX`, because an audience can have more phones than relay peers. */
+/**
+ * Maximum number of light peers, such as phones, that are accepted as neighbours. They do not count towards `DEGREE_MAX`, because they can
+ * outnumber the relay peers.
+ */
 const LIGHT_LINKS_MAX = 8
-/** A peer always initiates this number of random links itself, so that attackers cannot take all of its slots. */
+/** Number of random neighbours that a peer always chooses itself, so that attackers cannot occupy all of its slots by connecting first. */
 export const CHOSEN_LINKS = 2
 /** Maximum number of neighbours from one network, provided that the group spans at least four networks. */
 export const PER_NETWORK_MAX = 2
 export const SUPER_DEGREE_MAX = 20
-/** The oldest members of a group are supernodes, and the next oldest are hubs. */
+/**
+ * The fractions of a group that become supernodes and hubs. The reachable relay peers that joined first are supernodes, and the next ones
+ * are hubs.
+ */
 const SUPER_FRACTION = 0.1
 const HUB_FRACTION = 0.2
 /** A large overlay becomes a star if this fraction of a group is reachable and has been a member for `STABLE_AGE_MS`. */
@@ -116,11 +122,11 @@ export class Slots {
     const { superLinks } = this.#settings
     if (this.shape === 'complete') return slot === 'random' && this.taken.size < this.#capacity
     const chosen = this.count((other) => other.slot === slot && other.isChosen)
-    // Incoming links never fill these slots, so a flood of grafts cannot eclipse a peer.
+    // Incoming links never fill these slots, so attackers cannot isolate a peer by flooding it with `graft` messages.
     if (slot === 'random' && chosen < CHOSEN_LINKS) return true
     if (!this.#hasCapacity(true)) return false
     if (slot === 'super') return this.shape === 'star' && this.self.isRelayPeer && chosen < superLinks
-    // A supernode reserves its remaining slots for leaves.
+    // A supernode keeps its remaining slots free for the ordinary peers that connect to it.
     if (this.role === 'super' && !this.self.isServer) return false
     const half = slot === 'near' ? Math.floor(this.#degree / 2) : Math.ceil(this.#degree / 2)
     return this.count((other) => other.slot === slot && other.member.isRelayPeer) < half
@@ -140,7 +146,10 @@ export class Slots {
     return slot === 'super' ? this.role === 'super' : this.count(isInMesh) < this.#high
   }
 
-  /** Returns a neighbour to prune. There can be too many after a change of shape or role, or after accepting underconnected peers. */
+  /**
+   * Returns a neighbour to prune if there are too many. That can happen after a change of shape or role, or after accepting peers that had
+   * too few neighbours.
+   */
   surplus(nowMs: number): Neighbour | undefined {
     if (this.shape === 'complete') return undefined
     const { joined } = this
@@ -153,7 +162,7 @@ export class Slots {
     return inMesh.length > this.#high ? this.leastUseful(inMesh, nowMs) : undefined
   }
 
-  /** Returns the neighbour with the lowest score, preferring incoming links to those that we chose. */
+  /** Returns the neighbour with the lowest score. Neighbours that we chose ourselves are considered only if there are no others. */
   leastUseful(neighbours: readonly Neighbour[], nowMs: number): Neighbour | undefined {
     const inbound = neighbours.filter(({ isChosen }) => !isChosen)
     return lowest(inbound.length > 0 ? inbound : neighbours, (other) => other.score(nowMs))
@@ -189,7 +198,7 @@ export class Slots {
     return this.role === 'super' ? SUPER_DEGREE_MAX : DEGREE_MAX
   }
 
-  /** The limit rises when a group spans few networks, so that a classroom on a single network can still form a mesh. */
+  /** The per-network limit is raised when a group spans only a few networks, so that the peers in one classroom can still form a mesh. */
   get #perNetworkMax(): number {
     const { degreeHigh } = this.#settings
     if (this.home.networks <= 1) return Number.POSITIVE_INFINITY

@@ -1,4 +1,4 @@
-// Inputs, effects and messages of the topology machine.
+// The configuration, inputs and effects of the topology machine.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { TopologyMessage } from '../frames.ts'
@@ -30,7 +30,10 @@ export interface TopologyConfig {
   readonly self: Member
   readonly random: Random
   readonly settings: ConnectionSettings
-  /** Returns the latest round-trip time to a neighbour. If omitted, the time measured when the link opened is used. */
+  /**
+   * Returns the latest round-trip time to a neighbour. Without this function, the machine uses the time that was measured when the link
+   * opened.
+   */
   readonly roundTripOf?: (peer: string) => number | undefined
 }
 
@@ -46,7 +49,10 @@ export type TopologyInput =
       readonly state: 'up' | 'failed'
       readonly roundTripMs?: number | undefined
     }
-  /** A graft is only accepted with the sender's roster entry (`member`), or with the neighbour that introduced it (`through`). */
+  /**
+   * A `graft` is accepted only if the host supplies the sender's roster entry (`member`), or the neighbour that introduced the sender
+   * (`through`).
+   */
   | {
       readonly kind: 'message'
       readonly peer: string
@@ -59,10 +65,10 @@ export type TopologyInput =
   | { readonly kind: 'wake' }
 
 export type TopologyEffect =
-  /** Hold a link to the peer, and respond with `link`. If `through` is set, signal through that neighbour. */
+  /** Hold a link to the peer, and report its state with `link` inputs. If `through` is set, set up the link through that neighbour. */
   | { readonly kind: 'hold'; readonly peer: string; readonly through?: string | undefined }
   | { readonly kind: 'release'; readonly peer: string }
   | { readonly kind: 'send'; readonly peer: string; readonly message: TopologyMessage }
   | { readonly kind: 'neighbour'; readonly peer: string; readonly isNeighbour: boolean }
-  /** Temporarily join another group and dispatch its roster as `group`, or leave that group again. */
+  /** If `isWanted` is true, join a second group and report its roster with a `group` input. Otherwise, leave that group. */
   | { readonly kind: 'temporaryJoin'; readonly isWanted: boolean }

@@ -30,9 +30,11 @@ export interface Access {
 export const TOKEN_AUDIENCE = 'waypost'
 /** HS256 needs a key of 256 bits (RFC 7518, section 3.2). */
 export const TOKEN_SECRET_LENGTH_MIN = 32
-/** The token and a new visitor's request for a pass must together fit into 16 KiB of request headers. */
+/** Maximum length of a token. A client's first request carries both its token and its pass request, within 16 KiB of headers. */
 export const TOKEN_LENGTH_MAX = 4_096
-/** The size limit for `userId` and `claims` as JSON. A joining peer receives this data for up to 1,000 members. */
+/**
+ * The size limit for `userId` and `claims` as JSON. It is small because a joining peer receives this data for each of up to 1,000 members.
+ */
 export const USER_BYTES_MAX = 512
 
 const isNames = (value: unknown): value is string[] =>
@@ -56,12 +58,18 @@ const FIELDS = new Map<string, Field>([
   ['expiresAt', ['a Date', (value) => value instanceof Date && !Number.isNaN(value.getTime())]],
 ])
 
-/** Accepts only plain objects. A `Response` or an `Error` has no enumerable fields, so as an `Access` it would allow everything. */
+/**
+ * Accepts only plain objects. A `Response` or an `Error` has no enumerable fields, so it would otherwise pass as an empty `Access`, which
+ * allows everything.
+ */
 function isObject(value: unknown): value is object {
   return Object.prototype.toString.call(value) === '[object Object]'
 }
 
-/** Explains why a value is not a valid `Access`. Unknown fields are errors, because a misspelt list would allow everything. */
+/**
+ * Explains why a value is not a valid `Access`. Unknown fields are errors, because a list with a misspelt name would be ignored, and would
+ * then restrict nothing.
+ */
 export function accessProblem(value: unknown): string | undefined {
   if (!isObject(value)) return 'the access must be an object'
   for (const [name, raw] of Object.entries(value)) {

@@ -17,24 +17,26 @@ export const LEASE_HEADER = 'x-waypost-lease'
 export interface Lease {
   /** The only peer that can renew the lease. */
   readonly peer: string
-  /** `denied` and `user` are passed on in the `access` frame. */
+  /** The room passes `denied` and `user` on to its members in an `access` frame. */
   readonly denied: number
   readonly user: string
   readonly lifetimeMs: number
 }
 
-/** Maximum time before a token is checked again, because its key may have been removed from `TOKEN_JWKS_URL`. */
+/**
+ * Maximum time before a token is verified again. The limit is needed because its signing key may have been removed from `TOKEN_JWKS_URL`.
+ */
 const TOKEN_LEASE_MAX_MS = 600_000
 
 /**
- * A token's claims cannot change before it expires, so its lease may last that long. `validForMs` is 0 when a hook
- * decides, because a hook's answer can change at any time.
+ * A token's claims cannot change before it expires, so its lease may last that long. `validForMs` is 0 if the `authorize` hook made the
+ * decision, because the hook may decide differently at any time.
  */
 export function leaseLifetimeMs(validForMs: number, accessLeaseMs: number): number {
   return Math.max(accessLeaseMs, Math.min(validForMs, TOKEN_LEASE_MAX_MS))
 }
 
-/** Clients renew a lease one grace period before it expires, so that they do not lose it during a short outage. */
+/** Returns how long before its expiry a lease should be renewed. The margin keeps a client from losing the lease during a short outage. */
 export function renewalMarginMs({ lifetimeMs }: Lease): number {
   return Math.min(RECONNECT_GRACE_MS, lifetimeMs / 2)
 }

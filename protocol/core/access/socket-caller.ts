@@ -3,11 +3,11 @@
 export interface SocketCaller {
   /** The fingerprint of the settings under which the client was admitted (protocol/core/admission/fingerprint.ts). */
   readonly fingerprint?: string | undefined
-  /** A keyed hash of the client's address. It is absent if there are no per-address limits. */
+  /** A keyed hash of the client's IP address. It is absent if there are no per-address limits. */
   readonly address?: string | undefined
   /**
-   * The id under which the client can be blacklisted, in base64url. For a client of another library, it is a hash of
-   * the user or, failing that, of the address.
+   * The id under which the client can be blacklisted, in base64url. For a client of another library, it is a hash of the user id, or of the
+   * IP address if there is no user.
    */
   readonly peer?: string | undefined
   /** The account that is charged for the client's writes (protocol/core/edge/budget/budget.ts). */

@@ -5,8 +5,8 @@ import type { Random } from './machine-interface.ts'
 /**
  * Returns the delay before a retry: `baseMs` for retry number 0, then twice as long each time, up to `maxMs`.
  *
- * With `random`, the delay is drawn from the upper half of that range. Use this jitter where many clients may fail at the same
- * moment, so that they do not all retry together.
+ * With `random`, the result is a random value between half of that delay and the full delay. Use this jitter wherever many clients may fail
+ * at the same moment, so that they do not all retry together.
  *
  * @example
  * backoffMs(3, 500, 30_000) // 4000

@@ -19,7 +19,8 @@ export class WireError extends Error {
 }
 
 const encoder = new TextEncoder()
-// `ignoreBOM` keeps a leading U+FEFF in the text. Without it, decoding would not be the inverse of encoding.
+// `ignoreBOM` keeps a leading U+FEFF in the text. Without that option, a string that starts with this character would change when encoded
+// and decoded.
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 export class Reader {
@@ -48,7 +49,7 @@ export class Reader {
     return this.#view.getUint32(this.#advance(4))
   }
 
-  /** Reads a 64-bit number, which is exact up to 2^53. Writer.u64 accepts no larger numbers. */
+  /** Reads a 64-bit number. Numbers above 2^53 lose precision. */
   u64(): number {
     return this.u32() * 2 ** 32 + this.u32()
   }

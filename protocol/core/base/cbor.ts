@@ -12,7 +12,10 @@ const SIMPLE = [false, true, null, undefined]
 const FLOAT64 = 0xfb
 
 const [DATE, BIGINT, NEGATIVE_BIGINT, SET, MAP] = [1, 2, 3, 258, 259] as const
-/** The tags of little-endian typed arrays (RFC 8746). A Uint8Array needs no tag, so we use its tag for ArrayBuffer. */
+/**
+ * The tags of little-endian typed arrays (RFC 8746). A Uint8Array is encoded as an untagged byte string, which leaves its tag (64) free for
+ * ArrayBuffer.
+ */
 const BINARY = [
   [64, ArrayBuffer],
   [68, Uint8ClampedArray],
@@ -98,7 +101,7 @@ class Encoder {
     return at
   }
 
-  /** Writes a header that is wide enough for any count up to `max`. */
+  /** Writes the header of a CBOR item, using a field that is wide enough for any count up to `max`. */
   #writeHead(type: number, count: number, max = count): void {
     const info = max < 24 ? count : max < 2 ** 16 ? 25 : 27
     const at = this.#reserve(max < 24 ? 1 : max < 2 ** 16 ? 3 : 9)

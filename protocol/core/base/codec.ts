@@ -13,8 +13,8 @@
 //   const frame = t.tryDecode(FRAME, bytes)
 //
 // Numbers are big-endian, and fields are written in the order in which they are listed. Decoders treat their
-// input as hostile: they never read past its end, and they throw nothing but WireError. Encoders trust their
-// caller. Decoded byte fields are views of the input, so copy any that you hold on to for long.
+// input as hostile: they never read past its end, and they throw nothing but WireError. Encoders do not validate their input. Decoded byte
+// fields are views of the input, so copy any that you hold on to for long.
 
 import { nameOf, Reader, WireError, Writer } from './bytes.ts'
 import { fromBase64url, fromHex, toBase64url, toHex } from './encoding.ts'
@@ -87,7 +87,7 @@ export const u48: Codec<number> = {
   write: (value, to) => to.u16(Math.floor(value / 2 ** 32)).u32(value % 2 ** 32),
   read: (from) => from.u16() * 2 ** 32 + from.u32(),
 }
-/** Eight bytes as a number, which is exact up to 2^53. */
+/** An eight-byte unsigned integer. Numbers above 2^53 lose precision. */
 export const u64: Codec<number> = { write: (value, to) => to.u64(value), read: (from) => from.u64() }
 
 /** All remaining bytes. Wrap this codec in `sized` unless it is the last field. */
@@ -117,7 +117,7 @@ export function base64url(length: number): Codec<string> {
   return mapped(bytes(length), toBase64url, (value) => fromBase64url(value) as Uint8Array)
 }
 
-/** One byte that holds the position of the value in this list. */
+/** Encodes one of the given values as a single byte, which is the value's index in the list. */
 export function oneOf<const Value>(...values: readonly Value[]): Codec<Value> {
   return {
     write: (value, to) => to.u8(values.indexOf(value)),
@@ -125,7 +125,7 @@ export function oneOf<const Value>(...values: readonly Value[]): Codec<Value> {
   }
 }
 
-/** One byte that holds the number which the table assigns to a name. */
+/** Encodes a name as a single byte, using the number that the table assigns to it. */
 export function code<Name extends string>(table: Readonly<Record<Name, number>>): Codec<Name> {
   return { write: (name, to) => to.u8(table[name]), read: (from) => nameOf(table, from.u8()) ?? badValue() }
 }
@@ -155,7 +155,7 @@ export function atMost(codec: Unsigned, max: number): Unsigned {
   return checked(codec, (value) => value <= max)
 }
 
-/** The value's length in bytes, followed by the value, which must fill that length exactly. */
+/** Prefixes a value with its length in bytes. When decoding, the value must fill that length exactly. */
 export function sized<Value>(codec: Codec<Value>, length: Unsigned = u16): Codec<Value> {
   const isRaw = codec === (rest as Codec<unknown>) // Raw bytes need no intermediate buffer or reader.
   return {
@@ -171,7 +171,7 @@ export function sized<Value>(codec: Codec<Value>, length: Unsigned = u16): Codec
   }
 }
 
-/** A last field that may be absent. */
+/** Makes a field optional. It must be the last field, because its absence is detected by the end of the input. */
 export function optional<Value>(codec: Codec<Value>): Codec<Value | undefined> {
   return {
     write: (value, to) => value === undefined || codec.write(value, to),
@@ -189,7 +189,7 @@ export function extensible<Value>(codec: Codec<Value>): Codec<Value> {
   return { write: codec.write, read }
 }
 
-/** One constant byte before the value, such as a version or a frame type. */
+/** Prefixes a value with one constant byte, such as a version or a frame type. */
 export function prefixed<Value>(byte: number, codec: Codec<Value>): Codec<Value> {
   return {
     write: (value, to) => codec.write(value, to.u8(byte)),
@@ -221,7 +221,7 @@ export function list<Item>(
   }
 }
 
-/** Named fields, one after the other. */
+/** Encodes an object as its fields, in the order in which they are listed. */
 export function record<Of extends Fields>(fields: Of): Codec<RecordOf<Of>> {
   const entries = Object.entries(fields)
   return {
@@ -249,8 +249,8 @@ export interface UnionOptions<Kind extends PropertyKey> {
 }
 
 /**
- * A type byte, followed by the fields of that type. Decoded values have the name of their type in `kind`.
- * A variant is either a set of fields, or a codec that returns a new object.
+ * Encodes a tagged union as a type byte followed by the fields of that type. Decoded values have the name of their type in `kind`.
+ * A variant is either a set of fields or a codec. Such a codec must return a new object, because `kind` is added to its result.
  */
 export function union<Of extends Variants>(
   variants: Of,

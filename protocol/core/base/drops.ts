@@ -1,11 +1,11 @@
-// The reasons for which the core ignores something that a peer sent. Drops are counted, never thrown. Features define
-// their own reasons, and count them with `DropCounts` too.
+// The reasons for which the core ignores something that a peer sent. Such input is dropped and counted, and never causes an exception.
+// Features define their own reasons, and count them with `DropCounts` too.
 
 export type DropReason =
   | 'malformed' // not a known frame, or not in that frame's layout
   | 'unexpected' // a valid frame that the sender may not send here
   | 'too-large' // exceeds a size limit
-  | 'rate-limited' // the socket has used up its tokens
+  | 'rate-limited' // the sender has exceeded its rate limit
   | 'no-such-member' // the recipient has left, or another member now has its slot
   | 'slow-receiver' // the recipient has not read its earlier messages
   | 'duplicate' // already received

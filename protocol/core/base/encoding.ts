@@ -13,13 +13,16 @@ export function toBase64url(bytes: Uint8Array): string {
   return text
 }
 
-/** Digit values by character code. Decoding must be fast, because the edge decodes 7,000 characters from each new visitor before any check. */
+/**
+ * Maps character codes to base64url digits. Decoding must be fast, because the edge decodes 7,000 characters of each new client's request
+ * before it can validate anything.
+ */
 const NO_VALUE = 255
 const VALUES = new Uint8Array(128).fill(NO_VALUE)
 for (let value = 0; value < BASE64URL_ALPHABET.length; value++)
   VALUES[BASE64URL_ALPHABET.charCodeAt(value)] = value
 
-/** Returns undefined unless the text is exactly what `toBase64url` produces, so every value has only one spelling. */
+/** Returns undefined unless the text is exactly what `toBase64url` produces, so that every value has only one valid encoding. */
 export function fromBase64url(text: string): Uint8Array | undefined {
   const bytes = new Uint8Array((text.length * 3) >>> 2)
   let pending = 0

@@ -1,4 +1,4 @@
-// The one error class that applications handle. Its codes are stable across versions.
+// Defines `WaypostError`, the only error class that applications need to handle. Its codes are stable across versions.
 //
 // Two kinds of failure do not use it: misuse of the API throws TypeError or RangeError, and an invalid message from a peer is dropped
 // and counted (drops.ts).

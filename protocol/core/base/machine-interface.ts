@@ -12,9 +12,9 @@ export interface Machine<Input, Effect> {
 }
 
 /**
- * Converts a machine's current time to milliseconds since 1970. A client runs its machines on a monotonic clock, so a
- * machine that also handles dates needs this function. Without it, the machine's time is taken to be the date, as in
- * the simulator.
+ * Converts a machine's current time to milliseconds since 1970. A client runs its machines on a monotonic clock, so a machine that needs
+ * the wall-clock time takes this function as an option. If the option is omitted, as in the simulator, the machine assumes that `nowMs` is
+ * the wall-clock time.
  */
 export type DateOf = (nowMs: number) => number
 

@@ -1,6 +1,9 @@
 // Validates the names of networks and rooms, and maps them to the names of Durable Objects.
 
-/** Maximum length of a room or network name, which must fit into a URL and a log line. A longer name gets HTTP 400 `bad-name`. */
+/**
+ * Maximum length of a room or network name, which must fit into a URL and a log line. The edge rejects a longer name with HTTP 400
+ * `bad-name`.
+ */
 export const NAME_LENGTH_MAX = 128
 
 export const DEFAULT_NETWORK = 'default'
@@ -36,7 +39,7 @@ export function isReservedName(text: string): boolean {
 /** Prefix of hidden rooms whose name is known only to their members. On a closed edge, the `join` right is enough to enter them. */
 export const MEMBERS_PREFIX = 'waypost/members/'
 
-/** Spreads names over `count` objects. The hash is not keyed, so an attacker can pick a name that lands on a given object. */
+/** Spreads names over `count` objects. The hash is not keyed, so an attacker can pick a name that maps to a particular object. */
 export function shardOf(name: string, count: number): number {
   let hash = 0
   for (let at = 0; at < name.length; at++) hash = (hash * 131 + name.charCodeAt(at)) % 65_521

@@ -6,7 +6,10 @@ import { Queue } from './queue.ts'
 export const PRIORITIES = ['critical', 'high', 'normal', 'low'] as const
 export type Priority = (typeof PRIORITIES)[number]
 
-/** The cost of serving an item: the inverse of the priority's share. The priority with the lowest total cost is served next. */
+/**
+ * The cost of serving one item of each priority, which is inversely proportional to that priority's share. The priority with the lowest
+ * total cost is served next.
+ */
 export const COST: Readonly<Record<Priority, number>> = { critical: 1, high: 2, normal: 4, low: 8 }
 
 export class PriorityQueue<T extends { readonly priority: Priority }> {
@@ -17,7 +20,10 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     low: new Queue(),
   }
   readonly #paid: Record<Priority, number> = { critical: 0, high: 0, normal: 0, low: 0 }
-  /** The total cost of the priority that was served last. An idle priority restarts from this level, so it cannot save up credit. */
+  /**
+   * The total cost of the priority that was served last. When an idle priority becomes active, its total is raised to this level, so that
+   * it gains no advantage from having been idle.
+   */
   #level = 0
   /** The priority that is served next. The choice is fixed until its item is removed, because that item may be partly sent. */
   #next: Priority | undefined

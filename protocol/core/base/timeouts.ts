@@ -1,6 +1,9 @@
-// The two durations that docs/guarantees.md promises to applications. Other timeouts are derived from them.
+// The two durations that docs/guarantees.md promises to applications. Several other timeouts are derived from them.
 
-/** Default timeout for calls without a `timeoutMs`. After it, the call rejects with `timeout`, and its outcome is unknown. */
+/**
+ * Default timeout for calls without a `timeoutMs`. When it expires, the call rejects with `timeout`, although the operation may still have
+ * taken effect.
+ */
 export const DEFAULT_TIMEOUT_MS = 30_000
 
 /** How long an unreachable peer stays in a room, marked as reconnecting. */

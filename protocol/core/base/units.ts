@@ -8,7 +8,7 @@ export const MINUTE_MS = 60_000
 export const HOUR_MS = 3_600_000
 export const DAY_MS = 86_400_000
 
-/** A deadline that never comes. It compares as later than any time, so `Math.min` needs no special case. */
+/** Stands for the absence of a deadline. It compares as later than any time, so `Math.min` needs no special case. */
 export const NEVER = Number.POSITIVE_INFINITY
 
 export const NO_BYTES = /* @__PURE__ */ new Uint8Array()

@@ -6,9 +6,9 @@ import { utf8 } from '../base/bytes.ts'
 
 /** ML-DSA contexts. */
 export const CONTEXTS = {
-  pass: utf8('waypost/1 pass'), // the edge picks the challenge, so the signature must be useless elsewhere
-  handshakeResponder: utf8('waypost/1 handshake responder'), // each role has its own context, so that one half of a handshake
-  handshakeInitiator: utf8('waypost/1 handshake initiator'), // cannot be reflected to its sender as the other half
+  pass: utf8('waypost/1 pass'), // The edge chooses what is signed, so the signature must not be valid for any other purpose.
+  handshakeResponder: utf8('waypost/1 handshake responder'), // Each role has its own context, so that a peer's signature
+  handshakeInitiator: utf8('waypost/1 handshake initiator'), // cannot be sent back to it as the other side's signature.
 } as const
 
 // Labels for HKDF and hashes. The labels for links are in protocol/core/session/handshake/key-schedule.ts. Each label is a separate
@@ -22,7 +22,7 @@ export const CHALLENGE_KEY_LABEL = /* @__PURE__ */ utf8('waypost/1 challenge key
 export const PASS_KEY_LABEL = /* @__PURE__ */ utf8('waypost/1 pass key')
 export const AUDIENCE_LABEL = /* @__PURE__ */ utf8('waypost/1 audience')
 export const NETWORK_LABEL = /* @__PURE__ */ utf8('waypost/1 network')
-/** This label is combined with the peer id, so that two peers never have the same session. */
+/** This label is hashed together with the peer id, so that two peers never have the same session id. */
 export const SESSION_LABEL = /* @__PURE__ */ utf8('waypost/1 session')
 export const PROOF_OF_WORK_LABEL = /* @__PURE__ */ utf8('waypost/1 proof of work')
 /** This label is combined with the network and the room, so that each guess at a password tests only one room. */

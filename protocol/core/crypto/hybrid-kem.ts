@@ -1,5 +1,5 @@
-// Builds X-Wing from its parts on platforms that lack it. X25519 comes from WebCrypto, which is twenty times faster than JavaScript. ML-KEM
-// comes from WebCrypto or noble.
+// Implements the X-Wing key encapsulation from its two components, for platforms that do not provide it. X25519 comes from WebCrypto, which
+// is twenty times faster than JavaScript. ML-KEM comes from WebCrypto or noble.
 
 import { concat } from '../base/bytes.ts'
 import { fromBase64url } from '../base/encoding.ts'
@@ -74,12 +74,14 @@ export function mixedKem(subtle: Subtle, mlkem: Lattice): Kem {
 const PKCS8_X25519 = Uint8Array.of(0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x6e, 4, 0x22, 4, 0x20)
 
 async function curveKey(subtle: Subtle, secret: Uint8Array): Promise<{ key: object; publicKey: Uint8Array }> {
-  // WebKitGTK refuses a key that begins with a zero byte (2026-12, https://webkit.org/b/307095). X25519 ignores the bit that is set here.
+  // WebKitGTK refuses a key that begins with a zero byte (2026-12, https://webkit.org/b/307095). Setting the lowest bit avoids that, and
+  // X25519 ignores this bit.
   const nonZero = secret.with(0, (secret[0] as number) | 1)
   const key = await subtle.importKey('pkcs8', concat([PKCS8_X25519, nonZero]), 'X25519', true, ['deriveBits'])
   const jwk = await subtle.exportKey('jwk', key)
   const publicKey = 'x' in jwk && jwk.x !== undefined ? fromBase64url(jwk.x) : undefined
-  if (publicKey?.length !== CURVE_BYTES) throw new CryptoError('the platform gave no X25519 public key')
+  if (publicKey?.length !== CURVE_BYTES)
+    throw new CryptoError('the platform did not export a valid X25519 public key')
   return { key, publicKey }
 }
 

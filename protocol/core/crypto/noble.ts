@@ -67,7 +67,7 @@ export function pureKem(random: (length: number) => Uint8Array): Kem {
   }
 }
 
-/** For tests: encapsulates with the given 64 random bytes. */
+/** Encapsulates a secret using the given 64 random bytes. It is exported so that tests can use fixed randomness. */
 export function encapsulateWith(publicKey: Uint8Array, randomness: Uint8Array): Encapsulated | undefined {
   if (publicKey.length !== SIZES.kemPublicKey) return undefined
   try {
@@ -102,9 +102,9 @@ export function pureSignatures(random: (length: number) => Uint8Array): Signatur
 
 // ---- parts of X-Wing, for hybrid-kem.ts ------------------------------------------------
 
-const XWING_LABEL = Uint8Array.of(0x5c, 0x2e, 0x2f, 0x2f, 0x5e, 0x5c) // \.//^\ as the draft draws it
+const XWING_LABEL = Uint8Array.of(0x5c, 0x2e, 0x2f, 0x2f, 0x5e, 0x5c) // The ASCII string \.//^\ from the X-Wing specification
 
-/** Derives the seeds of both halves from an X-Wing seed. */
+/** Derives the ML-KEM seed and the X25519 seed from an X-Wing seed. */
 export function expandKemSeed(seed: Uint8Array): {
   readonly lattice: Uint8Array
   readonly curve: Uint8Array
@@ -114,7 +114,7 @@ export function expandKemSeed(seed: Uint8Array): {
   return { lattice: expanded.slice(0, 64), curve: expanded.slice(64) }
 }
 
-/** Combines the secrets of both halves, as X-Wing defines. */
+/** Combines the ML-KEM secret and the X25519 secret as the X-Wing specification prescribes. */
 export function combineKem(
   latticeSecret: Uint8Array,
   curveSecret: Uint8Array,
@@ -132,7 +132,7 @@ export interface Lattice {
   encapsulate(publicKey: Uint8Array): Promise<{ ciphertext: Uint8Array; secret: Uint8Array }>
 }
 
-/** ML-KEM-768 alone, for platforms that have only X25519. */
+/** Implements ML-KEM-768 in JavaScript, for platforms that provide X25519 but not ML-KEM. */
 export function nobleLattice(random: (length: number) => Uint8Array): Lattice {
   return {
     keyPair: async (seed) => {

@@ -20,7 +20,7 @@ export async function passphraseKey(
   salt: Uint8Array,
   rounds = PASSPHRASE_ROUNDS,
 ): Promise<Uint8Array> {
-  // Keyboards encode characters such as é in different ways, and changing keyboards must not lock the owner out.
+  // Characters such as é have several Unicode encodings, and the passphrase must work whichever one a keyboard produces.
   const secret = utf8(passphrase.normalize('NFKC'))
   const imported = await subtle.importKey('raw', secret, 'PBKDF2', false, ['deriveBits'])
   secret.fill(0)

@@ -24,7 +24,10 @@ async function passesSignatureTest(signatures: Signatures): Promise<boolean> {
   return good && !bad
 }
 
-/** Known answers, computed with noble. They detect a platform that implements a different draft of an algorithm. */
+/**
+ * The expected results of the self-tests, computed with noble. A mismatch reveals a platform that implements a different draft of an
+ * algorithm.
+ */
 const KNOWN = {
   hash: 'ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015adf6d2fcc47cb939deafe3853a1e641a27e6924aff7a63d09cb04ccfffbe4776efdda39ae362b1346092d8',
   signature: '48683d91978e31eb0a051e02f2e8444f',
@@ -41,6 +44,6 @@ export async function platformSuite(subtle: Subtle): Promise<PlatformSuite> {
     () => [false],
   )
   if (right.includes(false))
-    throw new CryptoError('this platform has no working native SHA-256 and ML-DSA-65')
+    throw new CryptoError('this platform lacks a working native implementation of SHA-256 or ML-DSA-65')
   return suite
 }

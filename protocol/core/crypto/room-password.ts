@@ -7,7 +7,10 @@ import { passphraseKey } from './passphrase-key.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import type { Hash } from './suite.ts'
 
-/** The type bytes of the two signals. A challenge carries a nonce. A proof carries an HMAC and the nonce that it answers. */
+/**
+ * The type bytes of the two signals with which peers verify a password. A challenge carries a nonce. A proof carries an HMAC and the nonce
+ * that it answers.
+ */
 export const PASSWORD_SIGNAL = { challenge: 0x44, proof: 0x45 } as const
 export const PASSWORD_NONCE_BYTES = 16
 

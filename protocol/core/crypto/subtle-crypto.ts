@@ -1,4 +1,4 @@
-// The type of the part of WebCrypto that we use. protocol/ depends on no platform, so each host passes in its own
+// Declares the subset of the WebCrypto API that we use. protocol/ depends on no platform, so each host passes in its own
 // implementation. The names of the newer algorithms (WICG webcrypto-modern-algos) are those that workerd, Node and
 // Chromium agreed on in November 2026.
 

@@ -1,4 +1,4 @@
-// Chooses an implementation for each algorithm: the platform's own if there is one, and JavaScript otherwise.
+// Chooses an implementation for each algorithm. It uses WebCrypto where the platform supports the algorithm, and JavaScript otherwise.
 
 import { mixedKem, nativeLattice } from './hybrid-kem.ts'
 import { nobleLattice, pureAead, pureHash, pureKem, pureSignatures } from './noble.ts'

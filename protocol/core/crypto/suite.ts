@@ -51,8 +51,8 @@ export interface Aead {
 export interface KemKeyPair {
   readonly publicKey: Uint8Array
   /**
-   * Returns undefined if the ciphertext has the wrong length, or if its curve point has small order. Any other
-   * ciphertext yields some secret, so this never rejects.
+   * Returns undefined if the ciphertext has the wrong length, or if its curve point has small order. Any other ciphertext yields a secret,
+   * even if it is forged. The promise never rejects.
    */
   decapsulate(ciphertext: Uint8Array): Promise<Uint8Array | undefined>
 }
@@ -71,7 +71,7 @@ export interface Encapsulated {
 
 export interface SigningKey {
   readonly publicKey: Uint8Array
-  /** Signatures are randomized. A signature is valid only in its context. */
+  /** Signatures are randomized. A signature is valid only for the context with which it was created. */
   sign(context: Uint8Array, message: Uint8Array): Promise<Uint8Array>
 }
 

@@ -67,7 +67,7 @@ export function hmacImport(subtle: Subtle): (key: Uint8Array) => Promise<SubtleK
   return (key) => subtle.importKey('raw', key.length === 0 ? new Uint8Array(1) : key, how, false, ['sign'])
 }
 
-/** A single part is not copied, because WebCrypto copies its input before it returns. */
+/** Concatenates the parts. A single part is passed on without a copy, which is safe because WebCrypto copies its input synchronously. */
 function joined(parts: readonly Uint8Array[]): Uint8Array {
   return parts.length === 1 ? (parts[0] as Uint8Array) : concat(parts)
 }

@@ -1,6 +1,6 @@
 // The audit log, which records each use of the admin token. workers/core/audit.ts writes it, and a Bookkeeper service stores it.
 
-/** Entries are deleted by age and never by count, so that a flood of requests cannot push one out. */
+/** Entries are deleted only by age, with no limit on their number, so that an attacker cannot evict an entry by flooding the log. */
 export const AUDIT_RETENTION_MS = 90 * 86_400_000
 /** Monitoring tools poll constantly, so identical reads from one address are recorded only once in this period. */
 export const AUDIT_READS_EVERY_MS = 600_000

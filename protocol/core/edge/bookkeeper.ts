@@ -1,5 +1,6 @@
 // How the Worker and other objects call the edge's bookkeeping services, such as the blacklist and the metrics. All services share the
-// class `Bookkeeper`, because an account may have only 100 Durable Object classes. Each object hosts one service, which its name selects.
+// class `Bookkeeper`, because an account may have only 100 Durable Object classes. Each object of that class hosts one service, which is
+// determined by the object's name.
 
 export interface BookkeeperStub {
   run(method: string, args: readonly unknown[]): Promise<unknown>
@@ -27,7 +28,7 @@ export function bookkeeper<Service>(env: BookkeeperEnv, service: string, name = 
   const objectName = bookkeeperName(service, name)
   return new Proxy({} as Remote<Service>, {
     get(_, method) {
-      // `await` looks for a `then` method on every value.
+      // The proxy must not have a `then` method, or `await` would treat it as a promise.
       if (typeof method !== 'string' || method === 'then') return undefined
       return (...args: readonly unknown[]) => env.BOOKKEEPERS.getByName(objectName).run(method, args)
     },

@@ -28,7 +28,7 @@ export interface Relay {
 export interface PathInfo {
   readonly centsMax: number
   readonly turnCents: number
-  /** A short keyed hash of the caller's address. Absent if the edge does not know the address. */
+  /** A short keyed hash of the caller's IP address. It is absent if the edge does not know the address. */
   readonly site?: string
 }
 
@@ -41,7 +41,7 @@ export interface AttemptInfo {
   readonly rarelyWorking: readonly string[]
 }
 
-/** One of the operator's own TURN servers. A higher score means nearer to the caller. */
+/** One of the operator's own TURN servers. A higher score means that the server is likely to be better for the caller. */
 export interface TurnServer {
   readonly host: string
   readonly score: number
@@ -81,7 +81,7 @@ export function parseIceServers(value: unknown): readonly IceServer[] | undefine
   return value.every(isIceServer) ? value : undefined
 }
 
-/** Invalid entries are omitted. */
+/** Returns the valid entries of a list of TURN servers, and ignores the others. */
 export function parseTurnServers(value: unknown): readonly TurnServer[] {
   return (Array.isArray(value) ? value : []).filter(
     (each) => typeof each?.host === 'string' && Number.isFinite(each.score) && isIceServer(each.server),

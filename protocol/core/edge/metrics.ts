@@ -22,7 +22,7 @@ export interface SourceState {
   readonly detail?: unknown
   /** The source is dropped if it does not report again within this time. By default it stays until it is removed. */
   readonly lifetimeMs?: number
-  /** Events since the last report that had counts. They are added to the history. */
+  /** The number of events of each kind that have not been reported before. They are added to the metrics history. */
   readonly counts?: Metrics | undefined
 }
 
@@ -36,7 +36,7 @@ export interface SourceId {
 export interface SourceService {
   /** `payer` is whoever caused the change. It is undefined if the report was paid for with a write, or if clients have no address. */
   report(source: SourceId, state: SourceState, payer?: Payer): void
-  /** Returns the details of the sources with the largest gauge `size`, and the number of all sources of that kind. */
+  /** Returns the details of the sources whose `size` gauge is highest, along with the total number of sources of that kind. */
   largest(kind: SourceKind, network: string, limit: number): { details: unknown[]; total: number }
 }
 

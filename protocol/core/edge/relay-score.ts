@@ -2,7 +2,7 @@
 
 import { milesBetween, type Region } from './regions.ts'
 
-/** The criteria by which a relay is scored. One that is unknown is left undefined, and gets half of its maximum score. */
+/** The criteria by which a relay is scored. If a value is unknown, the relay gets half of the maximum points for that criterion. */
 export interface RelayFacts {
   readonly region?: Region | undefined
   readonly latencyMs?: number | undefined

@@ -3,11 +3,11 @@
 import { integer } from './settings/setting-types.ts'
 
 /**
- * Default interval at which clients report their links and rooms report their counts. Membership changes are reported without waiting for
- * it. At this interval, client reports cost one object request per user-hour, and room reports cost two.
+ * Default interval at which clients report their links and rooms report their counts. Rooms report membership changes immediately. At this
+ * interval, client reports cost one object request per user-hour, and room reports cost two.
  */
 export const REPORT_EVERY_MS = 180_000
-/** Minimum report interval. Shorter settings are raised to this value. */
+/** Minimum report interval. A shorter interval in the settings is raised to this value. */
 export const REPORT_EVERY_MIN_MS = 200
 
 export const REPORT_SETTING = integer(

@@ -1,14 +1,14 @@
 // Chooses the edge that a client uses: the first healthy one in the order that the application listed them. Each edge has a circuit
-// breaker, which is closed while the edge responds, opens after three failures, and is half open while the edge is being tested. Edges
-// discovered through other edges or peers ("discovered" edges) are a last resort. See README.md.
+// breaker, which is closed while the edge responds, opens after three failures, and is half open while the edge is being tested. Edges that
+// the client has discovered through other edges or through peers are used only as a last resort. See README.md.
 //
 // Invariants
-// 1. Exactly one edge is in use at any time, and `use` always names a different one than before.
-// 2. An edge has at most one test in progress, and the next test has a scheduled time.
+// 1. Exactly one edge is in use at any time, and a `use` effect always names a different edge than the current one.
+// 2. At most one health check per edge is in progress at a time.
 // 3. The client returns to a failed edge only after several successful health checks over a period of time, or immediately if no other edge
 //    responds.
-// 4. A discovered edge that is not in use is tested only while all listed edges have failed, because a test reveals the
-//    client's IP address.
+// 4. A discovered edge that is not in use is tested only while all listed edges have failed, because a health check reveals the client's IP
+//    address to that edge.
 
 import { backoffMs } from '../base/backoff.ts'
 import type { DateOf, Machine, Random } from '../base/machine-interface.ts'
@@ -17,7 +17,9 @@ import { EDGE_RETURN_MS } from './limits.ts'
 
 /** Number of consecutive failures after which an edge counts as failed. One failure could be a lost packet, and two could be a restart. */
 export const EDGE_FAILURES_MAX = 3
-/** The interval between health checks of a suspect edge. A restart takes about three of these intervals. */
+/**
+ * The interval between health checks of a suspect edge. An edge that is merely restarting is back within about three of these intervals.
+ */
 export const SUSPECT_CHECK_MS = 400
 /** The bounds of the backoff between health checks of a failed edge. */
 export const EDGE_PAUSE_MIN_MS = 1_000
@@ -26,14 +28,14 @@ export const EDGE_PAUSE_MAX_MS = 20_000
 const EDGE_SUCCESSES = 3
 export const EDGE_STEADY_MS = 5_000
 /**
- * If an edge fails again within this time after the client returned to it, it must stay healthy four times as long before the next return,
- * up to the maximum.
+ * If an edge fails again within this time after the client has returned to it, the time for which it must be healthy before the next return
+ * is quadrupled, up to `EDGE_STEADY_MAX_MS`.
  */
 const EDGE_RELAPSE_MS = 600_000
 const EDGE_STEADY_MAX_MS = 600_000
 /**
- * Returns are spread over this time to avoid a thundering herd. A client that just misses a period returns in the next
- * one, which is still within the grace period of rooms (`RECONNECT_GRACE_MS`).
+ * Clients return to a recovered edge at a random moment within this time, to avoid a thundering herd. A client that returns one
+ * `EDGE_RETURN_MS` period later than its peers still arrives before they consider it gone (`RECONNECT_GRACE_MS`).
  */
 export const EDGE_RETURN_SPREAD_MS = 10_000
 
@@ -44,7 +46,7 @@ export const EDGE_RETURN_SPREAD_MS = 10_000
 export type EdgeState = 'untried' | 'healthy' | 'suspect' | 'failed' | 'recovering'
 
 export type FailoverInput =
-  /** The result of `test`. */
+  /** The result of the health check that a `test` effect requested. */
   | { readonly kind: 'tested'; readonly edge: number; readonly answered: boolean }
   /** The edge accepted a socket, dropped one that it had accepted, or failed to accept one. */
   | { readonly kind: 'accepted' | 'lost' | 'refused'; readonly edge: number }
@@ -67,7 +69,7 @@ export interface FailoverConfig {
   /** For each edge, true if the application did not list it. Such edges are used only when no other works. */
   readonly discovered: readonly boolean[]
   readonly random: Random
-  /** An offset derived from the network's name, so that different networks return at different times. */
+  /** An offset derived from the network's name, so that the clients of different networks return to a recovered edge at different times. */
   readonly phaseMs: number
   /** Provides the wall clock, which lets peers that share a room return to an edge at the same time. */
   readonly dateOf?: DateOf
@@ -228,9 +230,10 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
   #silent(edge: EdgeHealth, nowMs: number): void {
     edge.silences++
-    // One failure is enough if the edge has never answered, or had already failed.
+    // A single failed check marks the edge as failed if it has never responded, or if it was still recovering from an earlier failure.
     if (!edge.isKnown || !isUsable(edge) || edge.silences >= EDGE_FAILURES_MAX) return this.#fail(edge, nowMs)
-    // One failure is also enough after unanswered pings, provided that another edge shows that our own network works.
+    // A single failed check is also enough after unanswered pings, provided that another edge has responded since, which shows that our own
+    // network works.
     if (this.#edges.some(({ answeredAtMs }) => answeredAtMs >= edge.silentAtMs))
       return this.#fail(edge, nowMs)
     edge.state = 'suspect'
@@ -245,7 +248,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     if (edge.state === 'suspect' || edge.state === 'untried') edge.state = 'healthy'
   }
 
-  /** Many sockets that are refused at once count as one failure. */
+  /** Records a refused socket. Several refusals in quick succession count as a single failure. */
   #refused(index: number, nowMs: number): void {
     const edge = this.#at(index)
     if (edge.state === 'failed' || nowMs - edge.refusedAtMs < SUSPECT_CHECK_MS) return
@@ -262,7 +265,10 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     if (next !== undefined && index === this.#current) next.testAtMs = nowMs
   }
 
-  /** Tests the edge immediately, along with the next best one, so that we know in time whether that is a usable fallback. */
+  /**
+   * Checks the edge's health immediately. If the next best edge has never been contacted, it is checked too, so that we know early whether
+   * we can fall back to it.
+   */
   #suspect(index: number, nowMs: number): void {
     const edge = this.#at(index)
     if (edge.state === 'failed') return

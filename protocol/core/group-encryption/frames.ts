@@ -1,5 +1,5 @@
-// The formats and effects of encrypted broadcasts. Sealed frames travel through the room, and service messages, which
-// carry keys, travel over the pairwise links. Both are padded to a few fixed sizes.
+// The formats and effects of encrypted broadcasts. Encrypted ("sealed") frames travel through the room. Keys and key requests ("service
+// messages") travel over the links between members. Both are padded to a few fixed sizes.
 
 import { nameOf, utf8 } from '../base/bytes.ts'
 import * as t from '../base/codec.ts'
@@ -19,7 +19,7 @@ export type BroadcastEffect =
 
 /**
  * Broadcasts are padded to one of these sizes, because an exact length reveals a lot about a message. Padding at most
- * doubles a message. The smallest size holds a line of chat or a chain key.
+ * doubles a message. The smallest size is enough for a short chat message or a key.
  */
 export const CLASSES: readonly number[] = [
   64,

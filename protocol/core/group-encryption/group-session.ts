@@ -26,8 +26,8 @@ import { BroadcastReceiver, BufferBudget } from './receiver.ts'
 import { BroadcastSender, type RoomContext } from './sender.ts'
 
 /**
- * Maximum number of bytes waiting for decryption, equal to one second of a socket's traffic at its full rate. Further frames are dropped as
- * `overloaded`.
+ * Maximum number of bytes that may wait for decryption. This is what a socket can deliver in one second at its rate limit. Further frames
+ * are dropped as `overloaded`.
  */
 export const BROADCAST_OPENING_BYTES_MAX = 4 * MIB
 
@@ -65,7 +65,7 @@ export class GroupSession {
     return new GroupSession({ suite, tag: await roomTag(suite.hash, network, room) }, self)
   }
 
-  /** The next deadline. It does not reflect calls that are still queued. */
+  /** When `wake` must be called next. The value does not yet reflect calls that are still queued. */
   get wakeAtMs(): number | undefined {
     let next: number | undefined
     for (const { wakeAtMs } of this.#waking)
@@ -93,10 +93,13 @@ export class GroupSession {
     })
   }
 
-  /** Encrypts a broadcast for everyone who is a member once the earlier calls have run. Throws a `too-large` WaypostError. */
+  /**
+   * Encrypts a broadcast for the current members, after all earlier calls have run. Throws a `too-large` WaypostError if the data does not
+   * fit into one frame.
+   */
   broadcast(data: Uint8Array, nowMs: number): Promise<Effects> {
     if (data.length > BROADCAST_BYTES_MAX)
-      throw new WaypostError('too-large', `a broadcast holds at most ${BROADCAST_BYTES_MAX} bytes`)
+      throw new WaypostError('too-large', `a broadcast may contain at most ${BROADCAST_BYTES_MAX} bytes`)
     const ours = data.slice()
     return this.#queue(() => this.#sender.broadcast(ours, nowMs))
   }
@@ -148,7 +151,7 @@ export class GroupSession {
     })
   }
 
-  /** Later calls produce no effects. The keys are erased once the calls in progress have finished. */
+  /** Closes the session, so that later calls have no effect. The keys are erased once the calls in progress have finished. */
   close(): void {
     this.#closed = true
     this.#calls = this.#calls.then(() => {

@@ -20,7 +20,7 @@ import { ReceiverChain } from './key-chain.ts'
 import { BROADCAST_HELD_MS } from './limits.ts'
 import type { RoomContext } from './sender.ts'
 
-/** Maximum number of keys retained per sender for late frames. The same limit applies to the ids of erased keys. */
+/** Maximum number of keys retained per sender for late frames. The receiver remembers the same number of ids of erased keys. */
 export const BROADCAST_GENERATIONS_MAX = 8
 /**
  * How long a receiver keeps a key after its replacement arrived. Frames that use it may still be in transit, because clients hold
@@ -31,7 +31,7 @@ export const BROADCAST_REPLACED_MS = 5_000
 export const BROADCAST_EARLY_MS = 30_000
 /** Maximum number of frames per sender that may wait for a key. This covers a busy sender's burst while its link is being set up. */
 export const BROADCAST_HELD_MAX = 128
-/** Maximum number of buffered bytes per room. This is half of what one socket can send in a burst. */
+/** Maximum number of bytes per room that may wait for keys. This is half of the burst that the edge allows one socket to send. */
 export const BROADCAST_HELD_BYTES_MAX = 4 * MIB
 /** The minimum interval between key requests to the same sender, because the response can take as long as the original key did. */
 export const KEY_REQUEST_INTERVAL_MS = 10_000
@@ -92,7 +92,10 @@ class Generations {
   }
 }
 
-/** Limits the bytes that a room buffers. All senders share one limit, because the edge can attribute a frame to any member. */
+/**
+ * Limits the bytes that a room buffers. All senders share one limit, because a malicious edge could bypass per-sender limits by attributing
+ * frames to different members.
+ */
 export class BufferBudget {
   #bytes = 0
 
@@ -100,7 +103,7 @@ export class BufferBudget {
     return this.#bytes
   }
 
-  /** Reserves space, or returns false if the limit is reached. Every item counts some overhead, even an empty one. */
+  /** Reserves space, or returns false if the limit is reached. A fixed overhead is added for each item, so that empty items count too. */
   take(bytes: number): boolean {
     if (this.#bytes + bytes + LINK_OVERHEAD_BYTES > BROADCAST_HELD_BYTES_MAX) return false
     this.#bytes += bytes + LINK_OVERHEAD_BYTES
@@ -185,7 +188,7 @@ export class BroadcastReceiver {
   #keyRequest: KeyRequest | undefined
   #requestedAtMs = Number.NEGATIVE_INFINITY
 
-  /** The receiver starts out `early`, and holds messages until `arrived` is called. */
+  /** A new receiver buffers service messages until `arrived` is called, which happens when the room announces the member. */
   constructor(context: RoomContext, from: string, budget: BufferBudget, nowMs: number) {
     this.#context = context
     this.from = from
@@ -278,7 +281,7 @@ export class BroadcastReceiver {
     return this.#held.hold(frame, nowMs) ? [] : [this.#drop('too-much-held')]
   }
 
-  /** Schedules a request for the newest missing key, because the sender only hands out its current one. */
+  /** Schedules a key request. Only the newest missing key is requested, because the sender never sends any key but its current one. */
   #scheduleKeyRequest({ id, counter }: Position, nowMs: number): void {
     const soonest = Math.max(nowMs + BROADCAST_HELD_MS, this.#requestedAtMs + KEY_REQUEST_INTERVAL_MS)
     this.#keyRequest = { position: { id, counter }, atMs: this.#keyRequest?.atMs ?? soonest }

@@ -7,14 +7,14 @@ import { SenderChain } from './key-chain.ts'
 import { BROADCAST_HELD_MS } from './limits.ts'
 
 /**
- * A sender replaces its key after this time, or after this many broadcasts (three minutes at the highest rate). That
- * limits how long a stolen key is useful. Each new key costs one message to every member.
+ * A sender replaces its key after `BROADCAST_GENERATION_MS` or after `BROADCAST_GENERATION_MAX` broadcasts, whichever comes first. That
+ * limits how long a stolen key is useful. Replacing a key requires one message to every member.
  */
 export const BROADCAST_GENERATION_MS = 3_600_000
 export const BROADCAST_GENERATION_MAX = 2 ** 14
 /**
- * Minimum interval between responses to one member's key requests. More frequent requests are dropped as `unwanted`. A member that lost our
- * last response is never refused, because even a new session waits `BROADCAST_HELD_MS` before it sends a request.
+ * Minimum interval between responses to one member's key requests. More frequent requests are dropped as `unwanted`. An honest member is
+ * never refused, because a receiver always waits at least `BROADCAST_HELD_MS` before it sends a request.
  */
 export const KEY_RESPONSE_INTERVAL_MS = BROADCAST_HELD_MS / 2
 

@@ -39,8 +39,8 @@ export async function isKeyOf(hash: Hash, id: Uint8Array, publicKey: Uint8Array)
 }
 
 /**
- * Derives an endpoint's session from its peer id and a secret. All members of a room see the session, but only the
- * endpoint that holds the secret can resume it, and no other peer can obtain the same one.
+ * Derives an endpoint's session id from its peer id and a secret. All members of a room see the session id, but only the endpoint that
+ * knows the secret can resume the session, and no other peer can obtain the same id.
  */
 export async function sessionOf(hash: Hash, peer: Uint8Array, secret: Uint8Array): Promise<Uint8Array> {
   checkSize(secret, SESSION_BYTES)

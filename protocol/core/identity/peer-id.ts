@@ -10,7 +10,10 @@ export type PeerId = string & { readonly [peerIdBrand]: true }
 export const PEER_ID_BYTES = 32
 const MULTIHASH_SHA256 = [0x12, 0x20] as const
 const BASE32_ALPHABET = 'abcdefghijklmnopqrstuvwxyz234567'
-/** `bciq` and the next character hold the multihash prefix. The last character must end in three zero bits, so an id has only one spelling. */
+/**
+ * Matches a peer id. `bciq` and the next character encode the multihash prefix. The last character must end in three zero bits, so that
+ * each id has only one valid text form.
+ */
 export const PEER_ID_FORM = /^bciq[a-p][a-z2-7]{50}[aiqy]$/
 
 /** A peer id as a field of a binary format. */

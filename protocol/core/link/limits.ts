@@ -3,7 +3,8 @@
 import { KIB, MIB } from '../base/units.ts'
 
 /**
- * Maximum payload of one link frame. Together with all headers, it fills a whole WebSocket message, because each message has a fixed cost.
+ * Maximum payload of one link frame. Together with all headers, it nearly fills a WebSocket message. Large fragments are cheaper, because
+ * the edge's cost is mostly per message.
  */
 export const FRAGMENT_BYTES_MAX = 64 * KIB - 128
 /**
@@ -14,15 +15,15 @@ export const LINK_MESSAGE_BYTES_MAX = 16 * MIB
 /** Maximum number of unacknowledged bytes per lane. This is enough for 200 Mbit/s at a round-trip time of 80 ms. */
 export const LINK_WINDOW_BYTES = 2 * MIB
 /**
- * Overhead that each fragment and each unread message counts against the window, to cover its bookkeeping. A window therefore holds at most
- * 32,768 fragments or messages.
+ * Number of extra bytes that each fragment and each unread message counts against the window, to account for the memory that tracks it. A
+ * window therefore holds at most 32,768 fragments or messages.
  */
 export const LINK_OVERHEAD_BYTES = 64
 /** Maximum number of queued messages per link. Further sends fail with `queue-full`. */
 export const LINK_QUEUE_MESSAGES_MAX = 10_000
 /** Timeout for messages that no caller is waiting for. Such a message is abandoned if it is still unacknowledged after this time. */
 export const LINK_TTL_MS = 300_000
-/** The bounds of the retransmission timeout, which is twice the round-trip time. */
+/** The bounds of the retransmission timeout. It starts at twice the round-trip time, and doubles after each timeout. */
 export const RESEND_MIN_MS = 500
 export const RESEND_MAX_MS = 8_000
 /**
@@ -36,9 +37,9 @@ export const STRANGER_WAITS_MS = 5_000
 export const LINK_LINGER_MS = LINK_TTL_MS + 60_000
 
 /**
- * A path counts as silent when a response takes longer than four times the sum of round-trip time and jitter, clamped between the first two
- * values below. A very slow path gets two round trips instead, up to the third value. A broken path is therefore noticed within a second
- * while there is traffic. The minimum gives a busy page time to respond.
+ * A path counts as silent when a response is overdue. The timeout is 4 × (round-trip time + jitter), clamped between `PATH_SILENCE_MIN_MS`
+ * and `PATH_SILENCE_USUAL_MAX_MS`. On a very slow path it is extended to two round trips, but never beyond `PATH_SILENCE_MS`. A broken path
+ * is therefore noticed within a second while there is traffic. The minimum gives a busy page time to respond.
  */
 export const PATH_SILENCE_MIN_MS = 500
 export const PATH_SILENCE_USUAL_MAX_MS = 900

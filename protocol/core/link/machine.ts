@@ -11,7 +11,7 @@
 // 2. Unacknowledged fragments are retained, and are resent when the path changes or after a timeout.
 // 3. Each message is settled exactly once, as acknowledged, rejected, timed out or abandoned.
 // 4. Memory is bounded by the window, the largest message, and the host's queue limit.
-// 5. Every wake at `wakeAtMs` changes the state, and an idle machine needs no wake.
+// 5. A `wake` input at `wakeAtMs` always changes the state, so the machine cannot spin.
 
 import type { DropReason } from '../base/drops.ts'
 import type { Machine } from '../base/machine-interface.ts'
@@ -35,8 +35,8 @@ import { SendingLane } from './sender.ts'
 /** The minimum interval between acknowledgements on a lane. The first one is sent immediately. */
 const ACK_SPACING_MS = 10
 /**
- * Streams are acknowledged less often, because they do not wait for individual acknowledgements, and each one costs as
- * much as a small message.
+ * Stream data is acknowledged less often, because no caller waits for these acknowledgements, and sending one costs as much as sending a
+ * small message.
  */
 const STREAMS_ACK_SPACING_MS = 40
 /** Once this number of bytes has arrived, they are acknowledged immediately, so that a fast sender does not stall on a full window. */
@@ -61,12 +61,12 @@ export type LinkInput =
   | { readonly kind: 'frame'; readonly path: PathName; readonly bytes: Uint8Array }
   | { readonly kind: 'pathUp'; readonly path: 'relay' }
   /**
-   * `health` monitors the direct path. The host supplies it here because most links start without a direct path, and
-   * its code loads later.
+   * `health` monitors the direct path. The host creates it and passes it in, so that the monitoring code is downloaded only when a link
+   * first gets a direct path.
    */
   | { readonly kind: 'pathUp'; readonly path: 'webrtc'; readonly health: PathHealth }
   | { readonly kind: 'pathDown'; readonly path: PathName }
-  /** The host's decision on a received message: it will be delivered unless `rejection` is set. */
+  /** The host's decision about a received message. The application will get the message unless `rejection` is set. */
   | { readonly kind: 'verdict'; readonly ticket: Ticket; readonly rejection?: Rejection | undefined }
   /** The application has consumed a message of this size. */
   | { readonly kind: 'consumed'; readonly lane: Lane; readonly bytes: number }
@@ -116,8 +116,8 @@ export interface Ticket {
 }
 
 /**
- * How far a link had read the `control` lane. A later link to the same endpoint uses this to recognize messages that
- * the peer resends.
+ * The position up to which a link has received the `control` lane. If the link is later recreated, the new one uses this to discard
+ * messages that the peer resends.
  */
 export interface ReadPosition extends Acknowledgement {
   readonly epoch: number
@@ -140,8 +140,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   readonly #epoch: number
   readonly #needsVerdicts: boolean
   /**
-   * True if the current input delivered a message whose verdict is likely to follow immediately, so the acknowledgement
-   * should wait for it.
+   * True if the current input has delivered a message to the host. The host usually accepts or rejects it immediately, so the
+   * acknowledgement waits for that verdict.
    */
   #expectsVerdict = false
   #isDirectAlive = false
@@ -174,7 +174,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     return lanes?.control && { epoch, ...lanes.control.acknowledgement }
   }
 
-  /** True while the peer answers on the direct path, whichever path the messages take. */
+  /** True while the peer responds on the direct path, even if messages currently take the relay. */
   get isDirectAlive(): boolean {
     return this.#isDirectAlive
   }
@@ -367,7 +367,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     const { settled, roundTrip, drop } = sending.acknowledge(frame.next, frame.windowBytes, nowMs)
     if (drop === undefined) this.#direct?.answered(path, nowMs, this.bytesInFlight > 0)
     else this.#emit({ kind: 'drop', reason: drop })
-    // A round trip on the streams lane mostly measures its own queue, so it is ignored.
+    // Round-trip times on the streams lane are ignored, because they mostly consist of time spent behind other stream data.
     if (roundTrip !== undefined && CHANNEL_OF[frame.lane] === 'control')
       this.#measured(roundTrip.via, roundTrip.ms)
     const rejections = new Map(frame.rejected.map(({ seq, reason }) => [seq, reason]))
@@ -384,8 +384,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   /**
-   * Advertises the larger window immediately only if the peer's view of it has become small. Otherwise the next
-   * acknowledgement carries it.
+   * Frees part of the receive window. If the window that we last advertised is below half of the maximum, we advertise the new size right
+   * away. Otherwise the next acknowledgement carries it.
    */
   #consumed(lane: Lane, bytes: number): void {
     const held = this.#held[lane]
@@ -420,7 +420,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     if (to === undefined) return
     const { acknowledgement, windowBytes } = state
     this.#advertised[lane] = windowBytes
-    // Use the `control` channel, because on `bulk` an acknowledgement would wait behind our own streams.
+    // Acknowledgements always use the `control` channel, because on the `bulk` channel they would wait behind our own stream data.
     this.#transmit(to, 'control', {
       kind: 'linkAck',
       epoch: receiving.epoch,

@@ -10,11 +10,11 @@ import type { Frame } from '../wire/frames.ts'
 import { FRAGMENT_BYTES_MAX, PATH_SILENCE_MIN_MS, PATH_SILENCE_MS } from './limits.ts'
 import { silentAfterMs, smoothed } from './round-trip.ts'
 
-/** A direct path is pinged after this time of silence. */
+/** A direct path is pinged if nothing has arrived on it for this long. */
 export const PATH_PING_MS = 2_000
 /**
- * Streams leave a silent path only after this much time without an answer. A saturated connection also looks silent,
- * since one fragment takes 2 s at 250 kbit/s, and switching would send a whole window over it again.
+ * Streams move to the relay only after the direct path has not responded for this long. A saturated connection also looks silent, since one
+ * fragment takes 2 s at 250 kbit/s. Switching paths would resend a whole window, and congest that connection even more.
  */
 export const STREAMS_SILENCE_MS = 6_000
 /**
@@ -34,7 +34,7 @@ type State =
   | { readonly kind: 'proving'; readonly untilMs: number }
   | { readonly kind: 'alive'; readonly sinceMs: number }
 
-/** The loss rate is a moving average over about this many pings. */
+/** Approximate number of pings over which the loss rate is averaged. */
 const LOSS_PINGS = 8
 
 export class PathHealth {
@@ -44,7 +44,7 @@ export class PathHealth {
   #token = 0
   /** When we sent the oldest data or ping that is still unanswered. */
   #owedSinceMs: number | undefined
-  /** Like `#owedSinceMs`, but cleared only by an answer, not by a change of state. */
+  /** When we began waiting for a response. Unlike `#owedSinceMs`, it stays set when the path goes silent, until a response arrives. */
   #unansweredSinceMs: number | undefined
   /** How often the path has gone silent in quick succession. Each occurrence doubles its probation period. */
   #relapses = 0
@@ -198,7 +198,8 @@ export class PathHealth {
 
   /** Returns the pings to send now. */
   pingsDue(isRelayUp: boolean, nowMs: number): readonly (readonly [PathName, token: number])[] {
-    // Jitter is added because it hints at packet loss, whose effect can be measured only by comparing the two paths.
+    // High jitter suggests packet loss. Adding it to the estimate makes a comparison with the relay more likely, which then measures the
+    // loss.
     const directMs = this.#state.kind === 'alive' ? (this.#roundTripMs ?? 0) + 2 * this.#jitterMs : undefined
     const token = this.#choice.check(directMs, isRelayUp, nowMs)
     if (token !== undefined) {
@@ -223,8 +224,8 @@ export class PathHealth {
   }
 
   /**
-   * Returns when the path will count as silent. That is after a few round trips without any incoming traffic, or later if frames still
-   * arrive and only the responses to our own frames are missing.
+   * Returns when the path will count as silent. That happens after a few round trips without any incoming frames. If frames still arrive
+   * but our own go unanswered, the timeout is longer.
    */
   #suspectAtMs(): number {
     if (this.#owedSinceMs === undefined || this.#state.kind === 'silent') return Number.POSITIVE_INFINITY

@@ -1,7 +1,7 @@
 // The receiving side of one lane. It reorders fragments, reassembles them into messages, and drops duplicates.
 //
-// On a lane that needs verdicts, an acknowledgement means more than "it arrived". It does not advance past a message until the host has
-// decided whether the application will get that message, and it lists the messages that were rejected.
+// On lanes that carry application messages, the host accepts or rejects each message. We call that decision its *verdict*. A message is not
+// acknowledged until it has a verdict, and the acknowledgement lists the messages that were rejected.
 
 import { concat } from '../base/bytes.ts'
 import type { DropReason } from '../base/drops.ts'
@@ -20,8 +20,8 @@ const AHEAD_MAX = Math.ceil(LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES)
 const PIECES_MAX = 4 * Math.ceil(LINK_MESSAGE_BYTES_MAX / FRAGMENT_BYTES_MAX)
 
 /**
- * The bytes that the application has not consumed yet. The count spans epochs, because otherwise a peer could get a
- * fresh window by starting a new one.
+ * The bytes that the application has not consumed yet. The count is not reset between epochs, because a peer could otherwise bypass flow
+ * control by starting a new epoch.
  */
 export interface UnreadBytes {
   bytes: number
@@ -59,7 +59,10 @@ export class ReceivingLane {
   readonly #needsVerdicts: boolean
   /** The messages that are waiting for a verdict, oldest first. */
   readonly #undecided = new Set<number>()
-  /** Rejections are repeated until the sender's `base` shows that it has seen them. */
+  /**
+   * The rejections to list in each acknowledgement. They are repeated until the `base` field of the sender's frames shows that it has seen
+   * them.
+   */
   #rejected: RejectedMessage[]
 
   constructor({ next, rejected }: Acknowledgement, held: UnreadBytes, needsVerdicts: boolean) {
@@ -107,7 +110,7 @@ export class ReceivingLane {
     return tooLarge ? { messages, drop: 'too-large' } : { messages }
   }
 
-  /** The sender no longer waits for the outcome of anything before `base`. */
+  /** Discards the state of messages before `base`, because the sender no longer waits for their outcome. */
   #forgetBefore(base: number): void {
     if (this.#rejected.some(({ seq }) => seq < base))
       this.#rejected = this.#rejected.filter(({ seq }) => seq >= base)

@@ -8,7 +8,10 @@ export function silentAfterMs(roundTripMs: number, jitterMs: number): number {
   return Math.min(PATH_SILENCE_MS, Math.max(PATH_SILENCE_MIN_MS, usualMs, 2 * roundTripMs + 4 * jitterMs))
 }
 
-/** An exponential moving average of round-trip times. Each sample has a weight of one quarter, so a slow start is soon forgotten. */
+/**
+ * An exponential moving average of round-trip times. Each new sample has a weight of one quarter, so a few slow initial samples soon stop
+ * affecting the average.
+ */
 export function smoothed(known: number | undefined, sample: number): number {
   return known === undefined ? sample : known + (sample - known) / 4
 }

@@ -42,7 +42,7 @@ interface Recovery {
   /** All fragments before this sequence number have been resent. */
   sentTo: number
   fragments: number
-  /** True if the resent fragments have arrived and the following ones are missing too. */
+  /** True if the next batch of fragments should be resent now, either after a timeout or because the previous batch was acknowledged. */
   due: boolean
 }
 
@@ -75,7 +75,7 @@ export class SendingLane {
   #resendAtMs: number | undefined
   #recovery: Recovery | undefined
   #unanswered = false
-  /** A lower bound for the next message timeout. It can be early, because that message may have been acknowledged since. */
+  /** The earliest deadline of any message. It can be too early, because it is not updated when a message is acknowledged. */
   #soonestMs = Number.POSITIVE_INFINITY
 
   constructor(lane: Lane) {
@@ -98,7 +98,7 @@ export class SendingLane {
     return this.#resendAtMs
   }
 
-  /** Returns true if a retransmission at the maximum timeout has gone unanswered since the last call. */
+  /** Returns true if, since the last call, a retransmission was needed and the timeout had grown to its maximum. */
   takeUnanswered(): boolean {
     const unanswered = this.#unanswered
     this.#unanswered = false
@@ -202,8 +202,7 @@ export class SendingLane {
   }
 
   /**
-   * Returns the messages that have just timed out. Those that were not started are removed, and partly sent ones are
-   * still completed.
+   * Returns the messages that have just timed out. An expired message is removed from the queue, unless part of it has already been sent.
    */
   expire(nowMs: number): Message[] {
     if (nowMs < this.#soonestMs) return []
@@ -276,7 +275,10 @@ export class SendingLane {
   }
 }
 
-/** Only a measured round trip may shorten the timeout. Otherwise everything on a slow path would be sent twice forever. */
+/**
+ * The timeout is reduced only after a valid round-trip sample. If every acknowledgement reset it, a slow path would retransmit every
+ * fragment.
+ */
 function resendTimeoutFor(roundTripMs: number): number {
   return Math.min(RESEND_MAX_MS, Math.max(RESEND_MIN_MS, 2 * roundTripMs))
 }

@@ -1,8 +1,8 @@
 // Keeps a socket to the edge open. It obtains a pass, connects, pings, and reconnects with backoff. Rooms, mailboxes
 // and other features all use it, and each owner handles the frames on its socket itself.
 //
-// Only the newest socket counts, and events from older ones are ignored. Every wake at `wakeAtMs` changes the state,
-// whatever the edge has sent, so the machine cannot spin.
+// Only the newest socket counts, and events from older ones are ignored. Calling `wake` at `wakeAtMs` always changes the state, whatever
+// the edge has sent, so the machine cannot spin.
 
 import { backoffMs } from '../base/backoff.ts'
 import { nameOf } from '../base/bytes.ts'
@@ -12,16 +12,18 @@ import { NEVER } from '../base/units.ts'
 import { CLOSE_CODE_BASE, KEEP_ALIVE_PING, REFUSAL, type RefusalCode } from '../wire/frame-registry.ts'
 import { LATE_ATTEMPT_MS, PONG_TIMEOUT_MS, RECONNECT_BASE_MS, RECONNECT_MAX_MS } from './limits.ts'
 
-/** Timeout for the edge to accept a socket. It is twice the duration of a slow mobile handshake. */
+/** Timeout for the edge to accept a socket. It is twice as long as connecting takes on a slow mobile network. */
 export const JOIN_TIMEOUT_MS = 10_000
 /** If the edge has been silent for this long after we sent a message, we ping early, so that a sender soon notices a dead edge. */
 const UNANSWERED_MS = 1_000
 /**
- * The shorter pong timeout that applies after a network change, or after a direct path has gone silent. It equals a slow mobile round trip.
+ * The shorter pong timeout that applies after a network change, or after a direct path has gone silent. It allows for one round trip on a
+ * slow mobile network.
  */
 export const PONG_SUSPECT_MS = 1_200
 /**
- * The maximum backoff during the grace period. With a longer backoff, peers would often drop a client whose network had come back in time.
+ * The maximum backoff while the other peers are still waiting for this client to reconnect. With a longer backoff, the client would often
+ * return too late, although its network had recovered in time.
  */
 const RECONNECT_EAGER_MAX_MS = 4_000
 /**
@@ -68,8 +70,8 @@ export type SocketInput =
       readonly reason?: string
     }
   /**
-   * This client has just abandoned another socket to the same object. That socket's last connection attempt may still arrive and replace
-   * ours.
+   * This client has just abandoned another socket to the same object. The abandoned socket's connection attempt may still reach the edge,
+   * which would then close this socket as superseded.
    */
   | { readonly kind: 'preceded' }
   /** The device has changed networks, or has woken from sleep. */
@@ -80,7 +82,7 @@ export type SocketInput =
   | { readonly kind: 'suspected' }
 
 export type SocketEffect =
-  /** The host responds with `pass` or `noPass`, with no time limit. */
+  /** Obtain a pass, and respond with a `pass` or `noPass` input. The machine applies no timeout to this step. */
   | { readonly kind: 'obtainPass' }
   /** The edge has refused this pass. If it sent a `challenge`, use that to request the next one. */
   | { readonly kind: 'passRefused'; readonly pass: string; readonly challenge: string | undefined }
@@ -101,7 +103,8 @@ export type SocketEnd =
   | 'bad-request'
   | 'too-large'
   /**
-   * In this order: the edge issued no pass, refused its own passes, reported that our pass belongs to another peer, or could not parse it.
+   * The remaining reasons concern the pass. The edge did not issue one, repeatedly refused the ones that it issued, reported that ours
+   * belongs to another peer, or could not parse it.
    */
   | 'no-pass'
   | 'pass-refused'
@@ -157,8 +160,8 @@ export class ReconnectingSocket {
   #pongByMs = NEVER
   #renewAtMs = NEVER
   /**
-   * The number of consecutive refused passes. An attempt that is lost in transit resets it, because that attempt has
-   * used up the edge's challenge.
+   * The number of consecutive refused passes. The count is reset when an attempt fails for another reason, because that attempt has
+   * consumed the challenge and the next one may be refused again.
    */
   #passRefusals = 0
   /** Number of expired tokens that the edge has refused since it last accepted a socket. */
@@ -166,7 +169,10 @@ export class ReconnectingSocket {
   /** Until this time, an abandoned connection attempt can still reach the edge and replace our newer socket. */
   #lateAttemptUntilMs = 0
 
-  /** The machine gives up if the edge accepts no socket within `firstWithinMs`. Once one has been accepted, it retries forever. */
+  /**
+   * The machine gives up if the edge accepts no socket within `firstWithinMs`. After a socket has been accepted, it gives up only on a
+   * permanent refusal.
+   */
   constructor(random: Random, firstWithinMs: number, owner: SocketOwner) {
     this.#random = random
     this.#firstWithinMs = firstWithinMs
@@ -234,7 +240,10 @@ export class ReconnectingSocket {
     this.#earlyPingAtMs = Math.min(this.#earlyPingAtMs, nowMs + UNANSWERED_MS)
   }
 
-  /** True in the second half of the ping interval, when it is worth sending the ping early along with another message. */
+  /**
+   * Returns true in the second half of the ping interval. The owner can then save a message by sending the ping early, together with other
+   * frames.
+   */
   isPingNear(nowMs: number): boolean {
     return this.#pingAtMs - nowMs <= this.#keepAliveMs / 2
   }
@@ -274,7 +283,7 @@ export class ReconnectingSocket {
     this.#owner.wantPass()
   }
 
-  /** Replaces the socket. */
+  /** Closes the current socket, and schedules a new connection attempt. */
   renew(nowMs: number, isLeaving = false): void {
     this.#passRefusals = 0
     if (this.#state === 'connecting') this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS

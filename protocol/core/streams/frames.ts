@@ -13,7 +13,7 @@ export const STREAM_FRAME = {
   stop: 0x54, // 4 stream + 4 code. The sender has stopped reading the stream
   refuse: 0x55, // 4 stream + 1 reason. The stream is not accepted
   window: 0x56, // 4 stream + 4 bytes. The peer may send this number of additional bytes
-  over: 0x57, // 4 receiver's instance + 4 + 4. The sender's and the receiver's streams below these numbers have ended
+  over: 0x57, // 4 receiver's instance + 4 + 4. All streams numbered below these limits have ended (one limit for each opener)
   accept: 0x58, // 4 stream. The receiver will pass the stream to its application
   confirm: 0x59, // 4 stream. The sender has received all of the peer's data, including its `end`
 } as const
@@ -46,7 +46,10 @@ const FRAME = t.union(
   { numbers: STREAM_FRAME },
 )
 
-/** `from` and `to` are the instances of the sender and the receiver. `to` is 0 while the sender does not know it. */
+/**
+ * `from` and `to` are the instance numbers of the sender and the receiver (see machine.ts). `to` is 0 until the sender has learned the
+ * receiver's number.
+ */
 const MESSAGE = t.record({ from: t.u32, to: t.u32, frames: t.list(FRAME) })
 
 export type StreamFrame = t.Infer<typeof FRAME>

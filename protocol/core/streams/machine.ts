@@ -9,8 +9,8 @@
 // 2. A stream never has more unread bytes than its window.
 // 3. A blocked stream does not slow down the others.
 // 4. Each stream has at most one pending control frame of each kind, so their number is bounded.
-// 5. A stream that one side abandons also ends on the other side, through its own frame, an `over` frame, or a new
-//    instance.
+// 5. If one side abandons a stream, the other side finds out: from a frame for that stream, from an `over` frame, or from a new instance
+//    number.
 // 6. A stream's sending side is `acknowledged` only if the peer has accepted the stream, has received all its bytes, and had not stopped
 //    reading. The link's own acknowledgement proves none of that.
 
@@ -25,16 +25,18 @@ import { MessageBuilder } from './message-builder.ts'
 import { type GrowthPool, Stream } from './stream.ts'
 
 /**
- * Maximum number of streams that a peer may have open on a link. Each can fill its initial window, so a hostile peer can occupy 64 MiB if
- * the application accepts every stream and reads none. Further streams are refused as `too-many`, and our own `open` throws `queue-full`.
+ * Maximum number of streams that a peer may have open on a link. Each stream can fill its initial window, so a hostile peer can make us
+ * buffer 64 MiB if the application accepts every stream and reads none. Further streams are refused as `too-many`, and our own `open`
+ * throws `queue-full`.
  */
 export const STREAMS_MAX = 8_192
-/** Maximum total growth of all stream windows on a link. Once it is reached, windows keep their size. */
+/** Maximum total growth of all stream windows on a link. Once this limit is reached, no window grows until another stream ends. */
 export const STREAMS_GROWTH_BYTES_MAX = 16 * MIB
 /** Maximum number of unacknowledged bytes in the lane. This is enough to keep the lane busy, and further data waits in its stream. */
 export const STREAMS_UNSETTLED_BYTES_MAX = LINK_WINDOW_BYTES + 256 * KIB
 /**
- * Maximum number of unacknowledged messages in the lane. Small writes are sent immediately up to this number, and are coalesced beyond it.
+ * Maximum number of unacknowledged messages in the lane. Below this limit, each small write is sent immediately. At the limit, small writes
+ * wait and are combined.
  */
 export const STREAMS_UNSETTLED_MESSAGES_MAX = 64
 /**
@@ -122,7 +124,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   #unsettledBytes = 0
   /** When the link last acknowledged a message of ours. */
   #settledAtMs = Number.NEGATIVE_INFINITY
-  /** When the last full message arrived, which shows that the peer's streams compete for the lane. */
+  /** When the peer last sent us a message of the maximum size, which indicates that it has more data queued. */
   #peerBusyAtMs = Number.NEGATIVE_INFINITY
   #tokens = 0
   #peer: number | undefined
@@ -131,7 +133,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   /** True if we must send our instance number to the peer, even when there is no data to send. */
   #helloDue = false
   #nextOfMine: number
-  /** The peer's streams with lower numbers have either been opened already or never will be. */
+  /** The lowest number that the peer may use for its next stream. */
   #nextOfPeer: number
   #mine = 0
   #effects: StreamsEffect[] = []
@@ -172,9 +174,9 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   }
 
   /**
-   * Returns when the stream last made progress, which determines its timeout. Advancing in a queue behind other streams counts as progress
-   * too, so that many transfers can share a slow link. `expectsData` means that the peer is expected to send, so its queue counts as well
-   * as ours.
+   * Returns when the stream last made progress, which determines its timeout. While a stream waits behind other streams, their progress
+   * counts as its own, so that many transfers can share a slow link without timing out. If `expectsData` is true, the same applies to
+   * waiting in the peer's queue.
    */
   progressAtMs(id: number, expectsData: boolean): number {
     const stream = this.#streams.get(id)
@@ -272,7 +274,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     for (const frame of message.frames) this.#frame(frame)
   }
 
-  /** Handles a new instance of the peer. It knows none of our old streams, except those that we opened after abandoning the rest. */
+  /**
+   * Handles a change of the peer's instance number, which means that the peer has restarted and lost its streams. If we had already
+   * abandoned all streams, those opened since then are kept, because they were addressed to any instance.
+   */
   #peerInstanceChanged(peer: number): void {
     if (this.#peer !== undefined && this.#isPeerActive) this.#loseAll()
     this.#peer = peer
@@ -372,7 +377,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     if (mineBelow % 2 === this.#firstOfPeer) this.#nextOfPeer = Math.max(this.#nextOfPeer, mineBelow)
   }
 
-  /** Handles the link abandoning its messages, which loses all streams. An `over` frame notifies the peer once it is reachable again. */
+  /**
+   * Called when the link has abandoned its unacknowledged messages, which makes all streams fail. An `over` frame notifies the peer once it
+   * is reachable again.
+   */
   #abandoned(): void {
     this.#unsettled.clear()
     this.#unsettledBytes = 0
@@ -416,7 +424,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       // While the lane is busy, small writes wait so that they can be coalesced.
       const mayCoalesce =
         this.wakeAtMs !== undefined || this.#unsettledBytes >= STREAMS_UNSETTLED_BYTES_MAX / 2
-      // After abandoning all streams, we address messages to any instance of the peer.
+      // After we have abandoned all streams, the peer may have restarted, so we use the instance number 0, which every instance accepts.
       const to = this.#isPeerActive ? (this.#peer ?? 0) : 0
       const made = this.#builder.next(this.#instance, to, { mayCoalesce, evenEmpty: this.#helloDue })
       if (made === undefined) return

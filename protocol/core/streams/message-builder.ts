@@ -1,5 +1,6 @@
 // Builds the messages of the streams lane. Control frames come first, followed by data from the streams in round-robin
-// order. Each turn is one message's worth of bytes, so bandwidth is shared equally. Idle streams cost nothing.
+// order. In each turn, a stream may send as many bytes as fit into one message, so the bandwidth is shared equally. Idle streams are not in
+// the rotation.
 
 import { Writer } from '../base/bytes.ts'
 import { Queue } from '../base/queue.ts'
@@ -20,7 +21,10 @@ const STREAM_LABEL_BYTES_MAX = 255
 
 const HEADER_BYTES = 8
 const REFUSE_BYTES = 6
-/** Maximum size of one stream's pending control frames: its `open` frame, three frames of nine bytes, and two of five. */
+/**
+ * Maximum total size of one stream's pending control frames: `open` with its label; `reset`, `stop` and `window` (9 bytes each); `accept`
+ * and `confirm` (5 bytes each).
+ */
 const CONTROL_BYTES_MAX = 6 + STREAM_LABEL_BYTES_MAX + 27 + 10
 const TURN_BYTES = STREAMS_MESSAGE_BYTES_MAX - HEADER_BYTES - DATA_HEADER_BYTES
 /** Maximum number of ended streams that remain in the queues before they are purged. */
@@ -84,8 +88,8 @@ export class MessageBuilder {
   }
 
   /**
-   * Returns the next message, if there is anything to send. With `mayCoalesce`, a lone stream that cannot fill a message
-   * waits for more data. With `evenEmpty`, the header is sent even if there are no frames.
+   * Returns the next message, if there is anything to send. If `mayCoalesce` is true and only one stream has data, that stream waits until
+   * it can fill a message. With `evenEmpty`, the header is sent even if there are no frames.
    */
   next(
     from: number,

@@ -10,7 +10,10 @@ import { STREAM_PENDING_BYTES_MAX } from './limits.ts'
 export const STREAM_WINDOW_BYTES_MIN = 8 * KIB
 /** Maximum window of a stream. It equals the lane's window, so that one stream can use the whole lane. */
 export const STREAM_WINDOW_BYTES_MAX = LINK_WINDOW_BYTES
-/** The window grows by this factor: 8 KiB, 64 KiB, 512 KiB, 2 MiB. A stream reaches full speed after three round trips. */
+/**
+ * The factor by which a window grows, which takes it from 8 KiB to 64 KiB, 512 KiB and finally the maximum of 2 MiB. A stream reaches full
+ * speed after three round trips.
+ */
 const STREAM_WINDOW_GROWTH = 8
 
 /** The overhead that is counted for each write, so that a million tiny writes cannot exhaust memory. */

@@ -69,7 +69,7 @@ const description = { connection: t.u32, round: t.u32, sdp: t.text }
 const welcome = t.record({
   version: t.u8,
   resumed: t.flag,
-  /** True if the other members received our hello. */
+  /** True if the room forwarded our `hello` to the other members. */
   greeted: t.flag,
   address: t.u32,
   keepAliveMs: t.u32,
@@ -91,9 +91,9 @@ const FRAMES = t.union(
     join: {
       version: t.u8,
       peer,
-      /** The client sends its session secret here, and the Worker replaces it with the session (see `sessionOf`). */
+      /** The client sends its session secret here, and the Worker replaces it with the session id (see `sessionOf`). */
       session,
-      /** The first message of a handshake with every member. It may be empty. */
+      /** The first handshake message, which the room forwards to every member. It may be empty. */
       hello: t.sized(t.rest),
       metadata: t.rest,
     },

@@ -1,9 +1,10 @@
-// Tests the small helpers that all features share: backoff, the bounded map, deadlines and lazy loading.
+// Tests the small helpers that all features share: backoff, the bounded map, deadlines, abortable waits, lazy loading and bounded reads.
 
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
-import { lazy, withDeadline } from '../../../protocol/core/base/promises.ts'
+import { lazy, orAborted, sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
+import { readStream } from '../../../protocol/core/base/read-stream.ts'
 
 describe('backoffMs', () => {
   test('doubles the delay up to the maximum', () => {
@@ -52,5 +53,35 @@ describe('lazy', () => {
     await expect(Promise.all([get(), get()])).rejects.toThrow('offline')
     expect([await get(), await get(), await get.promise]).toEqual(['module', 'module', 'module'])
     expect(load).toHaveBeenCalledTimes(2)
+  })
+})
+
+describe('orAborted', () => {
+  test('rejects if the signal is already aborted, even if the promise has resolved', async () => {
+    await expect(orAborted(Promise.resolve(1), AbortSignal.abort('closed'))).rejects.toBe('closed')
+  })
+
+  test('ends a sleep as soon as the signal is aborted', async () => {
+    const controller = new AbortController()
+    const sleeping = sleep(60_000, controller.signal)
+    controller.abort('closed')
+    await expect(sleeping).rejects.toBe('closed')
+  })
+})
+
+describe('readStream', () => {
+  test('returns a stream of exactly the maximum length, and no bytes for a missing body', async () => {
+    expect(await readStream(new Blob(['ab', 'c']).stream(), 3)).toEqual(Uint8Array.of(97, 98, 99))
+    expect(await readStream(null, 0)).toEqual(new Uint8Array())
+  })
+
+  test('cancels an endless stream once it exceeds the maximum length', async () => {
+    const cancel = vi.fn()
+    const endless = new ReadableStream<Uint8Array>({
+      pull: (queue) => queue.enqueue(new Uint8Array(10)),
+      cancel,
+    })
+    expect(await readStream(endless, 25)).toBeUndefined()
+    expect(cancel).toHaveBeenCalledOnce()
   })
 })

@@ -59,7 +59,7 @@ describe('the ledger', () => {
     const large = { rows: 2, bytes: 100_000, retentionDays: 180 }
     for (let day = 1; day <= 20; day++)
       for (let payer = 0; payer < 10; payer++) drain(ledger, payer, large, day * DAY_MS)
-    expect(ledger.exhausted(20 * DAY_MS)).toContain('stored data')
+    expect(ledger.exhausted(20 * DAY_MS)).toContain('storage is nearly full')
     ledger.release(STORED_BYTES_MAX / 2)
     expect(drain(ledger, 1, large, 21 * DAY_MS).grants).toBe(PAYER_BUDGET.bytes / large.bytes)
   })

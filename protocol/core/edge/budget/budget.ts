@@ -1,9 +1,10 @@
-// Charges the writes of the Worker and the Durable Objects to the storage budgets. Budget is drawn from the ledger (machine.ts), which the
-// `budget` service hosts.
+// Charges the writes of the Worker and the Durable Objects to the storage budgets. The totals are kept in a ledger (machine.ts), which the
+// `budget` service hosts. A *draw* is a request to the ledger for part of a budget.
 //
 // To reduce calls to the ledger, each isolate holds an allowance for each payer: the amount that it has drawn but not yet spent. Allowances
-// exist only in memory, and an isolate can end at any time. That wastes the allowance, but never lets anyone exceed a budget. To keep the
-// waste small, the first draw is exact, and each later draw requests an advance of half of what the payer has spent in this isolate.
+// exist only in memory, and an isolate can end at any time. When it does, its allowances are wasted, but no budget is ever exceeded. To
+// keep the waste small, a payer's first draw covers only the current write. Each later draw also requests an advance, of half of what the
+// payer has spent in this isolate so far.
 
 import { type BookkeeperEnv, bookkeeper } from '../bookkeeper.ts'
 import { ADVANCE_MAX, REFUSAL_CACHE_MS } from './limits.ts'
@@ -11,7 +12,8 @@ import { type Amount, type Cost, covers, type Draw, dayOf, NOTHING, plus } from 
 import { quotaError } from './quota.ts'
 
 /**
- * The account that is charged for a write. Undefined for clients without an address, as in local development, whose writes are not limited.
+ * The account that is charged for a write. It is undefined if the client's IP address is unknown, as in local development. Such writes are
+ * not limited.
  */
 export type Payer = number | undefined
 
@@ -54,7 +56,7 @@ const minus = (a: Amount, b: Amount): Amount => ({
 export class Budget {
   readonly #service: ReturnType<typeof bookkeeper<BudgetService>>
   readonly #nowMs: () => number
-  /** Payments are serialized, so they keep their order and one advance can serve those queued behind it. */
+  /** Payments run one at a time. That keeps them in order, and lets queued payments use the advance that an earlier one has drawn. */
   #last: Promise<unknown> = Promise.resolve()
 
   constructor(env: BookkeeperEnv, nowMs: () => number) {
@@ -62,7 +64,7 @@ export class Budget {
     this.#nowMs = nowMs
   }
 
-  /** Resolves when the write may happen. Rejects with a quota error (quota.ts), or with the failure of the service. */
+  /** Resolves when the write may happen. Rejects with a quota error (quota.ts), or with another error if the budget service fails. */
   pay(payer: Payer, cost: Cost): Promise<void> {
     if (payer === undefined) return Promise.resolve()
     const paid = this.#last.then(() => this.#pay(payer, cost))
@@ -78,7 +80,7 @@ export class Budget {
     )
   }
 
-  /** Returns a payment to this isolate's allowance after the write did not happen. */
+  /** Refunds a payment to this isolate's allowance. Call it if a write was paid for but did not happen. */
   refund(payer: Payer, cost: Cost): void {
     if (payer === undefined) return
     const allowance = this.#allowanceOf(payer, cost)
@@ -100,7 +102,7 @@ export class Budget {
     const missing = minus(cost, left)
     if (refusal !== undefined && refusal.untilMs > this.#nowMs() && covers(missing, refusal.missing))
       throw quotaError(refusal.exhausted)
-    // Deduct before the draw, because other requests in this isolate use the allowance in the meantime.
+    // Deduct the cost before awaiting the draw, so that other requests in this isolate cannot spend the same allowance in the meantime.
     allowance.left = minus(left, cost)
     allowance.spent = plus(spent, cost)
     if (covers(left, cost)) return undefined
@@ -118,7 +120,7 @@ export class Budget {
     })
   }
 
-  /** Allowances expire at the end of their day, so nobody can save them up. */
+  /** Allowances expire at 00:00 UTC, so that nobody can accumulate them over several days. */
   #allowanceOf(payer: number, { retentionDays }: Cost): Allowance {
     const day = dayOf(this.#nowMs())
     if (day !== isolate.day) Object.assign(isolate, { day, allowances: new Map() })

@@ -12,11 +12,11 @@ export const BUDGET_SCALE = text<number>(
   (raw) => (Number(raw) > 0 && Number.isFinite(Number(raw)) ? Number(raw) : undefined),
 )
 
-/** Daily write budget for all clients together. The rest of the plan's rows is reserved for the edge's internal writes. */
+/** Daily write budget for all clients together. The Free plan's remaining rows are reserved for the edge's internal writes. */
 export const DEPLOYMENT_BUDGET = { rows: 70_000, bytes: 400 * MB } as const
 /**
- * Daily write budget for one address, or for one user of a closed edge. Even with the maintenance writes listed in docs/operations.md, it
- * stays below a tenth of the plan's limits.
+ * Daily write budget for one address, or for one user of a closed edge. Even when the maintenance writes listed in docs/operations.md are
+ * added, one payer uses less than a tenth of the Free plan's limits.
  */
 export const PAYER_BUDGET = { rows: 6_000, bytes: 60 * MB } as const
 /**
@@ -28,12 +28,18 @@ export const METRICS_ALLOWANCE_ROWS = 1_000
 export const STORED_BYTES_MAX = 4_000 * MB
 /** Assumed lifetime of data without an expiry, because the ledger is not notified when such data is deleted. */
 export const RETENTION_DAYS_MAX = 180
-/** The part of `STORED_BYTES_MAX` that is held in reserve. It is granted slowly enough to last until older data has expired. */
+/**
+ * The part of `STORED_BYTES_MAX` that is held in reserve. Only a small amount of it is granted each day, so that it lasts until older data
+ * has expired.
+ */
 export const STORED_RESERVE_BYTES = 1_000 * MB
 
-/** Number of payer accounts. Addresses and users are hashed onto them, so the ledger has a fixed size. Colliding users share one budget. */
+/**
+ * Number of payer accounts. Addresses and users are hashed onto them, so the ledger has a fixed size. Users whose hashes collide share one
+ * budget.
+ */
 export const PAYERS = 4_096
-/** The payer for metrics reports whose cause is unknown. This payer has no allowance. */
+/** The payer that is charged for a metrics report if no particular client caused it. This payer gets no free metrics rows. */
 export const NOBODY = -1
 /** Maximum advance that an isolate draws for one payer. An unspent advance is wasted when the isolate ends. */
 export const ADVANCE_MAX = { rows: 64, bytes: MB } as const

@@ -2,7 +2,7 @@
 //
 // Every write is paid for in advance by a payer, which is an address or, on a closed edge, a user. The ledger counts the rows and bytes
 // of each payer and of the whole deployment, and starts again at 00:00 UTC, like Cloudflare's own quotas. It also remembers on which day
-// the granted bytes expire, so that it can bound the total that is stored. It never grants more than a budget holds.
+// the granted bytes expire, so that it can bound the total that is stored. It never grants more than what remains of a budget.
 //
 // Full storage must not block all writes for months. As storage fills up, the daily byte budgets therefore shrink to a sustainable rate.
 //
@@ -36,11 +36,14 @@ export interface LedgerState {
   day: number
   total: Amount
   payers: Map<number, Amount>
-  /** Bytes by the day on which they expire. */
+  /** The number of stored bytes that expire on each day. */
   expiring: Map<number, number>
 }
 
-/** `advance` is granted in addition to the cost. `exhausted` describes the budget that has run out. */
+/**
+ * The result of a draw. On success, `advance` is the amount granted in addition to the cost. On failure, `exhausted` describes the budget
+ * that has run out.
+ */
 export type Draw = { readonly advance: Amount } | { readonly exhausted: string }
 
 export const NOTHING: Amount = { rows: 0, bytes: 0 }
@@ -113,7 +116,7 @@ export class Ledger {
     const share = Math.min(1, todayBytes / DEPLOYMENT_BUDGET.bytes)
     const fits = (budget: Amount, used: Amount) =>
       covers({ rows: budget.rows * this.#scale, bytes: budget.bytes * this.#scale * share }, plus(used, more))
-    const why = share < 1 ? ', and is small because the edge has little room left for stored data' : ''
+    const why = share < 1 ? '; it has been reduced because storage is nearly full' : ''
     if (!fits(DEPLOYMENT_BUDGET, total)) return `the edge's daily storage budget is used up${why}`
     if (payer !== undefined && !fits(PAYER_BUDGET, this.state.payers.get(payer) ?? NOTHING))
       return `the daily storage budget of this address or user is used up${why}`

@@ -9,18 +9,20 @@
 import { backoffMs } from '../../base/backoff.ts'
 import type { Random } from '../../base/machine-interface.ts'
 
-/** The timeout for calls to Durable Objects. A mailbox that reads from a cold disk needs one or two seconds. */
+/** The timeout for calls to Durable Objects. It is generous because a mailbox can take one or two seconds to load its data from disk. */
 export const CALL_TIMEOUT_MS = 10_000
 
 /**
- * Minimum number of calls before a class's breaker can open. A single failing object accounts for at most a quarter of them before its own
- * breaker opens.
+ * Minimum number of calls before a class's breaker can open. This is four times the minimum for one object, so a single failing object
+ * trips its own breaker first.
  */
 export const CLASS_CALLS_MIN = 20
-/** How long a breaker stays open the first time. An object that was moved is reachable again by then. */
+/**
+ * How long a breaker stays open the first time. This is long enough for an object that Cloudflare is migrating to become reachable again.
+ */
 export const BREAKER_OPEN_MS = 1_000
 
-/** Number of slices in the window of recent calls. Slices expire one at a time. */
+/** Recent calls are counted in this many time slices, so that they expire gradually. */
 const BREAKER_SLICES = 10
 /**
  * Minimum number of calls before an object's breaker can open. Fewer failures could be due to chance, or to a deploy that moved the object.
@@ -34,7 +36,7 @@ const DEGRADED_SHARE = 0.8
 export interface CallCounts {
   readonly calls: number
   readonly failed: number
-  /** Calls that failed or were slow. Too many of these open the breaker. */
+  /** Calls that failed or were slow. The breaker opens if there are too many of them. */
   readonly bad: number
   /** Calls that failed or took longer than `fastMs`. They lower the reported health. */
   readonly late: number
@@ -116,7 +118,7 @@ export class CircuitBreaker {
     if (this.#state === 'open') {
       if (nowMs < this.#openUntilMs)
         return { pass: false, retryAfterMs: Math.ceil(this.#openUntilMs - nowMs) }
-      // Failures from before the breaker opened must not reopen it.
+      // Discard the earlier failures, so that they cannot open the breaker a second time.
       this.#slices = []
       this.#enter('half-open')
     }

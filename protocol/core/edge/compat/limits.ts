@@ -13,8 +13,8 @@ export interface SocketLimits {
   readonly bytes: Rate
   /**
    * If true, a frame that is too large, over the rate limit or addressed to a slow reader is dropped, and the socket stays open. Signaling
-   * clients reply to unknown peers automatically, so an attacker could otherwise get them disconnected. Exceeding `FLOOD` still closes a
-   * socket.
+   * clients reply to any peer automatically, so an attacker could otherwise make them exceed their limits and be disconnected. A socket
+   * that exceeds the `FLOOD` limits is still closed.
    */
   readonly dropsExcess: boolean
   /** When the unread bytes of all sockets exceed this, every socket is treated as a slow reader. */
@@ -26,7 +26,7 @@ export interface SocketLimits {
   readonly silenceMs: number
 }
 
-/** For sockets that carry session descriptions and ICE candidates. */
+/** The limits for signaling sockets, which carry session descriptions and ICE candidates. */
 export const SIGNALING_LIMITS: SocketLimits = {
   // The number is limited because an object reads the attachments of all its sockets when it wakes.
   socketsMax: 5_000,
@@ -48,5 +48,5 @@ export const SIGNALING_LIMITS: SocketLimits = {
 export const FLOOD = { frameLengthMax: MIB, rate: { perSecond: 2_000, burst: 30_000 } } as const
 /** Limits the fan-out that one address can cause. Each copy of a frame costs one token per 4 KiB, and frames over the limit are dropped. */
 export const COPIES_RATE: Rate = { perSecond: 3_000, burst: 30_000 }
-/** Clients echo an offer's id in their answer, so offers with a longer id are dropped. */
+/** Maximum length of an offer's id. Offers with a longer id are dropped, because the receiving client would repeat the id in its answer. */
 export const ECHOED_ID_LENGTH_MAX = 128

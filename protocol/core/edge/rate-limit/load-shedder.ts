@@ -1,24 +1,26 @@
 // Decides which requests an overloaded isolate refuses. An isolate can be overloaded in two ways:
 //
-// 1. Too many requests arrive. Refused requests count too, because they also cost CPU time. A flood comes from fewer addresses than real
-//    traffic does, so while this lasts, each address is limited to the few requests that a page needs to load.
+// 1. Too many requests arrive. Refused requests count too, because they also cost CPU time. A flood usually comes from fewer IP addresses
+//    than real traffic does, so during the overload each address is limited to the few requests that loading a page requires.
 // 2. Too many requests are in flight, usually because Durable Objects are slow. Low priorities are then refused first, and critical
-//    requests never. Each priority keeps a share of the capacity, so a flood at one priority cannot starve the ones below it.
+//    requests never. Each priority is guaranteed a share of the capacity, so a flood at one priority cannot starve the ones below it.
 
 import { COST, PRIORITIES, type Priority } from '../../base/priority-queue.ts'
 import { BucketTable } from './bucket-table.ts'
 import { RATE_BUCKETS_MAX } from './limits.ts'
 
-/** The overload ends this long after the last second with too many requests. */
+/** An isolate counts as overloaded for this long after the request rate last exceeded the limit. */
 export const OVERLOAD_HOLD_MS = 5_000
-/** During an overload, an address can load five pages at once, and then one every four seconds. */
+/**
+ * The burst size for one IP address during an overload. Loading a page takes about four requests, so this allows five page loads at once.
+ */
 export const OVERLOAD_ADDRESS_BURST = 20
-/** A peer that already has a pass only needs to reconnect and make a few writes. */
+/** The burst size during an overload for a peer that already has a pass. Such a peer only needs to reconnect and make a few writes. */
 export const OVERLOAD_PEER_BURST = 10
 const ADDRESS_RATE = { perSecond: 1, burst: OVERLOAD_ADDRESS_BURST }
 const PEER_RATE = { perSecond: 1, burst: OVERLOAD_PEER_BURST }
 
-/** The default limit on requests in flight. With 64 KiB bodies, these requests fill half of an isolate's 128 MB. */
+/** The default limit on requests in flight. If each of them had a 64 KiB body, they would fill half of an isolate's 128 MB of memory. */
 export const IN_FLIGHT_MAX = 1_024
 /** A request stops counting as in flight after this long, because its client must have left or an object never responded. */
 export const IN_FLIGHT_MS_MAX = 60_000
@@ -27,7 +29,7 @@ const SHED_FROM = { critical: Number.POSITIVE_INFINITY, high: 1, normal: 0.75, l
 /** How long a refused client should wait before it retries. Clients add their own jitter. */
 const RETRY_MS = { critical: 500, high: 1_000, normal: 2_000, low: 5_000 } as const
 
-/** The priorities share the capacity 4 : 2 : 1 : 0.5, as they do in the priority queue. */
+/** The priorities share the capacity in the ratio 8 : 4 : 2 : 1, as they do in the priority queue. */
 const WEIGHTS = PRIORITIES.reduce((sum, priority) => sum + 1 / COST[priority], 0)
 const shareOf = (priority: Priority) => 1 / COST[priority] / WEIGHTS
 
@@ -56,7 +58,7 @@ export class LoadShedder {
     return this.#addresses.takeOrWaitMs(address, ADDRESS_RATE, nowMs)
   }
 
-  /** A peer with a pass has its own limit, because it may share its address with the source of the flood. */
+  /** A peer that has a pass is limited individually, because it may share its IP address with the source of the flood. */
   peerWaitMs(peer: string, nowMs: number): number {
     return this.#peers.takeOrWaitMs(peer, PEER_RATE, nowMs)
   }
@@ -80,7 +82,8 @@ export class LoadShedder {
   }
 
   leave(priority: Priority): void {
-    // Removing the newest entry lets the entries of requests that never finish grow old and expire.
+    // We do not know which start time belongs to this request. Removing the newest one ensures that requests which never finish eventually
+    // expire.
     this.#started[priority].pop()
   }
 

@@ -19,7 +19,7 @@ export function parseAllowed(text: string, isName: (name: string) => boolean): A
   return { kind, names: new Set(names) }
 }
 
-/** Unknown values fail an allow-list and pass a deny-list. */
+/** Checks a name against a list. If the name is unknown, an allow-list rejects it and a deny-list accepts it. */
 export function isAllowed({ kind, names }: Allowed, name: string | undefined): boolean {
   if (kind === 'any') return true
   const isNamed = name !== undefined && names.has(name)

@@ -1,4 +1,4 @@
-// Limits for traces, logs and metrics, which keep observability cheaper than the work that it observes.
+// Limits for traces, logs and metrics. They ensure that monitoring a request costs less than serving it.
 
 /** Maximum number of spans exported per request, which is enough for 32 object calls. Further spans are only counted. */
 export const TRACE_SPANS_MAX = 64
@@ -9,14 +9,14 @@ export const TRACE_EXPORTS_MAX = 8
 export const TRACE_EXPORT_TIMEOUT_MS = 5_000
 
 /**
- * The rate limit for an isolate's log lines, because a line costs more than the request itself. The next line reports
- * how many were suppressed.
+ * The rate limit for an isolate's log lines, which is needed because writing a line costs more than serving the request. The next line that
+ * is written reports how many were suppressed.
  */
 export const LOG_LINES_PER_SECOND = 5
 export const LOG_LINES_BURST = 50
 /** Error messages in a log line are truncated to this length. */
 export const LOG_TEXT_MAX = 300
-/** Maximum length of a client's request id that may be logged. The edge's own ids are shorter than this, and secrets are longer. */
+/** A client's request id is truncated in the log if it is longer than this, because it might be a secret that was sent by mistake. */
 export const LOG_ID_MAX = 40
 
 /** Maximum number of networks per metrics scrape. Each network costs a call to the metrics service. */

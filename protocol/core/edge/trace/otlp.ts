@@ -1,5 +1,5 @@
-// Formats spans for OpenTelemetry collectors: OTLP over HTTP, in JSON (ExportTraceServiceRequest). Ids are hex, times are decimal text in
-// nanoseconds, kinds and statuses are numbers: https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding
+// Formats spans for OpenTelemetry collectors: OTLP over HTTP, in JSON (ExportTraceServiceRequest). Ids are hexadecimal, times are decimal
+// strings in nanoseconds, and kinds and statuses are numbers. See https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding
 
 export const SPAN_KIND = { internal: 1, server: 2, client: 3 } as const
 

@@ -10,7 +10,7 @@ export interface TraceContext {
   readonly sampled: boolean
 }
 
-/** The header's name, which is also used on requests to Durable Objects. */
+/** The name of the trace header, which the Worker also sets on its requests to Durable Objects. */
 export const TRACE_HEADER = 'traceparent'
 
 const FORM = /^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-.*)?$/

@@ -1,4 +1,4 @@
-// Limits of TURN credentials: their lifetime, how often a peer gets new ones, and timeouts.
+// Rate limits, timeouts and renewal times for TURN credentials.
 
 /**
  * The rate limit for credential requests, per peer and isolate. A client needs one request per credential lifetime and one per page load.
@@ -6,7 +6,7 @@
 export const TURN_REQUESTS_PER_SECOND = 1 / 5
 export const TURN_REQUESTS_BURST = 10
 
-/** Timeout for the service that issues TURN credentials. Clients stop waiting sooner, and connect without credentials. */
+/** Timeout for the service that issues TURN credentials. A client waits for less than this, and then connects without credentials. */
 export const TURN_UPSTREAM_MS = 3_000
 /** The maximum size of the TURN service's response. Real responses are about 500 bytes. */
 export const TURN_UPSTREAM_BYTES_MAX = 16_384

@@ -2,8 +2,8 @@
 //
 //   'waypost-backup-1-' base64url( rounds 4 ‖ salt 16 ‖ sealed root 48 ‖ check 4 )
 //
-// The check is a hash of the preceding bytes. It distinguishes a damaged backup from a wrong passphrase without helping
-// an attacker to guess.
+// The check is a hash of the preceding bytes. It distinguishes a damaged backup from a wrong passphrase, and does not help an attacker to
+// guess the passphrase.
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../base/encoding.ts'

@@ -1,13 +1,13 @@
 // Encrypts the entries that an identity stores on its device. A key is a path such as `outbox/carol/17`.
 //
-//   place  a part for each part of the key, joined by '/':
+//   key    each segment of the path is encoded separately, and the results are joined by '/':
 //          '0' ‖ 16 digits                                        for a whole number, so that numbers keep their order
-//          '1' ‖ base64url( HMAC( places key; key up to this part )[0..16) )   for any other text
-//   entry  iv 12 ‖ AES-256-GCM( values key; length of the key 2 ‖ key ‖ value; the place as further data ) 16
+//          '1' ‖ base64url( HMAC( HMAC key; path up to this segment )[0..16) )   for any other text
+//   entry  iv 12 ‖ AES-256-GCM( values key; length of the key 2 ‖ key ‖ value; the encrypted key as associated data ) 16
 //
-// The "place" is the encrypted form of the key, under which the entry is stored. An entry that is moved to another place fails to decrypt.
-// An old entry that is restored to its original place does decrypt, because nothing on the device can detect a rollback. IVs are random, so
-// one key may encrypt 2^32 entries, or ten per second for thirteen years.
+// An entry is stored under its encrypted key, and fails to decrypt if it is moved to another key. An old entry that is restored under its
+// original key does decrypt, because nothing on the device can detect a rollback. IVs are random, which is safe for up to 2^32 writes per
+// identity. That is ten writes per second for thirteen years.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import { concat, utf8 } from '../../base/bytes.ts'

@@ -1,8 +1,8 @@
-// The stored form of an identity: two secrets, encrypted with a device key that scripts in a browser cannot export. A
+// An identity is stored as two secrets, which are encrypted with a device key. In a browser, scripts cannot export that key. A
 // locked identity's secrets are first encrypted with its passphrase.
 //
-//   sealed   iv 12 ‖ AES-256-GCM( secrets 64, or the locked box of them 100 ) 16
-//   secrets  root seed 32 ‖ key of its store 32
+//   sealed   iv 12 ‖ AES-256-GCM( secrets 64, or 100 if encrypted with a passphrase ) 16
+//   secrets  root seed 32 ‖ storage key 32
 //
 // We use AES-GCM because every WebCrypto implementation offers non-extractable keys for it. The id, the name and the
 // lock flag are authenticated, so a record cannot be opened under another name. The storage key is random and is not

@@ -9,7 +9,8 @@ import type { Subtle } from '../../crypto/subtle-crypto.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
 
 /**
- * Maximum number of rounds that a backup may specify, which takes a few seconds. The limit keeps a forged backup from blocking the page.
+ * Maximum number of PBKDF2 rounds that a backup may specify. That many rounds take a few seconds. The limit keeps a forged backup from
+ * blocking the page.
  */
 export const PASSPHRASE_ROUNDS_MAX = 10_000_000
 
@@ -38,7 +39,7 @@ export async function lockBox(
   return new Writer(LOCKED_OVERHEAD_BYTES + secret.length).u32(rounds).bytes(salt).bytes(sealed).done()
 }
 
-/** Returns undefined if the passphrase is wrong, or the box is damaged. */
+/** Decrypts a secret. Returns undefined if the passphrase is wrong, or if the encrypted data is damaged. */
 export async function unlockBox(
   { subtle, suite }: StorageCrypto,
   passphrase: string,

@@ -5,15 +5,15 @@ import { concat, utf8, Writer } from '../../base/bytes.ts'
 import type { Hash } from '../../crypto/suite.ts'
 import { SESSION_BYTES } from '../../wire/frame-registry.ts'
 
-/** A member's address in a room, and the session with which it joined. */
+/** A member's address in a room, and the session id with which it joined. */
 export interface MemberAddress {
   readonly address: number
   readonly session: Uint8Array
 }
 
 /**
- * A channel through a room. The binding includes both sessions (decision 9), so the handshake fails if the room lies
- * about either. It omits the edge's host name, because peers may reach the same edge under different names.
+ * A channel through a room. The binding includes both peers' session ids (decision 9), so the handshake fails if the room misreports either
+ * of them. It omits the edge's host name, because peers may reach the same edge under different names.
  */
 export interface RelayBinding {
   readonly kind: 'relay'
@@ -63,7 +63,8 @@ function relayed({ network, room, initiator, responder }: RelayBinding): Uint8Ar
   for (const { address, session } of [initiator, responder]) {
     if (!Number.isInteger(address) || address < 0 || address > ADDRESS_MAX)
       throw new RangeError(`${address} is not a member address`)
-    if (session.length !== SESSION_BYTES) throw new RangeError(`a session has ${SESSION_BYTES} bytes`)
+    if (session.length !== SESSION_BYTES)
+      throw new RangeError(`a session id must have ${SESSION_BYTES} bytes`)
     writer.u32(address).bytes(session)
   }
   return writer.done()

@@ -21,8 +21,8 @@ import { type Auth, type M2, RANDOM_BYTES, readAuth, readM2, writeAuth, writeM1,
 import { type Dropped, dropped, eraseSession, makeSession, type Session } from './session.ts'
 
 /**
- * An M1 together with its secret key. M1 does not depend on the recipient, so a client can send it to a whole room when
- * it joins, and every member can answer at once. Each answer leads to separate keys.
+ * The first handshake message (M1) together with its secret key. M1 does not depend on the recipient, so a client can send it to a whole
+ * room when it joins, and every member can answer at once. Each answer leads to separate keys.
  */
 export interface Hello {
   readonly m1: Uint8Array
@@ -34,7 +34,7 @@ export async function makeHello(suite: Suite): Promise<Hello> {
   return { m1: writeM1(suite.random(RANDOM_BYTES), secret.pair.publicKey), secret }
 }
 
-/** Copies the secret, because other handshakes share the hello, and its owner may erase the key at any time. */
+/** Copies the secret key, because several handshakes share one `Hello`, and whoever created it may erase the key at any time. */
 function copyOf({ m1, secret }: Hello): Hello {
   return { m1, secret: { ...secret, seed: secret.seed.slice() } }
 }
@@ -81,7 +81,7 @@ export class Initiator {
 
   static async start(suite: Suite, options: InitiatorOptions): Promise<Initiator> {
     const { peer } = options
-    if (peer.length !== SIZES.hash) throw new RangeError('a peer id has 32 bytes')
+    if (peer.length !== SIZES.hash) throw new RangeError('a peer id must have 32 bytes')
     const [binding, { m1, secret }] = await Promise.all([
       encodeBinding(suite.hash, options.binding),
       options.hello ? copyOf(options.hello) : makeHello(suite),
@@ -158,7 +158,7 @@ export class Initiator {
     return dropped('unopened')
   }
 
-  /** Checks the signature over this transcript. */
+  /** Verifies the responder's signature over the transcript. */
   #isSigned({ publicKey, signature }: Auth, h2: Uint8Array): Promise<boolean> {
     return this.#suite.signatures.verify(publicKey, SIGN_RESPONDER, concat([h2, publicKey]), signature)
   }

@@ -1,8 +1,8 @@
 // Derives the keys of a handshake. `h1` to `h4` are the transcript hashes after each step. Each secret is expanded with
 // a label and with the transcript up to its first use.
 //
-// Throughout this folder, independent operations are started in parallel. WebCrypto runs them on other threads, and on
-// a page that has just loaded, the hop between threads takes longer than the operation.
+// Throughout this folder, independent operations are started in parallel. WebCrypto runs each operation on another thread, and on a page
+// that has just loaded, switching threads takes longer than the operation itself.
 
 import { concat, utf8 } from '../../base/bytes.ts'
 import { CONTEXTS } from '../../crypto/contexts.ts'
@@ -18,7 +18,10 @@ export const NAME = utf8('waypost/1 link: X-Wing, ML-DSA-65, ChaCha20-Poly1305, 
 export const SIGN_RESPONDER = CONTEXTS.handshakeResponder
 export const SIGN_INITIATOR = CONTEXTS.handshakeInitiator
 
-/** Labels for deriving the keys of both boxes and the master secret from the shared secret. */
+/**
+ * Labels for deriving three values from the shared secret: the master secret, and the keys that encrypt each peer's proof of identity (its
+ * "box").
+ */
 const BOX_RESPONDER = utf8('waypost/1 box responder')
 const BOX_INITIATOR = utf8('waypost/1 box initiator')
 const MASTER = utf8('waypost/1 master')
@@ -50,20 +53,20 @@ export async function secretKey(suite: Suite): Promise<SecretKey> {
 }
 
 const NO_SALT = new Uint8Array(SIZES.hash)
-/** Each key encrypts one box, so the nonce can be zero. */
+/** Each of the handshake's keys encrypts only one message, so the nonce can be zero. */
 export const NONCE_0 = new Uint8Array(SIZES.nonce)
 
-/** Overwrites secrets with zeros. Copies that the JavaScript engine has made are beyond our reach. */
+/** Overwrites secrets with zeros. This cannot erase any copies that the JavaScript engine has made. */
 export function wipe(...secrets: readonly (Uint8Array | undefined)[]): void {
   for (const secret of secrets) secret?.fill(0)
 }
 
 /**
- * Returns a copy of the secret and erases the original. It throws if the secret is already erased, which guarantees
- * that no secret is used twice (repeating nonces), and that no key is derived from zeros.
+ * Returns a copy of the secret and erases the original. It throws if the secret has already been erased. That prevents a secret from being
+ * used twice, which would repeat nonces, and prevents keys from being derived from zeros.
  */
 export function takeSecret(secret: Uint8Array): Uint8Array {
-  if (secret.every((byte) => byte === 0)) throw new TypeError('this secret was taken or erased before')
+  if (secret.every((byte) => byte === 0)) throw new TypeError('this secret has already been taken or erased')
   const ours = secret.slice()
   wipe(secret)
   return ours
@@ -99,7 +102,7 @@ export interface LinkSecrets {
   readonly responder: Uint8Array
   /** The root secret, into which each key update mixes its new shared secret. */
   readonly root: Uint8Array
-  /** Authenticates additional paths. */
+  /** The secret that authenticates paths which are added to the link later. */
   readonly paths: Uint8Array
   /** Identifies the link. It is not secret. */
   readonly id: Uint8Array

@@ -13,8 +13,8 @@ import { type Dropped, dropped, other, type Role, type Session } from './session
 export const FIRST_PATH = 0
 const PATH_MAX = 0xffff
 /**
- * Maximum number of channels whose last join is stored. When a channel is evicted, its path number and all lower ones are rejected on every
- * channel that is not stored.
+ * Maximum number of channels for which we remember the last join. To prevent replays, a join on any other channel must use a higher path
+ * number than all the joins that we have forgotten.
  */
 const CHANNELS_MAX = 8
 
@@ -52,7 +52,10 @@ export class PathJoiner {
   readonly #link: Omit<Joinable, 'paths'>
   #key: Uint8Array | undefined
   #next: number
-  /** The last join of each channel. Channels that are joined at the same time may be accepted in any order. */
+  /**
+   * The last accepted join of each channel. They are tracked separately, because simultaneous joins on different channels may arrive in any
+   * order.
+   */
   #accepted: readonly Accepted[] = []
   /** Path numbers up to this one are rejected on channels that are not in `#accepted`. */
   #over = FIRST_PATH
@@ -105,7 +108,7 @@ export class PathJoiner {
     const proof = await this.#mac(PATH_ACCEPT, joiner, channel, received, covered)
     if (proof === undefined) return dropped('unexpected')
     const accept = concat([covered, proof])
-    // Checked after the awaits, so that only one of two simultaneous joins gets the number.
+    // This is checked after the last `await`, so that two concurrent joins cannot both get the same path number.
     if (join.path <= (this.#on(channel)?.path ?? this.#over)) return dropped('replayed')
     if (this.#accepted.some(({ path }) => path === join.path)) return dropped('replayed')
     this.#remember({ channel, path: join.path, join: received, accept })

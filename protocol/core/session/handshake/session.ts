@@ -19,7 +19,10 @@ export type Role = 'initiator' | 'responder'
 
 export const other = (role: Role): Role => (role === 'initiator' ? 'responder' : 'initiator')
 
-/** The record layer, the key updater and the path joiner each take ownership of their secrets, which can happen only once. */
+/**
+ * The result of a handshake. The record layer, the key updater and the path joiner each take their secrets from it, and each secret can be
+ * taken only once.
+ */
 export interface Session {
   readonly role: Role
   readonly peer: Uint8Array

@@ -1,9 +1,8 @@
 // Reads the DTLS certificate's fingerprint from a session description. The fingerprint binds a direct connection to its
 // link.
 //
-// If a description has several fingerprints, the browser chooses which one to check (RFC 8122, section 5.1). A line
-// that we skipped could name an attacker's certificate, so we require all lines to be identical. Firefox ESR 153 writes
-// a single SHA-256 line.
+// If a description has several fingerprints, the browser chooses which one to check (RFC 8122, section 5.1). Any fingerprint line that we
+// ignored could name an attacker's certificate, so we require all of them to be identical. Firefox ESR 153 writes a single SHA-256 line.
 
 const ANY_LINE = /^[ \t]*a[ \t]*=[ \t]*fingerprint.*/gim
 const SHA_256_LINE = /^a=fingerprint:sha-256 ([0-9a-f]{2}(?::[0-9a-f]{2}){31})$/

@@ -4,9 +4,8 @@ import { MIB } from '../../base/units.ts'
 import { MESSAGE_BYTES_MAX } from '../../wire/batch.ts'
 
 /**
- * The rate limit for answering handshakes from all peers together. Each one takes a phone 20 ms if ML-KEM and ML-DSA
- * run in JavaScript, so 50 peers that arrive at once are answered within a second. Excess handshakes are dropped, and
- * the peer retries.
+ * The rate limit for answering handshakes from all peers together. A handshake takes 20 ms on a phone if ML-KEM and ML-DSA run in
+ * JavaScript, so 50 peers that arrive at once are answered within a second. Excess handshakes are dropped, and the peer retries.
  */
 export const HANDSHAKES_PER_SECOND = 20
 export const HANDSHAKES_BURST = 50
@@ -27,6 +26,9 @@ export const RECORD_BODY_BYTES_MAX = MESSAGE_BYTES_MAX - 5 - 24
 /** Maximum number of datagrams that may wait for a new link's keys, and the maximum time that they wait. */
 export const DATAGRAMS_HELD_MAX = 32
 export const DATAGRAMS_HELD_MS = 3_000
-/** Keys are replaced after this time, or after this number of bytes in both directions together. Stolen keys are useless from then on. */
+/**
+ * Keys are replaced after this time, or after this number of bytes in both directions together. After that, an eavesdropper who has stolen
+ * the old keys cannot decrypt new records.
+ */
 export const REKEY_MS = 600_000
 export const REKEY_BYTES = 64 * MIB

@@ -1,9 +1,10 @@
 // Decides when two peers run a handshake, which path carries it, and how the resulting keys are extended to their other
 // paths.
 //
-// The machine does no cryptography itself. It instructs the host to `begin` a task (dial, answer, join or accept), `feed`s the peer's
-// messages to that task, and receives the outcome as a `result`. A handshake always runs over a relay path. Every other path, including a
-// direct connection, is then added to the session with a short join. README.md covers the case where both peers dial at once.
+// The machine does no cryptography itself. Instead, it asks the host to begin a *task*, which is one side of a handshake (dial or answer)
+// or of adding a path (join or accept). It passes the peer's messages to that task with `feed` effects, and receives the outcome as a
+// `result` input. A handshake always runs over a relay path. Every other path, including a direct connection, is then added to the session
+// with a short exchange called a *join*. README.md covers the case where both peers dial at once.
 //
 // Invariants
 // 1. At most one session is current, and records are encrypted only under that session.
@@ -24,16 +25,16 @@ import type { Role } from '../handshake/session.ts'
 const HANDSHAKE_RESEND_MS = 1_000
 const HANDSHAKE_RESEND_MAX_MS = 8_000
 /**
- * When both peers start a handshake at once, the side that wins the tie-break ignores the other's handshake for this number of attempts.
- * After that, it assumes that its own messages are being lost.
+ * When both peers start a handshake at once, the side that wins the tie-break ignores the other side's handshake until it has sent its own
+ * more often than this. It then assumes that its own messages are being lost, and responds.
  */
 const CROSSED_DIAL_TRIES = 2
 /**
- * After this number of attempts (1 + 2 + 4 s), the handshake moves to another shared room if there is one, in case the current room is
- * losing messages.
+ * After this number of unanswered attempts, which take 7 s in total, the handshake moves to another shared room if there is one, in case
+ * the current room is losing messages.
  */
 const DIAL_TRIES = 3
-/** Number of unanswered joins (1 + 2 + 4 s) after which a path is abandoned. */
+/** Number of unanswered attempts to add a path, which take 7 s in total, after which the path is abandoned. */
 const PATH_JOIN_TRIES = 3
 /** Peers repeat the handshake after this time, which limits how long a stolen session is useful. */
 export const SESSION_LIFE_MS = 24 * 3_600_000
@@ -48,9 +49,12 @@ interface KeyExchangeConfig {
   readonly wins: boolean
 }
 
-/** The result of a task. A task is one part of a handshake, with its keys and its state. */
+/** The result of a task. The host keeps each task's keys and state, and the machine knows only its number. */
 export type TaskResult =
-  /** An M1, M2 or join to send, and to resend until it is answered. `isSent` means that the peer already received it as our hello. */
+  /**
+   * A message (M1, M2 or a join) that must be sent repeatedly until it is answered. `isSent` means that the room has already delivered it
+   * when we joined.
+   */
   | { readonly kind: 'send'; readonly bytes: Uint8Array; readonly isSent?: boolean }
   /** A reply to resend, because the peer repeated its own message. */
   | { readonly kind: 'repeat'; readonly bytes: Uint8Array }
@@ -76,7 +80,7 @@ export type KeyExchangeInput =
   | { readonly kind: 'result'; readonly task: number; readonly result: TaskResult }
   /** The first record of this session on this path was decrypted. */
   | { readonly kind: 'received'; readonly session: number; readonly path: number }
-  /** An ordered channel delivered something other than its next record. */
+  /** An ordered channel delivered a record that is invalid or out of sequence. */
   | { readonly kind: 'broken'; readonly path: number }
   /** The peer has not acknowledged anything for a long time, so it may be unable to decrypt our records. */
   | { readonly kind: 'unanswered' }
@@ -442,8 +446,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   #dialIfNeeded(): void {
     const { relay, isAnyOpen } = this.#paths
     if (!this.#isWanted || this.#dial !== undefined || relay === undefined) return
-    // Each side may be answering the hello that came with the other's join, so the tie-break winner does not rely on a handshake in another
-    // room.
+    // Both peers may be answering an M1 that the other sent when it joined a room, and that the other will never continue. The tie-break
+    // winner therefore starts its own handshake unless it is already answering one on this path.
     if (this.#config.wins ? this.#answers.has(relay.id) : this.#answers.size > 0) return
     if (this.#session === undefined || this.#isStale) this.#beginDial(relay.id)
     else if (isAnyOpen) this.#isWanted = false
@@ -476,7 +480,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     if (path === undefined) return this.#unexpected()
     switch (type) {
       case 'm1':
-        // A direct connection does not reveal the peer's room session, so it cannot carry a handshake.
+        // A handshake is bound to both peers' session ids in a room. A direct connection does not provide those, so it cannot carry a
+        // handshake.
         return path.via === 'relay' ? this.#dialled(id, bytes) : this.#unexpected()
       case 'm2': {
         const ours = [this.#dial, this.#finished].find((dial) => dial?.path === id)
@@ -498,9 +503,9 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     if (this.#dial !== undefined) {
       // Both sides dialled. The tie-break winner's handshake continues, unless the peer does not seem to be receiving it.
       if (this.#config.wins && this.#dial.tries <= CROSSED_DIAL_TRIES) return
-      // The winner never abandons its own handshake. The loser abandons its handshake as soon as the winner's arrives on the same path.
+      // The winner never abandons its own handshake. The loser abandons its own as soon as the winner's M1 arrives on the same path.
       if (!this.#config.wins && this.#dial.path === path) this.#endDial()
-      this.#isWanted = true // In case the peer's handshake fails.
+      this.#isWanted = true // We will dial again if the peer's handshake fails.
     }
     this.#endAnswer(path)
     const task = ++this.#tasks
@@ -535,7 +540,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       case 'established':
         if (result.reply !== undefined) this.#transmit(dial.path, result.reply)
         this.#dial = undefined
-        // If both handshakes finish at once, the loser must still accept the winner's, so that both end up with the same keys.
+        // If both handshakes finish at once, both peers must end up with the same keys. The winner therefore ends the peer's handshakes,
+        // while the loser keeps answering.
         if (this.#config.wins) this.#endAnswers()
         this.#endFinished()
         this.#finished = { task: dial.task, path: dial.path }

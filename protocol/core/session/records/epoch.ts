@@ -8,8 +8,8 @@ import { expand, RECORD_IV, RECORD_KEY, RECORD_STEP, wipe } from '../handshake/k
 /** A record header has four bits each for the generation and the step. */
 const MODULUS = 16
 /**
- * Maximum number of steps that a sender may be ahead of us. Together with the current step and eight earlier ones, that uses all 16 values
- * of the four bits.
+ * Maximum number of ratchet steps by which a sender may be ahead of us. The header's four bits distinguish 16 steps: seven ahead, the
+ * current one, and eight behind.
  */
 export const STEPS_AHEAD_MAX = 7
 export const EPOCHS_BEHIND_MAX = 8
@@ -74,6 +74,6 @@ export class EpochKeys {
 
   /** Throws if the keys have been erased, because anyone could compute keys that are derived from zeros. */
   #check(): void {
-    if (this.#erased) throw new TypeError('these keys are erased')
+    if (this.#erased) throw new TypeError('these keys have already been erased')
   }
 }

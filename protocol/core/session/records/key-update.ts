@@ -1,9 +1,9 @@
 // Updates the keys of a link. The initiator sends a new X-Wing public key in a record, the responder encapsulates a secret to that key, and
 // both mix the new secret into the old one. After that, stolen keys are useless to a passive attacker.
 //
-// The responder can receive with the new keys as soon as it answers, but sends with them only after the initiator has
-// used them. The initiator switches both directions when it gets the answer. This order ensures that a record never
-// arrives before its keys. Both sides then send `rekeyDone` with the new keys, in case they have nothing else to send.
+// The responder accepts records under the new keys as soon as it has answered, but encrypts with them only after the initiator has used
+// them. The initiator switches both directions when it gets the answer. This order ensures that a record never arrives before its keys.
+// Both sides then send `rekeyDone` with the new keys, in case they have nothing else to send.
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'

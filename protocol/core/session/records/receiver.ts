@@ -13,7 +13,7 @@ export interface OpenedRecord {
   readonly kind: 'opened'
   readonly type: RecordType
   readonly body: Uint8Array
-  /** True for the first record with a new secret. It proves that the peer has the secret, too. */
+  /** True for the first record with a new secret. Such a record proves that the peer has derived the secret too. */
   readonly renewed: boolean
 }
 
@@ -109,7 +109,10 @@ export class RecordReceiver {
     return this.#findLate(byte)
   }
 
-  /** One channel may deliver records of the new generation before another has delivered the last steps of the old one. */
+  /**
+   * Finds the keys for a late record of the previous generation. One channel may deliver records with the new keys while another still
+   * delivers older ones.
+   */
   async #findLate(byte: number): Promise<Candidate | undefined> {
     const after = this.#old.find(({ keys }) => keys.stepsTo(byte) !== undefined)
     if (after === undefined || after.keys.generation === this.#keys.generation) return undefined
@@ -138,7 +141,10 @@ export class RecordReceiver {
     this.#keys = latest
   }
 
-  /** Stores late steps of an old generation. They expire together with the keys that they were derived from. */
+  /**
+   * Stores the keys that were derived for a late record of an old generation. They expire together with the keys that they were derived
+   * from.
+   */
   #remember(chain: readonly EpochKeys[], after: Old): void {
     const at = this.#old.indexOf(after)
     const late = chain.map((keys) => ({ keys, untilMs: after.untilMs })).reverse()

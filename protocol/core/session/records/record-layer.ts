@@ -9,8 +9,8 @@ import { type OpenedRecord, RecordReceiver } from './receiver.ts'
 import { RecordSender } from './sender.ts'
 
 /**
- * A part of a path that has its own keys and sequence numbers. Records do not name their channel, because the receiver
- * knows where each one arrived. Set `ordered` only for channels that are reliable and in order.
+ * One channel of a path, such as a single WebRTC data channel. Each channel has its own keys and sequence numbers. Records do not name
+ * their channel, because the receiver knows where each one arrived. Set `ordered` only for channels that are reliable and in order.
  */
 export interface RecordChannel {
   readonly path: number

@@ -6,8 +6,8 @@ import { type Pieces, packMessage } from '../../wire/batch.ts'
 import type { RecordChannel, RecordLayer } from './record-layer.ts'
 
 /**
- * Bodies of this size and above reuse one buffer. Smaller ones are allocated individually, because most links never
- * need the large buffer.
+ * Record bodies of at least this size are assembled in one reusable buffer. Smaller ones are allocated individually, because most links
+ * never need the large buffer.
  */
 const SHARED_FROM_BYTES = 16 * 1024
 

@@ -6,7 +6,10 @@ import { nonceOf, RECORD_FRONT_BYTES, type RecordType, SEQUENCE_MAX, writeHeader
 
 /** Number of records after which the keys ratchet forward, counted over all channels of a direction. */
 export const STEP_RECORDS = 2 ** 14
-/** The keys also ratchet forward after this time, so an attacker who reads our memory can decrypt only the last minute. */
+/**
+ * The keys also ratchet forward after this time, so an attacker who reads our memory cannot decrypt records that were sent under earlier
+ * keys.
+ */
 export const STEP_MS = 60_000
 
 export class RecordSender {

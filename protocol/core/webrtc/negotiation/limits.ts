@@ -20,7 +20,7 @@ export const SMALL_ROOM_PEERS_MAX = 10
 /** Maximum number of direct connections to the application's peers. Further peers are reached through the relay. */
 export const CONNECTIONS_MAX = 20
 /**
- * A client with more direct connections than this declines those that only a feature needs. Features close some of their connections
- * earlier, to leave capacity for joining peers.
+ * A client with more direct connections than this declines those that only a feature needs. The connection pool has a lower limit by
+ * default, which leaves capacity for incoming connections.
  */
 export const FEATURE_LINKS_MAX = 28

@@ -1,13 +1,13 @@
 // Establishes and maintains a WebRTC connection to one peer. It follows the perfect negotiation pattern that MDN
-// describes: when both peers offer at once, the polite one yields.
+// describes: when both peers send an offer at once, the one that is designated as *polite* withdraws its own.
 //
-// Signals travel through the room and can be lost, so offers and candidates are resent until they are answered. Each
-// signal names its connection and its round, which lets us ignore late ones. When an open connection stops working, the
-// machine first tries an ICE restart, and then a new connection with backoff. See README.md.
+// Signals travel through the room and can be lost, so offers and candidates are resent until they are answered. Each signal carries the id
+// of its connection and the number of its offer-answer round, which lets us ignore outdated signals. When an open connection stops working,
+// the machine first tries an ICE restart, and then a new connection with backoff. See README.md.
 //
 // Invariants
 // 1. There is at most one connection, and inputs about any other are ignored.
-// 2. When two offers cross, exactly one is answered.
+// 2. When both peers send an offer at the same time, exactly one of the offers is answered.
 // 3. Every attempt eventually either opens or fails with a reason.
 // 4. A failed restart closes an open connection only if that connection was silent or disconnected.
 
@@ -28,16 +28,16 @@ export const SIGNAL_RESEND_MS = 3_000
  */
 export const ATTEMPT_TIMEOUT_MS = 16_000
 /**
- * The rate at which a peer may start new connections. Chromium allows 500 per page, and counts closed ones until they
- * are garbage-collected. Excess offers are dropped, and the peer resends them.
+ * The rate at which a peer may start new connections. The limit is needed because Chromium allows only 500 connections per page, and counts
+ * closed ones until they are garbage-collected. Excess offers are dropped, and the peer resends them.
  */
 export const OFFERS_PER_SECOND = 1 / 2
 export const OFFERS_BURST = 8
 /** ICE restarts if an open connection is disconnected for this long. */
 const ICE_RESTART_AFTER_MS = 1_500
-/** ICE restarts this long after the link reports a silent path. The link itself takes about a second to notice. */
+/** ICE is restarted this long after the link reports that the path has gone silent, which the link takes about a second to notice. */
 const ICE_RESTART_SILENT_MS = 1_000
-/** An ICE restart counts as failed after this time. A new connection may still succeed. */
+/** An ICE restart counts as failed after this time. If the connection is still broken by then, it is closed and a new one is attempted. */
 export const RESTART_TIMEOUT_MS = 8_000
 /**
  * Peers that had a direct connection within the last `RECOVERY_MS` retry with this short backoff, so they reconnect
@@ -173,8 +173,8 @@ function newConnection(id: number, deadlineMs: number): Connection {
 }
 
 /**
- * Maximum number of closed connections that are tracked. A peer has fewer than this in flight, because each takes a round trip or a
- * timeout.
+ * Maximum number of closed connections whose ids are remembered. Signals for older connections are unlikely to arrive, because each
+ * connection lasts at least a round trip.
  */
 const CLOSED_IDS_MAX = 8
 const RATE = { perSecond: OFFERS_PER_SECOND, burst: OFFERS_BURST }
@@ -319,7 +319,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     if (state === 'closed') return this.#lost(nowMs)
     if (state === 'connected') {
       c.disconnected = false
-      // While the link receives nothing, ICE's state is not enough. Only the link can confirm that the path works again.
+      // ICE can report `connected` although no data gets through. If the link has reported silence, only the link can confirm that the path
+      // works again.
       if (c.open && !c.silent) this.#recovered(c)
       return
     }
@@ -332,7 +333,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     c.restartAtMs = Math.min(c.restartAtMs ?? NEVER, nowMs + waitMs + this.#politeDelayMs())
   }
 
-  /** The polite peer restarts later than the other, so that offers seldom cross. */
+  /** The polite peer restarts ICE later than the other peer, so that they rarely send offers at the same time. */
   #politeDelayMs(): number {
     return this.#config.polite ? 1_000 : 0
   }
@@ -413,8 +414,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 
   /**
-   * Sends candidates once their description has been sent. Candidates are not acknowledged, so all are repeated until
-   * the connection opens.
+   * Sends our ICE candidates, but only after the offer or answer that they belong to. Candidates are not acknowledged, so all are repeated
+   * until the connection opens.
    */
   #sendCandidates(c: Connection, nowMs: number): void {
     c.candidatesDueAtMs = undefined
@@ -478,7 +479,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     if (this.#closedIds.includes(offer.connection)) return this.#stale()
     const c = this.#connection
     if (c?.id === offer.connection) return this.#offeredAgain(c, offer, nowMs)
-    // A connection that replaces another one is always accepted.
+    // An offer that replaces an existing connection is never declined.
     const reason = c === undefined ? this.#config.declineReason() : undefined
     if (reason !== undefined) return this.#send({ kind: 'decline', connection: offer.connection, reason })
     // Both peers started a connection. The polite one gives up its own.
@@ -494,7 +495,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     this.#accept(this.#create(offer.connection, nowMs), offer)
   }
 
-  /** Handles another offer for the same connection: a repeated one, one that crosses ours, or a restart. */
+  /**
+   * Handles another offer for the current connection. It is either a duplicate, an ICE restart, or an offer that was sent at the same time
+   * as ours.
+   */
   #offeredAgain(c: Connection, offer: FrameOf<'offer'>, nowMs: number): void {
     if (c.answered?.round === offer.round) {
       // The peer did not get our answer, and needs it before any newer offer from us.

@@ -8,7 +8,7 @@ export const PATH_CENTS_MAX = 5
 
 /** Timeout for STUN and TURN probes. Without it, the browser retries an unresponsive server for half a minute. */
 export const PROBE_TIMEOUT_MS = 3_000
-/** How long a measurement of the NAT or a TURN server stays valid. An older measurement is repeated for the next attempt. */
+/** How long a measurement of the NAT or a TURN server stays valid. After that, the next connection attempt measures again. */
 export const PROBE_VALID_MS = 600_000
 /** Maximum number of TURN servers that two peers can choose from. If there are more, the edge lists the nearest. */
 export const TURN_SERVERS_NAMED = 32
@@ -18,5 +18,8 @@ export const TURN_SERVERS_NAMED = 32
  * it starts working.
  */
 export const EXPLORED_SHARE = 1 / 20
-/** Maximum number of kinds of connection attempt that a client reports to the edge. Each report costs a request. */
+/**
+ * Maximum number of connection attempts whose outcome a client reports to the edge, counting each kind of attempt once. Each report costs a
+ * request.
+ */
 export const ATTEMPT_REPORTS_MAX = 3

@@ -3,9 +3,9 @@
 // Behind a NAT, a STUN server sees a different address from the device's own, which the browser reports as a srflx
 // candidate. If two servers see the same port, the NAT uses one port for all destinations, and peers can connect to it.
 // If they see different ports, the NAT is symmetric: each connection gets a new port that the peer cannot predict.
-// Browsers remove duplicate candidates, so a single candidate from two servers that both answered means a single port.
+// Browsers remove duplicate candidates, so if both servers responded and there is only one candidate, both must have seen the same port.
 
-/** A page cannot tell the kinds of cone NAT apart. The type is `unknown` if fewer than two STUN servers answered. */
+/** A web page cannot distinguish between the kinds of cone NAT. The type is `unknown` if fewer than two STUN servers answered. */
 export const NAT_TYPES = ['open', 'cone', 'symmetric', 'udp-blocked', 'unknown'] as const
 export type NatType = (typeof NAT_TYPES)[number]
 

@@ -1,6 +1,6 @@
-// Chooses between a working WebRTC path and the relay, by round-trip time, packet loss and price. A comparison pings
-// both paths at the same moment, so a busy page delays both equally. Pings on the relay cost money, so a link sends
-// none while it is nearly idle, or while the relay could not win. See README.md.
+// Chooses between a working WebRTC path and the relay, by round-trip time, packet loss and price. To compare the paths, a link pings both
+// at the same moment, so that a busy page delays both equally. Pings on the relay cost money, so a link sends none while it is nearly idle,
+// or while WebRTC is so fast that the relay cannot be better. See README.md.
 
 import type { PathName } from '../../base/traffic.ts'
 import { KIB, NEVER } from '../../base/units.ts'
@@ -13,7 +13,7 @@ const LOSS_PERCENT_MS = 20
  * this long before they retransmit.
  */
 const RETRANSMITTED_MS = 200
-/** The loss rate is a moving average over about this number of comparisons. */
+/** Approximate number of comparisons over which the loss rate is averaged. */
 const LOSS_COMPARISONS = 32
 /** The cheaper path is preferred as long as it is slower by no more than this margin. */
 const CHEAPER_WITHIN_MS = 20
@@ -23,11 +23,11 @@ const CHEAPER_WITHIN_MS = 20
  */
 const MOVE_GAIN = 0.2
 const MOVE_GAIN_MS = 10
-/** Number of consecutive comparisons that the other path must win before the link moves. */
+/** Number of consecutive comparisons that the unused path must win before the link switches to it. */
 const MOVE_WINS = 3
 /**
- * The interval between comparisons. It is shortest after the other path has won, moderate on a busy link that is on the
- * relay or likely to move, and long otherwise.
+ * The intervals between comparisons. The shortest applies after the unused path has won a comparison. The middle one applies to a busy link
+ * that uses the relay or is likely to switch to it. The longest applies otherwise.
  */
 const COMPARE_SOON_MS = 300
 const COMPARE_OFTEN_MS = 2_000
@@ -40,8 +40,8 @@ const COMPARE_AFTER_MESSAGES = 32
 /** The round-trip time that is assumed if a pong never arrives. */
 const COMPARE_TIMEOUT_MS = 2_000
 /**
- * A link that carries more than this uses WebRTC, because rooms limit the bandwidth of their members. Comparisons are
- * paused meanwhile, because pings would only measure the link's own queue.
+ * Above this throughput a link always uses WebRTC, because rooms limit the bandwidth of their members. Comparisons are paused during that
+ * time, because pings would mostly measure the time spent behind the link's own data.
  */
 const BULK_BYTES_PER_SECOND = 128 * KIB
 
@@ -57,7 +57,9 @@ interface Comparison {
 
 export const PATHS = ['webrtc', 'relay'] as const
 const LONG_AGO = Number.NEGATIVE_INFINITY
-/** Our tokens start high, so that they cannot be confused with those of `PathHealth`, which count up from 0. */
+/**
+ * The tokens of comparison pings start at this value, so that they cannot be confused with those of `PathHealth`, which count up from 0.
+ */
 const FIRST_TOKEN = 2 ** 31
 
 export class PathChoice {
@@ -72,7 +74,7 @@ export class PathChoice {
   #comparisons = 0
   #wins = 0
   #last: PerPath | undefined
-  /** The path whose last pong was late, provided that only one path's pong was. */
+  /** The path whose pong was late in the last comparison. It is undefined if both pongs were late, or neither was. */
   #late: PathName | undefined
   readonly #loss: PerPath = { webrtc: 0, relay: 0 }
   /** How many application frames the link has carried since the last comparison began. */
@@ -194,7 +196,8 @@ export class PathChoice {
     const gainMs = costOf(this.path) - costOf(other)
     const cents = this.#prices()
     if (cents[other] < cents[this.path]) return gainMs >= -CHEAPER_WITHIN_MS
-    // Requiring a relative gain keeps a link from flapping between paths. The first choice needs no such margin.
+    // Requiring a relative gain keeps a link from flapping between paths. That margin does not apply to the first decision after WebRTC has
+    // opened.
     const share = this.#comparisons === this.#wins ? 0 : MOVE_GAIN
     return gainMs > CHEAPER_WITHIN_MS + MOVE_GAIN_MS && gainMs >= share * costOf(this.path)
   }

@@ -1,6 +1,6 @@
 // A profile describes our network to one peer, so that both can skip a connection attempt that is bound to fail, or agree on a TURN server.
-// It travels as JSON in a signal rather than on the roster, so only a peer that gets our candidates also gets our profile. Both peers run
-// the functions below on the same two profiles, and so reach the same decision.
+// It is sent as JSON in a signal rather than published in the room's roster, so only peers that receive our ICE candidates see it. Both
+// peers run the functions below on the same two profiles, and so reach the same decision.
 
 import { utf8 } from '../../base/bytes.ts'
 import { KIB } from '../../base/units.ts'
@@ -42,8 +42,8 @@ export interface Profile {
   /** Absent until the NAT type has been measured. */
   readonly nat?: NatType | undefined
   /**
-   * A short keyed hash of the address that the edge sees. It is absent if the sender never skips an attempt, for
-   * example because it has TURN.
+   * A short keyed hash of the sender's public IP address. It is absent if the sender never skips connection attempts, for example because
+   * it has a TURN server.
    */
   readonly site?: string | undefined
   /** Identifies the sender's network provider, and is signed by the edge. It is needed to report the attempt's outcome. */
@@ -89,8 +89,8 @@ function areApart(own: Profile, peer: Profile): boolean {
 }
 
 /**
- * Returns the kind of an attempt, in the format in which the edge lists kinds that rarely succeed. Returns undefined if the attempt's
- * outcome would add no information.
+ * Classifies a connection attempt by both NAT types and the peer's network provider, in the format that the edge uses for its statistics.
+ * Returns undefined if the outcome is predictable, or if the attempt cannot be classified.
  */
 export function attemptKind(own: Profile, peer: Profile): string | undefined {
   if (!areApart(own, peer) || !own.nat || !peer.nat || !own.ticket || !peer.ticket) return undefined
