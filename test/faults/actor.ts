@@ -1,4 +1,4 @@
-// An actor is the target of a fault: a process or a browser, with its clients and its own connection to each edge.
+// An actor is a process or a browser that faults can target. It runs clients, and reaches each edge through a separate proxy.
 
 import { join } from 'node:path'
 import type { FlakyProxy } from '../support/flaky-proxy.ts'
@@ -16,9 +16,9 @@ export interface ActorOptions {
   readonly callsPerSecond?: number
   /** The number of clients, which act as tabs of one peer if the identity is persistent. Default: 1. */
   readonly clients?: number
-  /** The name of the persistent identity, or false for a new id per client. Default: the actor's name. */
+  /** The name of the persistent identity, or false to give each client a new id. Defaults to the actor's name. */
   readonly identity?: string | false
-  /** Actors with the same device share its storage. Default: the actor's name. */
+  /** The name of the actor's device. Actors on the same device share its storage. Defaults to the actor's name. */
   readonly device?: string
   readonly clockOffsetMs?: number
 }

@@ -1,7 +1,8 @@
 // Checks a history against docs/guarantees.md, and against what the guides promise for documents, agreements and the DHT.
 //
-// Each rule is a generator that yields a description of each violation. The rules know only what an application could know, plus the times
-// of the faults. They excuse a lost message only for a reason that the contract gives: the receiver ended, or it was notified of the loss.
+// Each rule is a generator that yields a description of each violation. The rules use only what an application could observe, plus the
+// times of the faults. They accept a lost message only for a reason that the contract allows: the receiver closed or crashed, or it was
+// notified of the loss.
 
 import { DEFAULT_TIMEOUT_MS, RECONNECT_GRACE_MS } from '../../protocol/core/base/timeouts.ts'
 import { type ClientName, type Key, numberOf, type Recorded, senderOf, type Violation } from './events.ts'
@@ -60,7 +61,7 @@ function* corruptMessage(timeline: Timeline) {
       yield `${timeline.describe(call)} got the reply to ${call.outcome.reply}`
 }
 
-/** Mail may be redelivered only if the client ended before it could record that the listener had returned. */
+/** Mail may be delivered again only if the client closed or crashed before it could record that the listener had returned. */
 function* duplicateMessage(timeline: Timeline) {
   const deviceOf = ({ client }: Recorded<'received'>) => timeline.clients.get(client)?.device
   for (const call of timeline.calls.values())
@@ -96,8 +97,8 @@ function* broadcastInVacuum(timeline: Timeline) {
 }
 
 /**
- * Returns the time at which `receiver` got a later message of these kinds from the same sender. By then it must have been notified that the
- * call's message was lost.
+ * Returns the time at which `receiver` got the sender's next message of one of these kinds. If the message of `call` was lost, the receiver
+ * must have been notified by that time.
  */
 function gapEndMs(
   timeline: Timeline,
@@ -160,7 +161,10 @@ function* reorderedMessage(timeline: Timeline) {
 
 // ---- 4. Every promise settles
 
-/** Transfers may take longer while they make progress. Calls that never settle are found by convergence.ts. */
+/**
+ * Streams, files and agreements are exempt, because they may take longer while they make progress. convergence.ts detects calls that never
+ * settle.
+ */
 function* slowCall(timeline: Timeline) {
   for (const call of timeline.calls.values()) {
     if (call.outcome === undefined || /stream|file|agreement/.test(call.kind)) continue
@@ -178,7 +182,7 @@ function* foreignError(timeline: Timeline) {
 
 /** `missed` events are not checked, because they may arrive after the `leave`, as a peer's last messages may. */
 function* peerEventOrder(timeline: Timeline) {
-  /** The presence version of each peer that is in a client's room. */
+  /** For each client and each peer in its room, the latest presence version that the client has seen. */
   const present = new Map<string, number>()
   for (const sighting of timeline.all('peer')) {
     const { client, connectionId, event, version = -1 } = sighting
@@ -245,8 +249,8 @@ function* gaveUp(timeline: Timeline) {
 }
 
 /**
- * Between convergence and the next fault, a call may fail only because the caller aborted it, or with an error that identifies the clock as
- * the cause.
+ * After the clients have converged and before the next fault, a call may fail only if the caller aborted it, or if the error blames a wrong
+ * clock.
  */
 function* failureWithoutFault(timeline: Timeline) {
   for (const rejection of timeline.all('rejected')) {
@@ -261,7 +265,7 @@ function* failureWithoutFault(timeline: Timeline) {
 
 // ---- 7. Topics never lose messages silently
 
-/** The contract exempts a publisher that uses a different edge from the subscriber. */
+/** The contract does not cover messages whose publisher and subscriber use different edges. */
 function* lostTopicMessage(timeline: Timeline) {
   const subscriptions = timeline.successes('open-topic')
   for (const call of timeline.successes('topic'))
@@ -325,7 +329,7 @@ function* nameWentBack(timeline: Timeline) {
   }
 }
 
-/** These rules may still be satisfied later, so a run waits for them before it ends. */
+/** A violation of these rules can disappear when a late message arrives, so a run waits for them to hold before it ends. */
 const DELIVERY_RULES = {
   'lost-message': lostMessage,
   'lost-mail': lostMail,
@@ -354,7 +358,7 @@ function apply(rules: Readonly<Record<string, Rule>>, timeline: Timeline): Viola
   return Object.entries(rules).flatMap(([rule, find]) => [...find(timeline)].map((text) => ({ rule, text })))
 }
 
-/** Returns the messages that were acknowledged and have not arrived. Call it before the final `close()`, which would excuse them. */
+/** Returns the acknowledged messages that have not arrived. Call it before the final `close()`, because closed clients are exempt. */
 export function undelivered(events: readonly Recorded[]): Violation[] {
   return apply(DELIVERY_RULES, new Timeline(events))
 }

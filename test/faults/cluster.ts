@@ -14,14 +14,14 @@ import { record } from './history.ts'
 import type { Snapshot } from './workload.ts'
 
 export interface ClusterOptions {
-  /** Default: 1. All clients list the edges in the same order. */
+  /** The number of edges, which defaults to 1. All clients list the edges in the same order. */
   readonly edges?: number
   readonly vars?: EdgeVars
   /** If this is above 0, the edges run in the production-like mode, and evict random idle objects at this rate. */
   readonly evictionsPerSecond?: number
 }
 
-/** All clients come from the same address, so they share its quotas. Documents are checkpointed often. */
+/** The pass quota is raised because all clients connect from one IP address. Documents are checkpointed more often than by default. */
 const VARS: EdgeVars = {
   ICE_SERVERS: '[]',
   FREE_PASSES_PER_HOUR: 1_000_000,
@@ -120,7 +120,7 @@ export class Cluster implements AsyncDisposable {
     )
   }
 
-  /** Throws if a client does not answer. */
+  /** Returns a snapshot of each client's state. Throws if a client does not respond. */
   snapshots(): Promise<Snapshot[]> {
     return Promise.all(
       this.clients.map(async ([actor, client]) => {

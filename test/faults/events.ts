@@ -9,7 +9,7 @@ export type Key = `${ClientName}:${number}`
 export const senderOf = (key: Key): ClientName => key.slice(0, key.indexOf(':'))
 export const numberOf = (key: Key) => Number(key.slice(key.indexOf(':') + 1))
 
-/** `unicast` and `broadcast` are a room channel's `send` with and without `to`. */
+/** The kinds of messages. A `unicast` is a room channel's `send` with the option `to`, and a `broadcast` is one without it. */
 export type MessageKind = 'unicast' | 'broadcast' | 'request' | 'stream' | 'file' | 'mail' | 'topic'
 
 export type CallKind =
@@ -65,7 +65,7 @@ export type ClientEvent =
       readonly via: string | undefined
       readonly isIntact: boolean
     }
-  /** `present`: the peer was in `room.peers` when `join()` resolved. */
+  /** The event `present` means that the peer was already in `room.peers` when `join()` resolved. */
   | ({
       readonly type: 'peer'
       readonly event: 'present' | 'join' | 'update' | 'leave' | 'missed'
@@ -83,9 +83,9 @@ export type ClientEvent =
       readonly state: string
       readonly error: string | undefined
     }
-  /** The client's first `edits` edits have been saved at the given level. */
+  /** The client's edits, up to the count in `edits`, have been saved at the given level. */
   | { readonly type: 'saved'; readonly level: 'memory' | 'device' | 'edge'; readonly edits: number }
-  /** The content of the document as it came from the device, from the edge alone, or at the end of the run. */
+  /** The document's content as loaded from the device, as loaded from the edge alone, or as it was at the end of the run. */
   | { readonly type: 'content'; readonly source: 'device' | 'edge' | 'end'; readonly edits: readonly Key[] }
   | { readonly type: 'decision'; readonly number: number; readonly key: Key }
 

@@ -6,7 +6,7 @@ import { type DirectLinkState, directLinks } from './direct-links.ts'
 import type { ClientName, Event } from './events.ts'
 import { Workload, type WorkloadOptions } from './workload.ts'
 
-/** The direct links that a client can make. `relay` makes none, and `browser` is a Chromium page with WebRTC. */
+/** The kind of direct links that a client can open. A `relay` client opens none, and a `browser` client uses WebRTC in Chromium. */
 export type Transport = 'relay' | 'tcp' | 'webrtc' | 'browser'
 
 export interface ClientOptions extends WorkloadOptions {

@@ -1,5 +1,5 @@
-// The long runs of the black-box checker. They cover all reproductions, all scenarios, or a single one selected by name. README.md explains
-// them.
+// The long runs of the black-box checker. A run covers all reproductions, all scenarios, or one of them selected by name. See README.md for
+// details.
 
 import { setMaxListeners } from 'node:events'
 import { availableParallelism } from 'node:os'
@@ -9,8 +9,8 @@ import { runScenario, summarize } from './run-scenario.ts'
 import { SCENARIOS, SHORT_SCENARIO } from './scenarios.ts'
 
 /**
- * A job spends most of its time waiting, and needs about a fifth of a core. Leave half of the machine idle, because late timers look like
- * faults.
+ * A job spends most of its time waiting, and needs about a fifth of a CPU core. Half of the CPU is left idle, because timers that fire late
+ * would look like faults.
  */
 const JOBS_AT_ONCE = Number(process.env.FAULT_JOBS ?? Math.ceil(2.5 * availableParallelism()))
 

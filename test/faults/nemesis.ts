@@ -54,7 +54,7 @@ export class Nemesis {
     }
   }
 
-  /** Disturbs the actor's connections to all edges, or to one of them. Direct links are unaffected. */
+  /** Injects a fault into the actor's connections to all edges, or to the given edge. Direct links are unaffected. */
   network(actor: Actor, kind: NetworkFault, seconds: number, edge?: number): Promise<void> {
     const proxies = actor.proxies.filter((_, index) => edge === undefined || edge === index)
     return this.#fault(kind, [actor], async () => {

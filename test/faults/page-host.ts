@@ -1,4 +1,4 @@
-// The script of a page with one client. The cluster provides `recordEvent`, and calls `host`.
+// The script of a page that runs one client. The cluster injects `recordEvent` into the page, and controls the client through `host`.
 
 import { connect } from '../../client/index.ts'
 import { directLinks } from './direct-links.ts'
@@ -7,7 +7,7 @@ import { Host } from './host.ts'
 
 declare const recordEvent: (event: Event, dateMs: number) => void
 
-/** The host replaces `Date.now`. */
+/** Keeps the original `Date.now`, because the host replaces it to simulate a wrong clock. */
 const realNow = Date.now
 
 // Routes every data channel through the gate.

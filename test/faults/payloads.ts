@@ -9,7 +9,7 @@ export class Random {
   readonly next: () => number
 
   constructor(seed: string) {
-    // FNV-1a
+    // Hash the seed with FNV-1a.
     const hash = [...seed].reduce(
       (hash, character) => Math.imul(hash ^ character.charCodeAt(0), 16_777_619),
       0x811c9dc5,

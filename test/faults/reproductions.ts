@@ -34,7 +34,7 @@ interface Subscriber extends Client {
   readonly received: unknown[]
 }
 
-/** Waits until the condition holds, and throws if it does not within this time. */
+/** Waits until the condition holds. Throws if it does not hold within `ms`. */
 async function until(what: string, condition: () => unknown, ms = 45_000): Promise<void> {
   const deadlineMs = performance.now() + ms
   while (!(await condition())) {
@@ -43,7 +43,7 @@ async function until(what: string, condition: () => unknown, ms = 45_000): Promi
   }
 }
 
-/** Resolves to `resolved`, or to the code of the error. Throws if the call outlasts the default timeout. */
+/** Resolves to the string `resolved`, to the error's code, or to `still pending` if the call outlasts the default timeout. */
 async function outcomeOf(call: Promise<unknown>): Promise<string> {
   const settled = call.then(
     () => 'resolved',
@@ -121,7 +121,7 @@ class Stage {
   }
 }
 
-/** Three peers open a document one after another, and link to each other. Then some of them sleep until those links count as dead. */
+/** Three peers open a document in turn and connect directly. Some of them are then frozen until their links are considered dead. */
 async function sleepWithDocument(stage: Stage, activities: readonly Activity[], sleepers: readonly number[]) {
   const actors: Actor[] = []
   for (const name of ['ada', 'bob', 'cyd']) {
@@ -147,7 +147,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
   'sleep-freezes-without-room': (stage) => sleepWithDocument(stage, ['edit'], [2]),
   'sleep-of-others-freezes': (stage) => sleepWithDocument(stage, ['presence', 'edit'], [0, 1]),
 
-  /** Bob's socket breaks for a second, and he writes during that time. Ada must still see his presence. */
+  /** Bob's socket is down for a second, and he sends a message during that time. Ada must still see his presence. */
   async 'presence-after-reconnect'(stage) {
     const [ada, bob] = await stage.members(2)
     await Promise.all([cutFor(1_000, bob), sleep(900).then(() => bob.chat.send('Am I back?'))])
@@ -155,7 +155,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     assert.deepEqual(ada.room.peers[0]?.presence, { name: 'peer 1' })
   },
 
-  /** A reconnect must appear as an update to `reconnecting` and an update back, never as a leave followed by a join. */
+  /** A reconnect must only change the peer's state to `reconnecting` and back. It must never appear as a leave followed by a join. */
   async 'join-after-reconnect'(stage) {
     const [ada, bob] = await stage.members(2)
     bob.proxy.refuse()
@@ -298,8 +298,8 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
   },
 
   /**
-   * After a short outage, a subscriber must receive the message that it missed. After a longer outage the relay has hibernated, so a
-   * `missed` event is acceptable.
+   * After a short outage, a subscriber must receive the message that it missed. During a longer outage the relay hibernates and forgets the
+   * message, so a `missed` event is acceptable instead.
    */
   async 'topic-replay'(stage) {
     const [ada, bob] = [await stage.subscriber(), await stage.subscriber()]
@@ -328,8 +328,8 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
   },
 
   /**
-   * Without the relay, a message reaches only one of three subscribers. Either the send must fail, or the other two must later get the
-   * message or a `missed` event.
+   * While the relay is unreachable, a message can reach only one of three subscribers. Either the send must fail, or the other two must
+   * later get the message or a `missed` event.
    */
   async 'topic-confirmations'(stage) {
     const all: Subscriber[] = []
@@ -382,7 +382,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
 
 export const REPRODUCTION_NAMES = Object.keys(REPRODUCTIONS)
 
-/** Rejects if the guarantee is broken. */
+/** Runs the reproduction with this name. Rejects if it finds a guarantee broken. */
 export async function reproduce(name: string): Promise<void> {
   await using cluster = await Cluster.start(name, 0)
   const stage = new Stage(cluster)

@@ -3,7 +3,7 @@
 // 1. The actors start, and wait until they see each other.
 // 2. They work, while the scenario injects its faults.
 // 3. They stop working. All calls must settle, all acknowledged messages must arrive, and all views must converge.
-// 4. Each client does everything once more, and nothing may fail.
+// 4. Each client performs each activity once more, and no call may fail.
 // 5. The clients close, and their processes must exit.
 //
 // Then the history is checked. Steps 3 to 5 end as soon as their condition holds, so only a failing run waits for a deadline.
@@ -25,14 +25,14 @@ export interface Scenario extends ClusterOptions {
 
 export interface ScenarioResult {
   readonly violations: readonly Violation[]
-  /** Event counts, which ensure that a run in which nothing happened cannot pass. */
+  /** The number of events of each kind. Tests check these counts, so that a run in which nothing happened cannot pass. */
   readonly counts: Readonly<Record<string, number>>
   readonly history: string
 }
 
 /**
- * A problem that remains this long after the last fault is considered permanent. The slowest recovery is returning to an edge that has
- * failed repeatedly.
+ * A problem that remains this long after the last fault is considered permanent. The limit allows for the slowest kind of recovery, in
+ * which a client returns to an edge that has failed repeatedly.
  */
 const CONVERGENCE_MS = 150_000
 const EXIT_MS = 20_000
@@ -63,7 +63,7 @@ async function play(cluster: Cluster, scenario: Scenario, nemesis: Nemesis): Pro
   if (!(await converge(cluster, (snapshots) => atOtherEdges(cluster, snapshots)))) return
 
   await cluster.commandAll('probe')
-  // Make only one proposal, because each needs all members. Several proposals would queue up, and could time out on a busy machine.
+  // Make only one proposal, because each proposal involves all members. Several would queue up, and could time out on a busy machine.
   const [firstActor, firstClient] = cluster.clients[0]!
   await within(CONVERGENCE_MS, firstActor.command(firstClient, 'perform', 'vote'))
   if (!(await converge(cluster))) return
@@ -89,7 +89,7 @@ async function converge(
   }
 }
 
-/** Faults on direct links test nothing until those links exist. */
+/** Reports clients that have no direct link yet. Faults on direct links would test nothing until those links exist. */
 function withoutDirectLinks(cluster: Cluster, snapshots: readonly Snapshot[]): Violation[] {
   const able = cluster.clients
     .filter(([{ options }]) => options.transport !== 'relay')
@@ -99,7 +99,7 @@ function withoutDirectLinks(cluster: Cluster, snapshots: readonly Snapshot[]): V
     .map(({ name }) => ({ rule: 'stuck-direct-link', text: `${name} has no direct link` }))
 }
 
-/** After a failover, everyone returns to the first edge. */
+/** Reports clients that are not using the first edge. After a failover, all clients must return to it. */
 function atOtherEdges(cluster: Cluster, snapshots: readonly Snapshot[]): Violation[] {
   const first = cluster.actors.map(({ edges }) => edges[0])
   return snapshots

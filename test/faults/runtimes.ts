@@ -15,9 +15,9 @@ import { machineMs, record } from './history.ts'
 import type { Host } from './host.ts'
 
 export interface Runtime {
-  /** Calls the host that holds this client. Never settles while the host is frozen or hangs, and rejects if it has been killed. */
+  /** Calls a method of the client's host. The promise stays pending while the host is frozen, and rejects if the host is killed. */
   call(client: ClientName, method: keyof Host, ...args: unknown[]): Promise<unknown>
-  /** Stops all code, like a laptop with a closed lid. Resolves to a function that resumes execution. */
+  /** Suspends all execution, as closing a laptop's lid would. Resolves to a function that resumes execution. */
   freeze(): Promise<() => void>
   /** Kills all clients immediately, without letting them run any cleanup code. */
   kill(): Promise<void>

@@ -15,7 +15,7 @@ const EVERYTHING: readonly Activity[] = [...MESSAGING, 'edit', 'dht', 'vote']
 
 const CLOCK_OFFSETS_MS = [10, -10, 24 * 60, -24 * 60, 0].map((minutes) => minutes * 60_000)
 
-/** Two relay-only clients, two with a direct link, and one that joins no room and therefore gets all its mail through its mailbox. */
+/** Returns five actors. Two use only the relay, two have a direct link, and one joins no room, so it gets all mail through its mailbox. */
 function mixed(activities = EVERYTHING, direct: 'tcp' | 'webrtc' = 'tcp'): ActorOptions[] {
   return [
     { name: 'ada', transport: 'relay', activities },
@@ -82,7 +82,7 @@ export const SHORT_SCENARIO: Scenario = {
 }
 
 export const SCENARIOS: Readonly<Record<string, Scenario>> = {
-  /** Many short faults of the connections to the edge, while rooms, topics and documents open and close. */
+  /** Connections to the edge suffer many short faults, while rooms, topics and documents are opened and closed. */
   'flaky-network': {
     actors: mixed([...EVERYTHING, 'churn']),
     inject: (nemesis) =>
@@ -101,7 +101,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
       }),
   },
 
-  /** Outages well below, just below, just above and far above the grace period. */
+  /** The outages range from much shorter than the grace period to much longer, and include lengths just below and just above it. */
   outages: {
     actors: mixed(),
     inject: (nemesis) =>
@@ -234,7 +234,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   'tcp-links': directLinkFaults('tcp'),
   'webrtc-links': directLinkFaults('webrtc'),
 
-  /** Ada has two tabs on her laptop, a second process there that shares their storage, and a phone. */
+  /** Ada uses two tabs on her laptop, a second process that shares the laptop's storage, and a phone. */
   devices: {
     actors: [
       {
@@ -301,7 +301,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     },
   },
 
-  /** Two tabs of a real Chromium, with WebRTC to a Node peer. */
+  /** Two tabs in a real Chromium connect to a Node peer over WebRTC. */
   browser: {
     actors: [
       {

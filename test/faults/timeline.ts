@@ -66,7 +66,7 @@ export class Timeline {
     )
   }
 
-  /** The part of this interval in which the client's event loop could run. */
+  /** Returns how many milliseconds of this interval the client's event loop was able to run. */
   runningMs(client: ClientName, fromMs: number, toMs: number): number {
     const lags = this.all('lag').filter((lag) => lag.client === client)
     const overlaps = lags.map(({ atMs, ms }) =>
@@ -92,7 +92,7 @@ export class Timeline {
     return this.all('received').filter(({ client, key }) => client === observer && senderOf(key) === sender)
   }
 
-  /** The events of `observer`'s room about `peer`, in order. */
+  /** Returns the events about `peer` that the room of `observer` emitted, in order. */
   sightings(observer: ClientName, peer: ClientName): readonly Recorded<'peer'>[] {
     return this.all('peer').filter(
       ({ client, connectionId }) => client === observer && this.nameOf(connectionId) === peer,

@@ -255,7 +255,7 @@ export class Workload {
     return activities.some((activity) => this.#options.activities.includes(activity))
   }
 
-  /** Records a call and its outcome. Resolves to true if the call succeeded. */
+  /** Runs a call, and records both the call and its outcome. Resolves to true if the call succeeded. */
   async #call(
     kind: CallKind,
     details: CallDetails,
@@ -277,13 +277,13 @@ export class Workload {
     }
   }
 
-  /** Most messages are small. Some need several frames. */
+  /** Creates a message. Most messages are small, but some are large enough to need several frames. */
   #message(kind: MessageKind, key: Key): Message {
     const size = kind !== 'topic' && this.#random.next() < 0.03 ? 40_000 : 40
     return { kind, key, size, bytes: bytesOf(key, size) }
   }
 
-  /** Returns the reply, in case the message is a request. */
+  /** Records a received message. Returns its key, which serves as the reply if the message is a request. */
   #received({ kind, key, size, bytes }: Message, via?: string): Key {
     this.#record({ type: 'received', kind, key, via, isIntact: isIntact(key, size, bytes) })
     return key
@@ -351,7 +351,7 @@ export class Workload {
     ]
     for (let at = 0; at < bytes.length; at += parts.at(-1)!.length)
       parts.push(bytes.subarray(at, at + Math.ceil(this.#random.between(1, 50_000))))
-    // The pauses let faults hit the middle of a stream.
+    // Pause between chunks, so that faults can occur in the middle of a stream.
     const source = new ReadableStream<Uint8Array>({
       async pull(controller) {
         await sleep(50)
@@ -443,7 +443,7 @@ export class Workload {
     })
   }
 
-  /** Opens something and closes it again, often before it has finished opening. */
+  /** Opens a room, a topic or a document, and closes it again. The call is often aborted before it has finished opening. */
   async #churn(): Promise<undefined> {
     const signal = AbortSignal.timeout(this.#random.pick([1, 30, 200, 20_000]))
     const open = this.#random.pick<() => Promise<{ close(): Promise<void> }>>([

@@ -1,5 +1,5 @@
-// Attacks with which a single anonymous address can make the edge store data. Each attack makes one round of writes, and resolves to false
-// once the edge has refused it with `quota`.
+// Attacks in which an anonymous client at a single IP address makes the edge store data. Each attack makes one round of writes, and
+// resolves to false if the edge refuses a write with `quota`.
 
 import { once } from 'node:events'
 import { CID } from 'multiformats/cid'
@@ -153,7 +153,7 @@ const connectOnce = (kind: 'rooms' | 'topics', act?: (socket: WebSocket) => void
   await once(socket, 'close')
 }
 
-/** Actions that an address can still perform after its budget is exhausted. None of them is refused with `quota`. */
+/** Actions that a client can still perform after the budget of its IP address is exhausted. None of them is refused with `quota`. */
 export const NUISANCES = {
   'joining rooms': connectOnce('rooms'),
   'subscribing to topics': connectOnce('topics'),

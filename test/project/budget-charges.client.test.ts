@@ -23,7 +23,7 @@ async function ledger({ url } = edge): Promise<{ rowsToday: number; storedBytes:
   return (await (await fetch(`${url}/health`, { headers })).json()).budget
 }
 
-it('charges nothing for republishing the same prekeys, and no bytes for a publication that replaces an earlier one', async () => {
+it('charges nothing for republishing the same prekeys, and no additional bytes for replacing them with new ones', async () => {
   const [url, owner] = [edge.url, await newOwner()]
   const publish = async (publication: Uint8Array) =>
     expect(
@@ -59,7 +59,7 @@ it('lets the admin correct the stored total', async () => {
   expect((await ledger()).storedBytes).toBe(1_000)
 })
 
-it('limits how many objects an address can wake by polling many documents, without hiding any update', async () => {
+it('limits how many objects a client can wake by polling many documents, and reports unchecked documents as changed', async () => {
   const [url, peer] = [edge.url, await newOwner()]
   await edge.resetMeters()
   for (let round = 0; round < 10; round++) {
@@ -80,7 +80,7 @@ it('charges for a replayed list of provider records, because it wakes many shard
   expect((await ledger()).rowsToday - before.rowsToday).toBeGreaterThan(5 * objectRequests)
 })
 
-it('does not write a row per refused message once the address has used up its metrics allowance', async () => {
+it('does not write a row per refused message once the metrics allowance of an IP address is used up', async () => {
   await using scarce = await startCloudEdge({ vars: { BUDGET_SCALE: '0.01' }, cloud: { latencyMs: 0 } })
   const [url, owner] = [scarce.url, await newOwner()]
   await openMailbox(url, owner)
@@ -91,14 +91,14 @@ it('does not write a row per refused message once the address has used up its me
       await scarce.advance(1_000)
     }
   }
-  // The allowance is counted by sampling one report in sixteen.
+  // Usage of the allowance is estimated by sampling one in every sixteen metrics reports.
   await refuse(160)
   await scarce.resetMeters()
   await refuse(30)
   expect((await scarce.meters()).rowsWritten).toBeLessThan(8)
 })
 
-it('charges infrequent DHT writes for the rows that their shards write, including the report of each sweep', async () => {
+it('charges infrequent DHT writes for every row that they cause, including the metrics that each expiry sweep reports', async () => {
   await using quiet = await startCloudEdge({ cloud: { latencyMs: 0 } })
   const [url, peer, count] = [quiet.url, await newOwner(), 6]
   const put = async (ttlS: number) => {

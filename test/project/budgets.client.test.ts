@@ -32,7 +32,7 @@ afterAll(() => rmSync(directory, { recursive: true }))
 const DAY_MS = 86_400_000
 const ALL = { FEATURES: '*', AGREEMENT_ROOMS: '*' }
 const FAST = { latencyMs: 0 }
-/** CI checks these estimates. `npm run test:long -- project` checks all of them. */
+/** CI checks the cost estimates of only these attacks. `npm run test:long -- project` checks all of them. */
 const SHORT_FORM = new Set(['single provider records', 'small envelopes', 'shared documents'])
 
 async function healthOf(edge: TestEdge, headers = {}) {
@@ -59,8 +59,10 @@ describe('cost estimates for each kind of write', () => {
   afterAll(() => edge.close())
 
   for (const [name, attack] of Object.entries(ATTACKS))
-    it(`charges at least as much as it writes: ${name}`, { tags: SHORT_FORM.has(name) ? [] : ['slow'] }, () =>
-      expectPaid(attack),
+    it(
+      `cover at least what is actually written: ${name}`,
+      { tags: SHORT_FORM.has(name) ? [] : ['slow'] },
+      () => expectPaid(attack),
     )
 
   async function expectPaid(attack: Attack): Promise<void> {
@@ -82,7 +84,7 @@ describe('cost estimates for each kind of write', () => {
   }
 })
 
-/** Performs each nuisance action `times` times in each of these minutes. Returns the number of rows written meanwhile. */
+/** Performs each nuisance action `times` times per minute, for the given number of minutes. Returns the number of rows written. */
 async function pester(edge: TestEdge, url: string, minutes: number, times: number): Promise<number> {
   const before = (await edge.meters()).rowsWritten
   for (let minute = 0; minute < minutes; minute++) {
@@ -93,7 +95,7 @@ async function pester(edge: TestEdge, url: string, minutes: number, times: numbe
   return (await edge.meters()).rowsWritten - before
 }
 
-it('one address can write at most 10,000 rows and 100 MB per day, including the rows needed to delete them', {
+it('limits the writes from one IP address to 10,000 rows and 100 MB per day, including the later deletions', {
   tags: ['slow'],
   timeout: 360_000,
 }, async () => {
@@ -116,7 +118,7 @@ it('one address can write at most 10,000 rows and 100 MB per day, including the 
   expect(rowsWritten + restOfDay).toBeLessThanOrEqual(10_000)
 })
 
-it('writes one row per minute for an address that keeps joining, and still counts its peers after hibernation', async () => {
+it('writes about one row per minute while a client keeps joining rooms, and still counts peers correctly after hibernation', async () => {
   await using edge = await startCloudEdge({ vars: { BUDGET_SCALE: '0.001' }, cloud: FAST })
   const url = edge.urlFrom('203.0.113.7')
   const peers = async () => {
@@ -127,7 +129,7 @@ it('writes one row per minute for an address that keeps joining, and still count
   }
   const early = await openSocket(url, '/v1/rooms/early')
   await pester(edge, url, 1, 20)
-  // Three minutes can contain four saves, two rows of history, and the rollup of an hour.
+  // Within three minutes, the edge may save its metrics four times, add two rows of history, and write one hourly rollup.
   expect(await pester(edge, url, 3, 5)).toBeLessThanOrEqual(8)
   const late = [await openSocket(url, '/v1/rooms/late'), await openSocket(edge.url, '/v1/rooms/honest')]
   expect(await peers()).toBe(3)
@@ -138,7 +140,7 @@ it('writes one row per minute for an address that keeps joining, and still count
   expect(await peers()).toBe(0)
 })
 
-it('refuses every write with `quota` once an address has no budget, but keeps its rooms, reads and acknowledgements working', {
+it('refuses writes from an IP address that has exhausted its budget, but still allows rooms, reads and acknowledgements', {
   tags: ['slow'],
 }, async () => {
   await using edge = await startCloudEdge({ vars: { ...ALL, BUDGET_SCALE: '0.05' }, cloud: FAST })

@@ -68,7 +68,7 @@ it('meters calls, messages, pings, rows, stored bytes, alarms and awake time', a
   expect(Math.round(meters.awakeMs / 100_000)).toBe(6)
 })
 
-it('reports the sequential calls of a request, excluding parallel and background calls', async () => {
+it('reports the chain of object calls that a request waits for, without parallel and background calls', async () => {
   await using edge = await startFixture()
   await get(edge, 'chain')
   const [request] = await edge.requests()
@@ -76,7 +76,7 @@ it('reports the sequential calls of a request, excluding parallel and background
   expect(request?.calls.length).toBe(5)
 })
 
-it('keeps sockets open across evictions and deploys, and resets an object that stays busy', async () => {
+it('keeps sockets open across evictions and deploys, but resets an object that stays busy after a deploy', async () => {
   await using edge = await startFixture({ vars: { WORD: 'old' } })
   const { socket, roundTrip } = await openSocket(edge)
   expect([await roundTrip('a'), await roundTrip('a')]).toEqual(['old 1', 'old 2'])

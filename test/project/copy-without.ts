@@ -65,7 +65,7 @@ function removeObjectClasses(copy: string): void {
   writeFileSync(path, left)
 }
 
-/** Removes a feature's export lines from the files that assemble a layer. No other lines in the layer refer to features. */
+/** Removes the lines that re-export a feature from a layer's top-level files. Nothing else in those files refers to features. */
 function removeExports(folder: string, feature: string): void {
   const exports = new RegExp(`^export (?:type )?\\{[^}]*\\} from '\\.[^']*/${feature}/[^']*'\\n`, 'gm')
   for (const name of readdirSync(folder).filter((file) => file.endsWith('.ts'))) {

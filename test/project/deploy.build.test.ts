@@ -68,7 +68,7 @@ it('prints the admin token even if the deploy fails after the upload, and keeps 
     })
 })
 
-it('asks which of two accounts to deploy to, and creates no admin token in CI', async () => {
+it('requires `account_id` if the user has two accounts, and creates no admin token in CI', async () => {
   using api = new CloudflareApi()
   const work = { id: 'b'.repeat(32), name: 'Work' }
   api.accounts.push(work)

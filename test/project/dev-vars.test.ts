@@ -45,7 +45,7 @@ it('adds settings to an existing file without changing its lines', () => {
   expectPrivate()
 })
 
-it('never overwrites settings that the user has made', () => {
+it('never overwrites settings that the user has chosen', () => {
   const own = 'PASS_SECRET="own"\nADMIN_TOKEN=own\nNETWORK_VIEW=admin\nREPORT_EVERY_MS=0\n'
   writeFileSync(path(), own)
   expect(ensureDevVars(folder)).toBe(false)

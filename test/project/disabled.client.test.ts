@@ -37,7 +37,7 @@ it('refuses an unlisted network, and shows the setting that would allow it', asy
   await expect.poll(() => document.error).toMatchObject(refusal)
 })
 
-it('refuses agreement and private routes, and shows the setting that would enable them', async () => {
+it('refuses agreements and private routes, and shows the setting that would enable them', async () => {
   await using waypost = await connect(edge.url)
   const room = await waypost.join('lobby')
   await expect.soft(openAgreement(room)).rejects.toMatchObject(naming('FEATURES = "agreement"'))

@@ -63,7 +63,7 @@ it('type-checks every code example in the documentation against the client', { t
       noEmit: true,
       skipLibCheck: true,
       allowImportingTsExtensions: true,
-      // The examples are JavaScript, which has no types.
+      // Strict mode is off because the examples are plain JavaScript without type annotations.
       strict: false,
       paths: Object.fromEntries(Object.entries(MODULES).map(([name, path]) => [name, [join(root, path)]])),
     }

@@ -12,7 +12,7 @@ import * as features from '../../workers/features.ts'
 import { trackedFiles } from './repository-files.ts'
 
 const read = (path: string) => readFileSync(join(root, path), 'utf8')
-/** Returns the file and folder names that a document or its comments mention. Code blocks and link targets are ignored. */
+/** Returns the file and folder names that a Markdown file or a source file's comments mention. Code blocks and link targets are ignored. */
 function pathsNamedIn(path: string): readonly string[] {
   const text = read(path)
   const prose = path.endsWith('.md')

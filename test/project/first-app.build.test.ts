@@ -14,7 +14,7 @@ import { findBrowser } from '../../scripts/find-browser.mjs'
 const TIMEOUT_MS = 480_000
 
 const app = mkdtempSync(join(tmpdir(), 'waypost-first-app-'))
-/** Leaves out this repository's tools, because a new user would not have them. */
+/** The search path omits this repository's tools, because a new user would not have them. */
 const PATH = (process.env.PATH ?? '').split(delimiter).filter((entry) => !entry.includes('node_modules'))
 const env = {
   ...process.env,
@@ -26,7 +26,7 @@ const env = {
 const run = (command: string, ...args: string[]) =>
   execFileSync(command, args, { cwd: app, env, stdio: ['ignore', 'pipe', 'inherit'], encoding: 'utf8' })
 
-/** Creates an app in the previous app's folder, to reuse its installed tools. Installing them takes most of the time. */
+/** Creates an app in the previous app's folder, so that the installed packages are reused. Installation takes most of a test's time. */
 function init(...options: string[]): void {
   for (const name of ['index.html', 'main.js', 'main.jsx', 'worker.js'])
     rmSync(join(app, name), { force: true })
@@ -43,7 +43,7 @@ afterAll(async () => {
 })
 
 it(
-  'waypost init: turns an empty folder into a chat between two tabs that can be deployed',
+  'waypost init: turns an empty folder into a deployable app in which two tabs can chat',
   async () => {
     run('npm', 'install', inject('packed').tarball)
     init()
@@ -75,7 +75,7 @@ it(
 )
 
 it(
-  'waypost init --example own-worker: two tabs meet in the room that the Worker chooses',
+  'waypost init --example own-worker: two tabs join the room that the Worker chooses',
   async () => {
     rmSync(join(app, 'dist'), { recursive: true, force: true })
     init('--example', 'own-worker')
@@ -107,7 +107,7 @@ it(
 )
 
 it(
-  'waypost init --example live-audience: a host speaks, a viewer applauds, and another user may not speak',
+  'waypost init --example live-audience: a read-only viewer can applaud but cannot send messages',
   async () => {
     init('--example', 'live-audience')
     await withApp(async (url) => {

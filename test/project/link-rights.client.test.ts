@@ -1,5 +1,5 @@
-// Some features offer the same services over peer links as the edge does. On a closed edge, they must ignore peers that lack the required
-// right.
+// Some features offer peers the same services over links that the edge offers. On a closed edge, these features must ignore peers that lack
+// the required right.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
@@ -25,7 +25,7 @@ it.each([
     (waypost: Waypost, name: string) => hostOf(waypost, 'test').rooms.join(`waypost/group/${name}`).wait(),
   ],
 ])(
-  'features ignore the messages and streams of a peer without their right, if it is linked through %s',
+  'features ignore the messages and streams of a peer that lacks the required right and is linked through %s',
   async (_, join) => {
     const name = newRoom()
     const victim = await openClient(edge.url, withAccess({}))

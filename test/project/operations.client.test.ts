@@ -52,7 +52,7 @@ function run(command: string): Promise<string> {
   return new Promise((resolve) => child.on('close', () => resolve(output)))
 }
 
-/** Pairs a fragment of each command with the expected output. */
+/** For each command, a fragment of its text and the output that it should print. */
 const EXPECTED: readonly (readonly [string, RegExp])[] = [
   ['blacklist"', new RegExp(`"id":"${PEER}".*"note":"sends spam"`)],
   ['blacklist?', new RegExp(`"entries":\\[\\{"id":"${PEER}"`)],
@@ -87,7 +87,7 @@ it('runs each command in docs/operations.md with the documented result', {
   }
 })
 
-it('accepts the secrets in docs/operations.md, and reports that a local edge has no point-in-time recovery', async () => {
+it('generates valid secrets with the documented commands, and reports that a local edge has no point-in-time recovery', async () => {
   const commands = commandsOf(true)
   const makers = commands.filter((command) => command.startsWith('openssl rand -base64'))
   expect(makers).toHaveLength(2)

@@ -17,7 +17,7 @@ const DEPENDENCIES = Object.keys(readJson('package.json').dependencies).sort()
 const { peerDependencies, optionalDependencies } = readJson('package.json')
 const PEERS = Object.keys({ ...peerDependencies, ...optionalDependencies })
 
-/** Dependencies of our dependencies that our code does not import: curves for hybrid algorithms, and protobuf for UnixFS. */
+/** Transitive dependencies that our code does not import: elliptic curves for the hybrid algorithms, and protobuf for UnixFS. */
 const BROUGHT = ['@noble/curves', 'protons-runtime', 'uint8-varint', 'uint8arraylist', 'uint8arrays']
 
 function packageOf(specifier: string): string {
@@ -56,7 +56,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
     const installed = join(consumer, 'node_modules', 'waypost')
     mkdirSync(installed, { recursive: true })
     execFileSync('tar', ['-xzf', tarball, '-C', installed, '--strip-components=1'])
-    // The dependencies that npm would install.
+    // Copy the dependencies that npm would install.
     for (const name of [...DEPENDENCIES, ...BROUGHT]) {
       const installed = join('node_modules', name)
       cpSync(join(root, installed), join(consumer, installed), { recursive: true, dereference: true })
@@ -75,7 +75,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
     return output[0].code.length
   }
 
-  it('the package contains the client, the edge and the CLI, and nothing else', () => {
+  it('contains the client, the edge and the CLI, and nothing else', () => {
     const expected = [
       /^dist\/(?:client|protocol)\/.*\.d\.ts$/,
       /^dist\/(?:chunks|client)\/.*\.js$/,
@@ -91,14 +91,14 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
     }
   })
 
-  it('the package contains a file for every export', () => {
+  it('contains a file for every export', () => {
     const targets = Object.values<string | object>(readJson('package.json').exports).flatMap((target) =>
       typeof target === 'string' ? [target] : Object.values<string>({ ...target }),
     )
     for (const target of targets) expect(files).toContain(target.replace('./', '').replace('*', 'peerjs'))
   })
 
-  it('the package imports only its declared dependencies, and the file that a page loads first imports none', () => {
+  it('imports only its declared dependencies, and none of them in the first file that a page loads', () => {
     const scripts = files.filter((path) => /^dist\/(?:chunks|client)\/.*\.js$/.test(path))
     const sources = parse(
       Object.fromEntries(
@@ -114,7 +114,7 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
     expect(foreign.map(({ path }) => path)).not.toContain('dist/chunks/core.ts')
   })
 
-  it("the package's types compile without `skipLibCheck`", () => {
+  it('has types that compile without `skipLibCheck`', () => {
     writeFileSync(
       join(consumer, 'use.ts'),
       `import { connect } from 'waypost'\nexport const start: typeof connect = connect\nexport { edge } from 'waypost/edge'\n`,
@@ -122,13 +122,13 @@ describe.skipIf(!exists('client/index.ts'))('the package', () => {
     checkTypes(consumer, 'use.ts')
   })
 
-  it.skipIf(!exists('examples/compute'))('package: Vite bundles a page with a Web Worker', async () => {
+  it.skipIf(!exists('examples/compute'))('can be bundled by Vite into a page with a Web Worker', async () => {
     const app = new ExampleApp('compute')
     onTestFinished(() => app.remove())
     expect(await app.run('vite', 'build')).toMatch(/tasks-[\w-]+\.js/)
   })
 
-  it('the package loads with both import and require', () => {
+  it('loads with both import and require', () => {
     const load = (...args: string[]) =>
       spawnSync(process.execPath, [...args], { cwd: consumer, encoding: 'utf8' }).stdout
     expect(load('-p', `typeof require('waypost').connect`)).toBe('function\n')
@@ -201,7 +201,7 @@ export default {
     }
   })
 
-  it('the package adds almost nothing to the bundle of an application that does not use `connect`', async () => {
+  it('adds almost nothing to the bundle of an application that does not use `connect`', async () => {
     const whole = await bundledLength(`import { connect } from 'waypost'; globalThis.kept = connect`)
     const small = await bundledLength(
       `import { identities, WaypostError } from 'waypost'; globalThis.kept = [identities, WaypostError]`,

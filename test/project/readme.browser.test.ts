@@ -36,7 +36,7 @@ afterAll(async () => {
 
 const readme = readFileSync(join(root, 'README.md'), 'utf8')
 
-/** Returns the code example under a heading, rewritten to take the package from a global. */
+/** Returns the code example under a heading, with its imports rewritten to read from the global `api`. */
 function example(heading: string): string {
   const [, code] = new RegExp(`## ${heading}\n[\\s\\S]*?\`\`\`js\n([\\s\\S]*?)\`\`\``).exec(readme) ?? []
   if (code === undefined) throw new Error(`the README has no example under '${heading}'`)
@@ -51,7 +51,7 @@ async function openPage(): Promise<Page> {
   return page
 }
 
-/** Runs the code as a module in the page. Returns a live list of its log lines, with one extra line once it has finished. */
+/** Runs the code as a module in the page. Returns a live list of its log lines, which ends with `the end` once the code has finished. */
 async function run(page: Page, code: string): Promise<string[]> {
   const lines: string[] = []
   page.on('console', (message) => message.type() === 'log' && lines.push(message.text()))

@@ -61,13 +61,13 @@ it('reports a failing token endpoint as the cause when topics, agreements and ma
   await expect.poll(() => reportOf(waypost).mail?.state).toBe('open')
 })
 
-it('rejects topic, agreement and mail calls when the token endpoint refuses, and does not retry it', async () => {
+it('rejects topic, agreement and mail calls when the token endpoint refuses, and does not call the endpoint again', async () => {
   const endpoint = new TokenEndpoint(403)
   const { errors } = await errorsWith(endpoint, 20_000)
   expect(errors).toMatchObject(
     Array(3).fill({ code: 'not-allowed', message: expect.stringContaining('403') }),
   )
-  expect(endpoint.requests).toBe(2) // One for the topic, and one without a room.
+  expect(endpoint.requests).toBe(2) // One token is requested for the topic, and one that names no room.
 })
 
 it('stops requesting tokens in the background when the edge rejects them, and resumes after the next successful join', {
@@ -78,7 +78,7 @@ it('stops requesting tokens in the background when the edge rejects them, and re
   const waypost = await openClient(edge.url, { token, identity: 'carol', directory })
   await expect.poll(() => reportOf(waypost).mail?.state).toMatch(/closed|refused|ended|failed/)
   const host = hostOf(waypost, 'documents')
-  /** Triggers each kind of background attempt once, as its timer would. Resolves to the token() calls that each caused. */
+  /** Triggers each kind of background work once, as its timer would. Resolves to the number of token() calls that each kind caused. */
   const attempt = async () => {
     const calls: number[] = []
     for (const work of [
@@ -103,7 +103,7 @@ it('stops requesting tokens in the background when the edge rejects them, and re
 })
 
 it.each(['websocket', 'http'])(
-  'process: ends soon after close() while sockets, requests and token() get no answer, over %s',
+  'lets the process exit soon after close() over %s, even if sockets, requests and token() are hanging',
   {
     tags: ['slow'],
   },
@@ -145,7 +145,7 @@ it.each(['websocket', 'http'])(
     child.stdin.end()
     const [[exitMs], [code]] = await Promise.all([once(child.stdout, 'data'), once(child, 'close')])
     expect(code).toBe(0)
-    // If closing did not end the process, the earliest timeout that could end it would take ten seconds.
+    // If close() left something pending, the process would keep running until a timeout fired, which takes at least ten seconds.
     expect(Number(String(exitMs))).toBeLessThan(9_000)
   },
 )

@@ -30,7 +30,7 @@ const POLICY = {
     'POST /v1/passes',
     'GET /compat/peerjs',
     'GET /compat/peerjs/:key/id',
-    // A tunnelled socket is checked by the route that it connects to.
+    // Access to a tunnelled socket is checked by the route that the tunnel connects to.
     'POST /v1/tunnels',
     'POST /v1/tunnels/events',
   ],
@@ -115,7 +115,7 @@ const POLICY = {
 } satisfies Record<string, readonly string[]>
 type Policy = keyof typeof POLICY
 
-/** All names under which the requests of this table appear in `rooms` and `readOnly`. */
+/** The room names that a token's `rooms` or `readOnly` must list to cover all requests in this table. */
 const NAMES = ['stage', 'compat/y-webrtc', 'compat/tracker', 'compat/peerjs/ada', 'parties/chat/stage']
 const PEER = newPeer()
 
@@ -252,7 +252,7 @@ describe('access table, with an authorize hook', () => {
       admitted,
     ))
 
-  it("fields that the hook leaves undefined keep the token's limits", async () => {
+  it("the token's restrictions still apply to fields that the hook leaves undefined", async () => {
     const fields = ['networks', 'rooms', 'readOnly', 'rights', 'expiresAt']
     const probe = edgeWith({ TOKEN_SECRET }, () =>
       Object.fromEntries(fields.map((name) => [name, undefined])),
@@ -269,7 +269,7 @@ it.each<readonly [Access, number, number]>([
   [{ rights: ['join', 'presence', 'mail', 'dht'] }, DENIED.send, DENIED.send],
   [{ rights: ['join', 'send', 'mail', 'dht'] }, DENIED.presence, DENIED.presence],
 ])(
-  'leases of a user with %j deny the same when a socket opens and when it renews',
+  'the lease of a user with %j denies the same rights when a socket opens and when the lease is renewed',
   async (access, inRoom, elsewhere) => {
     for (const at of [...POLICY.room, ...POLICY.join]) {
       const { denied } = await closedEdge(await requestBy(at, user(access)))
@@ -284,7 +284,7 @@ it.each([
   ['waypost/mesh', 'dht', 'join'],
   ['waypost/agreement', 'dht', 'join'],
 ] as const)(
-  'the hidden room %s needs the right %s, ignores `rooms`, and states the rights of its members',
+  'the hidden room %s needs the right %s, ignores `rooms`, and records the denied rights in the lease',
   async (room, needed, other) => {
     const enter = async (right: 'join' | 'dht') =>
       closedEdge(await requestBy('GET /v1/rooms/:room', user({ rooms: [], rights: [right] }), room))

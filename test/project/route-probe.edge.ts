@@ -11,13 +11,13 @@ import * as features from '../../workers/features.ts'
 
 const all = withCore({ ...features, parties: features.parties.configure?.({ Chat: {} }) ?? features.parties })
 
-/** Keyed by method and path. */
+/** All routes, keyed by method and path. */
 export const ROUTES: Readonly<Record<string, Route>> = Object.assign({}, ...all.map(({ routes }) => routes))
 
 export const isSocket = (route: Route) => 101 in route.responses && !(200 in route.responses)
 
 export interface Outcome {
-  /** `reached`, or the code of the refusal. */
+  /** The string `reached` if the handler ran, or else the error code with which the request was refused. */
   readonly code: string
   /** The rights that the caller's lease denies. */
   readonly denied?: number | undefined

@@ -19,7 +19,7 @@ const TEXTS = [
   ...['', 'a/b', 'waypost/x', 'é', 'x'.repeat(5_000)],
 ]
 
-/** Returns valid and invalid values for a schema. The first valid one is its example. */
+/** Returns valid and invalid values for a schema. The first valid value is used as the schema's example. */
 function valuesFor(schema: Schema): readonly unknown[] {
   const { type, items, properties, anyOf, minimum = 0, maximum = 2 ** 40, maxLength = 0 } = schema
   if (anyOf !== undefined) return (anyOf as Schema[]).flatMap(valuesFor)

@@ -26,11 +26,11 @@ it.each([
   [['/assets/index-B4x_9Qz1.js', '/assets/logo.svg'], []],
   [['/index-B4x_9Qz1.js'], []],
   [['/a/icon-facebook.svg', '/b/Inter-SemiBold.woff2', '/c/photo-20260101.jpg', '/d/og-1200x630.png'], []],
-])('hashed folders: %j has %j', (files, folders) => {
+])('given the files %j, identifies %j as the folders with only content-hashed files', (files, folders) => {
   expect(hashedFolders(files)).toEqual(folders)
 })
 
-it('names an unnamed application after its folder', () => {
+it('uses the folder name for an application that has no name', () => {
   expect(new Project(join(tmpdir(), 'My_Shop 2')).name).toBe('my-shop-2')
 })
 

@@ -14,7 +14,7 @@ import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 
-/** Lets `user` act, and resolves to whether that had an effect. `other` has all rights. */
+/** Performs an action as `user`, and resolves to true if it had an effect. `other` is a second user who has all rights. */
 type Action = (user: Waypost, other: Waypost, name: string) => Promise<boolean>
 
 async function isAccepted(call: Promise<unknown>): Promise<boolean> {

@@ -36,8 +36,8 @@ const COMPILER_OPTIONS = {
   allowImportingTsExtensions: true,
 }
 
-// All calls share one compiler, because starting it takes longer than parsing the whole repository.
-// It ends with the process.
+// All calls share one compiler instance, because starting it takes longer than parsing the whole repository. The compiler exits together
+// with the test process.
 const files = createVirtualFileSystem({})
 const api = new API({ fs: files })
 let programs = 0
@@ -78,7 +78,7 @@ function lineAt(source: Source, position: number): number {
   return source.text.slice(0, position).split('\n').length
 }
 
-/** Returns all modules that a file names: in imports, re-exports, `import()` and `import('x').Type`. */
+/** Returns all modules that a file refers to in imports, re-exports, `import()` and `import('x').Type`. */
 export function importsOf(source: Source): readonly Import[] {
   const found: Import[] = []
   const add = (node: Node, specifier: Node | undefined): void => {
@@ -164,7 +164,7 @@ export function isValueReference(node: Node, parent: Node | undefined): boolean 
   return !('name' in parent && parent.name === node)
 }
 
-/** Returns true if a parameter, a variable or an import hides the global with this name. */
+/** Returns true if a parameter, a variable or an import shadows the global with this name. */
 export function isDeclaredAround(name: string, ancestors: readonly Node[]): boolean {
   return ancestors.some((scope) => {
     let declared = false

@@ -48,7 +48,7 @@ async function startFullEdge(vars: Record<string, string> = {}): Promise<TestEdg
   return startEdge({ cloud: true, build, vars: settings })
 }
 
-/** Records every WebSocket that this process opens, and all messages that it receives except pongs and refusals. */
+/** Records every WebSocket that this process opens, and counts the messages that each one receives, except pongs and refusals. */
 function recordSockets() {
   const all: RecordedSocket[] = []
   class RecordedSocket extends WebSocket {
@@ -99,7 +99,7 @@ async function sendMail(edge: TestEdge, token: () => Promise<string>, recipients
   for (const to of recipients) await carol.channel('mail').send('mail', { to })
 }
 
-/** Opens two sockets to each compatibility server. Returns a function that makes one of each pair write to the other. */
+/** Opens two sockets to each compatibility server. Returns a function that sends messages between the sockets of each pair. */
 async function openCompatSockets(edge: TestEdge, token: string): Promise<() => void> {
   const open = async (path: string, greeting?: string) => {
     const url = new URL(edge.url.replace('http', 'ws') + path)
@@ -190,7 +190,7 @@ it.each([
   },
 )
 
-it('stops an already connected client without a token from sending or receiving once the edge is closed', {
+it('stops an already connected client without a token from sending or receiving once the edge starts requiring tokens', {
   tags: ['slow'],
 }, async () => {
   const sockets = recordSockets()
@@ -229,7 +229,7 @@ it("closes a banned peer's open topic, agreement and document", { tags: ['slow']
   await edge.advance(COPY_FRESH_MS + 1_000)
   // A new connection makes an object refresh the blacklist, and the next message makes it enforce the list.
   await (await openEverything(edge, 'ada', {})).topic.send('hello')
-  // The ban reaches the room at once, so the client itself closes the room's agreement.
+  // The ban takes effect in the room immediately, so the client closes the agreement's socket itself, without a close reason.
   await expect
     .poll(() => open.map(({ closeReason }) => closeReason))
     .toEqual(['blacklisted', '', 'blacklisted'])

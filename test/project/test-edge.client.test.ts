@@ -17,7 +17,7 @@ const DAY_MS = 86_400_000
 
 beforeAll(buildEdge, 60_000)
 
-it('shows a client as reconnecting while setOnline() keeps it offline', async () => {
+it('shows a client as reconnecting to its peers after setOnline() has taken it offline', async () => {
   await using edge = await startEdge()
   await using alice = await connect(edge.url)
   await using bob = await connect(edge.url)
@@ -64,7 +64,7 @@ it('keeps connected clients in their room during advance()', async () => {
   expect(states).toEqual([])
 })
 
-it('serves the dashboard and rooms with `waypost dev --cloud`, and prints what they would cost', {
+it('serves the dashboard and rooms with `waypost dev --cloud`, and prints the billable usage', {
   tags: ['slow'],
 }, async () => {
   const cwd = mkdtempSync(join(tmpdir(), 'waypost-dev-cloud-'))

@@ -1,5 +1,6 @@
-// A fake crypto suite that is even cheaper than toy-suite.ts, which spends a third of a schedule in SHA-256. A single 64-bit checksum
-// replaces hashes, tags and signatures. It detects wrong keys and corrupted bytes, but offers no protection against forgery.
+// A fake crypto suite that is even cheaper than toy-suite.ts, whose SHA-256 calls take a third of a schedule's running time. A single
+// 64-bit checksum replaces hashes, tags and signatures. It detects wrong keys and corrupted bytes, but offers no protection against
+// forgery.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { type AeadKey, SIZES, type Suite } from '../../protocol/core/crypto/suite.ts'
@@ -13,7 +14,7 @@ export function checksum(parts: readonly Uint8Array[], length: number = SIZES.ha
   for (const part of parts) {
     const words = part.length > 1_000 && new DataView(part.buffer, part.byteOffset)
     for (let i = 0; i < part.length; i++, at++) {
-      // Keys and signatures are mostly padding.
+      // Skip runs of zeros quickly, because keys and signatures are mostly padding.
       while (words && i + 8 < part.length && (words.getInt32(i) | words.getInt32(i + 4)) === 0) {
         i += 8
         at += 8

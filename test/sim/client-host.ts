@@ -44,14 +44,14 @@ export class Client {
   readonly present = new Set<string>()
   ended: string | undefined
   connection: Connection | undefined
-  /** Called when the client ends, to close its connections as a browser does for a closed page. */
+  /** Callbacks that run when the client ends. They close its connections, as a browser does when a page is closed. */
   readonly whenGone: (() => void)[] = []
   readonly #edge: EdgeNode
   readonly #room: string
   readonly #world: World
   readonly #host: MachineHost<RoomClientInput, RoomClientEffect>
   readonly #listener: ClientListener
-  /** Without keys, links are not encrypted. */
+  /** The client's keys. If they are undefined, its links are not encrypted. */
   readonly #keys: ClientKeys | undefined
   readonly #lingering = new Map<string, ScheduledEvent>()
   #socket: { readonly id: number; readonly end: ConnectionEnd } | undefined
@@ -59,7 +59,7 @@ export class Client {
   #lastEpoch = 0
   #gone = false
 
-  /** `generation` is the number of the peer's session. Reloading a page keeps the peer but starts a new session. */
+  /** `generation` counts the peer's sessions. Reloading a page keeps the peer id but starts a new session. */
   constructor(
     edge: EdgeNode,
     room: string,
@@ -86,7 +86,7 @@ export class Client {
       metadata: new Uint8Array(),
       random: () => random.unit(),
       firstJoinWithinMs: Number.POSITIVE_INFINITY,
-      // These simulations check what the edge reports. The client's reconnect grace period is simulated with whole clients, in ./clients.
+      // These simulations check only what the edge reports. The simulation in ./clients covers the client's reconnect grace period.
       dropsLostMembers: true,
     })
     this.#host = new MachineHost(world, name, this.machine, (effect) => this.#perform(effect))
@@ -215,7 +215,7 @@ export class Client {
   #arrived(member: KnownMember): void {
     const id = member.connectionId
     this.#world.trace(this.name, `arrived ${id.slice(-8)}`)
-    if (this.present.has(id)) throw new Error(`${this.name}: arrived twice`)
+    if (this.present.has(id)) throw new Error(`${this.name}: a member that was already present arrived again`)
     this.present.add(id)
     this.#lingering.get(id)?.cancel()
     const link = this.links.get(id) ?? this.#newLink(member)
@@ -224,7 +224,7 @@ export class Client {
 
   #departed({ connectionId: id }: KnownMember): void {
     this.#world.trace(this.name, `departed ${id.slice(-8)}`)
-    if (!this.present.delete(id)) throw new Error(`${this.name}: departed and was not here`)
+    if (!this.present.delete(id)) throw new Error(`${this.name}: a member that was not present departed`)
     this.#listener.departed(this, id)
     const link = this.links.get(id)
     link?.reachChanged()

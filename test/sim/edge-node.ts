@@ -26,7 +26,7 @@ export class EdgeNode {
     return known
   }
 
-  /** Sends an upgrade request. It arrives after the round trips of TCP and TLS, if the edge is up and reachable. */
+  /** Sends an upgrade request. If the edge is up and reachable, the request arrives after the TCP and TLS handshakes. */
   connect(from: string, room: string, join: JoinFrame): { connection: Connection; end: ConnectionEnd } {
     const { world } = this.network
     const connection = new Connection(this.network, from, EDGE)
@@ -45,7 +45,7 @@ export class EdgeNode {
     for (const room of this.#rooms.values()) room.evict()
   }
 
-  /** Every process dies, and all connections break. The edge is up again after `downMs`, with empty rooms. */
+  /** Kills the edge, which breaks all connections. After `downMs`, the edge is up again and its rooms are empty. */
   restarts(downMs: number): void {
     this.#up = false
     for (const room of this.#rooms.values()) {

@@ -28,7 +28,7 @@ export class EncryptedConnection {
   #buffered: (() => void)[] = []
   over = false
 
-  /** If `swapped` is set, a man in the middle has replaced the certificates, so each end sees one that the other does not own. */
+  /** If `swapped` is true, a man in the middle has replaced the certificates, so neither end sees the other's real certificate. */
   private constructor(network: Network, a: Linked, b: Linked, swapped: boolean) {
     this.#network = network
     const random = network.world.random(`line ${network.world.ran}`)

@@ -12,7 +12,7 @@ import { MachineHost } from './machine-host.ts'
 import { simulatedTime } from './simulated-time.ts'
 import type { World } from './simulator.ts'
 
-/** The addresses of both peers in a room, as the client sees them now. */
+/** The addresses of both peers in a room, as far as the client currently knows. */
 export interface Seen {
   readonly room: string
   readonly ours: MemberAddress

@@ -12,7 +12,7 @@ import { toySuite } from './toy-suite.ts'
 export interface ClientKeys {
   readonly suite: Suite
   readonly identity: Identity
-  /** Delivers a relayed message as a room might: duplicated, late or not at all. */
+  /** Delivers a relayed message as an unreliable room might: the message can be duplicated, delayed or lost. */
   readonly carried: (arrive: () => void) => void
   readonly onLink: (link: EncryptedLink) => void
 }
@@ -102,7 +102,7 @@ export function keyedLink(client: Client, linked: Linked, listener: LinkListener
   return link
 }
 
-/** Returns the room if both peers are in it, as client/core/room/room-connection.ts does. */
+/** Returns the addresses of both peers if both are in the room, as client/core/room/room-connection.ts does. */
 function see(client: Client, room: string, id: string): readonly Seen[] | undefined {
   const { address } = client.machine
   const member = client.machine.roster.of(id)

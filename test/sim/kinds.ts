@@ -5,7 +5,7 @@ import { roomsSchedule } from './rooms-schedule.ts'
 import { schedule } from './schedule.ts'
 
 /**
- * `sim` tests encrypted links in one room with an edge and failures, `rooms` tests encrypted links in several rooms, and `streams` tests
+ * `links` tests encrypted links in one room while faults are injected, `rooms` tests encrypted links in several rooms, and `streams` tests
  * streams over links.
  */
 export const KINDS = ['links', 'rooms', 'streams'] as const
@@ -13,7 +13,7 @@ export type Kind = (typeof KINDS)[number]
 
 export const FAILING_SEEDS = new URL('failing-seeds.json', import.meta.url)
 
-/** Rejects if a check fails. */
+/** Runs one schedule of the given kind. Rejects if a check fails. */
 export async function playSchedule(kind: Kind, seed: number): Promise<void> {
   if (kind === 'links') await schedule(seed)
   else if (kind === 'rooms') await roomsSchedule(seed)

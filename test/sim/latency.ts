@@ -85,8 +85,7 @@ const MEASURED = new URL('../../../shared/data/planetlab-rtt-ms.csv', import.met
 /** Returns undefined if the file with the measurements does not exist. */
 export function measuredLatency(random: Random): Latency | undefined {
   if (!existsSync(MEASURED)) return undefined
-  // The lower triangle: row i holds the round trips of host i to hosts 0 … i-1.
-  // The row of host 0 is empty.
+  // The file holds a lower triangular matrix: row i lists the round-trip times from host i to hosts 0 … i-1. The row of host 0 is empty.
   const rows = readFileSync(MEASURED, 'utf8')
     .trimEnd()
     .split('\n')

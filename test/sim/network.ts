@@ -1,6 +1,6 @@
-// The simulated network, which can delay, lose, duplicate and reorder packets, and can be partitioned. A `Connection` is a connection like a
-// WebSocket: ordered and reliable until it breaks, with or without a close event. `packet` is like an unreliable data channel, where each
-// packet is independent.
+// The simulated network, which can delay, lose, duplicate and reorder packets, and can be partitioned. A `Connection` behaves like a
+// WebSocket: it is ordered and reliable until it breaks, which may happen without a close event. `packet` behaves like an unreliable data
+// channel, on which each packet is independent.
 
 import type { Latency } from './latency.ts'
 import type { Random } from './random.ts'

@@ -44,7 +44,7 @@ export class Random {
   }
 
   pick<T>(list: readonly T[]): T {
-    if (list.length === 0) throw new RangeError('nothing to pick from')
+    if (list.length === 0) throw new RangeError('cannot pick from an empty list')
     return list[this.below(list.length)] as T
   }
 

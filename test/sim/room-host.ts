@@ -1,5 +1,5 @@
-// Runs the unchanged room machine in memory. Plain values replace the sockets and attachments of
-// durable-objects/. The simulator and the tests of the room share it.
+// Runs the unchanged room machine in memory, with plain values in place of a Durable Object's sockets and attachments. Both the simulator
+// and the room's tests use this host.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { DropCounts } from '../../protocol/core/base/drops.ts'
@@ -74,13 +74,13 @@ export class RoomHost implements Members {
   evict(): void {
     for (const connection of this.#connections.values()) {
       const member = unpackMember(packMember(connection.member).slice())
-      if (member === undefined) throw new Error('a record that cannot be read back')
+      if (member === undefined) throw new Error('a serialized member could not be deserialized')
       connection.member = member
     }
     this.#machine = new RoomMachine(this, this.#config)
   }
 
-  /** The object dies. Every socket breaks without a close frame, and the room is empty. */
+  /** Simulates a crash of the object. Every socket breaks without a close frame, and the room becomes empty. */
   crash(): RoomSocketPort[] {
     const broken = [...this.#connections.keys()]
     this.#connections.clear()
@@ -128,7 +128,7 @@ export class RoomHost implements Members {
   #perform(effect: RoomEffect, nowMs: number, joining: RoomSocketPort | undefined): void {
     switch (effect.kind) {
       case 'accept':
-        if (joining === undefined) throw new Error('admitted without a socket')
+        if (joining === undefined) throw new Error('the room accepted a member that has no socket')
         return this.#add(effect.member, joining)
       case 'refuseJoin':
         if (joining !== undefined) refuseAndClose(joining, effect.code)
@@ -156,7 +156,7 @@ export class RoomHost implements Members {
         return
       }
       case 'save':
-        return // Nothing to store here. `evict` turns the members into bytes.
+        return // There is nothing to store, because `evict` serializes the members.
       case 'drop':
         return this.drops.count(effect.reason)
     }

@@ -117,10 +117,10 @@ export class RoomSimulation {
     delivered: (to, from, lane, data) => this.#delivered(to, from, lane, data),
     settled: (by, token, outcome) => {
       const sent = this.sent[token]
-      if (sent?.by !== by) throw new Error(`settled ${token}, which ${by.name} never sent`)
-      if (sent.outcome !== undefined) throw new Error(`settled ${token} twice`)
+      if (sent?.by !== by) throw new Error(`message ${token} settled at ${by.name}, which never sent it`)
+      if (sent.outcome !== undefined) throw new Error(`message ${token} settled twice`)
       if (outcome === 'acknowledged' && sent.deliveries === 0)
-        throw new Error(`${token} was acknowledged but never delivered`)
+        throw new Error(`message ${token} was acknowledged but never delivered`)
       sent.outcome = outcome
     },
     departed: () => {
@@ -141,7 +141,7 @@ export class RoomSimulation {
     if (sent === undefined || sent.text !== text)
       throw new Error(`${to.name} received a message that was never sent: ${text}`)
     if (sent.by.id !== from || sent.to !== to.id)
-      throw new Error(`${token} was not for ${to.name}, or not from there`)
+      throw new Error(`message ${token} reached ${to.name} with the wrong sender or recipient`)
     // Tokens are sequential, so they must increase on each lane of each link. That proves that messages arrive once and in order.
     const lane0 = `${from} ${to.id} ${lane}`
     const before = this.#order.get(lane0) ?? -1

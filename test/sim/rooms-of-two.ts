@@ -83,7 +83,7 @@ export class RoomsOfTwo {
     return this.people[0] === person ? this.people[1] : this.people[0]
   }
 
-  /** Reloads a peer's page, which starts a new session. Both peers get a new link. */
+  /** Reloads a peer's page, which starts a new session. Both peers replace their link to the other. */
   begins(person: Person): void {
     person.generation++
     person.session = this.world.random(`${person.name} ${person.generation}`).bytes(16)
@@ -122,7 +122,7 @@ export class RoomsOfTwo {
     person.link = link
   }
 
-  /** The peer joins at a new address. Each peer learns of it after its own delay. */
+  /** Adds the peer to the room at a new address. Each of the two peers learns of the join after a separate delay. */
   enters(person: Person, room: Room): void {
     room.truth.set(person.name, { address: this.#addresses++, session: person.session })
     this.notifies(room)
@@ -174,9 +174,10 @@ export class RoomsOfTwo {
 
   #settled(token: number, outcome: string): void {
     const message = this.messages[token]
-    if (message === undefined || message.outcome !== undefined) throw new Error(`${token} settled twice`)
+    if (message === undefined || message.outcome !== undefined)
+      throw new Error(`message ${token} settled twice`)
     if (outcome === 'acknowledged' && message.deliveries === 0)
-      throw new Error(`${token} was acknowledged but never delivered`)
+      throw new Error(`message ${token} was acknowledged but never delivered`)
     message.outcome = outcome
   }
 
@@ -208,7 +209,7 @@ export class RoomsOfTwo {
     })
   }
 
-  /** Relays as a room does: only if the sender is in the room, and the recipient still has this address. */
+  /** Relays a message as a real room does, which requires that the sender is in the room and the recipient's address is still valid. */
   #carries(from: Person, name: string, bytes: Uint8Array): void {
     const room = this.rooms.find((each) => each.name === name) as Room
     const to = this.other(from)

@@ -124,7 +124,8 @@ async function until(
 ): Promise<number> {
   const sinceMs = two.world.nowMs
   while (!condition()) {
-    if (two.world.nowMs - sinceMs >= withinMs) throw new Error(`not ${what} within ${withinMs} ms`)
+    if (two.world.nowMs - sinceMs >= withinMs)
+      throw new Error(`the condition "${what}" did not hold within ${withinMs} ms`)
     await passes(two, 100)
   }
   return two.world.nowMs - sinceMs

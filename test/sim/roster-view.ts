@@ -19,7 +19,8 @@ export class RosterView {
       case 'welcome':
         return this.#begin(frame.address, frame.resumed)
       case 'roster':
-        if (this.address === undefined || this.complete) throw new Error('unexpected roster')
+        if (this.address === undefined || this.complete)
+          throw new Error('a roster frame arrived before the welcome or after the last roster frame')
         for (const member of frame.members) this.#add(member)
         this.complete = frame.last
         return
@@ -62,26 +63,27 @@ export class RosterView {
   }
 
   #add(member: RosterMember): void {
-    if (this.address === undefined) throw new Error('a member that was not welcomed got an announcement')
+    if (this.address === undefined) throw new Error('a member was announced before the welcome frame arrived')
     if (isOwnEntry(member) && member.address === this.address) return
     if (member.address === this.address) throw new Error('a member was announced to itself')
-    if (this.members.has(member.address)) throw new Error(`address ${member.address} announced twice`)
+    if (this.members.has(member.address)) throw new Error(`address ${member.address} was announced twice`)
     const connection = connectionOf(member)
-    if (this.#connections.has(connection)) throw new Error('a connection announced twice')
+    if (this.#connections.has(connection)) throw new Error('a connection was announced twice')
     this.#connections.add(connection)
     this.members.set(member.address, member)
   }
 
   #remove({ address, reason }: FrameOf<'left'>): void {
     const member = this.members.get(address)
-    if (member === undefined) throw new Error(`${address} left (${reason}) and was not here`)
+    if (member === undefined) throw new Error(`address ${address} left (${reason}) but was not in the room`)
     this.members.delete(address)
     this.#connections.delete(connectionOf(member))
   }
 
   #known(address: number): RosterMember {
     const member = this.members.get(address)
-    if (member === undefined) throw new Error(`something of ${address}, who is not here`)
+    if (member === undefined)
+      throw new Error(`a frame refers to address ${address}, which is not in the room`)
     return member
   }
 }

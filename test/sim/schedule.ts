@@ -37,7 +37,10 @@ export interface ScheduleResult {
   readonly messages: number
   readonly events: number
   readonly virtualMs: number
-  /** How long it took after the faults ended for all earlier messages to settle, and then for new ones to be acknowledged. */
+  /**
+   * `settledMs` is the time from the end of the faults until all earlier messages settled. `pathMs` is the time that new messages then
+   * took.
+   */
   readonly settledMs: number
   readonly pathMs: number
   /** The number of links, the number of switches to a direct connection, and the number of dropped messages by reason. */
@@ -71,7 +74,8 @@ class Scenario {
     const { world } = this.sim
     const sinceMs = world.nowMs
     while (!condition()) {
-      if (world.nowMs - sinceMs >= withinMs) throw new Error(`not ${what} within ${withinMs} ms`)
+      if (world.nowMs - sinceMs >= withinMs)
+        throw new Error(`the condition "${what}" did not hold within ${withinMs} ms`)
       await this.passes(100)
     }
     return world.nowMs - sinceMs

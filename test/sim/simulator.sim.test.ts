@@ -55,10 +55,10 @@ describe('random numbers', () => {
 })
 
 describe.each([
-  ['made from a seed', seededLatency],
-  ['measured on PlanetLab, where the measurement is here', measuredLatency],
+  ['generated from a seed', seededLatency],
+  ['measured on PlanetLab (if the data is available)', measuredLatency],
 ])('latency %s', (_, make) => {
-  it('simulated latencies are distributed like real latencies between Internet hosts', () => {
+  it('is distributed like the real latency between Internet hosts', () => {
     const latency = make(new Random('map')) ?? seededLatency(new Random('map'))
     const roundTrips: number[] = []
     for (let a = 0; a < 300; a++)
@@ -97,7 +97,7 @@ describe('a simulated connection', () => {
     expect(received).toEqual(numbers(200))
   })
 
-  it('delivers pending messages, and then closes once at each end', () => {
+  it('delivers pending messages before it closes, and emits one close event at each end', () => {
     const { world, both, received } = connection(GOOD_NETWORK)
     both.a.send('0')
     both.a.close(4_001, 'done')

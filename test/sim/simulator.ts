@@ -3,7 +3,7 @@
 
 import { fnv1a, Random } from './random.ts'
 
-/** An arbitrary start time, since machines only compare times. */
+/** An arbitrary start time. Its value does not matter, because machines only compare times. */
 export const START_TIME_MS = 1_800_000_000_000
 
 export interface ScheduledEvent {
@@ -105,7 +105,7 @@ export class World {
     const sinceMs = this.#nowMs
     while (!condition()) {
       if (this.#nowMs - sinceMs >= withinMs) {
-        throw new Error(`seed ${this.seed}: not ${what} within ${withinMs} ms`)
+        throw new Error(`seed ${this.seed}: the condition "${what}" did not hold within ${withinMs} ms`)
       }
       this.runs(everyMs)
     }

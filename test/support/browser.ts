@@ -24,9 +24,9 @@ const PAGE = pageOf('sdk.js')
 const PUBLISHED_PAGE = pageOf('waypost.js')
 
 /**
- * Chromium features that are disabled because they only slow tests down. The address bar of newer versions consists of several pages, which
- * take a second of CPU time to start. Chromium also starts a spare process for the next page, at a tenth of the cost of a page. This list
- * overrides Playwright's, so it repeats those of Playwright's entries that matter on loopback.
+ * Chromium features that are disabled because they only slow tests down. In newer versions, the address bar consists of several web pages,
+ * which take a second of CPU time to start. Chromium also starts a spare renderer process, which adds a tenth to the cost of opening a
+ * page. This list overrides Playwright's list, so it repeats the entries that matter on loopback.
  */
 const FEATURES_OFF = [
   'WebUIOmniboxPopup',
@@ -45,7 +45,7 @@ const FEATURES_OFF = [
 export interface BrowserOptions {
   /** Restricts WebRTC to TURN servers without configuring any, so that no direct connection can open, as on a restrictive network. */
   readonly webrtcBlocked?: boolean
-  /** Load the client bundle that an edge serves. */
+  /** Loads the client bundle that an edge serves, instead of the test bundle. */
   readonly asPublished?: boolean
   /** Reduces the proof of work for mesh node ids to almost nothing. Otherwise it takes a second per page. */
   readonly cheapNodeIds?: boolean
@@ -67,7 +67,7 @@ async function startChromium(): Promise<Browser> {
       '--use-fake-device-for-media-stream',
       '--use-fake-ui-for-media-stream',
       '--autoplay-policy=no-user-gesture-required',
-      // Post-quantum algorithms in WebCrypto. Chromium 156 has them without this flag.
+      // This flag enables the post-quantum algorithms in WebCrypto. Chromium 156 has them by default.
       '--enable-features=WebCryptoPQC',
     ],
   })
@@ -232,12 +232,13 @@ async function serveSdk(options: BrowserOptions): Promise<{ server: Server; url:
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   const address = server.address()
-  if (typeof address !== 'object' || address === null) throw new Error('no address')
+  if (typeof address !== 'object' || address === null)
+    throw new Error('the page server is not listening on a port')
   return { server, url: `http://127.0.0.1:${address.port}/` }
 }
 
 async function browserPath(): Promise<string> {
   const path = await findBrowser()
-  if (path === undefined) throw new Error('no Chromium here: `npm test` installs one')
+  if (path === undefined) throw new Error('Chromium was not found. Run `npm test` to install it.')
   return path
 }

@@ -1,5 +1,5 @@
-// Builds and packs the package once, before the first test file of the project `build`
-// (vitest.config.ts). These tests install the packed file.
+// Builds and packs the package once, before the first test file of the Vitest project `build` runs (see vitest.config.ts). The tests in
+// that project install the resulting tarball.
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -36,7 +36,7 @@ export default function setup(project: TestProject): () => void {
   const answer = JSON.parse(run('npm', 'pack', '--json', '--ignore-scripts', '--pack-destination', folder))
   // npm 12 returns an object keyed by package name, whereas npm 11 returns an array.
   const [pack] = Object.values(answer) as { filename: string; files: { path: string }[] }[]
-  if (pack === undefined) throw new Error('npm pack names no package')
+  if (pack === undefined) throw new Error('npm pack did not report any package')
   project.provide('packed', {
     tarball: join(folder, pack.filename),
     files: pack.files.map(({ path }) => path),

@@ -1,7 +1,7 @@
-// Makes the proof of work for node ids in the mesh almost free in tests. Otherwise each client that uses the DHT takes a second of CPU
-// time. The difficulty is not a setting, because a whole network must agree on it. So these plugins change the constant in the source.
-// test/dht/mesh/node-id.test.ts tests the real difficulty. Pages also use the real difficulty, unless a test asks for cheap node ids
-// (browser.ts).
+// Makes the proof of work for mesh node ids almost free in tests. Otherwise it takes a second of CPU time for each client that uses the
+// DHT. The difficulty is not a setting, because a whole network must agree on it, so these plugins change the constant in the source.
+// test/dht/mesh/node-id.test.ts tests the real difficulty. Pages also use the real difficulty, unless a test sets `cheapNodeIds` (see
+// browser.ts).
 
 import { readFileSync } from 'node:fs'
 import type { Plugin as BundlerPlugin } from 'esbuild'

@@ -7,7 +7,7 @@ import { TEST_SECRET } from './passes.ts'
 export const ADMIN_TOKEN = 'b-secret-of-no-deployment-used-in-tests-only'
 
 export interface CloudEdgeOptions extends EdgeOptions {
-  /** Replaces workers/index.ts. The object classes stay the same. */
+  /** The Worker entry file to use instead of workers/index.ts. The Durable Object classes stay the same. */
   readonly entry?: string
 }
 

@@ -1,4 +1,4 @@
-// The clock of a feature's host, for tests that have no edge.
+// Provides the clock that a feature's host needs, for tests that run without an edge.
 
 import type { Edge } from '../../client/core/edge/edge.ts'
 import { EdgeClock } from '../../client/core/edge/edge-clock.ts'

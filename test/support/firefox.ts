@@ -35,7 +35,7 @@ for (let result = {}; ; ) {
 }
 </script>`
 
-/** `sdkUrl` serves the published client. The page runs one script at a time. */
+/** Opens a page in Firefox that loads the published client from `sdkUrl`. The page runs one script at a time. */
 export async function firefoxPage(sdkUrl: string): Promise<ScriptedPage & { close(): Promise<void> }> {
   const events = new EventEmitter()
   const nextResult = () => once(events, 'result', { signal: AbortSignal.timeout(90_000) })

@@ -46,8 +46,8 @@ export class FlakyProxy {
   }
 
   /**
-   * Stops forwarding on all current and new connections, but keeps them open. `speak` later delivers the buffered data and closes, as TCP
-   * retransmission would.
+   * Stops forwarding on all current and new connections, but keeps them open. `speak` later delivers the buffered data and any pending
+   * close events, as TCP retransmission would.
    */
   goSilent(): void {
     this.#silent = true
@@ -60,7 +60,7 @@ export class FlakyProxy {
     for (const hangUp of this.#hungUp.splice(0)) hangUp()
   }
 
-  /** Breaks all connections. New ones are accepted. */
+  /** Breaks all existing connections. New connections are still accepted. */
   cut(): void {
     for (const socket of this.#sockets) socket.destroy()
   }
@@ -89,7 +89,7 @@ export class FlakyProxy {
     this.speak()
   }
 
-  /** Like `cut`, but in the middle of the next chunk. The other end gets the first half of it. */
+  /** Like `cut`, but breaks the connections after forwarding only the first half of the next chunk. */
   cutMidway(): void {
     this.#cutsNext = true
   }
@@ -107,8 +107,8 @@ export class FlakyProxy {
     ] as const) {
       this.#sockets.add(from)
       if (this.#silent) from.pause()
-      // More data can arrive before the first half is written. Drop it: a TCP stream can end early,
-      // but has no gaps.
+      // More data can arrive while the first half of the cut chunk is being written. Drop that data, because a TCP stream can end early but
+      // never has gaps.
       let broken = false
       const inOrder = this.#delayLine()
       from.on('data', (chunk) => {

@@ -49,7 +49,7 @@ export class HttpOnlyProxy {
     return `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`
   }
 
-  /** Breaks all connections. New ones are accepted. */
+  /** Breaks all existing connections. New connections are still accepted. */
   cut(): void {
     for (const socket of this.#sockets) socket.destroy()
   }

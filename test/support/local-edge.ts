@@ -1,6 +1,6 @@
-// Runs a real edge in a child process, which tests can call over the network, kill and restart. The built Worker runs directly in workerd,
-// with the settings of wrangler.toml, and stores its objects in a folder that only workerd opens. It starts in 0.2 seconds, so a test can
-// kill it hundreds of times. To serve the dashboard as well, use edge-with-dashboard.ts.
+// Runs a real edge in a child process, which tests can call over the network, kill and restart. The built Worker runs directly in workerd
+// with the settings of wrangler.toml, and stores its objects in a temporary folder. It starts in 0.2 seconds, so a test can kill it
+// hundreds of times. To serve the dashboard as well, use edge-with-dashboard.ts.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { randomInt } from 'node:crypto'
@@ -20,7 +20,7 @@ import { TEST_SECRET } from './passes.ts'
 
 export type EdgeVars = Readonly<Record<string, string | number>>
 
-/** A test-only secret and almost no proof of work, since most of these tests are about what happens after admission. */
+/** These settings use a test-only secret and require almost no proof of work, since most tests are about what happens after admission. */
 export const TEST_VARS: EdgeVars = {
   PASS_SECRET: TEST_SECRET,
   PROOF_OF_WORK_BITS: 4,
@@ -28,7 +28,7 @@ export const TEST_VARS: EdgeVars = {
   NETWORKS: '*',
 }
 
-/** Returns headers that make a request appear to come from this address, always at the same provider in eastern North America. */
+/** Returns headers that make a request appear to come from this IP address, at a fixed provider in eastern North America. */
 export function comingFrom(address: string): Record<string, string> {
   return {
     'CF-Connecting-IP': address,
@@ -103,7 +103,7 @@ export class LocalEdge {
 
   get pid(): number {
     const { pid } = this.#child ?? {}
-    if (pid === undefined) throw new Error('the edge is not up')
+    if (pid === undefined) throw new Error('the edge is not running')
     return pid
   }
 
@@ -234,7 +234,7 @@ function configOf(toml: string, port: number, objects: string, vars: EdgeVars, h
   const flags = /^compatibility_flags = (\[.*\])/m.exec(toml)?.[1]
   const classes = [...toml.matchAll(/\{ name = (".*?"), class_name = (".*?") \}/g)]
   if (flags === undefined || classes.length === 0)
-    throw new Error('wrangler.toml has no flags, or no objects')
+    throw new Error('wrangler.toml lacks compatibility flags or Durable Object classes')
   const namespaces = classes.map(
     ([, , name]) => `(className = ${name}, uniqueKey = ${name}, enableSql = true)`,
   )

@@ -1,9 +1,9 @@
 // The interface for long-running randomized tests. `npm run test:long` finds them in the file long-runs.ts of each feature's tests.
 
 export interface LongRun {
-  /** The default number of kills, peers or schedules, which the command line can override. Absent if the run has a fixed size. */
+  /** The default size of the run, such as a number of schedules. The command line can override it. Undefined if the size is fixed. */
   readonly size?: number
-  /** True if another run includes this one. It then runs only when the command line names it. */
+  /** True if another run includes this run. In that case, it is executed separately only when the command line names it. */
   readonly isPartOfAnother?: boolean
   run(size: number, options: LongRunOptions): Promise<LongRunResult> | LongRunResult
 }

@@ -29,7 +29,7 @@ export async function passFor(subject: Uint8Array, options: TestPass = {}): Prom
   const { network = 'default', secret = TEST_SECRET } = options
   const { expiresAtMs = Date.now() + PASS_LIFETIME_MS } = options
   const bytes = parseSecret(secret)
-  if (bytes === undefined) throw new Error('a secret of no use')
+  if (bytes === undefined) throw new Error('the secret for the test pass is invalid')
   const keys = keysOf.get(secret) ?? (await edgeKeys(hash, bytes))
   keysOf.set(secret, keys)
   return mintPass(hash, keys, network, { subject, expiresAtMs })

@@ -76,7 +76,7 @@ export class RawSocket {
 
   async until(condition: () => boolean): Promise<void> {
     while (!condition()) {
-      if (this.closed) throw new Error('the socket closed before that')
+      if (this.closed) throw new Error('the socket closed before the condition was met')
       await new Promise<void>((resolve) => {
         this.#changed = resolve
       })
@@ -92,7 +92,7 @@ export class RawSocket {
       const end = this.#received.indexOf('\r\n\r\n')
       if (end < 0) return
       const status = this.#received.subarray(0, 12).toString()
-      if (status !== 'HTTP/1.1 101') throw new Error(`not upgraded: ${status}`)
+      if (status !== 'HTTP/1.1 101') throw new Error(`the request was not upgraded to a WebSocket: ${status}`)
       this.#received = this.#received.subarray(end + 4)
       this.#open = true
     }

@@ -9,7 +9,7 @@ export interface SlowUdp extends Disposable {
   readonly packets: number
 }
 
-/** `delayMs` applies in each direction. */
+/** Starts a UDP proxy that delays packets by `delayMs` in each direction. */
 export async function slowUdp(host: string, toPort: number, delayMs: number): Promise<SlowUdp> {
   const front = createSocket('udp4')
   const backs = new Map<string, Socket>()

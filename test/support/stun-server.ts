@@ -48,7 +48,7 @@ function answerTo(request: Buffer, { address, port }: Mapping): Buffer {
   const answer = Buffer.alloc(HEADER_BYTES + 12)
   answer.writeUInt16BE(RESPONSE, 0)
   answer.writeUInt16BE(12, 2)
-  request.copy(answer, 4, 4, HEADER_BYTES) // Cookie and transaction.
+  request.copy(answer, 4, 4, HEADER_BYTES) // Copy the magic cookie and the transaction id.
   answer.writeUInt16BE(XOR_MAPPED_ADDRESS, HEADER_BYTES)
   answer.writeUInt16BE(8, HEADER_BYTES + 2)
   answer.writeUInt8(1, HEADER_BYTES + 5)

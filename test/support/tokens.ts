@@ -3,7 +3,7 @@
 import { type Access, createToken } from '../../client/token.ts'
 
 export const TOKEN_SECRET = 'a secret of tests that no deployment has'
-/** Short enough for tests to see several renewals. A client has half of this time to renew. */
+/** The lease is short, so that tests see several renewals. A client has half of this time to renew its lease. */
 export const ACCESS_LEASE_MS = 6_000
 export const CLOSED = { TOKEN_SECRET, ACCESS_LEASE_MS }
 

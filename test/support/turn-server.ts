@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { freePort } from './local-edge.ts'
 
-/** Returns the path of the program, or undefined if it is not installed. */
+/** Returns the path of coturn's `turnserver` program, or undefined if it is not installed. */
 export function findTurnServer(): string | undefined {
   const folders = [...(process.env.PATH ?? '').split(delimiter), '/usr/bin', '/usr/local/bin']
   return folders.map((folder) => join(folder, 'turnserver')).find((path) => existsSync(path))
@@ -62,7 +62,7 @@ export class TurnServer {
 
   static async start(): Promise<TurnServer> {
     const path = findTurnServer()
-    if (path === undefined) throw new Error('no turnserver here')
+    if (path === undefined) throw new Error('the turnserver program is not installed')
     const server = new TurnServer(path, await freePort(), await freePort())
     const untilMs = Date.now() + 20_000
     while (
@@ -71,7 +71,7 @@ export class TurnServer {
         () => false,
       ))
     ) {
-      if (Date.now() > untilMs) throw new Error(`coturn does not start:\n${server.log}`)
+      if (Date.now() > untilMs) throw new Error(`coturn did not start:\n${server.log}`)
       await new Promise((resolve) => setTimeout(resolve, 100))
     }
     return server

@@ -31,7 +31,7 @@ export class Webhook {
     return `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`
   }
 
-  /** The bodies of alerts. */
+  /** The parsed bodies of the received requests, for tests that expect alerts. */
   get notices(): { alert: string; state: string; text: string }[] {
     return this.received.map(({ body }) => JSON.parse(body))
   }

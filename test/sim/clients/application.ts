@@ -316,7 +316,7 @@ export class Membership {
         length += next.value.length
       }
     } catch (error) {
-      // If the sender's call for this stream succeeded, the checker will report it as lost.
+      // If the sender's call for this stream succeeded, the checker will report the stream as lost.
       return this.client.log(`reading a stream fails: ${error}`)
     }
     const number = ((head[0] ?? 0) << 8) | (head[1] ?? 0)

@@ -19,7 +19,7 @@ const COLLECTION =
 /** Matches the code that esbuild emits for `import()` in a bundle without code splitting. */
 const LAZY_IMPORT = /Promise\.resolve\(\)\.then\(\(\) => (\(init_\w+\(\), )?(\w+_exports\d*)/g
 
-/** Modules that are replaced as a whole: the runtime of Workers, and real cryptography, which would take most of the time. */
+/** These modules are replaced entirely: the Workers runtime, and the real cryptography, which would dominate the running time. */
 const REPLACED: readonly (readonly [RegExp, string])[] = [
   [
     /^cloudflare:workers$/,
@@ -35,8 +35,8 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
 ]
 
 /**
- * Real post-quantum keys and signatures are kilobytes long. The simulation shrinks them, because copying them would take a tenth of its
- * time.
+ * Real post-quantum keys and signatures are kilobytes long. The simulation uses shorter ones, because copying the real sizes would take a
+ * tenth of its running time.
  */
 export const KEY_SIZES: KeySizes = {
   kemPublicKey: 32,

@@ -1,7 +1,8 @@
 // Checks what the simulated applications saw against docs/guarantees.md.
 //
-// Some rules must hold at every moment, such as "no message arrives twice". They are checked as events happen. Others must hold eventually,
-// such as "presence converges". `unmet` lists those that do not hold yet, and the schedule fails if one remains long after the last fault.
+// Some rules, such as "no message arrives twice", must hold at every moment, and are checked as events happen. Others, such as "presence
+// converges", must hold eventually. `unmet` returns the first of those that does not hold yet, and the schedule fails if that is still the
+// case long after the last fault.
 
 import type { Peer } from '../../../client/core/api.ts'
 import { RECONNECT_GRACE_MS } from '../../../protocol/core/base/timeouts.ts'
@@ -26,14 +27,15 @@ const SLACK_MS = 500
 /** On a healthy network, every member must see a leave within this time. */
 const PROMPTLY_MS = 4_000
 /**
- * A call may time out only if there was a network fault within the preceding period of this length. The period covers the longest
- * retransmission delay.
+ * A call may time out only if a network fault occurred at most this long before the timeout. The value covers the longest retransmission
+ * delay.
  */
 const PROGRESS_MS = 10_000
 /** A direct connection that has worked for this long counts as alive. */
 const STEADY_MS = 20_000
 /**
- * Time to detect a page that died without closing its socket: it must miss its pings, and then another member must query the room about it.
+ * Time needed to detect a page that died without closing its socket. The page must first miss its pings, and then another member must query
+ * the room about it.
  */
 const CRASH_NOTICED_MS = PRESENCE_TIMEOUT_MS + 2 * KEEP_ALIVE_MS
 const NOTICED_LATER_MS = PRESENCE_TIMEOUT_MS - KEEP_ALIVE_MS - PONG_TIMEOUT_MS
@@ -97,7 +99,7 @@ export class Contract implements Observer {
     if (
       error?.code === 'timeout' &&
       !what.startsWith('stream') &&
-      !error.message.includes('its clock disagrees') && // docs/guarantees.md (8) allows an early timeout whose message names a wrong clock as the cause.
+      !error.message.includes('its clock disagrees') && // docs/guarantees.md (8) allows an early timeout if the error blames a wrong clock.
       this.#nowMs - call.startedAtMs < timeoutMs - 2
     )
       broken('early timeout', `timed out after ${waitedMs} ms instead of ${timeoutMs} ms`)
@@ -150,7 +152,9 @@ export class Contract implements Observer {
     return undefined
   }
 
-  /** A client that closes need not deliver the messages that it has already acknowledged. */
+  /**
+   * Returns true if the receiver left the room before it could pass the acknowledged message to a listener. The contract allows that loss.
+   */
   #closedBeforeDelivery({ client, name }: Membership, call: Call): boolean {
     return client.memberships.some(({ name: other, endedAtMs, joinedAtMs, plan }) => {
       if (other !== name || endedAtMs === NEVER || endedAtMs < call.startedAtMs) return false
@@ -235,8 +239,8 @@ export class Contract implements Observer {
       (endedAtMs >= startedAtMs - PROMPTLY_MS || this.#faults.affected(pages, endedAtMs, settledAtMs))
     if (receiver.endedAtMs <= settledAtMs || sawLeave(receiver, from) || sawLeave(from, receiver)) return true
     if (receiver.client.memberships.some(isNews) || from.client.memberships.some(isNews)) return true
-    // A receiver that stays cut off from this room cannot learn that the sender has joined it, and eventually reports the sender as unknown
-    // through another room.
+    // A receiver that stays disconnected from this room cannot learn that the sender has joined it. If the two share another room, the
+    // receiver eventually replies through that room that it does not know the sender.
     const isUnknownThere =
       (error?.cause === 'not-in-room' || error?.cause === 'not-a-member') &&
       settledAtMs - startedAtMs >= CUT_OFF_STRANGER_WAITS_MS
@@ -265,7 +269,7 @@ export class Contract implements Observer {
     if (event === 'missed') {
       known.missedAtMs = this.#nowMs
       if (!this.#mayMiss(membership, other))
-        broken('needless missed', 'came although nothing had disturbed the two')
+        broken('needless missed', 'came although no fault had affected either peer')
       return
     }
     if ((event === 'join') !== (known.peer === undefined))
@@ -334,7 +338,7 @@ export class Contract implements Observer {
       ({ name, endedAtMs }) => name === membership.name && endedAtMs !== NEVER,
     )
     if (departures.length > known.ownLeaves) return void known.ownLeaves++
-    // docs/guarantees.md (5): a leave that we saw over a direct link can be repeated once, by the edge's delayed reports.
+    // docs/guarantees.md (5) allows a leave that was seen over a direct link to be repeated once, when the edge's delayed reports arrive.
     const lastLeftAtMs = departures.at(-1)?.endedAtMs ?? NEVER
     const isRepeated =
       known.leftAtMs.filter((atMs) => atMs >= lastLeftAtMs).length === 2 &&
@@ -344,21 +348,22 @@ export class Contract implements Observer {
     if (isRepeated) return
     const theirs = other.lastMembership(membership.name)
     if (!theirs?.isOpen) return
-    // A peer that has removed us, or that joined while we were cut off, notifies us over the direct link, and we then remove it too.
+    // If the peer has removed this client, or joined while this client was offline, it says so over the direct link. This client then
+    // removes the peer too.
     const isStrangerToIt = this.#historyOf(theirs, membership.client).peer === undefined
     if (isStrangerToIt && this.#faults.affected(pages, nowMs - PROMPTLY_MS)) return
-    // The edge notices a silent peer later than the peer notices the silence, and that delay counts towards the grace period.
+    // The edge detects a dead connection later than the affected peer does, and that delay counts towards the grace period.
     const wasAnnouncedLate = known.reconnectingSinceMs === known.joinedAtMs
     const wasSilent = this.#faults.affected([other.page], 0, known.reconnectingSinceMs - NOTICED_LATER_MS)
-    // A WebRTC connection is not a link until the handshake, which goes through the edge, has finished. Presence is the first message on a
-    // link.
+    // A WebRTC connection becomes a link only after the handshake, which goes through the edge. Presence is the first message on a link, so
+    // a known presence shows that the handshake has finished.
     const hasKeys = known.peer?.presence.version !== undefined
     const graceBeganAtMs = nowMs - RECONNECT_GRACE_MS + SLACK_MS
     if (
       !this.#faults.affected(pages, graceBeganAtMs - RECONNECT_GRACE_MS, graceBeganAtMs) ||
       !this.#faults.affected(pages, nowMs - PROMPTLY_MS)
     )
-      broken('reconnect taken for a leave', 'came although the peer was not away for the grace period')
+      broken('reconnect taken for a leave', 'came although the peer was not offline for the grace period')
     else if (
       !wasAnnouncedLate &&
       known.reconnectingSinceMs > graceBeganAtMs + (wasSilent ? NOTICED_LATER_MS : 0)
@@ -378,7 +383,7 @@ export class Contract implements Observer {
     const withinMs = client.page.isDead ? CRASH_NOTICED_MS + RECONNECT_GRACE_MS : PROMPTLY_MS
     if (membership.room === undefined) return
     this.#stage.world.after(withinMs, () => {
-      if (client.page.isDead !== withinMs > PROMPTLY_MS) return // It crashed while it was closing.
+      if (client.page.isDead !== withinMs > PROMPTLY_MS) return // The client crashed while it was closing.
       for (const [observer, view] of this.#views) {
         const known = view.get(client)
         if (
@@ -395,7 +400,7 @@ export class Contract implements Observer {
           continue
         this.#stage.violation(
           'late leave',
-          `${nameOf(observer)} still has ${nameOf(membership)} in ${name}, ${withinMs} ms after it went`,
+          `${nameOf(observer)} still has ${nameOf(membership)} in ${name}, ${withinMs} ms after it left`,
         )
       }
     })

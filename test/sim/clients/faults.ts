@@ -1,4 +1,4 @@
-// Injects a schedule's faults, and records which pages they affected and when. The checker excuses a failure only if a fault explains it.
+// Injects a schedule's faults, and records which pages they affected and when. The checker accepts a failure only if a fault explains it.
 
 import { PONG_TIMEOUT_MS, RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
@@ -151,7 +151,10 @@ export class Faults {
     this.#trouble(page, ms, losesSockets ? NOTICE_MS : 0)
   }
 
-  /** Reconnect backoff doubles, so the next wait is about as long as the outage so far, including any faults directly before it. */
+  /**
+   * Records the period that a fault affects. The period includes the reconnect backoff, which grows with the length of the outage and of
+   * any faults directly before it.
+   */
   #trouble(page: Page | undefined, ms: number, noticeMs: number): void {
     const { nowMs } = this.#stage.world
     const earlier = this.#periods.filter(

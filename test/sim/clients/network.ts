@@ -170,7 +170,7 @@ export class FakeWebSocket {
     this.#connection = connection
     this.#path = url.pathname.slice(0, 40)
     if (subprotocols === undefined) {
-      // The client tests whether the network blocks WebSockets. HTTP tunnels are not simulated, so the answer is always no.
+      // A socket without subprotocols is the client's probe for blocked WebSockets. It always succeeds, since tunnels are not simulated.
       connection.break({ page: false, edge: false })
       page.after(0, () => this.onmessage?.({ data: '' }))
       return

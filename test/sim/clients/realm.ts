@@ -1,5 +1,5 @@
 // A realm is one process in the simulation: a page with its client, or the edge. It has its own clocks, timers and module-level variables,
-// and it can sleep and die.
+// and it can be suspended or killed.
 //
 // Every event of the simulation runs in exactly one realm, and all promises that it settles run before the next event. The globals in
 // platform.ts can therefore always find their caller's realm with `currentRealm()`.
@@ -81,9 +81,9 @@ export class Realm {
   readonly stage: Stage
   readonly random: Random
   readonly timers = new Set<Timer>()
-  /** How far the date of this device is ahead of the true time. */
+  /** How far this device's wall clock is ahead of the true time. */
   dateErrorMs = 0
-  /** Maximum duration of a WebCrypto operation. With 0, an operation takes only a microtask. */
+  /** Maximum duration of a WebCrypto operation. If it is 0, an operation completes in a microtask. */
   cryptoMs = 0
   /** Maximum time to download a lazily loaded module. */
   downloadMs = 0
@@ -150,7 +150,7 @@ export class Realm {
     return timer
   }
 
-  /** With `stopsClock`, monotonic time and timers pause, as on a suspended laptop. Otherwise overdue timers fire on waking. */
+  /** Suspends the realm. If `stopsClock` is true, its monotonic clock and timers pause too. Otherwise overdue timers fire when it wakes. */
   sleep(ms: number, stopsClock: boolean): void {
     this.wakesAtMs = this.stage.world.nowMs + ms
     this.#sleptMs += ms

@@ -2,8 +2,8 @@
 // the faults.
 //
 // 1. The clients connect and join.
-// 2. They send, change their presence, leave, crash and join, while faults are injected. Much of that happens during and just after a
-//    fault.
+// 2. They send, change their presence, leave, crash and join, while faults are injected. Many of these actions happen during or just
+//    after a fault.
 // 3. The faults end, and everything must converge.
 // 4. Every client sends once more, which must succeed.
 // 5. All clients close, and must leave no timer and no connection behind.
@@ -32,7 +32,7 @@ export interface Outcome {
   readonly counts: Readonly<Record<string, number>>
 }
 
-/** Seeds up to this number run full schedules. Above it, only every tenth seed does, so that long runs take less time. */
+/** Seeds up to this number run full schedules. Above it, nine out of ten seeds run light schedules, so that long runs take less time. */
 const FULL_SEEDS = 5_000
 const FULL_EVERY = 10
 /** Time allowed for convergence after recovery. It covers detecting a crashed peer, its grace period, and the timeouts of calls to it. */
@@ -185,7 +185,7 @@ export class Schedule implements Stage {
       })
   }
 
-  /** Returns the earliest time for the next fault, which overlaps with this one in a third of the cases. */
+  /** Plans a fault. Returns the earliest start time for the next fault, which is before the end of this fault in a third of the cases. */
   #planFault(atMs: number): number {
     const random = this.#random
     const fault = random.pick(FAULTS)
@@ -240,7 +240,7 @@ export class Schedule implements Stage {
     if (this.#workloads.length > 0 && random.chance(0.6)) return random.pick(this.#workloads).act(client)
     if (!membership?.isOpen) return this.#join(client, name)
     if (random.chance(0.2)) return membership.updatePresence()
-    // Back-to-back messages test ordering. A flood exceeds what a receiver buffers for a listener that is added late.
+    // Consecutive messages test ordering. A flood sends more messages than a receiver buffers while it has no listener.
     const isFlood =
       this.#setting.hasLateListeners && this.#setting.size < SMALL_ROOM_PEERS_MAX && random.chance(0.02)
     const lane = { channel: random.pick(CHANNELS), priority: random.chance(0.9) ? 'normal' : 'high' } as const
@@ -369,7 +369,7 @@ export class Schedule implements Stage {
           `${name} has a timer of ${timer.delayMs} ms ${timer.origin ?? ''}`,
         )
       if (openPeerConnections(page).length + connections.size > 0)
-        this.violation('connection after close', `${name} has one left`)
+        this.violation('connection after close', `${name} still has an open connection`)
     }
   }
 }

@@ -1,6 +1,6 @@
 // A fake RTCPeerConnection. Two instances connect when each has the other's description and the direct path between their pages works.
-// While that path is cut, ordered channels hold their data back and unordered ones lose it, and the connection reports `disconnected` and
-// later `failed`, as ICE does.
+// While that path is cut, ordered channels hold their data back and unordered channels lose it. The connection then reports `disconnected`
+// and later `failed`, as ICE does.
 
 import { type Page, Pipe } from './network.ts'
 import { currentRealm } from './realm.ts'
@@ -25,7 +25,7 @@ export function openPeerConnections(page: Page): readonly FakePeerConnection[] {
   return all.filter((each) => each.page === page && each.connectionState !== 'closed')
 }
 
-/** Returns true if the pages have had an undisturbed direct connection from that time until now. */
+/** Returns true if the pages have had an uninterrupted direct connection from `sinceMs` until now. */
 export function hasSteadyDirectPath(one: Page, other: Page, sinceMs: number): boolean {
   const disturbedUntilMs = Math.max(one.directCutUntilMs.get(other) ?? 0, one.wakesAtMs, other.wakesAtMs)
   return (
@@ -121,7 +121,7 @@ export class FakePeerConnection {
     return new Map()
   }
 
-  /** The peer is notified only if the path works. Any data still buffered is lost. */
+  /** Closes the connection, and discards any buffered data. The peer is notified only if the direct path works. */
   close(): void {
     if (this.#isClosed) return
     const { peer } = this
@@ -134,7 +134,7 @@ export class FakePeerConnection {
     else peer.page.after(this.#latencyMs(), () => peer.#setChannels('closed'))
   }
 
-  /** A connection that the client closed in the current millisecond still counts as open. */
+  /** Returns true if this connection to `other` has been open since `sinceMs`. A close in the current millisecond is ignored. */
   connects(other: Page, sinceMs: number): boolean {
     const { peer } = this
     return (
@@ -144,7 +144,7 @@ export class FakePeerConnection {
     )
   }
 
-  /** Checks once a second until the peer responds again. */
+  /** Updates the connection state once a second until the peer responds again. */
   watch(): void {
     if (this.#silentSinceMs !== undefined || this.#openedAtMs > this.#world.nowMs) return
     const sinceMs = this.#world.nowMs
@@ -196,7 +196,7 @@ export class FakePeerConnection {
     if (this.#isClosed || this.page.isDead || this.#isPeerGone || peer?.peer !== this) return
     const untilMs = Math.max(this.#blockedUntilMs, this.page.wakesAtMs)
     if (untilMs > this.#world.nowMs) return void this.#world.at(untilMs + 100, () => this.#connect())
-    if (this.#openedAtMs <= this.#world.nowMs) return // It was an ICE restart.
+    if (this.#openedAtMs <= this.#world.nowMs) return // The connection is already open, so this was an ICE restart.
     this.page.stage.count('direct connections')
     this.page.stage.log?.(this.page.name, `  is connected directly to ${peer.page.name}`)
     for (const end of [this, peer]) {

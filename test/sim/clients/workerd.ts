@@ -97,7 +97,7 @@ export class ServerSocket {
   }
 }
 
-/** Both ends are one object here, because the product only hands the client's end back in its response. */
+/** Both ends are the same object here, because the product does nothing with the client's end except return it in the response. */
 export class FakeWebSocketPair {
   readonly 0 = new ServerSocket()
   readonly 1 = this[0]
@@ -214,7 +214,7 @@ export class Edge {
       this.env[binding] = { getByName: (name: string) => this.#stub(binding, name, objectClass) }
   }
 
-  /** Runs the checks and the handler of a GET route, with as much of hono's context as they use. */
+  /** Runs the checks and the handler of a GET route, with a minimal imitation of hono's context. */
   async answer(request: FakeRequest, url: URL): Promise<FakeResponse> {
     const [, version, kind, room] = url.pathname.split('/')
     const route = this.#code.routes[`GET /${version}/${kind}${room === undefined ? '' : '/:room'}`]

@@ -1,4 +1,5 @@
-// Starts a malicious edge. It behaves honestly until a test orders it to lie, and an accomplice can connect to it.
+// Starts a malicious edge, which behaves honestly until a test orders it to misbehave. An attacker's page, the accomplice, can connect to
+// it.
 
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
@@ -23,7 +24,7 @@ export function startMaliciousEdge(): Promise<LocalEdge> {
 export async function order(edge: LocalEdge, room: string, order: Order): Promise<void> {
   const query = new URLSearchParams({ room, order: JSON.stringify(order) })
   const { status } = await fetch(`${edge.url}${ORDERS_PATH}?${query}`, { method: 'POST' })
-  if (status !== 204) throw new Error(`the order was answered with ${status}`)
+  if (status !== 204) throw new Error(`the malicious edge rejected the order with status ${status}`)
 }
 
 export async function openAccomplice(browser: TestBrowser, edge: LocalEdge, room: string): Promise<Page> {

@@ -151,6 +151,6 @@ export function conspire(url: string): Promise<void> {
     const edge = new WebSocket(url)
     new Mallory(edge)
     edge.onopen = () => resolve()
-    edge.onerror = () => reject(new Error('the edge does not conspire'))
+    edge.onerror = () => reject(new Error('the accomplice could not connect to the malicious edge'))
   })
 }

@@ -10,15 +10,15 @@ export const ORDERS_PATH = '/orders'
 
 /** Members are identified by their PeerId strings. */
 export type Order =
-  /** Behave honestly from now on, and undo `restart`. Members renamed by `rename` keep their wrong names. */
+  /** Behave honestly from now on, and undo `restart`. Members that `rename` has affected keep their false ids. */
   | { readonly do: 'nothing' }
   /** Send signals between members to the accomplice instead. */
   | { readonly do: 'divert' }
   | { readonly do: 'double' }
   | { readonly do: 'swap' }
-  /** Also deliver the frames addressed to one member (`for`) to another (`to`), in place of that member's own frames. */
+  /** Also deliver the frames addressed to the member `for` to the member `to`, and drop the frames addressed to `to`. */
   | { readonly do: 'misdeliver'; readonly for: string; readonly to: string }
-  /** Tell one member (`recipient`) that another (`who`) has restarted. Relay frames as usual. */
+  /** Falsely notify the member `recipient` that the member `who` has restarted. Relay frames as usual. */
   | { readonly do: 'restart'; readonly who: string; readonly recipient: string }
   /** From now on, announce one member (`who`) under the id of another (`as`). */
   | { readonly do: 'rename'; readonly who: string; readonly as: string }

@@ -152,7 +152,7 @@ export async function slowReaders(wire: CompatWire, edge: LocalEdge, count: numb
         sender.send(wire.message(name, `slow${at}`, `slow${at}`, 'x'.repeat(60_000)))
       await survives(wire, sender, round, name)
       sender.destroy()
-      // The reader must keep sending, or the edge would close it for being idle instead.
+      // The reader must keep sending, or the edge would close its socket for being idle rather than for reading slowly.
       for (const frame of wire.echo(`slow${at}`, 'echo')) readers[at]?.send(frame)
       await honest.step()
     }

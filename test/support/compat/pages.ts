@@ -23,7 +23,7 @@ export interface CompatApp {
   /** The path of the application's module. */
   readonly module: string
   readonly edge?: EdgeOptions
-  /** Only the first page sends. The last page must receive every round, and pages must reconnect by themselves. */
+  /** If true, only the first page sends. A page that opens later must receive all earlier texts, and pages must reconnect by themselves. */
   readonly isBroadcast?: boolean
   /** Checks that idle sockets let the object hibernate. This requires an `edge` that logs the object's events. */
   readonly sleeps?: boolean
@@ -31,7 +31,7 @@ export interface CompatApp {
 
 /** WebTorrent waits up to 310 s before it reconnects. */
 const ROUND_TIMEOUT_MS = 400_000
-/** Covers two y-webrtc pings or seven PeerJS heartbeats. An object hibernates after 10 seconds. */
+/** This idle time spans two y-webrtc pings or seven PeerJS heartbeats. An object hibernates after 10 seconds. */
 const IDLE_MS = 35_000
 
 export async function pagesRun(
@@ -68,7 +68,7 @@ export async function pagesRun(
     await setTimeout(10_000)
     log = ''
     await setTimeout(IDLE_MS)
-    const faults = log === '' ? [] : [`idle sockets ran the object: ${log}`]
+    const faults = log === '' ? [] : [`idle sockets woke the object: ${log}`]
     pages.push(await open())
     await rounds.play('after the idle time', pages)
     if (!/woke with [1-9]/.test(log)) faults.push('no object hibernated with its sockets')

@@ -1,4 +1,4 @@
-// Describes the wire format of another library, so that shared tests and benchmarks can speak it with plain sockets.
+// Describes the wire format of another library, so that shared tests and benchmarks can use that format over plain sockets.
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'

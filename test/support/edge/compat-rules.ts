@@ -61,7 +61,7 @@ function testRefusals(route: CompatRoute): void {
       expect(await client.closed).toContain('ORIGINS')
     }))
 
-  it(`${name}: limits how fast an address opens sockets, and counts them in /metrics`, () =>
+  it(`${name}: limits the rate of new sockets per IP address, and counts accepted sockets in /metrics`, () =>
     deployedWith({ SOCKETS_PER_ADDRESS_MAX: 1 }, async () => {
       const labels = { route: route.pattern, outcome: 'accepted' }
       const accepted = async () => (await Metrics.read()).value('waypost_upgrades_total', labels)
@@ -72,7 +72,7 @@ function testRefusals(route: CompatRoute): void {
       expect(await accepted()).toBe(before + 1)
     }))
 
-  it(`${name}: blacklists an address that keeps sending malformed frames`, async () => {
+  it(`${name}: blacklists the IP address of a client that keeps sending malformed frames`, async () => {
     const address = { 'CF-Connecting-IP': '203.0.113.2' }
     // Leave out Cloudflare's rate limiter, which allows only 50 requests in these tests.
     await deployedWith({ RATE_LIMITER: undefined }, async () => {

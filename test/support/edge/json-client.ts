@@ -7,7 +7,7 @@ export async function jsonClient(path: string, headers: Readonly<Record<string, 
   const { webSocket: socket } = await exports.default.fetch(`https://edge.example${path}`, {
     headers: { Upgrade: 'websocket', ...headers },
   })
-  if (socket === null) throw new Error(`no socket at ${path}`)
+  if (socket === null) throw new Error(`the request to ${path} was not upgraded to a WebSocket`)
   const unread: unknown[] = []
   socket.addEventListener('message', ({ data }) => {
     if (typeof data === 'string') unread.push(JSON.parse(data))

@@ -41,7 +41,8 @@ export function expectDescribed(method: string, path: string, answer: Response, 
     if (text !== '') throw new Error(`${summary} has a body, and none is described`)
     return
   }
-  if (!(type in content)) throw new Error(`${summary}: no such type is described`)
+  if (!(type in content))
+    throw new Error(`${summary}: the OpenAPI document does not describe this media type`)
   const schema = content[type]?.schema
   if (schema === undefined || body === undefined) return
   const { valid, errors } = validatorOf(schema).validate(body)

@@ -1,6 +1,5 @@
-// A member of a room in edge tests: a raw socket that sends and receives frames. It keeps the
-// received frames in order, and checks them with a strict view of the roster
-// (test/sim/roster-view.ts).
+// A room member for edge tests, implemented as a raw socket that sends and receives frames. It records the received frames in order, and
+// checks that they describe a consistent roster (see test/sim/roster-view.ts).
 
 import { exports } from 'cloudflare:workers'
 import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -113,7 +112,8 @@ export class RoomSocket {
   }
 
   static of(response: Response, join?: Pick<JoinFrame, 'peer' | 'session'>): RoomSocket {
-    if (response.webSocket === null) throw new Error(`no socket: ${response.status}`)
+    if (response.webSocket === null)
+      throw new Error(`the request was not upgraded to a WebSocket: status ${response.status}`)
     return new RoomSocket(response.webSocket, join ?? { peer: new Uint8Array(), session: new Uint8Array() })
   }
 
@@ -136,7 +136,8 @@ export class RoomSocket {
         const frame = this.frames[this.#read++] as Frame
         if (frame.kind === kind) return frame as Extract<Frame, { kind: Kind }>
       }
-      if (this.closed !== undefined) throw new Error(`closed (${this.closed.reason}) before a ${kind} came`)
+      if (this.closed !== undefined)
+        throw new Error(`the socket closed (${this.closed.reason}) before a ${kind} frame arrived`)
       await this.#change()
     }
   }
@@ -171,7 +172,7 @@ export class RoomSocket {
    */
   async settled(): Promise<void> {
     const address = this.view.address
-    if (address === undefined) throw new Error('only a member can ask the room for an echo')
+    if (address === undefined) throw new Error('settled() was called before the room welcomed this member')
     const wanted = ++this.#echoes
     this.send({ kind: 'relay', address, payload: Uint8Array.from([...ECHO, ...utf8(`${wanted}`)]) })
     while (this.#echoed < wanted && this.closed === undefined) await this.#change()
@@ -183,7 +184,7 @@ export class RoomSocket {
    */
   transcript(): string[] {
     return this.frames.map((frame) => {
-      // The departure log is initialized from the clock, and an empty room loses it on hibernation. Both differences are intended.
+      // Mask the departure log, which may differ between runs: it is initialized from the clock, and an empty room loses it on hibernation.
       if (frame.kind === 'welcome')
         return `welcome ${toHex(encode({ ...frame, departures: 0, departed: frame.departed.map(() => 0) }))}`
       if (frame.kind !== 'roster') return `${frame.kind} ${toHex(encode(frame))}`

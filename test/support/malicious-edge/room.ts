@@ -46,7 +46,7 @@ export class MaliciousRoom extends SignalingRoom {
 
   #tap(outside: WebSocket, request: Request): void {
     const join = decode(fromBase64url(request.headers.get(JOIN_HEADER) ?? '') ?? new Uint8Array())
-    if (join.kind !== 'join') throw new Error('the Worker sends joins only')
+    if (join.kind !== 'join') throw new Error('expected a join frame from the Worker')
     const { peer, session, metadata } = join
     const tap: Tap = {
       peer: peerIdText(peer),
@@ -69,7 +69,7 @@ export class MaliciousRoom extends SignalingRoom {
   async #enter(tap: Tap, request: Request): Promise<WebSocket> {
     const { ROOMS } = this.env as unknown as Env
     const { webSocket } = await ROOMS.getByName(`${HONEST}${this.ctx.id.name}`).fetch(request)
-    if (webSocket === null) throw new Error('the honest room did not take the socket')
+    if (webSocket === null) throw new Error('the honest room did not accept the socket')
     webSocket.binaryType = 'arraybuffer'
     webSocket.accept()
     webSocket.addEventListener('message', ({ data }) => {
