@@ -7,7 +7,7 @@ import { runScenario, summarize } from './run-scenario.ts'
 import { SHORT_SCENARIO } from './scenarios.ts'
 
 // A passing run takes a little over a minute. A failing one waits for convergence until its deadline.
-it('upholds the delivery guarantees while connections break, clients freeze and crash, objects are evicted, and the edge restarts', async () => {
+it('upholds the delivery guarantees through outages, frozen and crashed clients, evictions and an edge restart', async () => {
   const { violations, counts } = await runScenario('ci', { ...SHORT_SCENARIO, evictionsPerSecond: 5 }, 1)
   expect(summarize(violations)).toEqual([])
   expect(counts.deliveries).toBeGreaterThan(100)
