@@ -30,7 +30,7 @@ export interface Benchmark {
 export type Side = 'ours' | 'bare'
 export const SIDES = ['ours', 'bare'] as const
 
-/** Measures the sides in turns. The order changes with each round, so that neither side always goes first. */
+/** Measures our server and the baseline alternately. The order changes with each round, so that neither side always goes first. */
 export async function inTurns<Result>(
   rounds: number,
   round: (side: Side, index: number) => Promise<Result>,

@@ -1,4 +1,5 @@
-// Broadcast: members of a room of 100 send 200 bytes to all others. Costs are per delivery, because each message has 99 of them.
+// Measures broadcasts: in a room of 100 members, each message of 200 bytes goes to everyone else. Costs are reported per delivery, and each
+// message causes 99 deliveries.
 
 import { encode } from '../protocol/core/wire/frames.ts'
 import {
@@ -58,7 +59,7 @@ class Audience {
     return cost
   }
 
-  /** Returns the server's CPU seconds for a million deliveries. */
+  /** Returns the server's CPU seconds per million deliveries. */
   async #measured(work: () => Promise<void>): Promise<number> {
     this.#received = 0
     const before = cpuSeconds(this.#server.pid)

@@ -1,6 +1,6 @@
-// How long a new visitor waits for its first answer, and for a direct path. Two pages run in one Chromium, and one of
-// them is already in the room. Ours uses the SDK. Bare uses a socket to the bare object and an RTCPeerConnection,
-// which is the least code for the same result.
+// Measures how long a joining peer waits for its first response, and for a direct connection. Two pages run in one Chromium, and one of
+// them is already in the room. Our side uses the SDK. The baseline uses only a WebSocket to the bare object and an RTCPeerConnection, which
+// is the minimum needed for the same result.
 
 import type { Page } from 'playwright-core'
 import { TestBrowser } from '../test/support/browser.ts'
@@ -34,7 +34,7 @@ async function ours(host: Page, guest: Page, server: Server, room: string): Prom
   }, where)
 }
 
-/** Runs in both pages. The host answers. The newcomer sends the offer, and is timed. */
+/** Runs in both pages. The guest sends the WebRTC offer and records the times, and the host answers the offer. */
 async function bareInPage([url, offers]: readonly [string, boolean]): Promise<Times | undefined> {
   const BROADCAST = 0x21
   const startedAtMs = performance.now()

@@ -1,5 +1,5 @@
-// The routes for other libraries: 200 clients in pairs send messages of 1.2 KB to each other. Each route is compared with a bare
-// object, and with the library's own server. All servers get their load at the same time.
+// Measures the compatibility routes for other libraries: 200 clients in pairs send messages of 1.2 KB to each other. Each route is compared
+// with a bare object, and with the library's own server. All servers are put under load at the same time.
 
 import * as parties from '../test/compat/parties/library.ts'
 import * as peerjs from '../test/compat/peerjs/library.ts'
@@ -15,7 +15,7 @@ const CLIENTS = 200
 const RATE_PER_SECOND = 600
 const TEXT = 'x'.repeat(1_100)
 const GOAL = 1.2
-/** Lets each server compile its code. */
+/** Number of unmeasured rounds that warm up each server's JIT compiler. */
 const WARM_UP_ROUNDS = 4
 
 interface Server {
@@ -57,7 +57,7 @@ class Pairs {
     this.#sends[this.#sent++ % CLIENTS]?.()
   }
 
-  /** Throws if messages were lost, because a server would then look cheap. */
+  /** Throws if messages were lost, because a server that drops messages would appear to use less CPU. */
   async settle(): Promise<void> {
     for (let tries = 0; this.#received < this.#sent; tries++) {
       if (tries === 200) throw new Error(`only ${this.#received} of ${this.#sent} messages arrived`)
@@ -67,7 +67,7 @@ class Pairs {
   }
 }
 
-/** Returns each server's CPU seconds for a million messages. */
+/** Returns each server's CPU seconds per million messages. */
 async function round(all: readonly Pairs[], ms: number): Promise<readonly number[]> {
   const before = all.map(({ server }) => cpuMilliseconds(server.pid))
   const messages = (RATE_PER_SECOND * ms) / 1_000
@@ -83,7 +83,7 @@ async function round(all: readonly Pairs[], ms: number): Promise<readonly number
   return all.map(({ server }, at) => ((cpuMilliseconds(server.pid) - before[at]!) * 1_000) / messages)
 }
 
-/** `others` holds the servers to compare with, keyed by the suffix of their row's name. The goal applies to the empty suffix. */
+/** `others` holds the servers to compare with, keyed by the suffix of their row's name. Only the row without a suffix has a goal. */
 function compat(wire: CompatWire, others: Readonly<Record<string, () => Promise<Server>>>): Benchmark {
   const name = `compat/${wire.name}`
   return {

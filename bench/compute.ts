@@ -1,5 +1,5 @@
-// Averaging and tasks between eight pages of one Chromium. Bare is a ring all-reduce over data
-// channels, without encryption of its own, groups or faults. Larger groups run in the simulator.
+// Measures vector averaging and distributed tasks across eight pages of one Chromium. The baseline is a ring all-reduce over data channels,
+// with no additional encryption, group formation or fault tolerance. Larger groups run in the simulator.
 
 import type { Page } from 'playwright-core'
 import { allDirect, allMet, openComputeIn } from '../test/compute/pages.ts'
@@ -18,13 +18,13 @@ const GOALS = [
 
 declare global {
   var bareRing: Record<'next' | 'previous', { pc: RTCPeerConnection; channel: RTCDataChannel }>
-  /** Bytes that the page has given to data channels. */
+  /** Number of bytes that the page has sent on data channels. */
   var channelBytes: number
   var vector: Float32Array<ArrayBuffer>
   var bareAverage: () => Promise<void>
 }
 
-/** Runs in each page. */
+/** Runs in each page to set up the baseline ring and to count the bytes sent. */
 function prepare([index, count, length]: readonly [number, number, number]): void {
   const end = () => {
     const pc = new RTCPeerConnection()
@@ -85,7 +85,7 @@ async function connectRing(pages: readonly Page[]): Promise<void> {
   }
 }
 
-/** Returns the time until all pages have the mean, and the mean of the bytes that they sent. */
+/** Returns how long it takes until all pages have the averaged vector, and the mean number of megabytes sent per page. */
 async function average(pages: readonly Page[], compress: 'bare' | 'int8' | 'top' | false) {
   const inAll = <Result>(work: (how: typeof compress) => Result) =>
     Promise.all(pages.map((page) => page.evaluate(work, compress)))
@@ -109,7 +109,7 @@ async function average(pages: readonly Page[], compress: 'bare' | 'int8' | 'top'
 async function averages(pages: readonly Page[], rounds: number): Promise<Row[]> {
   const variants = ['bare', ...GOALS.map(({ compress }) => compress)] as const
   const results = new Map(variants.map((variant) => [variant, [] as Awaited<ReturnType<typeof average>>[]]))
-  // The first round opens the streams, and establishes the baseline that `top` needs.
+  // The first round opens the streams, and establishes the reference vector that `top` compression needs.
   for (let round = 0; round <= rounds; round++)
     for (const variant of variants) results.get(variant)!.push(await average(pages, variant))
   const samples = (variant: (typeof variants)[number], metric: 'ms' | 'megabytes') => ({

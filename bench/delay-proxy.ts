@@ -7,7 +7,7 @@ export interface DelayProxy {
   close(): void
 }
 
-/** Each direction takes half of the round trip. A new connection takes one round trip before it carries anything. */
+/** Delays each direction by half of `roundTripMs`. A new connection first waits one full round trip, to simulate the TCP handshake. */
 export async function delayProxy(port: number, roundTripMs: number): Promise<DelayProxy> {
   const sockets = new Set<Socket>()
   const server = createServer((near) => {

@@ -1,4 +1,4 @@
-// The DHT of both servers behind one interface: values of 1 KiB, read and written over HTTP.
+// A common interface to our DHT and the baseline table, for reading and writing values of 1 KiB over HTTP.
 
 import { createHash } from 'node:crypto'
 import { concat } from '../protocol/core/base/bytes.ts'
@@ -17,7 +17,7 @@ import type { Server } from './server.ts'
 
 const VALUE_BYTES = 1_024
 const TTL_S = 86_400
-/** Values stored by one call when a table is filled: as many as a shard accepts. */
+/** Number of values stored per call while filling a table. This is the maximum that a shard accepts. */
 const FILL_VALUES = SHARD_CALL_REQUESTS_MAX
 
 export interface Entry {
@@ -34,7 +34,7 @@ export interface Table {
   fill(entries: readonly Entry[]): Act[]
   /** Announces in a single request that a peer provides these keys. */
   provides(keys: readonly Uint8Array[]): Promise<Act>
-  /** Returns how many requests have reached the objects with the data. */
+  /** Returns how many requests have reached the Durable Objects that store the data. */
   reached(): Promise<number>
 }
 
@@ -93,7 +93,7 @@ class OurTable implements Table {
     )
   }
 
-  /** Writes to the shards directly, because filling is not measured. No root shard has split. */
+  /** Writes to the shards directly, because filling is not measured. It assumes that no root shard has split. */
   fill(entries: readonly Entry[]): Act[] {
     const byRoot = Map.groupBy(entries, ({ key }) => rootOf(key))
     return [...byRoot].flatMap(([root, existing]) =>

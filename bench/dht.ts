@@ -1,5 +1,5 @@
-// The DHT: the cost of reading and writing values of 1 KiB, of reading one popular value, and of announcing 1,024 provided keys.
-// It is compared with a bare object, which needs one request and one row of SQLite for each.
+// Measures the DHT: the cost of reading and writing values of 1 KiB, of reading one popular value, and of announcing 1,024 provided keys.
+// The baseline is a bare Durable Object that stores each key in one SQLite row.
 
 import {
   type Benchmark,
@@ -22,13 +22,13 @@ const IN_FLIGHT = 64
 const FILLING = 4
 const ENTRIES = 16
 const PROVIDED_KEYS = 1_024
-/** At these rates the benchmark takes six minutes, and measures half a second of CPU time to within 2%. */
+/** With these rates, the benchmark takes six minutes. A sample of half a second of CPU time is accurate to within 2%. */
 const OPERATIONS_PER_SECOND_OF_ROUND = 1_000
 const HOT_READS_PER_SECOND_OF_ROUND = 6_667
 /** The runtime keeps working after the last response, and that work is part of the cost. */
 const SETTLE_MS = 200
 
-/** `hot` reads one key again and again. */
+/** The `hot` workload reads the same key repeatedly. */
 type Work = 'get' | 'put' | 'hot'
 
 type Tables = Readonly<Record<Side, Table>>
@@ -36,7 +36,7 @@ type Tables = Readonly<Record<Side, Table>>
 const someOf = (entries: readonly Entry[], count: number) =>
   Array.from({ length: count }, () => entries[Math.floor(Math.random() * entries.length)] as Entry)
 
-/** Returns the server's CPU seconds for a million operations. */
+/** Returns the server's CPU seconds per million operations. */
 async function perMillion(
   server: Server,
   operations: number,
@@ -80,7 +80,7 @@ function loaded(work: Work): Benchmark {
         // The first run warms up the JIT compiler, and is not counted.
         for (const side of SIDES) await measure(side)
         const rows = [row(`dht/${work}`, 'CPU-s/1M', await inTurns(rounds, measure), null)]
-        // The bare side gets fewer reads, so its count is scaled up.
+        // The baseline performs fewer reads, so its count is scaled up.
         const [ours, bare] = SIDES.map((side) => countOf(work, side, roundMs)) as [number, number]
         const all = { ours: [sumOf(reached.ours)], bare: [(sumOf(reached.bare) * ours) / bare] }
         return work === 'hot' ? [...rows, row(`dht/${work}/reached`, 'reads at the object', all)] : rows
@@ -88,7 +88,7 @@ function loaded(work: Work): Benchmark {
   }
 }
 
-/** Operations in a round. Cheap reads need more of them to be measurable. */
+/** Returns the number of operations per round. Our reads of a hot key are so cheap that more of them are needed for an accurate result. */
 function countOf(work: Work, side: Side, roundMs: number): number {
   const isCheap = work === 'hot' && side === 'ours'
   const rate = isCheap ? HOT_READS_PER_SECOND_OF_ROUND : OPERATIONS_PER_SECOND_OF_ROUND
@@ -97,7 +97,7 @@ function countOf(work: Work, side: Side, roundMs: number): number {
 
 const sumOf = (counts: readonly number[]) => counts.reduce((sum, each) => sum + each, 0)
 
-/** One request at a time. The bare side gets a row for each key, without a signature. */
+/** Measures provider announcements, one request at a time. The baseline writes one row per key and verifies no signature. */
 const provide: Benchmark = {
   name: 'dht/provide/1024',
   run: ({ rounds, roundMs }) =>

@@ -1,5 +1,5 @@
-// Compares shared documents with y-websocket's own server, Hocuspocus and a bare Durable Object. Each has a writer and a reader in the same
-// Chromium.
+// Compares shared documents with y-websocket's own server, Hocuspocus and a bare Durable Object. Each server is measured with a writing
+// page and a reading page in the same Chromium.
 
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -27,13 +27,13 @@ const TEXT_LENGTH = 10_000
 /** Keystrokes per round: five seconds of typing, which produces one log entry. */
 const KEYSTROKES = 25
 const KEYSTROKE_PAUSE_MS = 200
-/** Waypost's first background sync is over after this time. */
+/** Time allowed for Waypost's first background sync to finish. */
 const SETTLE_MS = 4_000
 const FAR_ROUND_TRIP_MS = 40
 /** A round trip long enough to make computation time negligible. */
 const COUNTED_ROUND_TRIP_MS = 1_000
 
-/** The page imports Waypost from the npm package, as an application would and as it does for the other libraries. */
+/** Makes the page import Waypost from the built npm package, in the same way as it imports the other libraries. */
 const asPublished: Plugin = {
   name: 'as-published',
   async setup(build) {
@@ -47,7 +47,7 @@ const asPublished: Plugin = {
 
 class Tab {
   readonly page: Page
-  /** The payload of all WebSocket frames. */
+  /** Total payload size of the WebSocket frames that the page has received. */
   receivedBytes = 0
 
   constructor(page: Page) {
@@ -83,7 +83,7 @@ async function startServer(stack: AsyncDisposableStack, library: Library) {
   return { port: port as number, pid: child.pid as number }
 }
 
-/** Returns the update of this many keystrokes, in runs of 20 at random places. */
+/** Returns a Yjs update that contains `keystrokes` characters, inserted in runs of 20 at random positions. */
 function historyOf(keystrokes: number): string {
   const [doc, random] = [new Y.Doc(), seeded(1)]
   const text = doc.getText()
@@ -126,7 +126,7 @@ async function byLibrary<Name extends Library, Result>(
   return Object.fromEntries(results)
 }
 
-/** Returns a row for each library in the goals. A null goal means that the library is only compared. */
+/** Returns a row for each library listed in `goals`. A null goal means that the ratio is reported without a target. */
 function rowsOf<Other extends Library>(
   name: string,
   unit: string,
@@ -141,7 +141,7 @@ function rowsOf<Other extends Library>(
 
 const typing = benchmark('documents/typing', async ({ pair, pids }, rounds) => {
   const pairs = await byLibrary(ALL, (library) => pair(library, TEXT_LENGTH))
-  // Warms up the compilers of servers and pages.
+  // Warms up the JIT compilers of the servers and the pages.
   await byLibrary(ALL, (library) => pairs[library].writer.call('type', rounds * 50, 15))
   await pairs.waypost.reader.call('saved')
   const results = await byLibrary(ALL, async (library) => {

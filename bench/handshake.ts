@@ -1,6 +1,6 @@
-// The cost of a link's cryptography on each side: the handshake, and sealing and opening records. It is measured with
-// all primitives from the platform (native), with some of them (mixed), and with none (pure). The native suite is
-// compared with the bare primitives that it calls. The other suites are compared with the native one.
+// Measures the cost of a link's cryptography for each peer: the handshake, and encrypting and decrypting records. Three suites are
+// measured, which take all primitives from the platform (native), some of them (mixed), or none (pure). The native suite is compared with
+// the bare primitives that it calls. The other suites are compared with the native one.
 
 import { type Benchmark, type Row, row } from './benchmark.ts'
 import { type Cost, chromium, type Host, node } from './handshake/hosts.ts'
@@ -8,7 +8,8 @@ import { isOfRecords, OPERATIONS, type Operation, STAGE_NAMES, STAGES } from './
 import { SUITES, type SuiteName, type Timed } from './handshake/stage.ts'
 
 /**
- * The fraction of a round spent on one batch of handshakes. The native suite gets the most, because all other results are compared with it.
+ * The fraction of a round spent on one batch of handshakes. The native suite gets the largest fraction, because all other results are
+ * compared with it.
  */
 const BATCH_SHARE: Readonly<Record<SuiteName, number>> = { native: 0.2, mixed: 0.08, pure: 0.08 }
 const MEETINGS_MIN = 4

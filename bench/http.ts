@@ -1,4 +1,4 @@
-// HTTP requests over keep-alive connections, as browsers make them.
+// An HTTP client that reuses keep-alive connections, as browsers do.
 
 import { Agent, type IncomingHttpHeaders, request } from 'node:http'
 
@@ -8,7 +8,7 @@ export interface Answer {
 }
 
 export class Http {
-  // One agent for each server would be enough. One for each mailbox costs no more.
+  // Clients of the same server could share an agent, but separate agents cost no more.
   readonly #agent = new Agent({ keepAlive: true })
   readonly #port: number
 

@@ -1,6 +1,6 @@
-// The cost of a join, from the upgrade request to the welcome and the roster. For the bare object, it ends with the
-// open socket. The first join of a new room creates the object. A join to a live room is announced to all members,
-// which is part of its cost.
+// Measures the cost of a join, from the upgrade request until the welcome and the roster arrive. For the bare object, a join is complete
+// when the socket opens. The first join of a new room creates the object. A join to a live room is announced to all members, which is part
+// of its cost.
 
 import { type Benchmark, inTurns, mapConcurrently, row, sleep } from './benchmark.ts'
 import { cpuSeconds } from './process-cost.ts'
@@ -29,7 +29,7 @@ async function fill(server: Server, rooms: readonly string[]): Promise<Member[]>
 
 const names = (count: number) => Array.from({ length: count }, () => `join-${created++}`)
 
-/** Returns the server's CPU seconds for a million joins. */
+/** Returns the server's CPU seconds per million joins. */
 async function measured(server: Server, work: () => Promise<Member[]>): Promise<number> {
   const before = cpuSeconds(server.pid)
   const joined = await work()
@@ -75,5 +75,5 @@ function join(
 }
 
 export const joinNewRoom = join('join/new-room', 1.1, intoNew)
-/** Compares a join to a room with members with a bare join to a new room. */
+/** Measures joining a room that already has members. The baseline is joining a new room on the bare server. */
 export const joinLiveRoom = join('join/live-room', 0.6, intoLive)

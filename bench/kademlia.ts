@@ -123,7 +123,7 @@ class Textbook implements Baseline {
     })
   }
 
-  /** Returns the malicious nodes nearest to the key. Liars name only each other. */
+  /** Returns the malicious nodes nearest to the key. A malicious node refers lookups only to other malicious nodes. */
   #conspirators(key: Uint8Array): number[] {
     return this.#lives.nearest(
       key,
@@ -132,7 +132,7 @@ class Textbook implements Baseline {
     )
   }
 
-  /** Returns the twenty nodes in its routing table that are nearest to the key. */
+  /** Returns the twenty nodes in the peer's routing table that are nearest to the key. */
   #knownTo(peer: number, key: Uint8Array): number[] {
     const node = this.#lives.node(peer)
     const phaseMs = fnv1a(`phase ${peer}`) % REFRESH_MS
@@ -140,7 +140,7 @@ class Textbook implements Baseline {
     const atMs = Math.max(0, refreshed, (this.#lives.all[peer] as Life).fromMs)
     const bucket = sharedBits(node, key)
     const known = this.#bucket(peer, node, bucket, atMs)
-    // Nodes in nearer buckets are all about as far from the key. After them come the farther buckets, one by one.
+    // The nodes in all nearer buckets are roughly equally far from the key, so they are added first. The farther buckets follow in order.
     for (let nearer = bucket + 1; known.length < K && nearer <= 40; nearer++)
       known.push(...this.#bucket(peer, node, nearer, atMs))
     for (let farther = bucket - 1; known.length < K && farther >= 0; farther--)

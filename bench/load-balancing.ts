@@ -1,16 +1,16 @@
-// The cost of choosing a server by rendezvous hashing, compared with a random choice. Also simulates how evenly
-// 30,000 clients spread over relays that they choose by score, with load-balancing/clients.ts.
+// Measures the cost of choosing a server by rendezvous hashing, compared with a random choice. It also uses load-balancing/clients.ts to
+// simulate how evenly 30,000 clients are distributed when they choose relays by score.
 
 import { rendezvousOrder } from '../protocol/core/base/rendezvous-hash.ts'
 import { type Benchmark, type Effort, inTurns, QUICK, type Row, row } from './benchmark.ts'
 import { Crowd } from './load-balancing/clients.ts'
 
 const SIZES = [3, 30, 300] as const
-/** Choices between two reads of the clock, so that these reads cost almost nothing. */
+/** Number of choices made between clock reads, so that reading the clock adds negligible overhead. */
 const CHOICES = 500
 const RELAYS = 24
 
-/** Returns nanoseconds of CPU time for one choice. */
+/** Returns the CPU time per choice, in nanoseconds. */
 function costOf(choose: (key: string) => string | undefined, withinMs: number): number {
   const before = process.cpuUsage()
   const untilMs = performance.now() + withinMs

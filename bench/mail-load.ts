@@ -1,6 +1,6 @@
-// Sends messages to a mailbox of either server, through one interface. Everything that a sender computes (envelope,
-// hash, MAC) is prepared first, so that only the server is measured. Our mailbox is used as by real
-// clients. The bare one gets the same envelopes, without a proof.
+// A common interface for sending messages to our mailbox and to the baseline mailbox. Everything that a sender computes (envelope,
+// hash, MAC) is prepared first, so that only the server is measured. Our mailbox is accessed in the same way as real clients access it. The
+// baseline mailbox receives the same envelopes, without a proof.
 
 import { createHash, createHmac } from 'node:crypto'
 import { concat, Writer } from '../protocol/core/base/bytes.ts'
@@ -24,7 +24,7 @@ import type { Server } from './server.ts'
 import { openSocket } from './socket.ts'
 
 const ENVELOPE_BYTES = 4_096
-/** Messages acknowledged together. */
+/** Number of messages that are acknowledged in one batch. */
 const BATCH = 32
 const TTL_S = 86_400
 
@@ -34,7 +34,7 @@ export type Put = () => Promise<void>
 export interface LoadedMailbox {
   /** Prepares messages, and returns functions that send them over HTTP. */
   puts(count: number): Put[]
-  /** Reads and acknowledges this many messages as the owner, one batch at a time. */
+  /** Reads and acknowledges `count` messages as the mailbox's owner, one batch at a time. */
   drain(count: number): Promise<void>
 }
 
@@ -80,8 +80,8 @@ class OurMailbox implements LoadedMailbox {
   }
 
   /**
-   * Returns a message as a contact of the owner sends it. Its MAC comes from Node's synchronous hash, because
-   * thousands are made at once.
+   * Builds the request that a contact of the owner would send. The MAC is computed with Node's synchronous API, because thousands of
+   * requests are built at once.
    */
   #putOf(bytes: Uint8Array): PutRequest {
     const { id, accessKey } = this.#owner
@@ -100,7 +100,7 @@ class OurMailbox implements LoadedMailbox {
     await new Promise<void>((resolve, reject) => {
       let read = 0
       let ids: Uint8Array[] = []
-      socket.onClose = () => reject(new Error('closed before all envelopes had come'))
+      socket.onClose = () => reject(new Error('the socket closed before all envelopes had arrived'))
       socket.onMessage = (message) => {
         for (const frame of framesOf(message)) {
           if (frame[0] === MAIL_FRAME.envelope) {
@@ -146,7 +146,7 @@ class BareMailbox implements LoadedMailbox {
     })
   }
 
-  /** Always uses requests, because the bare mailbox does not push messages. */
+  /** Reads over HTTP, because the bare mailbox does not push messages. */
   async drain(count: number): Promise<void> {
     for (let taken = 0; taken < count; taken += BATCH) {
       const { headers, body } = await this.#http.request('GET', this.#path, { limit: String(BATCH) })

@@ -37,7 +37,7 @@ interface Costs {
   readonly take: number
 }
 
-/** Returns the server's CPU seconds for a million messages. */
+/** Returns the server's CPU seconds per million messages. */
 async function perMillion(
   server: { readonly pid: number },
   messages: number,

@@ -1,5 +1,5 @@
 // Measures the memory used by an idle socket. Members join rooms and stay silent until the objects hibernate, and the server's memory
-// growth is divided by the number of sockets. A server's memory grows only once, so each round starts fresh servers.
+// growth is divided by the number of sockets. A server reuses memory that it has already allocated, so each round starts fresh servers.
 
 import { type Benchmark, row, SIDES, type Side, sleep } from './benchmark.ts'
 import { residentKilobytes } from './process-cost.ts'
@@ -8,7 +8,7 @@ import { type Server, withServers } from './server.ts'
 
 const ROOMS = 20
 const ROOM_SIZE = 100
-/** workerd lets an object sleep after ten idle seconds. */
+/** Time to wait for hibernation. workerd hibernates an object after ten idle seconds. */
 const ASLEEP_MS = 13_000
 const ROUNDS_MAX = 3
 

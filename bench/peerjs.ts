@@ -1,6 +1,6 @@
-// How long a new visitor waits, compared with PeerJS. Two pages run in one Chromium, and one of them is already
-// there. PeerJS calls `connect()` after the `open` event of `new Peer()`, because earlier calls are lost. Its
-// PeerServer runs on this machine. Neither side has ICE servers.
+// Measures how long a new peer takes to reach another, compared with PeerJS. Two pages run in one Chromium, and one of them is already
+// connected. The PeerJS page calls `connect()` only after the `open` event of `new Peer()`, because earlier calls are lost. PeerServer runs
+// on this machine. Neither side has ICE servers.
 
 import { fork } from 'node:child_process'
 import { join } from 'node:path'
@@ -13,24 +13,24 @@ import { serve } from './server.ts'
 
 declare global {
   var Peer: typeof import('peerjs').Peer
-  /** In the host's page: when each message arrived, by the clock that both pages share. */
+  /** The absolute time at which each message arrived. It is set only in the host's page. */
   var receivedAtMs: Promise<readonly number[]>
 }
 
-/** Durations from the newcomer's first call, which is `connect()` for ours and `new Peer()` for PeerJS. */
+/** Durations measured from the guest's first call, which is `connect()` for Waypost and `new Peer()` for PeerJS. */
 interface Times {
-  /** From `join()` of a connected client until its first message arrives. PeerJS has no such step. */
+  /** Time from calling `join()` on a connected client until its first message arrives. PeerJS has no such step. */
   readonly joinedMs: number
-  /** Until the newcomer's first message arrives. */
+  /** Time until the guest's first message reaches the host. */
   readonly receivedMs: number
   /** Time until the first message arrives, for a returning visitor with a persistent identity. */
   readonly returningMs: number
-  /** Until messages can take a direct path. */
+  /** Time until a direct connection is open. */
   readonly openMs: number
 }
 
 const VISITORS_PER_ROUND = 3
-/** The round trip to the servers. There is no delay between the pages. */
+/** The simulated round-trip time to the servers. There is no delay between the pages. */
 const FAR_ROUND_TRIP_MS = 40
 const SCRIPT = join(root, 'node_modules', 'peerjs', 'dist', 'peerjs.min.js')
 
@@ -38,8 +38,8 @@ async function ours(host: Page, guest: Page, port: number, room: string): Promis
   const where = [`http://127.0.0.1:${port}`, room] as const
   await host.evaluate(async ([url, name]) => {
     const waypost = await sdk.connect(url)
-    // Sends a message in each room: from a client that has just connected, from one that connected earlier, and from one with a persistent
-    // identity.
+    // The host receives one message in each room: from a client that has just connected, from a client that connected earlier, and from a
+    // client with a persistent identity.
     const rooms = await Promise.all(
       [name, `${name} later`, `${name} returning`].map((each) => waypost.join(each)),
     )

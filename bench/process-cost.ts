@@ -10,7 +10,7 @@ const TICKS_PER_SECOND = 100
 export function cpuSeconds(pid: number): number {
   const path = `/proc/${pid}/stat`
   if (existsSync(path)) {
-    // The second field is the command in brackets, which may contain anything. The fields after it are fixed.
+    // The second field is the command name in parentheses, which may contain anything. The fields after it are fixed.
     const fields = readFileSync(path, 'utf8')
       .replace(/^.*\) /s, '')
       .split(' ')
@@ -22,8 +22,8 @@ export function cpuSeconds(pid: number): number {
 
 /**
  * Returns the CPU time, with microsecond precision where Linux provides it. Use this for work that is too short to measure in ticks, in a
- * process whose threads do not exit. When measuring another process, wait until it is idle, because Linux updates a thread's time only when
- * it stops running.
+ * process whose threads do not exit. When measuring another process, wait until it is idle, because Linux updates a thread's CPU time only
+ * when the thread stops running.
  */
 export function cpuMilliseconds(pid: number): number {
   if (pid === process.pid) {

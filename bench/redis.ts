@@ -1,4 +1,4 @@
-// Redis, as a comparison for mailboxes. It writes each message to disk before it answers. This needs an installed `redis-server`.
+// Runs Redis as a baseline for mailboxes, configured to write each message to disk before responding. `redis-server` must be installed.
 
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -48,7 +48,10 @@ export class Redis {
     return redis
   }
 
-  /** Prepares messages. Send at most one for each connection at a time, because each waits for its answer. */
+  /**
+   * Returns a function for each message that sends it to Redis. Each call occupies a connection, so limit concurrency to the number of
+   * connections.
+   */
   puts(envelopes: readonly Uint8Array[]): Put[] {
     const idle = [...this.#connections]
     return envelopes.map((envelope) => {
@@ -56,7 +59,8 @@ export class Redis {
       const command = Buffer.concat([head, envelope, Buffer.from('\r\n')])
       return async () => {
         const connection = idle.pop()
-        if (connection === undefined) throw new RangeError('more puts at a time than connections')
+        if (connection === undefined)
+          throw new RangeError('there are more concurrent puts than Redis connections')
         const answer = await sendCommand(connection, command)
         if (!answer.startsWith(':')) throw new Error(`Redis replied ${answer}`)
         idle.push(connection)
@@ -80,7 +84,7 @@ function connected(path: string): Promise<Socket> {
   })
 }
 
-/** Sends a command. Each answer is so short that it arrives in one piece. */
+/** Sends a command. Replies are short enough to arrive in a single chunk. */
 function sendCommand(socket: Socket, command: Uint8Array): Promise<string> {
   return new Promise((resolve) => {
     socket.once('data', (answer: Buffer) => resolve(answer.toString()))

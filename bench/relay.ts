@@ -1,5 +1,6 @@
-// Relay: 200 clients in rooms of 8 send frames of 1.2 KB to one other member. Low load shows the cost of a single
-// frame. Saturation shows how much the room saves by batching, and `batched-16` how much a client saves by it.
+// Measures relaying: 200 clients in rooms of 8 send frames of 1.2 KB, each addressed to one other member. Low load shows the cost of a
+// single frame. Saturation shows how much is saved when the room batches frames, and `batched-16` shows how much is saved when clients
+// batch them.
 
 import { messagesOf } from '../protocol/core/wire/batch.ts'
 import { PAYLOAD_AT } from '../protocol/core/wire/frame-registry.ts'
@@ -25,10 +26,10 @@ import type { Prepared } from './socket.ts'
 const ROOMS = 25
 const ROOM_SIZE = 8
 const FRAME_BYTES = 1_200
-/** The position of the sender's number in the payload, after the time of sending. */
+/** Offset of the sender's index in the payload. It follows the timestamp. */
 const SENDER_AT = 8
 const LOW_RATE_PER_SECOND = 2_000
-/** Frames that each member keeps in flight, comparable to a link's window or a burst of ICE candidates. */
+/** Number of frames that each member keeps in flight. This is comparable to a link's window or a burst of ICE candidates. */
 const IN_FLIGHT = 16
 const BATCH_FRAMES = 16
 /** Frames in flight for a member that batches: four messages of 16 frames each. */
@@ -90,7 +91,7 @@ class Traffic {
     for (const member of rooms.flat()) member.onFrame = (frame) => this.#onFrameReceived(frame)
   }
 
-  /** Sends frames at random moments, on average at this rate, from random members to others in their room. */
+  /** Sends frames at random intervals, averaging `ratePerSecond`. Each goes from a random member to another member of the same room. */
   async open(ratePerSecond: number, ms: number): Promise<void> {
     const end = performance.now() + ms
     let next = performance.now()
@@ -102,7 +103,7 @@ class Traffic {
     }
   }
 
-  /** Lets each member send its next message when one of its messages has arrived. */
+  /** Starts a closed loop, in which each member sends a new message whenever one of its earlier messages is delivered. */
   begin(framesInMessage: number, inFlight: number): void {
     const missing = new Array<number>(ROOMS * ROOM_SIZE).fill(framesInMessage)
     this.#running = true

@@ -1,5 +1,5 @@
-// Members of rooms on either server, with one interface to send and receive frames. In our room, they use the whole
-// protocol, and report the bytes that they have read. The bare room gets the same frames.
+// A common interface for room members that send and receive frames on either server. In our room, members follow the full protocol,
+// including reporting how many bytes they have read. The bare room gets the same frames.
 
 import { randomBytes } from 'node:crypto'
 import { READ_REPORT_BYTES } from '../protocol/core/room/server/limits.ts'
@@ -11,7 +11,7 @@ import type { Server } from './server.ts'
 import { openSocket, type Prepared, type Socket } from './socket.ts'
 
 export class Member {
-  /** Called for relayed and broadcast frames, but not for frames of the room itself. */
+  /** Called for relayed and broadcast frames, but not for the room's control frames. */
   onFrame: (frame: Uint8Array) => void = () => {}
   address = 0
   readonly #socket: Socket
@@ -33,7 +33,7 @@ export class Member {
     this.#socket.sendPrepared(message)
   }
 
-  /** Joins a bare room. The slot is the address there. */
+  /** Joins a bare room, where the slot serves as the member's address. */
   static async joinBare(server: Server, room: string, slot: number, greeted: boolean): Promise<Member> {
     const headers = { slot: String(slot), ...(greeted && { greet: 'yes' }) }
     const socket = await openSocket(server.port, `/v1/rooms/${room}`, headers)
@@ -56,7 +56,7 @@ export class Member {
     const socket = await openSocket(server.port, `/v1/rooms/${room}`, { 'Sec-WebSocket-Protocol': protocols })
     const member = new Member(socket)
     return new Promise((resolve, reject) => {
-      socket.onClose = () => reject(new Error('closed before the welcome'))
+      socket.onClose = () => reject(new Error('the socket closed before the welcome arrived'))
       socket.onMessage = (message) => {
         for (const frame of framesOf(message)) member.#onFrameReceived(frame, () => resolve(member))
       }

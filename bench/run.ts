@@ -60,7 +60,7 @@ for (const benchmark of wanted) {
   process.stderr.write(`${benchmark.name}: ${((performance.now() - startedAtMs) / 1_000).toFixed(0)} s\n`)
 }
 process.stdout.write(options.json ? `${JSON.stringify(rows)}\n` : table(rows))
-// Sockets of stopped servers must not keep this process alive.
+// Exit explicitly, because leftover sockets to the stopped servers could keep this process alive.
 process.exit(0)
 
 function table(rows: readonly Row[]): string {

@@ -22,7 +22,7 @@ export interface Server {
 
 interface Kind {
   readonly entry: string
-  /** The classes of its objects, by binding. */
+  /** The server's Durable Object classes, keyed by binding name. */
   readonly classes: Readonly<Record<string, string>>
   readonly settings: Readonly<Record<string, string>>
 }
@@ -35,8 +35,8 @@ const KINDS: Readonly<Record<Side, Kind>> = {
     classes: Object.fromEntries(
       [...toml.matchAll(/name = "(\w+)", class_name = "(\w+)"/g)].map((match) => match.slice(1)),
     ),
-    // All load comes from one process and far exceeds a real member's limits. The limits are therefore raised out of reach, but the checks
-    // still run.
+    // All load comes from one process and far exceeds a real member's limits. The limits are therefore set too high to be reached, but the
+    // code that checks them still runs.
     settings: {
       FEATURES: '*',
       NETWORKS: '*',

@@ -1,8 +1,8 @@
 // A study of plain Snowflake+ among 400 members, of which 80 are hostile. It shows why agreements do not use sampling.
 //
-// The edge offers the second value to 15% of the members. Hostile members answer with the first value to 40 targets,
-// and with the second value to everyone else. An edge that drops answers also hides every answer with the first value
-// from those other members.
+// Members choose between two values, and the edge offers the second value to 15% of them. Hostile members respond with the first value to
+// 40 targeted members, and with the second value to everyone else. In one variant, the edge also drops every response that carries the
+// first value to a member that is not targeted.
 //
 //   node bench/snowflake.ts [attacks] [seed]
 
@@ -13,7 +13,7 @@ const [SAMPLE, TO_PREFER, TO_SUCCEED, TO_ACCEPT] = [20, 11, 15, 8]
 /** The number of polls in 90 s, with four at a time and a timeout of 2 s. */
 const POLLS = 180
 
-/** Returns true if honest members accept both values. */
+/** Returns true if some honest members accept the first value while others accept the second. */
 function snowflakeAcceptsTwo(random: Random, dropsAnswers: boolean): boolean {
   const ids = Array.from({ length: MEMBERS }, (_, id) => id)
   const honest = ids.slice(HOSTILE).map((id, at) => ({

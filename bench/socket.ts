@@ -1,5 +1,5 @@
-// A small WebSocket client on a TCP socket. Node's own client costs as much as the server that it would measure. This
-// one supports only what benchmarks need: whole messages, and a server that never fragments.
+// A small WebSocket client on a TCP socket. Node's built-in client would use as much CPU as the server under test. This client supports
+// only what benchmarks need: whole messages, and a server that never fragments.
 
 import { randomBytes } from 'node:crypto'
 import { connect, type Socket as TcpSocket } from 'node:net'
@@ -37,12 +37,12 @@ export class Prepared {
 }
 
 export class Socket {
-  /** Set it when the socket is open. The bytes are a view of the received data, and valid only until the handler returns. */
+  /** Set this handler once the socket is open. The bytes are a view of the received data, and valid only until the handler returns. */
   onMessage: (message: Uint8Array) => void = () => {}
   /** Like `onMessage`, but for text messages. */
   onText: (message: Uint8Array) => void = () => {}
   onClose: () => void = () => {}
-  /** The reason in the server's close frame. Empty before that frame. */
+  /** The reason given in the server's close frame. It is empty until that frame arrives. */
   closeReason = ''
   readonly #tcp: TcpSocket
   readonly #mask = randomBytes(4)

@@ -1,4 +1,4 @@
-// The speed of a stream between two pages of one Chromium. Our streams are encrypted, ordered and acknowledged by the
+// Measures the throughput of a stream between two pages of one Chromium. Our streams are encrypted, ordered and acknowledged by the
 // SDK. They are compared with what the platform provides: a data channel, or sockets to the bare object.
 
 import type { Page } from 'playwright-core'
@@ -12,7 +12,7 @@ const BYTES: Readonly<Record<Path, number>> = { direct: 60_000_000, relay: 40_00
 const QUICK_ROUND_MS = 1_000
 
 declare global {
-  /** In the receiving page: milliseconds from the first byte to the last, on its own clock. */
+  /** Resolves to the time between receiving the first and the last byte, in milliseconds. It is set only in the receiving page. */
   var arrived: Promise<number>
 }
 
@@ -49,7 +49,10 @@ async function ours(from: Page, to: Page, { port }: Server, path: Path, room: st
   return to.evaluate(() => arrived)
 }
 
-/** Runs in both pages. They signal through the bare object. Then a data channel or the sockets carry the bytes. */
+/**
+ * Runs in both pages. The pages exchange signaling messages through the bare object, and then transfer the data over a data channel or over
+ * their WebSockets.
+ */
 async function bareInPage([url, sends, path, bytes]: readonly [
   string,
   boolean,
@@ -170,7 +173,7 @@ async function encrypted(from: Page, to: Page, { port }: Server, _path: Path, ro
   return to.evaluate(() => arrived)
 }
 
-/** Compares `flow`, which uses the server of `host`, with the bare platform. */
+/** Compares the transfer function `flow` with the baseline. `host` selects the server that `flow` uses. */
 function stream(name: string, path: Path, flow: typeof ours, host: Side, goal: number | null): Benchmark {
   return {
     name,

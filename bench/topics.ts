@@ -20,7 +20,7 @@ const MESSAGES_PER_ROUND = 10
 /** Wait before measuring, because Linux updates a thread's CPU time only when it stops running. */
 const SETTLE_MS = 200
 const BODY_BYTES = 100
-/** With its header and signature. Other frames are smaller. */
+/** Size of a message frame, including its header and signature. All other frames are smaller. */
 const FRAME_BYTES = BODY_BYTES + 80
 
 async function subscribe({ side, port }: Server, slot: number): Promise<Socket> {
@@ -37,7 +37,7 @@ async function subscribe({ side, port }: Server, slot: number): Promise<Socket> 
   const socket = await openSocket(port, '/v1/topics/news', {
     'Sec-WebSocket-Protocol': (await offerOf(join)).join(', '),
   })
-  // The relay removes silent sockets, also while the others are still joining.
+  // Send keep-alive pings, because the relay would otherwise close this idle socket while the other subscribers are still joining.
   setInterval(() => socket.sendText(KEEP_ALIVE_PING), TOPIC_PING_MS).unref()
   return socket
 }
@@ -55,7 +55,7 @@ async function makePublisherKey(): Promise<SigningSession> {
   )
 }
 
-/** Returns a function that sends one message after another, and resolves to the server's CPU µs for a delivery. */
+/** Returns a function that sends one message after another, and resolves to the server's CPU time per delivery, in microseconds. */
 async function audience(server: Server, size: number): Promise<() => Promise<number>> {
   const sockets = await mapConcurrently([...Array(size).keys()], 20, (slot) => subscribe(server, slot))
   const [publisher, ...others] = sockets as [Socket, ...Socket[]]

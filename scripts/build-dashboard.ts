@@ -21,7 +21,7 @@ export const DASHBOARD_HEADERS: Readonly<Record<string, string>> = {
   'Permissions-Policy': 'camera=(), microphone=(), geolocation=()',
 }
 
-/** The dashboard loads the client as other pages do. */
+/** Makes the dashboard import the client from `waypost.js`, like any other page, instead of bundling it. */
 const client: Plugin = {
   name: 'client',
   setup: ({ onResolve }) =>
@@ -51,7 +51,7 @@ export async function dashboardFiles(
   ])
 }
 
-/** Returns the dashboard as `edgeWith` in workers/mounted-edge.ts takes it. */
+/** Returns the dashboard's files and headers in the format that `edgeWith` (workers/mounted-edge.ts) expects. */
 export async function packedDashboard(plugins?: readonly ClientPlugin[]) {
   const files = [...(await dashboardFiles(plugins))].map(([name, content]) => [
     name,

@@ -1,8 +1,9 @@
-// Builds `waypost/edge` into dist/edge: the Worker, its Durable Object classes, the dashboard's files, and what a deployment of
-// them needs to say in wrangler.json.
+// Builds `waypost/edge` into dist/edge: the Worker, its Durable Object classes, the dashboard's files, and the wrangler.json configuration
+// that is needed to deploy them.
 //
-// The repository's lists of features and classes name everything. An application must get only the default features, and one further
-// entry point for each optional feature. So the build divides those lists by the folder that each line exports from.
+// The repository's export lists include every feature and class. An application should get only the default features from the main entry
+// point, and each optional feature from a separate entry point. The build therefore splits those lists by the folder that each line exports
+// from.
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
@@ -59,9 +60,9 @@ ${edgeSource(`part:default:${WORKER_FEATURES}`)}
 export { edge }`,
   objects: objectsSource('default'),
   ...Object.fromEntries(OPTIONAL.map((name) => [`feature-${name}`, featureSource(name)])),
-  /** For the command line, which checks settings before a deploy. */
+  /** The CLI uses this entry to check settings before a deploy. */
   settings: `export { enabledFeatures, invalidSettings } from './scripts/wrangler-vars.ts'`,
-  /** A whole edge, for the command line. It contains every feature, and serves those that the setting FEATURES lists. */
+  /** A complete edge for the CLI. It contains every feature, but enables only those listed in the FEATURES setting. */
   worker: `export * from './${CLASSES}'\n${edgeSource(`./${WORKER_FEATURES}`)}\nexport default edge()`,
 }
 
@@ -101,7 +102,7 @@ export async function buildEdge(): Promise<void> {
   const optional = Object.fromEntries(OPTIONAL.map((name) => [name, classesOf(name)]))
   const whole = { ...platform, durable_objects, exports, vars }
   addJson('all-features.json', { ...whole, optional })
-  // An application's own Worker has no use for the setting FEATURES.
+  // An application's own Worker selects features through its exports, so it does not need the FEATURES setting.
   const { FEATURES: _, ...ownVars } = vars
   addJson('wrangler.json', { ...withoutClasses(whole, Object.values(optional).flat()), vars: ownVars })
   add('index.d.ts', declarations(classesOf('default')))

@@ -1,4 +1,4 @@
-// Bundles the client: for the npm package, for pages without a bundler, and to measure it.
+// Bundles the client for the npm package, for pages without a bundler, and for size measurements.
 
 import { join } from 'node:path'
 import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
@@ -7,42 +7,46 @@ import { root } from './paths.ts'
 const CORE = join(root, 'client', 'index.ts')
 
 /**
- * Chromium compiles a function when it is first called, on the page's own thread. If the file begins with this line, it compiles all of
- * them while the file loads, on another thread (version 136, 2025). That saves up to half of the time to a first message.
+ * Chromium compiles a function when it is first called, on the page's main thread. If a file begins with this line, Chromium 136 and later
+ * instead compiles all of its functions on a background thread while the file loads. That reduces the time to the first message by up to
+ * half.
  */
 const COMPILE_AHEAD = '//# allFunctionsCalledOnLoad'
 
-/** An application may import these without `connect`. They are a file of their own, because a bundler drops whole files best. */
+/**
+ * An application may import these modules without `connect`. They get a separate chunk, because bundlers are best at removing unused code
+ * when it fills a whole file.
+ */
 const WITHOUT_CONNECT = /[\\/](errors|version)\.ts$/
-/** Cryptography in JavaScript, for browsers that lack an algorithm. */
+/** JavaScript implementations of the cryptographic algorithms, for browsers that lack native support. */
 const CRYPTOGRAPHY = /\/crypto\/(noble|hybrid-kem|suite-selector)\.ts$/
-/** A server imports these with `waypost/token`, and needs no client. */
+/** Servers import this module through `waypost/token`, and should not have to load the client with it. */
 const TOKEN_RULES = /\/access\/access\.ts$/
-/** Small parts that some pages need early. In one of the large files below, they would make a page load that file. */
+/** Small modules that some pages need early. They get a separate chunk, so that those pages do not have to load a large one. */
 const SMALL = /\/tokens\.ts$/
 /**
- * Code that most pages need soon after their first message, such as direct connections. It is one file. Many small files would need more
- * requests, and the first file would have to name them all.
+ * Code that most pages need soon after their first message, such as direct connections. It is bundled into one chunk, because many small
+ * chunks would need more requests, and the entry file would have to list them all.
  */
 const LATER =
   /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|tunnel-socket|tunnel\/events))/
 
 export interface ClientBundleOptions {
-  /** Sources by the names of their files. */
+  /** The source path of each entry point, keyed by its output name. */
   readonly entries: Readonly<Record<string, string>>
-  /** The name pattern of files that load later. */
+  /** The file name pattern for lazily loaded chunks. */
   readonly chunkNames: string
   /**
-   * `page`: minified, with all packages in it. The first file exports what later ones need, so it has no other file before it.
-   * `package`: for bundlers. Packages are imported by name.
+   * A `page` bundle is minified and includes all dependencies. Its entry file exports what later chunks need, so no shared chunk has to
+   * load first. A `package` bundle is meant for other bundlers, and imports its dependencies by name.
    */
   readonly use: 'page' | 'package'
   readonly plugins?: readonly Plugin[]
 }
 
 /**
- * All that `client/index.ts` imports is one file, so that a page loads it with one request. Bundlers would make many small files of what
- * that file and later ones share.
+ * Puts everything that `client/index.ts` imports statically into one file, so that a page loads it with one request. By default, bundlers
+ * would split the code that it shares with lazily loaded chunks into many small files.
  */
 export async function bundleClient({
   entries,
@@ -96,7 +100,7 @@ export async function bundleClient({
   return output.filter((file) => file.type === 'chunk')
 }
 
-/** Returns the client as an edge serves it. Pages import `waypost.js`, which loads the others. */
+/** Returns the client as an edge serves it. Pages import `waypost.js`, which loads the other chunks. */
 export function bundlePageClient(plugins: readonly Plugin[] = []): Promise<readonly OutputChunk[]> {
   return bundleClient({
     entries: { waypost: 'client/index.ts' },

@@ -1,6 +1,7 @@
 // `npm run cost` measures real clients in the production-like mode, and records the results in docs/cost.md.
-// `npm run cost -- direct mail` measures only those scenarios, and prints what each class and method cost.
-// `--minutes 5` shortens the visits. With `--real-time`, no clock is moved during a visit, which checks the simulation.
+// `npm run cost -- direct mail` measures only those scenarios, and prints the cost of each class and method.
+// `--minutes 5` shortens each simulated user session. `--real-time` runs the sessions without advancing any clock, to check that the
+// simulation is accurate.
 
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -15,7 +16,7 @@ import { root } from './paths.ts'
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
-  // Five visits of 24 minutes make the two hours of a user's day.
+  // A user is assumed to be active for two hours a day, in five sessions of 24 minutes.
   options: { minutes: { type: 'string', default: '24' }, 'real-time': { type: 'boolean' } },
 })
 const names = positionals.length > 0 ? positionals : Object.keys(SCENARIOS)
@@ -50,7 +51,7 @@ const waiting = names.entries()
 const work = async () => {
   for (const [at, name] of waiting) results[at] = await measure(name)
 }
-// A scenario spends about half of its time waiting.
+// Run two scenarios per core, because each spends about half of its time waiting.
 await Promise.all(Array.from({ length: 2 * availableParallelism() }, work))
 print(`\n${tables(results)}`)
 

@@ -1,5 +1,6 @@
-// `npm run deploy`: deploys this repository's edge as `npx waypost deploy` deploys an application's, with the settings of wrangler.toml.
-// That file names every class, for `npm start` and the tests. The deployed Worker contains only the features that FEATURES lists.
+// `npm run deploy`: deploys this repository's edge by running `waypost deploy` with the settings in wrangler.toml. That file lists every
+// Durable Object class, because `npm start` and the tests need them all. The deployed Worker contains only the features that FEATURES
+// lists.
 
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'

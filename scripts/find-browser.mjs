@@ -42,7 +42,7 @@ function isExecutable(path) {
   }
 }
 
-/** @returns {Promise<string | undefined>} where Playwright's own browser is or would be */
+/** @returns {Promise<string | undefined>} the path of Playwright's browser, whether or not it is installed */
 async function playwrightBrowser() {
   try {
     const { chromium } = await import('playwright-core')
@@ -53,8 +53,8 @@ async function playwrightBrowser() {
 }
 
 /**
- * Returns the path of a Chromium that can be started, or undefined. WAYPOST_CHROMIUM comes first. If it names a program that does not
- * run, this throws and does not look for another one.
+ * Returns the path of a Chromium that can be started, or undefined. WAYPOST_CHROMIUM takes precedence. If it points to a file that is not
+ * executable, this throws instead of looking for another browser.
  * @returns {Promise<string | undefined>}
  */
 export async function findBrowser() {
@@ -69,9 +69,10 @@ export async function findBrowser() {
 }
 
 /**
- * Installs a Chromium: Debian's own when we may (it brings its libraries along), else Playwright's.
+ * Installs Chromium. Debian's package is preferred when running as root, because it installs the required libraries. Playwright's build is
+ * the fallback.
  * @param {(line: string) => void} say
- * @returns {Promise<string | undefined>} what is wrong, or undefined when a browser is there now
+ * @returns {Promise<string | undefined>} a description of the problem, or undefined if a browser is now installed
  */
 export async function installBrowser(say) {
   const debian = process.platform === 'linux' && process.getuid?.() === 0 && existsSync('/usr/bin/apt-get')

@@ -8,8 +8,8 @@ import { basename, dirname, relative } from 'node:path'
 const ROOT = 'durable-objects'
 
 /**
- * Unless its key is one integer, a table with row numbers needs an index for its key, and Cloudflare bills that as a second written row.
- * drizzle-kit cannot write WITHOUT ROWID, so it is added here.
+ * A rowid table needs a separate index for its primary key, unless the key is a single integer. Cloudflare bills each write to that index
+ * as an additional row. drizzle-kit cannot write WITHOUT ROWID, so it is added here.
  */
 function withoutRowIds(sql: string): string {
   return sql.replace(/^CREATE TABLE .*\n(?:\t.*\n)+\)/gm, (table) =>

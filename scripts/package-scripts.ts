@@ -1,4 +1,4 @@
-// Writes the scripts of the npm package: the client, its features and the command.
+// Writes the JavaScript files of the npm package: the client, its features and the CLI.
 
 import { globSync, mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -7,14 +7,17 @@ import manifest from '../package.json' with { type: 'json' }
 import { bundleClient } from './client-bundle.ts'
 import { root } from './paths.ts'
 
-/** The sources of package.json's `exports` and `bin`, and the commands of features, by the names of their built files. `buildEdge` makes dist/edge. */
+/**
+ * Pairs of output name and source file for package.json's `exports` and `bin`, and for each feature's CLI commands. dist/edge is excluded,
+ * because `buildEdge` builds it.
+ */
 const ENTRIES = [...Object.values(manifest.exports), ...Object.values(manifest.bin)]
   .map((target) => (typeof target === 'string' ? target : target.default))
   .flatMap((path) => /dist\/(?!edge\/)(.+)\.js$/.exec(path)?.[1] ?? [])
   .concat(globSync('cli/*/**/index.ts', { cwd: root }).map((path) => path.slice(0, -3).replaceAll('\\', '/')))
   .map((name) => [name, `${name}.ts`] as const)
 
-/** Code for a Web Worker shares no file with the client. The client imports code on demand, and Vite cannot bundle a worker that does. */
+/** Web Workers are bundled separately, because the client's chunks use dynamic imports, which Vite cannot bundle into a worker. */
 const isWebWorker = (name: string) => name.endsWith('/worker')
 
 export async function writePackageScripts(folder: string): Promise<void> {

@@ -11,7 +11,7 @@ import { findBrowser, installBrowser } from './find-browser.mjs'
 const root = join(dirname(fileURLToPath(import.meta.url)), '..')
 const windows = process.platform === 'win32'
 
-// Node 22.18 is the first release that runs TypeScript files without a flag; wrangler itself wants 22.0.
+// Node 22.18 is the first release that runs TypeScript files without a flag; wrangler itself requires 22.0.
 const NODE_MIN = [22, 18]
 
 /** @param {string} line */
@@ -48,7 +48,7 @@ function npm(args) {
 
 /**
  * @param {string} path
- * @returns {Record<string, LockEntry> | undefined} the packages a lockfile names, by their folder
+ * @returns {Record<string, LockEntry> | undefined} the packages listed in a lockfile, keyed by folder
  */
 function packagesIn(path) {
   try {
@@ -61,7 +61,7 @@ function packagesIn(path) {
 /** @typedef {{ version?: string, optional?: boolean, os?: string[], cpu?: string[], libc?: string[] }} LockEntry */
 
 /**
- * An optional package is one platform's binary, and is missing by design on all the others.
+ * Each optional package contains the binary for one platform, so it is expected to be missing on other platforms.
  * @param {LockEntry} entry
  */
 function isForThisMachine(entry) {
@@ -114,7 +114,7 @@ function ensureNode() {
   const works = () => existsSync(ours) && isEnough(nodeVersion(binary))
   if (works()) return
   if (isEnough(nodeVersion('node'))) {
-    // A broken link would still come first in PATH.
+    // Remove the broken symlink, which would otherwise take precedence in PATH.
     if (existsSync(ours)) rmSync(ours, { force: true })
     return
   }

@@ -11,7 +11,7 @@ import { root } from './paths.ts'
 const PORT_DEFAULT = 8787
 const PORTS_TRIED_MAX = 20
 
-// A cold start with the dashboard built takes about 5 s on two busy cores.
+// A cold start, including the dashboard build, takes about 5 s on two busy cores.
 const START_MS_MAX = 90_000
 
 // workerd closes its sockets and databases in well under a second, so any process still running after this time is stuck.

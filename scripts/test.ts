@@ -36,11 +36,11 @@ function git(...args: string[]): readonly string[] {
   return spawnSync('git', args, { cwd: root, encoding: 'utf8' }).stdout.split('\n').filter(Boolean)
 }
 
-/** Tests of machines, and the edge and client tests of the features that changed. */
+/** Returns the state machine tests, plus the edge and client tests of the features that changed. */
 function quickTests(): readonly string[] {
   const [base = 'HEAD'] = git('merge-base', 'HEAD', 'main')
   const changed = [...git('diff', '--name-only', base), ...git('ls-files', '--others', '--exclude-standard')]
-  // client/mail/outbox.ts belongs to the feature mail, and client/index.ts to the core.
+  // The second segment of a path names the feature, as in client/mail/outbox.ts. Shorter paths, such as client/index.ts, are ignored.
   const code = changed.map((path) => path.split('/')).filter(([, , file]) => file !== undefined)
   const features = new Set(code.map(([, feature]) => feature))
   return globSync('test/**/*.test.ts', { cwd: root }).filter((path) => {
@@ -52,14 +52,14 @@ function quickTests(): readonly string[] {
 
 function runTests(): boolean {
   const files = isQuick ? quickTests() : []
-  // Slow tests start many pages and processes. With more workers than cores, they miss their timeouts.
+  // Slow tests start many pages and processes. With more workers than cores, they time out.
   const all = [`--maxWorkers=${Math.min(5, availableParallelism())}`]
   const selection = process.argv.includes('--all') ? all : ['--tagsFilter=!slow']
   const reporters = ['--reporter=dot', '--reporter=json', `--outputFile.json=${report}`]
   return run('vitest', ['run', ...files, ...selection, ...reporters])
 }
 
-// Biome would otherwise colour what goes into a log file.
+// Without this flag, Biome would write colour codes to log files.
 const colors = process.stdout.isTTY ? '--colors=force' : '--colors=off'
 const steps: Record<string, () => boolean> = {
   lint: () => run('biome', ['ci', colors]),

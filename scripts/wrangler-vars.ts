@@ -1,4 +1,4 @@
-// Checks [vars] of a configuration file: valid settings, and no secrets.
+// Checks that the [vars] section of a configuration file contains only valid settings and no secrets.
 
 import { problemsIn, type SettingTable } from '../protocol/core/edge/settings/setting-types.ts'
 import { withCore } from '../workers/core/index.ts'
@@ -8,7 +8,7 @@ import * as features from '../workers/features.ts'
 
 export const SETTINGS: SettingTable = Object.assign({}, ...withCore(features).map(({ settings }) => settings))
 
-/** Returns a sentence for each problem. */
+/** Returns an error message for each problem. */
 export function problemsInVars(vars: Readonly<Record<string, unknown>>): readonly string[] {
   const names = Object.keys(vars)
   const secrets = names.filter((name) => SETTINGS[name]?.isSecret)

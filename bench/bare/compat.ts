@@ -1,5 +1,5 @@
 // Baseline versions of the compatibility servers. Each does only what is needed to deliver an honest client's message, with no checks or
-// limits. Their state is in memory, so a timer stops them from hibernating.
+// limits. They keep their state in memory, so each runs a timer that prevents hibernation.
 
 import { DurableObject } from 'cloudflare:workers'
 
@@ -35,7 +35,7 @@ class BareSockets extends DurableObject<Objects> {
   }
 }
 
-/** Runs either as sixteen objects, like our server, or as a single object for all ids. */
+/** A minimal PeerJS server. It is sharded over sixteen Durable Objects like ours, or runs as a single object for all peer ids. */
 export class BarePeerjs extends BareSockets {
   readonly stubs = new Map<string, DurableObjectStub<BareSockets>>()
 

@@ -1,5 +1,5 @@
 // The bare counterpart of a mailbox: a Durable Object that stores each message in a row, and returns the messages in
-// order. An HTTP request is one insert. There are no owners, proofs, priorities, limits or
+// order. Storing a message takes one HTTP request and one insert. There are no owners, proofs, priorities, limits or
 // expiry.
 
 import { DurableObject } from 'cloudflare:workers'
@@ -28,7 +28,7 @@ export class BareMailbox extends DurableObject {
     this.ctx.storage.sql.exec('INSERT INTO messages (envelope) VALUES (?)', envelope)
   }
 
-  /** Returns the oldest messages in one body, and the sequence number of the last one in the header `last`. */
+  /** Returns the oldest messages in one response body. The `last` header holds the sequence number of the last message. */
   read(limit: number): Response {
     const query = 'SELECT seq, envelope FROM messages ORDER BY seq LIMIT ?'
     const messages = this.ctx.storage.sql.exec<{ seq: number; envelope: ArrayBuffer }>(query, limit).toArray()

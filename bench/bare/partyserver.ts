@@ -1,4 +1,4 @@
-// A partyserver application without Waypost. Its class does the same as the one that the benchmark puts behind the edge.
+// A partyserver application without Waypost. Its `Chat` class behaves like the partyserver class that the benchmark runs on our edge.
 
 import { type Connection, routePartykitRequest, Server, type WSMessage } from 'partyserver'
 

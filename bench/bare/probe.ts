@@ -28,7 +28,7 @@ export default {
   },
 }
 
-/** Decodes pairs of a key and a value record. All records have the same length. */
+/** Decodes a sequence of keys, each followed by its value record. All records have the same length. */
 function putsOf(all: ArrayBuffer, bytes: number): ShardRequest[] {
   const puts: ShardRequest[] = []
   for (let at = 0; at < all.byteLength; at += KEY_BYTES + bytes) {

@@ -1,7 +1,7 @@
-// The bare counterpart of a room: a Durable Object that relays frames with as little JavaScript as possible. It
-// hibernates, reads the receiver's slot from where our frames have it, and sends. It has no members, limits,
-// refusals, presence or roster. If a benchmark asks for it, each join causes as many bytes as in our room. After
-// hibernation, it finds sockets by the slots in their attachments.
+// The bare counterpart of a room: a Durable Object that relays frames with as little JavaScript as possible. It reads the receiver's slot
+// from the same offset as in our frames, and forwards the frame to that socket. It has no members, limits, refusals, presence or roster.
+// With the `greet` header, a join makes it send as many bytes as our room would. After hibernation, it restores each socket's slot from the
+// socket's attachment.
 
 import { DurableObject } from 'cloudflare:workers'
 
@@ -19,7 +19,7 @@ export class BareRoom extends DurableObject {
 
   override fetch(request: Request): Response {
     const { 0: client, 1: server } = new WebSocketPair()
-    // A browser cannot set headers.
+    // Browsers cannot set WebSocket headers, so they pass the slot in the query string.
     const slot = Number(request.headers.get('slot') ?? new URL(request.url).searchParams.get('slot'))
     this.ctx.acceptWebSocket(server)
     server.serializeAttachment(slot)

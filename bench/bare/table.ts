@@ -37,7 +37,7 @@ export class BareTable extends DurableObject {
     return new Response(row?.value ?? null, { status: row === undefined ? 404 : 200 })
   }
 
-  /** Stores all pairs of a key and a value in one transaction. */
+  /** Stores all key-value pairs in one transaction. */
   putAll(all: ArrayBuffer, valueBytes: number): Response {
     this.ctx.storage.transactionSync(() => {
       for (let at = 0; at < all.byteLength; at += KEY_BYTES + valueBytes)

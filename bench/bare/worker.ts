@@ -1,4 +1,4 @@
-// The bare Worker. It passes each request to the object that the path names.
+// The baseline Worker, which forwards each request to the Durable Object for the request's path.
 
 export { BareMailbox } from './mailbox.ts'
 export { BareRoom } from './room.ts'

@@ -1,4 +1,4 @@
-// A page that shows a shared text. Its address names the library, the server's port and the document.
+// A page that shows a shared text. Its query string specifies the library, the server's port and the document.
 
 import * as Y from 'yjs'
 
@@ -50,7 +50,7 @@ const LIBRARIES: Record<string, () => Promise<Opened>> = {
   },
 }
 
-/** The clock that all pages share. */
+/** Returns an absolute timestamp that can be compared between pages. */
 const now = () => performance.timeOrigin + performance.now()
 const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 
@@ -65,7 +65,7 @@ async function open(): Promise<void> {
   const text = opened.doc.getText()
   const show = () => {
     if (!shownAtMs.has(text.length)) shownAtMs.set(text.length, now())
-    // Like an editor, the page draws only one screen of text.
+    // Like an editor, the page draws only one screenful of text.
     screen.textContent = text.toString().slice(0, 200)
     onShown()
   }
@@ -82,7 +82,7 @@ const actions = {
       Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0)),
     ),
 
-  /** Types at the end, with random pauses of this mean. Returns the new length and the time of each keystroke. */
+  /** Appends characters, with random pauses that average `pauseMs`. Returns the text's length and the time for each keystroke. */
   async type(keystrokes: number, pauseMs: number): Promise<(readonly [number, number])[]> {
     const text = opened.doc.getText()
     const typed: (readonly [number, number])[] = []

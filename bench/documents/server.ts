@@ -1,5 +1,5 @@
 // Runs y-websocket's own server or Hocuspocus in a process of its own. Both keep documents only in
-// memory. The process sends its port to its parent, and ends with it.
+// memory. The process sends its port to its parent, and exits when the parent does.
 
 import { freePort } from '../../test/support/local-edge.ts'
 

@@ -1,4 +1,4 @@
-// The gzipped size of `openDocument`, without Yjs, the core, and the code that loads later.
+// Measures the gzipped size of `openDocument`, excluding Yjs, the client core and lazily loaded code.
 
 import { gzipSync } from 'node:zlib'
 import { rolldown } from 'rolldown'

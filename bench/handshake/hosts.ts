@@ -1,4 +1,5 @@
-// Runs stages in this Node process, or in a page of Chromium. Both are measured by the CPU time of the whole process.
+// Runs the stages of the handshake benchmark in this Node process or in a Chromium page. In both cases, the CPU time of the whole process
+// is measured.
 
 import { TestBrowser } from '../../test/support/browser.ts'
 import { pageScript } from '../../test/support/page-script.ts'

@@ -1,5 +1,5 @@
-// The cryptography of two peers: handshakes, then records. It is split into stages, so that each side can be timed
-// alone. A stage runs for a whole batch. Runs in Node and in a page.
+// Performs the cryptography of two peers: first handshakes, then record encryption. The work is split into stages, so that each peer can be
+// timed separately. Each stage processes a whole batch. This file runs both in Node and in a browser page.
 
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
@@ -109,11 +109,11 @@ export class Work {
   }
 }
 
-/** Returns the answer of a successful operation. Throws otherwise, so that a failure is never timed. */
+/** Returns the result of a successful operation. Throws otherwise, so that a failure is never timed. */
 function done<Answer extends { readonly kind: string }, Kind extends Answer['kind']>(
   answer: Answer,
   kind: Kind,
 ): Extract<Answer, { readonly kind: Kind }> {
-  if (answer.kind !== kind) throw new Error(`not ${kind} but ${answer.kind}`)
+  if (answer.kind !== kind) throw new Error(`expected the result ${kind}, but got ${answer.kind}`)
   return answer as Extract<Answer, { readonly kind: Kind }>
 }

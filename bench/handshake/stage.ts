@@ -1,4 +1,4 @@
-// Runs one stage at a time, in Node or in a page.
+// Times individual stages of the handshake benchmark, in Node or in a browser page.
 
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { BACKENDS, suiteOf } from '../../test/core/crypto/suites.ts'
@@ -14,7 +14,7 @@ export type Timed = Stage | `bare ${Operation}`
 const works = new Map<SuiteName, Work>()
 const bare = new Map<Operation, readonly Call[]>()
 
-/** Runs all stages, so that nothing is compiled while it is timed. Returns the backend of each primitive. */
+/** Runs all stages as a warm-up, so that JIT compilation is not included in the timings. Returns the backend of each primitive. */
 export async function prepare(name: SuiteName): Promise<Suite['status']> {
   const suite = await suiteOf(name)
   const work = await Work.begin({ initiator: suite, responder: suite })

@@ -14,7 +14,7 @@ export interface CrowdSetup {
   readonly stale: number
 }
 
-/** Number of relays that a client pings before it chooses, from the start of the list. */
+/** Number of relays at the top of the list that a client pings before choosing one. */
 export const PINGED = 6
 /**
  * The bootstrap response lists a relay last if its load exceeds its fair share by this factor. The factor is below our target, because
@@ -46,7 +46,7 @@ export interface CrowdOutcome {
   readonly maxOverMean: number
   readonly p50Ms: number
   readonly p90Ms: number
-  /** The p90, over all clients, of the round-trip time to the chosen relay divided by that to the nearest relay. */
+  /** The p90 of each client's latency ratio: its round-trip time to the chosen relay, divided by that to the nearest relay. */
   readonly p90OfRatios: number
 }
 
@@ -60,7 +60,7 @@ export class Crowd {
   readonly #setup: CrowdSetup
   readonly #regionOf: (client: number) => Region
   readonly #relays: readonly { readonly region: Region; readonly weight: number }[]
-  /** Round trips, with a row for each client. */
+  /** A matrix of round-trip times, with a row for each client and a column for each relay. */
   readonly #ms: Float32Array
 
   constructor(setup: CrowdSetup) {
@@ -145,8 +145,8 @@ export class Crowd {
   }
 
   /**
-   * Computes a price for each relay, so that no relay exceeds its bound if clients choose the
-   * cheapest. The result is nearly optimal.
+   * Computes a price for each relay, so that no relay exceeds the load bound when each client minimizes round-trip time plus price. The
+   * result is nearly optimal.
    */
   #prices(bound: number): readonly number[] {
     const { clients } = this.#setup
@@ -183,7 +183,7 @@ function strategyOf(method: Method, random: () => number): Strategy | undefined 
   return method in STRATEGIES ? STRATEGIES[method as keyof typeof STRATEGIES](random) : undefined
 }
 
-/** The relays as a bootstrap reports them: their loads, and whether they are overloaded. */
+/** Returns the relays as a bootstrap response describes them, including each relay's load and whether it is overloaded. */
 function reported(now: readonly Relay[], clients: number): readonly Relay[] {
   const shares = sharesOf(now, clients).map((share) => Math.max(1, share))
   return now.map((relay, i) => ({

@@ -1,5 +1,5 @@
-// Load balancing strategies, for comparison in the simulation. The product uses only the score and rendezvous hashing. Edges of one
-// application share nothing, so a request cannot go to just any edge.
+// Load balancing strategies, for comparison in the simulation. The product uses only the score and rendezvous hashing. An application's
+// edges share no state, so requests cannot be distributed freely among them.
 
 import type { Random } from '../../protocol/core/base/machine-interface.ts'
 import { hash } from '../../protocol/core/base/rendezvous-hash.ts'
@@ -35,7 +35,7 @@ export const STRATEGIES = {
     (targets, { region }) => {
       const maxLoad = Math.max(...targets.map(({ inFlight, weight }) => inFlight / weight))
       const milesTo = (target: Target) => (region === undefined ? 0 : milesBetween(region, target.region))
-      // The load decides only between targets in the same region.
+      // The load only breaks ties between targets in the same region.
       return indexOfMin(
         targets,
         (target) => milesTo(target) + (100 * target.inFlight) / target.weight / (maxLoad + 1),

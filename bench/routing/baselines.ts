@@ -5,7 +5,7 @@ import type { Random } from '../../test/sim/random.ts'
 import { minBy } from './internet.ts'
 
 export interface Route {
-  /** Routes with the same key share what was learned. */
+  /** Routes with the same key share their measurements. */
   readonly key: string
   /** The round-trip time as estimated from the regions alone. */
   readonly expectedMs: number

@@ -1,4 +1,5 @@
-// Hosts for simulations of routing. Nine of them stand for the regions of an edge, and 24 are the centres of areas.
+// A model of the Internet for routing simulations. Hosts are grouped into 24 areas around central hosts, and the first nine of those
+// centres also represent the regions of an edge.
 
 import type { Latency } from '../../test/sim/latency.ts'
 
@@ -56,7 +57,7 @@ export class Internet {
   }
 }
 
-/** Calls `costOf` once for each item. */
+/** Returns the item with the lowest cost, calling `costOf` only once per item. */
 export function minBy<Item>(items: readonly Item[], costOf: (item: Item) => number): Item {
   const costs = items.map(costOf)
   return items[costs.indexOf(Math.min(...costs))] as Item

@@ -13,19 +13,22 @@ import { type Host, Internet, REGIONS } from './internet.ts'
 
 /** Number of phases in a run. Different routes are slow in each phase. */
 const PHASES = 4
-/** Assumed fractions of the peer pairs that need TURN, and of the direct and relayed routes between areas that are slow in a phase. */
+/**
+ * The model's assumptions: the fraction of peer pairs that need TURN, and the fractions of direct and relayed routes that are slow in each
+ * phase.
+ */
 const NEEDS_TURN = 0.2
 const SLOW_DIRECT = 0.15
 const SLOW_RELAYED = 0.02
 /** Extra round-trip time of the one TURN server that is slow in each phase. */
 const SLOW_SERVER_MS = 150
-/** Pairs of areas between which links are made. With few of them, the learners have enough data. */
+/** Number of area pairs between which links are created. It is small, so that the learning strategies get enough data for each pair. */
 const AREA_PAIRS = 60
 
 const OURS = 'Waypost'
 const WEBRTC = 'always WebRTC'
 
-/** Round trips of all links, by strategy. */
+/** Collects the round-trip times of all links, grouped by strategy. */
 class Results {
   readonly #ms = new Map<string, number[]>()
   /** Number of links that had a direct path but chose a path that is more than 2% slower. */
@@ -77,7 +80,7 @@ function choosePath(routes: Record<PathName, Route>, webrtcCents: number, random
   return routes[choice.path]
 }
 
-/** The oracle and the baselines may also take TURN where a direct path exists. ICE does not let a link do that. */
+/** The oracle and the baselines may choose TURN even if a direct path exists, although ICE does not allow real links to do so. */
 function simulatePaths(internet: Internet, links: number, random: Random): Results {
   const results = new Results()
   const strategies = Object.entries(baselines(random))
@@ -113,7 +116,7 @@ function simulatePaths(internet: Internet, links: number, random: Random): Resul
   return results
 }
 
-/** The hosts have no coordinates, so the score gets the round trip between regions in place of their distance. */
+/** The hosts have no coordinates, so TURN servers are scored by the round-trip time between regions instead of by distance. */
 function simulateTurn(internet: Internet, links: number, random: Random): Results {
   const results = new Results()
   const strategies = Object.entries(baselines(random))

@@ -1,5 +1,5 @@
-// What `npm run cost` measures. Most scenarios are one visit of ten users, from their arrival until the edge has gone back to sleep.
-// Each also checks that its work was done, so that a broken scenario cannot look cheap.
+// The scenarios that `npm run cost` measures. Most cover one session of ten users, from when they connect until the edge is idle again.
+// Each scenario also checks that its work was done, so that a broken scenario cannot report a misleadingly low cost.
 
 import { chromium } from 'playwright-core'
 import type { Meters } from '../../cli/test-edge.ts'
@@ -10,14 +10,14 @@ import type { Setup, Simulation } from './simulation.ts'
 const USERS = Array.from({ length: 10 }, (_, number) => `user-${number}`)
 /** Each user sends 50 messages an hour. */
 const MESSAGE_EVERY_SECONDS = 72
-/** Each user sends 20 a day. */
+/** Number of mail messages that each user sends per session, which adds up to 20 a day. */
 const MAILS_PER_VISIT = 4
-/** Long enough for the last reports and alarms that a visit causes. */
+/** Time allowed after a session for the remaining reports and alarms that it causes. */
 const WIND_DOWN_SECONDS = 600
 
 export interface Measurement {
   readonly meters: Meters
-  /** How many of the scenario's unit the meters cover. */
+  /** The amount of usage that was measured, in the scenario's unit (such as user-hours). */
   readonly units: number
   readonly note?: string
 }
@@ -51,7 +51,7 @@ async function visit(simulation: Simulation, work: () => Promise<void>): Promise
   })
 }
 
-/** The users arrive a few seconds apart. */
+/** Connects the users one after another, a few seconds apart. */
 async function arrive<Result>(
   simulation: Simulation,
   users: readonly string[],
@@ -113,7 +113,7 @@ async function documents(simulation: Simulation): Promise<Measurement> {
   return { meters, units: userHours(simulation) }
 }
 
-/** Returns the ids of the users. */
+/** Connects each user for the first time, which creates a persistent identity. Returns the users' peer ids. */
 function firstVisits(simulation: Simulation): Promise<string[]> {
   return arrive(simulation, USERS, async (user) => {
     await using waypost = await simulation.connect(user, true)
@@ -122,7 +122,7 @@ function firstVisits(simulation: Simulation): Promise<string[]> {
   })
 }
 
-/** Half of the users are online at a time, and write to the other half. */
+/** Half of the users are online at a time, and send mail to the offline half. */
 async function mail(simulation: Simulation): Promise<Measurement> {
   const ids = await firstVisits(simulation)
   let received = 0

@@ -1,8 +1,8 @@
-// Runs real clients against the packaged edge in the production-like mode, with default periods, faster than real time.
+// Runs real clients against the packaged edge in the production-like mode, using the default intervals but an accelerated clock.
 //
 // The clocks of the edge and of this process move forward together, one second at a time. After each step, the simulation waits until
-// both sides have finished what became due, so that no request is in flight during a jump. The clock of the whole process is replaced,
-// which is why each scenario runs in a process of its own.
+// both sides have finished the work that became due, so that no request is in flight during a jump. The clock of the whole process is
+// replaced, which is why each scenario runs in a process of its own.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -18,7 +18,7 @@ import { connect as connectByRelay } from '../../test/support/relay-client.ts'
 
 const STEP_MS = 1_000
 const TOKEN_SECRET = 'a secret for measuring costs that no deployment has'
-/** The process counts as idle if it worked for less than this share of a short pause. */
+/** The process counts as idle if its event loop utilization during a short pause is below this value. */
 const IDLE_UTILIZATION = 0.25
 const IDLE_CHECKS_MAX = 200
 
@@ -51,14 +51,14 @@ export class Simulation implements AsyncDisposable {
   }
 
   static async start(setup: Setup, pace: Pace): Promise<Simulation> {
-    // Proof of work costs the edge the same at any difficulty.
+    // A low difficulty does not affect the results, because verifying a proof of work always costs the edge the same.
     const vars = { PROOF_OF_WORK_BITS: 4, ...(setup.closed && { TOKEN_SECRET }) }
     const edge = await startEdge({ cloud: true, vars, onLog: (line) => process.stderr.write(`${line}\n`) })
     installClock()
     return new Simulation(edge, setup, pace)
   }
 
-  /** Connects a user from an address of their own. With `hasIdentity`, the user has a persistent identity and a mailbox. */
+  /** Connects a user from a separate IP address. With `hasIdentity`, the user has a persistent identity and a mailbox. */
   connect(user: string, hasIdentity = false): Promise<Waypost> {
     const { closed, direct } = this.#setup
     const options = {
@@ -103,7 +103,7 @@ export class Simulation implements AsyncDisposable {
     jump(ms)
     for (const advance of this.clocks) await advance(ms)
     await idle()
-    // This returns when the edge has answered what the clients sent in this step.
+    // This returns when the edge has responded to everything that the clients sent in this step.
     await this.edge.advance(0, { assumePings: false })
   }
 }

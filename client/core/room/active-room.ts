@@ -33,7 +33,7 @@ export interface RoomObserver {
   reachChanged(member: KnownMember): void
   /** The member's entry in the roster changed. */
   described(member: KnownMember): void
-  /** If the room closed although we did not leave it, `error` gives the reason. */
+  /** If the room closed without us leaving it, `error` is the cause. */
   stateChanged(state: RoomState, error?: WaypostError): void
   readonly delivery: {
     receiveFrame(member: string, payload: Uint8Array): void
@@ -79,7 +79,7 @@ export class ActiveRoom {
       },
       this.#listener(),
     )
-    this.#entering.promise.catch(() => {}) // Each caller of `wait()` gets the error.
+    this.#entering.promise.catch(() => {}) // The error is reported to each caller of `wait()`.
   }
 
   /** Starts joining. Later calls do nothing. */
@@ -166,7 +166,7 @@ export class ActiveRoom {
 
   /**
    * Called when the client joins the same room again. This instance stops reconnecting to deliver its last messages, because the edge would
-   * replace the new socket with the old instance's.
+   * close the new instance's socket in favour of this one.
    */
   markReplaced(): void {
     this.#isReplaced = true
@@ -189,7 +189,7 @@ export class ActiveRoom {
     const { links, dropped } = this.#owner
     return {
       entered: (again) => {
-        // The room counts as password-protected only if every member has a password. Otherwise a single member could lock an open room.
+        // The room is treated as password-protected only if every member has a password. Otherwise a single member could lock an open room.
         const isLocked =
           this.members.length > 0 && this.members.every(({ metadata }) => metadata[0] === PASSWORD_MARK)
         if (!again && this.password === undefined && isLocked) return this.fail(wrongPasswordError(this.name))
@@ -202,7 +202,7 @@ export class ActiveRoom {
         if (this.#isReplaced) this.markReplaced()
         links.roomChanged()
         if (this.state === 'joined') this.#become('reconnecting')
-        else for (const member of this.members) this.#view?.reachChanged(member) // The socket broke in the middle of a roster.
+        else for (const member of this.members) this.#view?.reachChanged(member) // The socket closed while the roster was loading.
       },
       arrived: (member, hello) => {
         const link = links.arrived(this.connection, member, !this.isHidden)

@@ -1,4 +1,4 @@
-// Encrypts and decrypts the frames that carry room-wide messages in a large room. Loaded with the first such frame.
+// Encrypts and decrypts the frames that carry room-wide messages in a large room. This module is loaded on first use.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { BroadcastEffect } from '../../../protocol/core/group-encryption/frames.ts'
@@ -69,7 +69,7 @@ export class Broadcasts {
     void this.#perform(this.#session.receiveFrame(from, payload, nowMs()))
   }
 
-  /** Receives a key exchange message over the link to a member. Resolves when the link may forget the message. */
+  /** Receives a key exchange message over the link to a member. Resolves once the message has been processed. */
   receiveFromLink(from: string, bytes: Uint8Array): Promise<void> {
     return this.#perform(this.#session.receiveService(from, bytes, nowMs()))
   }

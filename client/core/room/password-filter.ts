@@ -1,9 +1,9 @@
-// Room passwords. The filter stands between a room's connection and its listener, and hides each
+// Implements room passwords. The filter sits between a room's connection and its listener, and hides each
 // member until it has answered a challenge. A hidden member gets no link through this room.
 //
-// A joining peer enters if an earlier member proves that it has the same password, or if no earlier member has a different one. Until then
-// it answers no challenges, so two joining peers with the same wrong password cannot admit each other. A client that has entered never
-// leaves because of another member.
+// A joining peer enters the room if an existing member proves that it has the same password, or if no existing member has a different
+// password. Until then, the peer responds to no challenges, so two joining peers with the same wrong password cannot admit each other. Once
+// a client has entered, another member's password can never make it leave.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
@@ -210,7 +210,8 @@ class PasswordFilter implements RoomListener {
 
   async #verify(check: PasswordCheck, answer: Uint8Array): Promise<void> {
     if (check.state !== 'challenged') return
-    // If we have left and joined again, this may answer a challenge from our earlier join, which says nothing about the member's password.
+    // If we have left and joined again, this may be a response to a challenge from our earlier join, so it says nothing about the member's
+    // password.
     if (!equalBytes(answer.subarray(-PASSWORD_NONCE_BYTES), check.nonce)) return this.dropped('stale')
     const proof = answer.subarray(0, -PASSWORD_NONCE_BYTES)
     check.state = 'verifying'
@@ -245,7 +246,9 @@ class PasswordFilter implements RoomListener {
     this.#proofTimer = setTimeout(() => this.#decide(true), ms)
   }
 
-  /** Waits for all earlier members, so that a fast attacker cannot get an honest peer refused by answering first. */
+  /**
+   * Decides whether we may enter. It waits for proofs from all earlier members, so that an attacker cannot lock us out by responding first.
+   */
   #decide(isOverdue = false): void {
     const { machine, name } = this.#room.connection
     if (this.#state === 'connecting' || this.#state === 'inside' || machine.state !== 'joined') return
@@ -267,7 +270,7 @@ class PasswordFilter implements RoomListener {
   }
 
   #show({ member, held }: PasswordCheck): void {
-    // Links are looked up by connection id, and in another room a malicious edge may have assigned this id to a peer of its own.
+    // Links are looked up by connection id, and in another room a malicious edge may have assigned this id to a peer that it controls.
     const link = this.#owner.links.all.get(member.connectionId)
     if (link !== undefined && link.id !== member.id) return this.dropped('wrong-peer')
     this.proven.add(member)

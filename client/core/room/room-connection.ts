@@ -62,7 +62,7 @@ export class RoomConnection implements Relay {
   #hello: Hello | undefined
   /** True if the members have received the hello. */
   #isGreeted = false
-  /** The records that links are encrypting for this room. */
+  /** The records that links are still encrypting before sending them through this room. */
   readonly #sealing = new Set<Promise<unknown>>()
   #isCollecting = false
 
@@ -96,7 +96,7 @@ export class RoomConnection implements Relay {
 
   /** Joins the room. Members of a small room receive our hello together with the join notification, and answer it at once. */
   async start(hello?: Promise<Hello>): Promise<void> {
-    this.#hello = await hello?.catch(() => undefined) // The hello only saves a round trip. Without it, each link makes its own.
+    this.#hello = await hello?.catch(() => undefined) // Without a shared hello, each link sends its own.
     this.dispatch({ kind: 'start' })
   }
 
@@ -109,7 +109,10 @@ export class RoomConnection implements Relay {
     return this.#socket.edge.url
   }
 
-  /** The hello that all members have received. A link that starts its handshake while we join the room waits for the response to it. */
+  /**
+   * The hello that all members have received. A link that is created while we join the room waits for the response to this hello instead of
+   * sending its own.
+   */
   get sentHello(): Hello | undefined {
     return this.#isGreeted ? this.#hello : undefined
   }
@@ -140,7 +143,7 @@ export class RoomConnection implements Relay {
 
   /**
    * Sends the queued frames together with the records that are still being encrypted, once those are ready. The copies of a room-wide
-   * message are encrypted separately and finish in different tasks, and the edge is billed for each WebSocket message.
+   * message are encrypted separately and finish in different tasks, and Cloudflare bills the edge for each WebSocket message.
    */
   #collect(): void {
     if (this.#isCollecting) return

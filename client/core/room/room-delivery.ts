@@ -47,7 +47,7 @@ export interface DeliveryClient extends BroadcastOwner {
 interface DeliveryListener {
   /** Receives a message from a frame that has just been decrypted. */
   receive(message: ReceivedMessage): void
-  /** Receives a message when it is next in its sender's order. */
+  /** Receives a message once all earlier messages from its sender have been delivered or skipped. */
   deliver(message: ReceivedMessage): void
   /** Reports that messages were lost. `member` is undefined if we never saw the sender. */
   missed(member?: string): void
@@ -59,7 +59,7 @@ interface PendingSend {
   readonly options: TimedOptions
   readonly resolve: (via: Via) => void
   readonly reject: (error: unknown) => void
-  /** Why the last copy sent over a link failed. */
+  /** The error from the most recent failed attempt to send the message over a link. */
   error?: WaypostError
 }
 
@@ -74,7 +74,7 @@ export class FormerRooms {
   readonly #rooms = new BoundedMap<string, RoomNumbers>(FORMER_ROOMS_MAX, ({ counts }) => {
     this.#floor = Math.max(this.#floor, ...counts)
   })
-  /** An upper bound for the message numbers of all forgotten rooms. */
+  /** An upper bound on the message numbers used in rooms that have been evicted from `#rooms`. */
   #floor = 0
 
   take(room: string): RoomNumbers {
@@ -102,7 +102,7 @@ export class RoomDelivery {
   readonly #pending = new Map<number, PendingSend>()
   /** The sends that are still in progress and should finish before we leave. */
   readonly #unfinished = new Set<Promise<unknown>>()
-  /** Undefined until the first frame is sent or received. */
+  /** Undefined until the first broadcast frame is sent or received. */
   #broadcasts: Promise<Broadcasts | undefined> | undefined
   #lastToken = 0
   #isReceiving = true
@@ -164,7 +164,7 @@ export class RoomDelivery {
 
   // ---- sending -------------------------------------------------------------------------------------------------------
 
-  /** Resolves when the edge or a member has the message, or at once if nobody else is in the room. */
+  /** Resolves when the edge or a member has received the message, or immediately if nobody else is in the room. */
   sendAll(data: Uint8Array, options: TimedOptions): Promise<Via> {
     const { timeoutMs, signal } = options
     const { token, stream, sending } = this.#begin(options)
@@ -195,7 +195,7 @@ export class RoomDelivery {
     })
   }
 
-  /** Resolves when the member has the message. The message stays in order relative to our room-wide messages. */
+  /** Resolves when the member has received the message. The message stays in order relative to our room-wide messages. */
   sendTo(member: string, data: Uint8Array, options: TimedOptions): Promise<Via> {
     const { token, stream, sending } = this.#begin(options)
     this.#outbox.dispatch({ kind: 'sendTo', member, token, stream, data })
@@ -334,8 +334,8 @@ export class RoomDelivery {
     )
     const dispatch = () => this.#inbox.dispatch({ kind: 'status', member, status: [kind, alias, decoded] })
     if (kind === 'status' || this.#broadcasts === undefined) return dispatch()
-    // Once the answer has been processed, all messages that we still lack count as lost. So the answer must not overtake frames that are
-    // still being decrypted.
+    // Once the response to a repair request is processed, all messages that are still missing count as lost. The response must therefore
+    // wait for frames that are still being decrypted.
     void this.#broadcasts.then((broadcasts) => broadcasts?.drain()).then(dispatch)
   }
 
@@ -401,7 +401,7 @@ export class RoomDelivery {
 
   // ---- closing -------------------------------------------------------------------------------------------------------
 
-  /** Resolves when everything that we sent has arrived, or never will. */
+  /** Resolves when every pending send has either been delivered or failed. */
   async flush(): Promise<void> {
     // Loop, because encrypting a frame can queue further key messages.
     while (this.#unfinished.size > 0 && !this.#hasEnded) await Promise.allSettled(this.#unfinished)

@@ -39,8 +39,8 @@ import { type DeliveryClient, RoomDelivery } from './room-delivery.ts'
 import type { RosterPresence } from './roster-presence.ts'
 
 /**
- * A member as the application sees it. Each change creates a new object, so that React notices it. `via` and `roundTripMs` are always
- * current.
+ * A member as the application sees it. Each change creates a new object, so that React detects the change. `via` and `roundTripMs` are
+ * always current.
  */
 class RoomPeer<Presence extends object> implements Peer<Presence> {
   declare readonly id: string
@@ -96,7 +96,9 @@ export function mergePresence<Presence extends object>(
   return merged
 }
 
-/** If a timer of this length fires after `pagehide`, the page must have been restored from the back/forward cache. */
+/**
+ * Delay of a timer that is started on `pagehide`. If the timer ever fires, the page must have been restored from the back/forward cache.
+ */
 const PAGE_GONE_MS = 1_000
 
 export interface RoomClient extends DeliveryClient {
@@ -117,7 +119,7 @@ interface Member<Presence extends object> {
 interface Arrival {
   readonly from: Endpoint
   readonly bytes: number
-  /** True if the application must see the sender's `join` first. */
+  /** True if the sender's `join` event must be emitted before this item is processed. */
   readonly followsJoin: boolean
   proceed(): void
   refuse(reason: Rejection): void
@@ -136,7 +138,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     (effect) => this.#perform(effect),
   )
   readonly #endTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
-  /** All members that the machine knows, in any state. */
+  /** All members that the membership machine tracks, in any state. */
   readonly #members = new Map<string, Member<Presence>>()
   /** The members that have been announced to the application. */
   readonly #listed = new Set<Member<Presence>>()
@@ -213,7 +215,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   arrived(endpoint: KnownMember): void {
     const { links } = this.#client
     const member = endpoint.connectionId
-    // A malicious edge can give an endpoint the connection id of another peer's link.
+    // The peer ids are compared because a malicious edge could assign this endpoint the connection id of another peer's link.
     if (this.#state === 'closed' || this.#isHidden(endpoint) || links.all.get(member)?.id !== endpoint.id)
       return
     this.#members.set(member, {
@@ -253,7 +255,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#readRoster(endpoint)
   }
 
-  /** Tells the roster whether this member has a direct link, which keeps it listed in the room. */
+  /** Records in the roster whether we have a direct link to this member. Such a link keeps the member listed if its socket is lost. */
   linkChanged(connectionId: string): void {
     const { connection } = this.#active
     const isLinked =
@@ -321,7 +323,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
 
   #missed(connectionId?: string): void {
     if (connectionId === undefined) {
-      // This can happen before `join()` resolves, so the event is deferred until it has a listener.
+      // This can happen before `join()` resolves, so the event is deferred until the application adds a listener.
       this.#hasMissedUnknownSender = !this.#listeners.has('missed')
       return void (this.#state !== 'closed' && this.#listeners.emit('missed', undefined))
     }
@@ -359,7 +361,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   #sendPresence({ connectionId: member }: Endpoint, as: 'datagram' | 'message' | 'request'): void {
     const bytes = encodeCbor([this.room, '', this.#version, this.#presence, as === 'request'], 'presence')
     if (as === 'datagram') return this.#sendDatagram(member, bytes)
-    // Presence is sent ahead of all other messages, so that peers know our name when our first message arrives.
+    // Presence is sent ahead of all other messages, so that peers already have our presence when our first message arrives.
     this.delivery
       .sendUnordered(member, bytes, { priority: 'critical', timeoutMs: DEFAULT_TIMEOUT_MS })
       .catch(({ cause }) =>
@@ -380,7 +382,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     })
   }
 
-  /** Reads what a member has published in the roster. The first byte of the entry is reserved for `PASSWORD_MARK`. */
+  /** Reads the presence that a member has published in its roster entry. The first byte of the entry is reserved for `PASSWORD_MARK`. */
   #readRoster(endpoint: KnownMember): void {
     if (endpoint.metadata.length <= 1 || !this.#isMember(endpoint.connectionId)) return
     void this.#openRoster().then((roster) => roster?.receive(endpoint, endpoint.metadata.subarray(1)))
@@ -418,7 +420,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     })
   }
 
-  /** Receives a repair request, which asks us to resend lost messages, or a sender's status message. */
+  /** Receives either a request to resend lost messages (a repair request) or a sender's status message. */
   receiveRepair(from: Endpoint, value: unknown, bytes: number): void {
     const proceed = () => this.delivery.receiveRepair(from, value)
     this.#admit({ from, bytes, followsJoin: true, proceed, refuse: () => this.dropped('not-a-member') })
@@ -479,7 +481,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   overflowed({ endpoint, position }: ReceivedMessage): void {
-    // The sender of a room-wide message is not told that one member rejected it, so we report the loss to our own application.
+    // The sender of a room-wide message is not notified when one member rejects it, so we report the loss to our own application.
     if (position?.length === 3) this.#missed(endpoint.connectionId)
   }
 
@@ -574,20 +576,23 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     await leaving
   }
 
-  /** The page is being closed, or put into the back/forward cache. If it ever runs again, a newer presence update cancels the goodbye. */
+  /**
+   * Called when the page is closed or put into the back/forward cache. If the page resumes, a newer presence update cancels our leave
+   * notification.
+   */
   pageHidden(): void {
     this.#sayGoodbye()
     setTimeout(() => this.api.updatePresence({}), PAGE_GONE_MS)
   }
 
   /**
-   * Tells directly linked members that we are leaving. Otherwise a member that is disconnected from the edge would keep listing us for as
-   * long as the link lasts.
+   * Notifies directly linked members that we are leaving. Otherwise a member that is disconnected from the edge would keep listing us for
+   * as long as the link lasts.
    */
   #sayGoodbye(): void {
     const goodbye = encodeCbor([this.room, '', ++this.#client.presenceVersion, null], 'presence')
     for (const { connectionId } of this.everyone.filter(({ isLinked }) => isLinked))
-      this.delivery.sendUnordered(connectionId, goodbye, {}).catch(() => {}) // If the link is gone, the member notices that instead.
+      this.delivery.sendUnordered(connectionId, goodbye, {}).catch(() => {}) // On failure, the member detects the closed link.
   }
 
   #stop(error: WaypostError): void {

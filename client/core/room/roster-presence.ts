@@ -1,5 +1,6 @@
-// Presence in large rooms. The edge stores it in the roster, encrypted with a key that the members pass to each other. A joining peer
-// therefore needs a link to only one member to see everyone's presence. Loaded when a room becomes large.
+// Implements presence in large rooms. The edge stores each member's presence in the roster, encrypted with a key that the members pass to
+// each other. A joining peer therefore needs a link to only one member to see everyone's presence. This module is loaded when a room
+// becomes large.
 
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -13,11 +14,11 @@ import type { ClientParts } from '../client-parts.ts'
 import { UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { RoomConnection } from './room-connection.ts'
 
-/** A key's id is a prefix of its hash, so that a member cannot pass off a wrong key. */
+/** A key's id is a prefix of its hash, so that a member cannot substitute a different key. */
 const KEY_ID_BYTES = 8
 const SEALED_AT = KEY_ID_BYTES + SIZES.nonce
 
-/** The first member creates the key. Other members wait this long for it before creating their own. */
+/** How long a member waits for the room's key before creating one itself. The member with the lowest connection id does not wait. */
 const KEY_WAIT_MS = 3_000
 /** Timeout for a key request, after which we try another member. */
 const KEY_ANSWER_MS = 10_000
@@ -69,12 +70,12 @@ export class RosterPresence {
     this.#owner = owner
   }
 
-  /** Returns the key that a member has asked for. */
+  /** Returns the key with the id that a member has requested. */
   keyOf(id: unknown): Uint8Array | undefined {
     return this.#keys.get(String(id))?.bytes
   }
 
-  /** Publishes our presence as soon as there is a key. The first member creates the key itself. */
+  /** Publishes our presence as soon as there is a key. If no key exists, the member with the lowest connection id creates one. */
   async publish(presence: Uint8Array): Promise<void> {
     this.#presence = presence
     if (this.#ownKey !== undefined) return this.#publish(this.#ownKey)
@@ -93,7 +94,7 @@ export class RosterPresence {
     if (this.#ownKey === undefined) await this.#addKey(this.#suite.random(SIZES.aeadKey))
   }
 
-  /** Reads a member's presence from the roster, as soon as there is a key for it. */
+  /** Reads a member's presence from the roster, as soon as we have the key to decrypt it. */
   async receive(endpoint: Endpoint, sealed: Uint8Array): Promise<void> {
     this.#unanswered.delete(endpoint.connectionId)
     this.#awaitingKey.delete(endpoint.connectionId)

@@ -4,7 +4,7 @@
 // Invariants
 // 1. `arrived` and `departed` alternate for each endpoint, even across lost sockets.
 // 2. Nothing is sent on a socket before its welcome and the whole roster have arrived.
-// 3. Every wake at `wakeAtMs` changes the state, whatever the edge has sent, so the machine cannot spin.
+// 3. Waking the machine at `wakeAtMs` always changes its state, whatever the edge has sent, so it cannot enter a busy loop.
 
 import { equalBytes } from '../../base/bytes.ts'
 import type { DropReason } from '../../base/drops.ts'
@@ -41,7 +41,7 @@ const RETRY_AFTER_MAX_MS = 60_000
 export interface RoomClientConfig {
   readonly peer: Uint8Array
   readonly session: Uint8Array
-  /** Proves to the edge that the session is ours. Other members see only the session. */
+  /** Proves to the edge that the session is ours. Other members see the session id, but never this secret. */
   readonly sessionSecret: Uint8Array
   readonly metadata: Uint8Array
   readonly random: Random
@@ -57,7 +57,10 @@ export interface RoomClientConfig {
 export type RoomClientInput =
   | SocketInput
   | { readonly kind: 'socketMessage'; readonly socket: number; readonly bytes: Uint8Array }
-  /** Relays bytes to a member. The machine takes ownership of them, and overwrites the `PAYLOAD_AT` bytes before them in their buffer. */
+  /**
+   * Relays bytes to a member. The machine takes ownership of the payload's buffer, and writes the frame header into the `PAYLOAD_AT` bytes
+   * before the payload.
+   */
   | { readonly kind: 'relay'; readonly to: string; readonly payload: Uint8Array }
   | { readonly kind: 'signal'; readonly to: string; readonly payload: Uint8Array }
   /** The room confirms the broadcast by echoing its token, unless the token is 0. */
@@ -129,7 +132,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #lastWelcome: WelcomeFrame | undefined
   #hasConnected = false
   #hasJoined = false
-  /** A member that arrives before this time may have joined while we were offline, and been reconnecting when we returned. */
+  /**
+   * Members that appear before this time may have joined while we were offline. They would be missing from our new roster if they were
+   * reconnecting themselves.
+   */
   #offlineUntilMs = Number.NEGATIVE_INFINITY
   #receivedAtMs = Number.NEGATIVE_INFINITY
   /** The room's departure count as of the last departure that we saw. */
@@ -224,14 +230,14 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#unreported = 0
     this.#joinedMetadata = metadata
     this.#lastWelcome = undefined
-    // The host may add a hello.
+    // The hello is left empty here. The host may replace it with the first handshake message.
     const hello = new Uint8Array()
     const join: JoinFrame = { kind: 'join', version: WIRE_VERSION, peer, session, hello, metadata }
     this.#emit({ kind: 'openSocket', socket, join, pass })
   }
 
   #interrupted(nowMs: number): void {
-    // The socket may also have broken in the middle of a roster.
+    // This is needed even if we had not entered the room yet, because part of a roster may have arrived.
     this.roster.socketLost(nowMs)
     if (this.#hasJoined) this.#offlineUntilMs = Number.POSITIVE_INFINITY
     // Other members may have seen us join on a socket whose welcome never arrived, so we may have missed their messages. A real departure
@@ -310,7 +316,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'accepted':
         return this.#emit(frame)
       case 'undeliverable': {
-        // Only `slow` needs handling, because links resend their own frames and the roster shows whether a member is
+        // Only the reason `slow` needs handling, because links resend their own frames and the roster shows whether a member is
         // gone.
         const member = frame.reason === 'slow' ? this.roster.at(frame.address) : undefined
         return member && this.#emit({ kind: 'skipped', member: member.connectionId })
@@ -340,7 +346,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     if (reason === 'closed') return this.roster.leave(address, 'left')
     if (reason === 'revoked') return this.roster.leave(address, 'revoked')
     if (this.#config.dropsLostMembers) return this.roster.leave(address, 'timeout')
-    // The room detects a dead connection later than the member does. Shorten the grace period so that it ends at the same time for both.
+    // The room detects a dead connection later than the disconnected member does. Shorten the grace period by that difference, so that it
+    // ends at the same time for us and for the member.
     const { presenceTimeoutMs = 0, keepAliveMs = 0 } = reason === 'vanished' ? (this.#lastWelcome ?? {}) : {}
     const elapsedMs = Math.max(0, presenceTimeoutMs - keepAliveMs - PONG_TIMEOUT_MS)
     return this.roster.miss(address, nowMs + RECONNECT_GRACE_MS - elapsedMs)

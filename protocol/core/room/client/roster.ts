@@ -1,5 +1,5 @@
-// The members of a room as this client knows them. This is the only place that decides when a member is gone, and the grace period of a
-// reconnect is its only deadline.
+// The members of a room as this client knows them. Only this module decides when a member is gone, and the only timeout that it applies is
+// the grace period for reconnecting.
 //
 // A member is `present` while the edge lists it. Otherwise it is missing, in one of two ways:
 //
@@ -34,7 +34,7 @@ export interface KnownMember {
   metadata: Uint8Array
   access?: MemberAccess | undefined
   attendance: 'present' | 'unconfirmed' | 'absent'
-  /** When the grace period ends. It has no meaning while the member is present. */
+  /** When the grace period ends. The value is unused while the member is present. */
   graceUntilMs: number
   /** True while our direct link to the member is alive. */
   isLinked: boolean
@@ -68,7 +68,7 @@ function deadlineOf({ attendance, isLinked, access, graceUntilMs }: KnownMember)
 }
 
 export class Roster {
-  /** Access by connection id, including our own. An entry arrives before the member that it describes. */
+  /** Access rights by connection id, including our own. The edge sends a member's rights before it announces the member. */
   readonly access = new Map<string, MemberAccess>()
   readonly #byConnection = new Map<string, KnownMember>()
   readonly #byAddress = new Map<number, KnownMember>()

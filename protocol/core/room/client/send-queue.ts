@@ -76,7 +76,7 @@ export class SendQueue {
     this.#notBeforeMs = Math.max(this.#notBeforeMs, ms)
   }
 
-  /** Drops all frames, because they were meant for the lost socket. Their senders repeat what is not acknowledged. */
+  /** Drops all frames, because they were meant for the lost socket. Their senders retransmit anything that is not acknowledged. */
   socketGone(): void {
     this.#urgent.clear()
     this.#relayed.clear()
@@ -113,7 +113,10 @@ export class SendQueue {
     return this.#urgent.length + this.#relayed.length > 0
   }
 
-  /** Assembles the next message. Relayed frames are added to urgent ones only if the rate limit would not delay the message. */
+  /**
+   * Assembles the next message. If it contains urgent frames, relayed frames are added only as long as the rate limit would not delay the
+   * message.
+   */
   #nextPart(members: number, nowMs: number): Part {
     const part: Part = { frames: [], from: [], bytes: 1, price: TOKEN_COST.message }
     for (const waiting of this.#urgent) {

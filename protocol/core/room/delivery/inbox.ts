@@ -5,7 +5,7 @@
 // 1. Each message is delivered or discarded exactly once. Messages with the same sender and priority are delivered in the order of their
 //    positions.
 // 2. A message is never skipped without a `missed` effect, unless it was sent while we were not in the room or had blocked the sender.
-// 3. Memory is bounded. Waiting link messages occupy their link's window, and waiting frames have a limit of their own.
+// 3. Memory is bounded. Buffered link messages count against their link's window, and buffered broadcast frames have a separate limit.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Machine } from '../../base/machine-interface.ts'
@@ -17,8 +17,8 @@ import type { Position, RepairRequest, Status } from './messages.ts'
 import { FORMER_MEMBERS_MAX } from './outbox.ts'
 
 /**
- * A gap usually closes by itself, because one path is only a little slower than the other. We request a repair after
- * this time, with exponential backoff.
+ * A gap usually closes by itself, because one path is only a little slower than the other. If it is still open after this delay, we request
+ * a repair, and repeat the request with exponential backoff.
  */
 const REQUEST_AFTER_MS = 1_000
 const REQUEST_AFTER_MAX_MS = 8_000
@@ -62,7 +62,7 @@ export type InboxEffect<Message> =
 
 interface Waiting<Message> {
   readonly message: Message
-  /** How many bytes the message counts against `FRAME_BYTES_MAX`. */
+  /** The number of bytes that this message counts against `FRAME_BYTES_MAX`. */
   readonly cost: number
 }
 
@@ -84,7 +84,7 @@ interface Stream<Message> {
 interface Sender<Message> {
   readonly id: string
   readonly streams: readonly Stream<Message>[]
-  /** The number by which the sender's frames refer to us. It is undefined until the sender's first status. */
+  /** The number that identifies us in the sender's broadcast frames. It is undefined until the sender's first status message arrives. */
   alias: number | undefined
   /** True if the sender's latest messages may have been lost, even though we see no gap. */
   mayHaveLostTail: boolean
@@ -102,7 +102,7 @@ interface Repair {
 
 export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEffect<Message>> {
   readonly #senders = new Map<string, Sender<Message>>()
-  /** Our read positions for former senders, so that no message is delivered twice if a sender returns. */
+  /** Our read positions for senders that have departed, so that no message is delivered twice if a sender returns. */
   readonly #former = new BoundedMap<string, Sender<Message>>(FORMER_MEMBERS_MAX)
   readonly #repairs = new Map<Sender<Message>, Repair>()
   #frameBytes = 0
@@ -130,7 +130,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       case 'status':
         return this.#status(this.#senderOf(input.member), input.status, nowMs)
       case 'returned': {
-        // No repair is requested from a member that has never sent a room-wide message, because its first such message comes with a status.
+        // No repair is requested from a member that has never sent a room-wide message, because it sends a status together with the first
+        // one.
         const sender = this.#senderOf(input.member)
         sender.isRequestDeferred = sender.alias === undefined
         sender.mayHaveLostTail = !sender.isRequestDeferred
@@ -138,8 +139,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
         return this.#watch(sender, nowMs, 0)
       }
       case 'joinedWhileOffline':
-        // A member that departed during this outage still knows us, and sends a status unprompted. Requesting repairs from such members too
-        // would open links between all pairs of members after an outage.
+        // A member that departed during this outage still has our delivery state, and sends a status without a request. Requesting repairs
+        // from such members too would open links between all pairs of members after an outage.
         if (this.#former.get(input.member)?.wasLostInOutage) return
         for (const stream of this.#senderOf(input.member).streams) expectFromStart(stream)
         return this.#suspectLoss(input.member, nowMs)
@@ -275,7 +276,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       sender.mayHaveLostTail = false
       this.#repairs.delete(sender)
     }
-    // A first status may have been queued in the link during an outage, in which case it does not cover the frames lost
+    // The sender's first status may have been queued in the link during an outage, in which case it does not cover the frames lost
     // in that outage.
     if (sender.isRequestDeferred && kind === 'status') sender.mayHaveLostTail = true
     sender.isRequestDeferred = false

@@ -1,7 +1,7 @@
 // The messages that a room's outbox and inbox exchange. README.md explains the protocol.
 //
-// Each message is a sequence of CBOR values. A position is an array in front of the application's message. Requests and statuses travel on
-// the link's service lane, so that they cannot be stuck behind the messages that are waiting for them.
+// Each message is a sequence of CBOR values. A position is encoded as an array that precedes the application's message. Requests and
+// statuses travel on the link's service lane, so that they cannot be stuck behind the messages that are waiting for them.
 
 import { concat } from '../../base/bytes.ts'
 import { encodeCbor } from '../../base/cbor.ts'
@@ -16,7 +16,7 @@ export const ALIAS_BYTES_MAX = 9
 export type Position =
   /** A message to one member. It is delivered after the room-wide message numbered `after`, which is 0 if there has been none. */
   | readonly [stream: number, after: number]
-  /** A message to everyone. The members with these aliases wait for a copy over their link instead. */
+  /** A message to everyone. Members whose aliases are in `byLink` ignore the broadcast frame, and wait for a copy over their link. */
   | readonly [stream: number, number: number, byLink: readonly number[]]
 
 /** For each stream, the number that the receiver expects next, or 0 if it does not know yet. */
@@ -72,7 +72,7 @@ function isPerStream(value: unknown, isValid: (each: unknown) => boolean): boole
   return Array.isArray(value) && value.length === PRIORITIES.length && value.every(isValid)
 }
 
-/** The upper bound leaves room to keep counting without losing precision. */
+/** The upper bound ensures that a counter can still be incremented without losing precision. */
 function isCount(value: unknown): value is number {
   return Number.isInteger(value) && (value as number) >= 0 && (value as number) < 2 ** 48
 }

@@ -4,8 +4,8 @@
 // Invariants
 // 1. A room-wide send is settled at most once. It succeeds only if the edge or a member has confirmed it, or if we are in the room and
 //    nobody else is.
-// 2. A status never declares a message lost that is still in the link's queue, or on its way to the edge.
-// 3. A member never gets a repair for a message that was sent before it arrived, and never gets the same repair twice.
+// 2. A status never reports a message as lost while that message is still in the link's queue or on its way to the edge.
+// 3. A message is never resent to a member that joined after it was sent, and is never resent to the same member twice.
 // 4. A slow member never delays messages to other members.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
@@ -41,7 +41,7 @@ export type FirstNumbers = ReadonlyMap<string, readonly number[]>
 interface Send {
   /** Identifies the call. Tokens count up from 1, and fit into 32 bits. */
   readonly token: number
-  /** The index of the priority. */
+  /** The index of the message's priority in `PRIORITIES`. */
   readonly stream: number
   readonly data: Uint8Array
 }
@@ -80,7 +80,7 @@ export type OutboxInput =
   | { readonly kind: 'wake' }
 
 /**
- * A send succeeds when a `member` or the `edge` has the message, or when the room is `empty`. `unreachable` means that
+ * A send succeeds when a `member` or the `edge` has received the message, or when the room is `empty`. `unreachable` means that
  * nobody received it.
  */
 export type SendOutcome = 'member' | 'edge' | 'empty' | 'unreachable' | 'queue-full'
@@ -94,13 +94,15 @@ export type OutboxEffect =
 /** The delivery state of one member for one priority. */
 interface MemberStream {
   first: number
-  /** Messages before this number are not repaired. */
+  /** Messages with a lower number are not resent to this member. */
   repairFrom: number
   /** The link messages that have no outcome yet, oldest first. */
   readonly pending: Set<LinkMessage>
-  /** The serial of the last message that was addressed to this member, until we know that it has arrived. */
+  /**
+   * The serial number of the last message that was addressed only to this member. It is cleared once that message is known to have arrived.
+   */
   blockedBy: number | undefined
-  /** The newest room-wide message that the member may have missed without the link noticing. */
+  /** The number of the newest room-wide message that the member may have missed, and that the link will not retransmit. */
   uncertain: number
 }
 
@@ -110,7 +112,7 @@ interface Member {
   readonly streams: readonly MemberStream[]
   isLinkOnly: boolean
   hasLeft: boolean
-  /** True once the member has been sent its alias and its first numbers. */
+  /** True once the member has been sent its alias and the number of its first message in each stream. */
   isIntroduced: boolean
   needsStatus: boolean
   statusesInFlight: number
@@ -141,7 +143,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   readonly #unsettled = new Map<number, Unsettled>()
   /** The frames that the edge has not confirmed yet, oldest first. They stay here even after being evicted from `#retained`. */
   readonly #unconfirmed = new Map<number, RetainedFrame>()
-  /** Sends that were made while we were disconnected and knew no members. */
+  /** Sends that are deferred because we were disconnected and had no known members to send to. */
   #unsent: Send[] = []
   readonly #retained = new Queue<RetainedFrame>()
   #retainedBytes = 0
@@ -245,8 +247,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const mayHaveMissed = member.streams.some(({ first }, index) => first <= this.#countOf(index))
     for (const [index, stream] of member.streams.entries()) {
       stream.repairFrom = this.#countOf(index) + 1
-      // A member that merely timed out keeps its first message number. It may not know that it was removed, and the old number lets it
-      // detect the gap.
+      // A member that merely timed out keeps its first message number. The member may be unaware that we removed it, and the old number
+      // lets it detect the messages that it missed.
       if (member.hasLeft) stream.first = stream.repairFrom
     }
     member.isLinkOnly = false
@@ -276,7 +278,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   #sendTo(member: Member, send: Send): void {
     const after = this.#countOf(send.stream)
     // The message follows all earlier room-wide messages, even those that were not meant for this member, because they can still reach it.
-    // The status tells the member which of them it does not have to wait for.
+    // The status shows the member which of those messages it can skip.
     if (after > 0 && !member.isIntroduced) this.#sendStatus(member)
     this.#sendByLink(
       member,
@@ -423,7 +425,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const member = this.#members.get(id) ?? this.#former.get(id)
     if (member === undefined) return
     member.statusesInFlight = Math.max(0, member.statusesInFlight - 1)
-    // A link fails only if its queue is full or the member is gone. We try again when the queue drains or the member
+    // Sending over a link fails only if its queue is full or the member is gone. We try again when the queue drains or the member
     // returns.
     if (isDelivered) this.#sendStatusIfDue(member)
     else member.needsStatus = true

@@ -12,7 +12,8 @@
 // messages may still be on their way.
 //
 // In a small room, presence travels over the links. In a large one, that would take too many links, so each member publishes it in the
-// edge's roster instead. Every presence carries the whole state and a version that only grows, so repeats and reordering are harmless.
+// edge's roster instead. Every presence update carries the whole state and an increasing version number, so repeats and reordering are
+// harmless.
 //
 // Invariants
 // 1. A member's events are `join` (or `listed`), any number of `update`s, and `leave`, in that order.
@@ -26,9 +27,9 @@ import { DEPARTED_GRACE_MS, STRANGER_WAITS_MS } from '../../link/limits.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import type { Rejection } from '../../wire/frame-registry.ts'
 
-/** The minimum interval between presence updates, which matches a screen's 60 frames per second. */
+/** The minimum interval between presence updates, which matches a display refresh rate of 60 Hz. */
 const INTERVAL_MS = 1_000 / 60
-/** Maximum number of presence updates that the edge forwards per second in a large room where all members change at once. */
+/** Target limit on presence updates forwarded by the edge per second, when all members of a large room update at once. */
 const DELIVERIES_PER_SECOND = 5_000
 /** The maximum interval between presence updates, however large the room is. */
 const INTERVAL_MAX_MS = 2_000
@@ -83,9 +84,9 @@ const RETRY_MAX_MS = 60_000
 const LATE_REQUEST_MEMBERS_MAX = 2 * SMALL_ROOM_PEERS_MAX
 const LATE_REQUEST_MS = 12_000
 /**
- * How long messages from an unknown sender are held while we are disconnected from the room, since the sender may well be a member. The
- * time is below the sender's default timeout, so that its calls fail with the real cause. A longer wait would also hold up the link's later
- * acknowledgements.
+ * How long messages from an unknown sender are held while we are disconnected from the room, since the sender may well be a member. This is
+ * shorter than the sender's default timeout, so that its calls fail with the real cause instead of timing out. A longer wait would also
+ * hold up the link's later acknowledgements.
  */
 export const CUT_OFF_STRANGER_WAITS_MS = 20_000
 /** Maximum total size of held messages. Further messages are refused. */
@@ -144,7 +145,7 @@ export type MembershipEffect<Held> =
   | { readonly kind: 'leave'; readonly member: string }
   /** The last effect for the member. */
   | { readonly kind: 'forgotten'; readonly member: string }
-  /** The member has left while the edge could not notify us. The roster should remove it. */
+  /** The member left at a time when the edge could not notify us. The roster should remove it. */
   | { readonly kind: 'evict'; readonly member: string }
   | {
       readonly kind: 'sendPresence'
@@ -152,7 +153,7 @@ export type MembershipEffect<Held> =
       readonly as: 'datagram' | 'message' | 'request'
     }
   | { readonly kind: 'publishPresence' }
-  /** Process this held message as if it had just arrived. */
+  /** The host should process this held message as if it had just arrived. */
   | { readonly kind: 'release'; readonly message: Held }
   | { readonly kind: 'refuse'; readonly message: Held; readonly reason: Rejection }
 
@@ -186,7 +187,7 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
    */
   readonly #deadlines = new Map<Member, number>()
   readonly #newMembers = new Set<Member>()
-  /** Members that get our presence over their link as soon as they can be reached. */
+  /** Members that will be sent our presence over their link as soon as they can be reached. */
   readonly #presenceDue = new Set<Member>()
   readonly #held = new Map<string, HeldMessages<Held>>()
   #heldBytes = 0
@@ -302,8 +303,8 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
     member.reach = reach
     if (member.hasSaidGoodbye && reach !== 'edge')
       return void this.#effects.push({ kind: 'evict', member: member.id })
-    // Without the edge, the member cannot read our presence from the roster. Its response also shows whether it still counts us as a
-    // member.
+    // Without the edge, the member cannot read our presence from the roster. Its response to our presence also shows whether it still
+    // considers us a member.
     if (reach === 'link') this.#presenceDue.add(member)
     if (reach === 'none' || before === 'none') this.#update(member)
   }
@@ -369,7 +370,7 @@ export class MembershipMachine<Held> implements Machine<MembershipInput<Held>, M
     return Math.min(currentSinceMs + STRANGER_WAITS_MS, sinceMs + CUT_OFF_STRANGER_WAITS_MS)
   }
 
-  /** Releases the sender's messages, or refuses them for this reason. */
+  /** Releases the sender's messages, or refuses them if a `reason` is given. */
   #endHold(id: string, reason?: Rejection): void {
     const { messages = [], bytes = 0 } = this.#held.get(id) ?? {}
     this.#held.delete(id)
