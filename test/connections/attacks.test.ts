@@ -41,7 +41,7 @@ describe('an overlay under a Sybil attack', () => {
     expect(world.reach()).toBe(1)
   })
 
-  it('stays connected when a few attackers from different networks flood everyone with grafts', () => {
+  it('stays connected when a few attackers from different networks flood every peer with graft requests', () => {
     const world = new OverlayWorld()
     const honest = world.add(200)
     const hostile = world.add(20, undefined, true)
@@ -51,7 +51,7 @@ describe('an overlay under a Sybil attack', () => {
     expect(world.reach()).toBe(1)
   })
 
-  it('evicts a large majority of attackers from different networks once they drop messages', () => {
+  it('evicts attackers that drop messages, even if they are a large majority and come from different networks', () => {
     const world = new OverlayWorld()
     world.add(20)
     world.add(200, undefined, true)
@@ -93,7 +93,7 @@ describe('an overlay under an eclipse attack', () => {
     ).toBeGreaterThanOrEqual(CHOSEN_LINKS)
   })
 
-  it('limits one neighbour and the peers that it introduces to two slots while the edge is down', () => {
+  it('limits a neighbour and the peers that it introduces to two slots in total while the edge is down', () => {
     const world = new OverlayWorld()
     const [victim = ''] = world.add(1)
     const [liar = '', ...others] = world.add(3, undefined, true)
@@ -148,7 +148,7 @@ describe('a peer with a misbehaving neighbour', () => {
     expect(degree()).toBe(1)
   })
 
-  it('keeps a neighbour that misses one message, or that delivers at least half', () => {
+  it('keeps a neighbour that fails to deliver only one message, or that delivers at least half of its messages', () => {
     const { world, report, degree } = pair()
     report('undelivered')
     world.run(40_000)
@@ -170,7 +170,7 @@ it.each([
   ['forged', MINUTE_MS],
   ['delivered', 1_000],
 ] as const)(
-  'a neighbour cannot reset its record by pruning and grafting again (last conduct: %s, after %i ms)',
+  'does not let the neighbour clear its record by pruning and grafting again (last conduct: %s, after %i ms)',
   (conduct, ms) => {
     const world = new OverlayWorld()
     const [victim = ''] = world.add(3)

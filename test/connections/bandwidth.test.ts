@@ -61,7 +61,7 @@ class Sender {
     this.nowMs = endMs
   }
 
-  /** Returns the percentage of messages granted since the last call that belong to each kind. */
+  /** Returns each kind's percentage of the messages that were granted since the last call. */
   percent<Field extends 'share' | 'priority'>(field: Field, kinds: readonly Request[Field][]): number[] {
     const all = this.granted.splice(0)
     return kinds.map((kind) =>
@@ -118,7 +118,7 @@ describe('the bandwidth limiter', () => {
 })
 
 describe('the bandwidth scheduler', () => {
-  it('divides a saturated upload 40/40/10/5/5, and lends out unused capacity', () => {
+  it('divides a saturated upload among the five shares in the ratio 40/40/10/5/5, and lends out unused capacity', () => {
     const sender = new Sender({ uploadKbps: 8_000, burstMs: 10 })
     for (const share of SHARES) sender.send(1_900, { share })
     sender.granted.length = 0
@@ -131,7 +131,7 @@ describe('the bandwidth scheduler', () => {
   })
 
   it('gives each share its minimum rate, and never more than its maximum', () => {
-    // By weight alone, bulk would get 40 % of this upload. Its minimum of 1,000 kbit/s is 45 %.
+    // By weight alone, the bulk share would get 40 % of this upload, but its minimum rate of 1,000 kbit/s amounts to 45 %.
     const sender = new Sender({ uploadKbps: 2_200, burstMs: 10 })
     for (const share of SHARES) sender.send(1_900, { share })
     sender.run(10_000)
@@ -153,7 +153,7 @@ describe('the bandwidth scheduler', () => {
 })
 
 describe('the bandwidth policy', () => {
-  it('batches for 100 ms on a slow link, and forwards only high and critical messages', () => {
+  it('batches messages for 100 ms on a slow link, and forwards only those of high or critical priority', () => {
     const sender = new Sender({ uploadKbps: 900 })
     for (const priority of ['normal', 'high', 'critical'] as const) {
       sender.send(1, { priority, forOthers: true })
@@ -168,7 +168,7 @@ describe('the bandwidth policy', () => {
     ])
   })
 
-  it('batches for 20 ms and repeats datagrams on a high-latency link, but not on a good one', () => {
+  it('batches messages for 20 ms and repeats datagrams only if the link has high latency', () => {
     expect(new Sender({}, 201).machine.policy('a', 0)).toEqual({ batchMs: 20, repeats: true, isSlow: false })
     expect(new Sender({}, 200).machine.policy('a', 0)).toEqual({ batchMs: 0, repeats: false, isSlow: false })
   })
@@ -205,7 +205,7 @@ describe('bandwidth control for streams', () => {
     { kbps: 2_000, roundTripMs: 30, noiseMs: 5, peers: 3 },
     { kbps: 20_000, roundTripMs: 30, noiseMs: 5, peers: 1 },
   ])(
-    'fills a $kbps kbit/s link with a $roundTripMs ms round trip to $peers peers, and keeps the queue short',
+    'keeps a $kbps kbit/s link busy with a short queue (round trip: $roundTripMs ms, peers: $peers)',
     (line) => {
       const { use, p95Ms } = sendThrough({ ...line, kbps: () => line.kbps })
       expect(use).toBeGreaterThan(0.8)

@@ -38,12 +38,12 @@ describe('the connection frame codec', () => {
     expect(tryDecodeFrame(encodeFrame(frame))).toEqual(frame)
   })
 
-  it('rejects too many introductions, and a rate limit of zero', () => {
+  it('rejects a frame that has too many introductions or a rate limit of zero', () => {
     expect(tryDecodeFrame(encodeFrame(introduce(INTRODUCTIONS_MAX + 1)))).toBeUndefined()
     expect(tryDecodeFrame(encodeFrame({ kind: 'limit', isLive: false, kbps: 0 }))).toBeUndefined()
   })
 
-  it('decodes only bytes that re-encode to the same bytes', () => {
+  it('accepts only the canonical encoding of a frame', () => {
     fc.assert(
       fc.property(fc.nat(8), fc.uint8Array({ max: 5, maxLength: 60, size: 'max' }), (type, rest) => {
         const given = Uint8Array.of(type, ...rest)

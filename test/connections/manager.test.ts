@@ -78,7 +78,7 @@ describe('the link pool', () => {
     expect(pool.run(100)).toEqual(['160 close a'])
   })
 
-  it('keeps a link that the peer holds or the application uses', () => {
+  it('keeps a link open while the remote peer holds it or the application uses it', () => {
     const pool = new Pool()
     pool.open('held')
     pool.open('used', undefined, true)
@@ -112,7 +112,7 @@ describe('the link pool', () => {
 })
 
 describe('the link pool’s fault detection', () => {
-  it('suspects a peer after 5 s of silence, and fails its link after 15 s', () => {
+  it('suspects a peer after 5 s of silence, and marks its link as failed after 15 s', () => {
     const pool = new Pool()
     for (const peer of 'ab') {
       pool.open(peer, 'mesh')
@@ -123,7 +123,7 @@ describe('the link pool’s fault detection', () => {
     expect(pool.run(60)).toEqual(['8 mesh up b', '15 close a', '15 mesh failed a'])
   })
 
-  it('reports each silent link only once after the device wakes, even if its holder holds it again', () => {
+  it('reports each silent link as failed only once after the device wakes, even if a new hold is placed on the link', () => {
     const pool = new Pool()
     for (const peer of 'ab') {
       pool.open(peer, 'document', true)
@@ -139,7 +139,7 @@ describe('the link pool’s fault detection', () => {
     expect(pool.run(2)).toEqual(['23 document up a', '23 document up b'])
   })
 
-  it('fails a link after the connect timeout if it is held again but stays silent', () => {
+  it('marks a link as failed after the connect timeout if it gets a new hold but stays silent', () => {
     const pool = new Pool({ connectTimeoutMs: 10_000 })
     pool.open('a', 'document', true)
     pool.silent.add('a')
@@ -161,7 +161,7 @@ describe('a full link pool', () => {
   const closed = (log: readonly string[]) =>
     log.filter((line) => line.includes('close')).map((line) => line.split(' ')[2])
 
-  it('evicts an unheld link first, and then a link of the holder with the most links', () => {
+  it('first evicts a link that nobody holds, and then a link that belongs to the holder with the most links', () => {
     const pool = new Pool({ linksMax: 6, linksMin: 1 })
     pool.open('t1', 'topic')
     for (const peer of ['m1', 'm2', 'm3']) pool.open(peer, 'mesh')
@@ -172,7 +172,7 @@ describe('a full link pool', () => {
     expect(closed(pool.run())).toEqual(['unheld', 'm1'])
   })
 
-  it('makes a new link wait, unless its holder has fewer than the minimum number of links', () => {
+  it('delays opening a new link, unless its holder has fewer than the minimum number of links', () => {
     const pool = new Pool({ linksMax: 2, linksMin: 1 })
     for (const peer of 'ab') pool.open(peer, 'mesh')
     pool.run()

@@ -1,4 +1,4 @@
-// A page whose client has joined an overlay, and records what happens there.
+// Drives a browser page whose client has joined an overlay, and logs the overlay's events.
 
 import type { Page } from 'playwright-core'
 import type { ConnectionSettings, Overlay, OverlaySendOptions } from '../../client/connections/index.ts'

@@ -18,7 +18,7 @@ export class OverlayWorld {
   nowMs = 0
   readonly members = new Map<string, Member>()
   readonly machines = new Map<string, Topology>()
-  /** The links that each machine holds. */
+  /** The peers to which each machine holds a link. */
   readonly held = new Map<string, Set<string>>()
   holds = 0
   readonly #settings: ConnectionSettings
@@ -31,7 +31,7 @@ export class OverlayWorld {
     this.#settings = { ...DEFAULTS, ...settings }
   }
 
-  /** By default, each peer has a network of its own. Call `announce` afterwards. */
+  /** Adds peers, by default each on a different network. Call `announce` afterwards. */
   add(count: number, traits: (i: number) => Partial<Member> = () => ({}), isHostile = false): string[] {
     return Array.from({ length: count }, (_, i) => {
       const network = ++this.#added
@@ -116,7 +116,8 @@ export class OverlayWorld {
   #perform(from: string, effect: TopologyEffect): void {
     const held = this.held.get(from) as Set<string>
     if (effect.kind === 'send') this.send(from, effect.peer, effect.message)
-    if (effect.kind === 'release' && !held.delete(effect.peer)) throw new Error('a release without a hold')
+    if (effect.kind === 'release' && !held.delete(effect.peer))
+      throw new Error('released a link that was not held')
     if (effect.kind === 'temporaryJoin' && effect.isWanted)
       this.give(from, {
         kind: 'group',
@@ -124,7 +125,7 @@ export class OverlayWorld {
         members: this.#groups[this.#random.below(this.#groups.length)] ?? [],
       })
     if (effect.kind !== 'hold') return
-    if (held.has(effect.peer)) throw new Error('a second hold')
+    if (held.has(effect.peer)) throw new Error('the machine held the same link twice')
     held.add(effect.peer)
     this.holds++
     const other = this.members.get(effect.peer)

@@ -38,7 +38,7 @@ it('three browsers in an overlay link to each other, exchange messages, and clos
   await carol.page.evaluate(() => member.overlay.leave())
   await alice.hasNeighbours(bob)
   await bob.hasNeighbours(alice)
-  // Bob's link to Carol is idle and closes. Alice holds hers, so Carol keeps it too.
+  // Bob's link to Carol is idle, so it closes. Alice has a hold on her link to Carol, so that link stays open.
   await expect.poll(async () => (await carol.report()).links.map(({ peer }) => peer)).toEqual([alice.id])
   expect(await held.evaluate(({ state, roundTripMs }) => [state, typeof roundTripMs])).toEqual([
     'up',
@@ -94,7 +94,7 @@ it('a shared neighbour relays messages when there is neither an edge nor a direc
 })
 
 it(
-  'an overlay rate-limits a flooding neighbour, and suspects and then replaces one that has crashed',
+  'an overlay rate-limits a neighbour that floods it, and suspects and then removes a neighbour that has crashed',
   SLOW,
   async () => {
     await edge.kill()

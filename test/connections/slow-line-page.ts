@@ -21,7 +21,7 @@ interface Entering {
   readonly settings: Partial<ConnectionSettings> | undefined
 }
 
-/** Resolves once the links to both other peers are direct. Only the unmanaged case imports the connections feature. */
+/** Resolves once the links to both other peers are direct. Calls `configure()` only if the case has settings. */
 export async function enter({ edge, room: roomName, name, settings }: Entering): Promise<void> {
   const connections: RTCPeerConnection[] = []
   globalThis.RTCPeerConnection = class extends RTCPeerConnection {
@@ -83,7 +83,7 @@ export const showsVideo = () => (document.querySelector('video')?.videoWidth ?? 
 
 export const movedBytes = () => player.bytes
 
-/** A message that is never echoed counts as the slowest. */
+/** Measures the game's round-trip times. A message that is never echoed counts as slower than all the others. */
 export async function measureGame(forMs: number) {
   const fromMs = performance.now()
   await new Promise((resolve) => setTimeout(resolve, forMs))

@@ -18,10 +18,10 @@ import {
 
 const LINE_KBPS = 2_000
 const SHAPE = ['root', 'tbf', 'rate', `${LINE_KBPS}kbit`, 'burst', '3000', 'latency', '500ms']
-/** Time for the call's bitrate to settle. The file then starts together with the measurement, so its ramp-up is included. */
+/** Time allowed for the call's bitrate to settle. The transfer starts with the measurement, so its ramp-up is measured too. */
 const SETTLE_MS = 6_000
 const MEASURE_MS = 12_000
-/** Maximum delay that a file transfer may add to the p95 round-trip time, and the minimum fraction of the link that it must get. */
+/** Maximum delay that a file transfer may add to the p95 round-trip time. `FILE_PART_MIN` is its minimum share of the link. */
 const ADDED_MS_MAX = 75
 const FILE_PART_MIN = { game: 0.6, call: 0.25 }
 
@@ -90,10 +90,10 @@ export const besideFile = (live: 'game' | 'call') => async (lab: Lab, print: (li
     if (each.file === undefined) aloneMs = result.p95Ms
     const isDisturbed = result.p95Ms > aloneMs + ADDED_MS_MAX
     if (each.settings !== undefined) {
-      if (!isDisturbed) faults.push('the line is not slow: a file that is not managed disturbs nothing')
+      if (!isDisturbed) faults.push('the link is too fast: an unmanaged transfer added no delay')
     } else if (isDisturbed) faults.push(`${each.title}: the file disturbs the ${live}`)
     else if (each.file !== undefined && result.fileKbps < LINE_KBPS * FILE_PART_MIN[live])
-      faults.push(`${each.title}: the file gets too little of the line`)
+      faults.push(`${each.title}: the file transfer got too little bandwidth`)
   }
   return faults
 }

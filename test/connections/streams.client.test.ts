@@ -18,7 +18,7 @@ async function pair() {
   const { clients, rooms } = await openRoom(edge.url, [{}, {}])
   await Promise.all(clients.map((waypost) => clientOf(waypost).loadFeatures()))
   const [[ada, bob], [from, to]] = [clients as [Waypost, Waypost], rooms as [Room, Room]]
-  /** Checks that the file arrives intact, and returns the time that it took. */
+  /** Sends a file, checks that it arrives intact, and returns the duration of the transfer. */
   const sendFile = async (length: number) => {
     const bytes = Uint8Array.from({ length }, (_, i) => i % 251)
     const received = new Promise<File>((resolve) =>

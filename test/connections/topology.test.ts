@@ -41,7 +41,7 @@ describe('the overlay topology', () => {
     expect([Math.min(...degrees) >= 4, world.reach()]).toEqual([true, 1])
   })
 
-  it('promotes the oldest tenth of the long-lived, reachable peers to supernodes, and links the leaves to them', () => {
+  it('promotes the oldest reachable peers to supernodes, up to a tenth of all peers, and links the other peers to them', () => {
     const { world, peers } = settled(400, (i) => ({ joinedAtMs: i - HOUR_MS, isReachable: i % 2 === 0 }))
     const supers = peers.filter((peer) => world.machine(peer).role === 'super')
     expect(world.machine(peers[0] as string).shape).toBe('star')
@@ -58,7 +58,7 @@ describe('the overlay topology', () => {
     expect([mean(superLinks) > 1.5, world.reach()]).toEqual([true, 1])
   })
 
-  it('prefers configured supernodes to older peers, but still limits them to a tenth', () => {
+  it('prefers configured supernodes to older peers, but still promotes only a tenth of all peers', () => {
     const supernodes: string[] = []
     const world = new OverlayWorld({ supernodes })
     const peers = world.add(400, (i) => ({ joinedAtMs: i - HOUR_MS }))
@@ -88,7 +88,7 @@ describe('the overlay topology', () => {
     expect(world.reach()).toBe(1)
   })
 
-  it('changes shape at 10 and 100 peers when growing, and at 8 and 80 when shrinking, after a delay of a minute', () => {
+  it('changes shape a minute after it grows to 10 or 100 peers, or shrinks to 80 or 8 peers', () => {
     const choice = new ShapeChoice()
     let nowMs = 0
     const shapeAt = (size: number, ms = MINUTE_MS) => {
@@ -114,7 +114,7 @@ describe('topology maintenance', () => {
     expect(world.reach()).toBe(1)
   })
 
-  it('opens few links once the mesh has settled, until old random links are rotated', () => {
+  it('opens few new links once the mesh has settled, until the old random links are due for rotation', () => {
     const { world, peers } = settled(60)
     const holdsIn = (ms: number) => {
       const before = world.holds
@@ -133,7 +133,7 @@ describe('topology maintenance', () => {
     expect(world.reach()).toBe(1)
   })
 
-  it('replaces a distant neighbour after two rounds have found a nearer peer', () => {
+  it('adopts a nearer peer as a neighbour only after two maintenance rounds have found that peer', () => {
     const world = new OverlayWorld({ degree: 2, degreeLow: 1 })
     const [peer = ''] = world.add(1, () => ({ cell: CELLS[0] }))
     world.add(10, () => ({ cell: CELLS[3] }), true)

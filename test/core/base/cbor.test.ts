@@ -21,9 +21,12 @@ describe('a supported value', () => {
       'numbers',
       [0, 1, 23, 24, 255, 65_535, 65_536, 2 ** 32, 2 ** 53 - 1, -1, -24, -25, -(2 ** 53 - 1), 0.1, 1e300],
     ],
-    ['numbers that JSON cannot say', [-0, Number.NaN, Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY]],
+    [
+      'numbers that JSON cannot represent',
+      [-0, Number.NaN, Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY],
+    ],
     ['text', ['', 'a', 'ümläut', '🎉', '\ufeffmark', 'fifteen letters', 'x'.repeat(23), 'ü'.repeat(70_000)]],
-    ['values without content', [null, undefined, true, false, { a: undefined }, [], {}]],
+    ['empty values and booleans', [null, undefined, true, false, { a: undefined }, [], {}]],
     ['bigint', [0n, -1n, 255n, 256n, 2n ** 64n, -(2n ** 200n)]],
     [
       'Date',
@@ -116,7 +119,7 @@ describe('unsupported values', () => {
     expect(() => encodeCbor([value], 'message')).toThrow(problem)
   })
 
-  it('an object that appears in two places is not treated as a cycle', () => {
+  it('an object that appears twice in a value is not treated as a cycle', () => {
     const shared = { x: 1 }
     expect(arriving([shared, { shared }])).toEqual([shared, { shared }])
   })
@@ -147,15 +150,15 @@ describe('untrusted input', () => {
     ['a list of 2^53 items', '9b001fffffffffffff'],
     ['a count beyond 2^53', '1bffffffffffffffff'],
     ['an object with a prototype', 'a1695f5f70726f746f5f5fa0'],
-    ['an object with a key that is no text', 'a10101'],
+    ['an object with a key that is not a string', 'a10101'],
     ['text that is not UTF-8', '61ff'],
-    ['a typed array of half an item', 'd84542ffffff'],
+    ['a typed array that ends in the middle of an element', 'd84542ffffff'],
     ['an unknown tag', 'd901f401'],
-    ['a Date of text', 'c16161'],
-    ['a list without end', '9f01ff'],
-    ['ten thousand levels of lists', '81'.repeat(10_000)],
+    ['a Date that is encoded as text', 'c16161'],
+    ['a list of indefinite length', '9f01ff'],
+    ['lists nested ten thousand levels deep', '81'.repeat(10_000)],
     ['ten thousand tags', 'c1'.repeat(10_000)],
-    ['ten thousand levels of maps', 'd90103a101'.repeat(10_000)],
+    ['maps nested ten thousand levels deep', 'd90103a101'.repeat(10_000)],
   ])('the decoder refuses %s', (_, text) => {
     expect(() => decodeCbor(bytes(text))).toThrow(WireError)
   })

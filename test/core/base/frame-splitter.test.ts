@@ -5,7 +5,7 @@ import { describe, expect, test } from 'vitest'
 import { Reader, WireError, Writer } from '../../../protocol/core/base/bytes.ts'
 import { FrameSplitter } from '../../../protocol/core/base/frame-splitter.ts'
 
-/** A frame is either a single zero, or a one followed by a four-byte length and the payload. */
+/** In these tests, a frame is either the byte 0, or the byte 1 followed by a four-byte length and the payload. */
 function frameLength(header: Uint8Array): number | undefined {
   if (header[0] === 0) return 1
   if (header[0] !== 1) throw new WireError('unknown-type')
@@ -35,7 +35,7 @@ describe('FrameSplitter', () => {
     )
   })
 
-  test('reassembles a frame that is larger than its first buffer', () => {
+  test('reassembles a frame that is larger than the initial buffer', () => {
     const frame = frameOf(Uint8Array.from({ length: 400_000 }, (_, at) => at % 251))
     expect(Buffer.compare(split([frame], 9_999)[0] as Uint8Array, frame)).toBe(0)
   })

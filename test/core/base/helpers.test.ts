@@ -70,7 +70,7 @@ describe('orAborted', () => {
 })
 
 describe('readStream', () => {
-  test('returns a stream of exactly the maximum length, and no bytes for a missing body', async () => {
+  test('reads a stream of exactly the maximum length, and returns no bytes for a missing body', async () => {
     expect(await readStream(new Blob(['ab', 'c']).stream(), 3)).toEqual(Uint8Array.of(97, 98, 99))
     expect(await readStream(null, 0)).toEqual(new Uint8Array())
   })

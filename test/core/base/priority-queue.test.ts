@@ -1,5 +1,4 @@
-// A queue with weighted priorities. Each priority gets its share, and the order within a priority
-// is kept.
+// Tests the queue with weighted priorities. Each priority gets its share, and items of the same priority stay in order.
 
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES, type Priority, PriorityQueue } from '../../../protocol/core/base/priority-queue.ts'
@@ -23,7 +22,7 @@ describe('the priority queue', () => {
     expect(served).toEqual({ critical: 80, high: 40, normal: 20, low: 10 })
   })
 
-  it('keeps the order within each priority, and serves everything', () => {
+  it('serves every item, and preserves the order within each priority', () => {
     const queue = filled(50)
     const seen = new Map<Priority, number[]>()
     for (let item = queue.shift(); item !== undefined; item = queue.shift()) {
@@ -43,7 +42,7 @@ describe('the priority queue', () => {
     expect(next.filter((priority) => priority === 'low').length).toBeLessThanOrEqual(3)
   })
 
-  it('keeps the item that first() returned at the front', () => {
+  it('keeps an item at the front once first() has returned it, even if a more urgent item arrives', () => {
     const queue = new PriorityQueue<Item>()
     queue.push({ priority: 'low', n: 0 })
     expect(queue.first()).toEqual({ priority: 'low', n: 0 })
@@ -52,7 +51,7 @@ describe('the priority queue', () => {
     expect(queue.shift()).toEqual({ priority: 'critical', n: 1 })
   })
 
-  it('removes exactly the items that do not match in retain()', () => {
+  it('removes exactly the items that the predicate of retain() rejects', () => {
     const queue = filled(3)
     queue.first()
     queue.retain(({ n }) => n !== 0)

@@ -15,7 +15,7 @@ declare global {
   var cryptography: typeof Differential & typeof Disagreements & typeof Meetings & typeof Suites
 }
 
-/** Signatures in JavaScript take five seconds on an idle machine. */
+/** The JavaScript implementation of signatures needs five seconds for these tests, even on an idle machine. */
 const SLOW = { timeout: 240_000 }
 
 /**
@@ -68,7 +68,7 @@ describe('cryptography in Chromium', () => {
     ['native', 'pure'],
     ['pure', 'native'],
   ] as const)(
-    'lets a peer with the %s implementation exchange messages with a peer with the %s one',
+    'lets two peers exchange messages when they use the %s and the %s implementation',
     async (one, other) => {
       const found = await page.evaluate(
         async ([one, other]) => {
@@ -80,12 +80,12 @@ describe('cryptography in Chromium', () => {
         },
         [one, other] as const,
       )
-      // A failed comparison ends early. This count shows that all checks ran.
+      // A comparison stops early when it fails, so the count confirms that all checks ran.
       expect(found).toEqual({ wrong: [], checks: 14 })
     },
   )
 
-  it('is checked by a comparison that detects a faulty implementation', async () => {
+  it('fails the comparison if one implementation is deliberately faulty', async () => {
     const wrong = await page.evaluate(async () => {
       const { native } = await cryptography.everySuite()
       const aead = { key: (bytes: Uint8Array) => native.aead.key(bytes.toReversed()) }

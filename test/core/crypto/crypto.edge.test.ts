@@ -1,5 +1,5 @@
-// Compares the cryptography implementations in workerd. The Worker ships only the platform's (see test/project/worker-bundle.test.ts), and
-// this test checks it against the JavaScript one.
+// Compares the cryptography implementations in workerd. The Worker ships only the native implementation (see
+// test/project/worker-bundle.test.ts), and this test checks it against the JavaScript implementation.
 
 import { describe, expect, it } from 'vitest'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
@@ -7,7 +7,7 @@ import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { differential, type Report } from './differential.ts'
 import { everySuite } from './suites.ts'
 
-/** Signatures in JavaScript take five seconds on an idle machine. */
+/** The JavaScript implementation of signatures needs five seconds for these tests, even on an idle machine. */
 const SLOW = { timeout: 240_000 }
 
 /**

@@ -1,4 +1,4 @@
-// Compares all implementations with each other. Each accepts the output of the others, and all
+// Compares all cryptography implementations with each other. Each must accept the output of the others, and must
 // refuse invalid input. The functions need no test runner and return their findings, so they run in
 // Node, in workerd and in a page.
 
@@ -37,8 +37,8 @@ async function compareAead(one: Suite, other: Suite, findings: Findings): Promis
   for (const length of [0, 100, 32 * 1024]) {
     const text = one.random(length)
     const sealed = await (await one.aead.key(bytes)).seal(nonce, aad, text)
-    findings.same(`${length} bytes are sealed alike`, sealed, await key.seal(nonce, aad, text))
-    findings.same(`${length} sealed bytes open`, await key.open(nonce, aad, sealed), text)
+    findings.same(`${length} bytes encrypt to the same ciphertext`, sealed, await key.seal(nonce, aad, text))
+    findings.same(`${length} encrypted bytes can be decrypted`, await key.open(nonce, aad, sealed), text)
   }
   const sealed = await (await one.aead.key(bytes)).seal(nonce, aad, one.random(100))
   const wrong = await other.aead.key(flipped(bytes, 255))
@@ -52,7 +52,7 @@ async function compareAead(one: Suite, other: Suite, findings: Findings): Promis
     'another key': wrong.open(nonce, aad, sealed),
   }
   for (const [what, opened] of Object.entries(refused))
-    findings.holds(`${what} does not open`, (await opened) === undefined)
+    findings.holds(`decryption fails with ${what}`, (await opened) === undefined)
   await findings.refuses('a key of 31 bytes is refused', other.aead.key(new Uint8Array(31)))
 }
 
@@ -61,23 +61,23 @@ async function compareKem(one: Suite, other: Suite, findings: Findings): Promise
   const [pair, theirs] = [await one.kem.keyPair(seed), await other.kem.keyPair(seed)]
   findings.same('a seed gives the same key', pair.publicKey, theirs.publicKey)
   const made = await other.kem.encapsulate(pair.publicKey)
-  if (made === undefined) return findings.holds('a key is taken for one', false)
+  if (made === undefined) return findings.holds('a valid public key is accepted', false)
   const { ciphertext, sharedSecret } = made
-  findings.holds('a ciphertext has its length', ciphertext.length === SIZES.kemCiphertext)
-  findings.same('a ciphertext gives the secret', await pair.decapsulate(ciphertext), sharedSecret)
+  findings.holds('a ciphertext has the expected length', ciphertext.length === SIZES.kemCiphertext)
+  findings.same('decapsulation returns the shared secret', await pair.decapsulate(ciphertext), sharedSecret)
   for (const bit of [0, 8 * 1_087, 8 * 1_100]) {
     const altered = await pair.decapsulate(flipped(ciphertext, bit))
-    findings.differ(`one altered at bit ${bit} gives another`, altered, sharedSecret)
+    findings.differ(`flipping ciphertext bit ${bit} changes the secret`, altered, sharedSecret)
     const alsoAltered = await theirs.decapsulate(flipped(ciphertext, bit))
-    findings.same(`one altered at bit ${bit} gives the same by both`, altered, alsoAltered)
+    findings.same(`both suites agree after bit ${bit} is flipped`, altered, alsoAltered)
   }
   const smallOrder = ciphertext.slice().fill(0, 1_088)
   const refused = await pair.decapsulate(smallOrder)
-  findings.holds('one with a curve point of small order gives nothing', refused === undefined)
+  findings.holds('a ciphertext with a small-order point is rejected', refused === undefined)
   const short = await pair.decapsulate(new Uint8Array(SIZES.kemCiphertext - 1))
-  findings.holds('a ciphertext of another length gives nothing', short === undefined)
+  findings.holds('a ciphertext of the wrong length is rejected', short === undefined)
   for (const noKey of [new Uint8Array(10), pair.publicKey.slice().fill(0, 1_184)])
-    findings.holds('what is no key is not taken', (await other.kem.encapsulate(noKey)) === undefined)
+    findings.holds('an invalid public key is rejected', (await other.kem.encapsulate(noKey)) === undefined)
   await findings.refuses('a seed of 64 bytes is refused', other.kem.keyPair(new Uint8Array(64)))
 }
 
@@ -90,7 +90,7 @@ async function compareSignatures(one: Suite, other: Suite, findings: Findings): 
   const signature = await sign(context, message)
   findings.differ('two signatures differ, since they are hedged', signature, await sign(context, message))
   const { verify } = other.signatures
-  findings.holds('a signature is good', await verify(publicKey, context, message, signature))
+  findings.holds('a valid signature is accepted', await verify(publicKey, context, message, signature))
   const refused = {
     'in another context': verify(publicKey, utf8('waypost/1 other'), message, signature),
     'of another message': verify(publicKey, context, flipped(message, 9), signature),
@@ -100,7 +100,7 @@ async function compareSignatures(one: Suite, other: Suite, findings: Findings): 
     'by no key': verify(new Uint8Array(), context, message, signature),
   }
   for (const [what, good] of Object.entries(refused))
-    findings.holds(`a signature ${what} is not`, !(await good))
+    findings.holds(`a signature ${what} is rejected`, !(await good))
   await findings.refuses('a seed of 33 bytes is refused', other.signatures.signingKey(new Uint8Array(33)))
 }
 
@@ -119,7 +119,7 @@ export interface Report {
   /** The implementation of each algorithm, by the name of the suite. */
   readonly status: Readonly<Record<string, Suite['status']>>
   /**
-   * The kinds of implementation that were compared, for each algorithm. If there is only one, it was compared with
+   * The kinds of implementation that were compared for each algorithm. If only one kind is listed, it was compared with
    * itself.
    */
   readonly compared: Readonly<Record<Algorithm, readonly Backend[]>>
@@ -129,7 +129,7 @@ export interface Report {
 
 /**
  * Compares all suites with each other, in both directions. The report is plain data, so a page can
- * return it. Features have comparisons of their own.
+ * return it. Features pass in their own `comparisons`.
  */
 export async function differential(
   suites: Suites,

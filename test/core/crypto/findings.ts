@@ -1,4 +1,4 @@
-// Collects what two implementations of cryptography disagree about. Runs in Node, in workerd and in a page.
+// Collects the disagreements between two cryptography implementations. It runs in Node, in workerd and in a browser page.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 
@@ -22,7 +22,7 @@ export class Findings {
     this.holds(what, one !== undefined && other !== undefined && !equalBytes(one, other))
   }
 
-  /** Checks that the work fails with a CryptoError, and not with an error of the platform. */
+  /** Checks that `work` rejects with a CryptoError rather than with a platform error. */
   async refuses(what: string, work: Promise<unknown>): Promise<void> {
     const thrown = await work.then(
       () => undefined,

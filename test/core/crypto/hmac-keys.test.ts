@@ -1,4 +1,4 @@
-// The cache of imported HMAC keys gives the same MACs as no cache, with fewer imports.
+// Tests that the cache of imported HMAC keys reduces the number of imports without changing any MAC.
 
 import { createHmac } from 'node:crypto'
 import { expect, it } from 'vitest'
@@ -8,7 +8,7 @@ import { cachedHmacKeys, nativeHash } from '../../../protocol/core/crypto/webcry
 const MESSAGE = new TextEncoder().encode('message')
 const KEYS = [new Uint8Array(), ...[1, 2, 3].map((fill) => new Uint8Array(32).fill(fill))]
 
-/** Returns the platform’s cryptography, with a count of key imports. */
+/** Returns a wrapper around the platform’s WebCrypto that counts key imports. */
 function counted() {
   const subtle = crypto.subtle as unknown as Subtle
   const count = { imports: 0 }
@@ -30,9 +30,9 @@ async function macsAreRight(hash: ReturnType<typeof nativeHash>): Promise<void> 
 }
 
 it.each([
-  ['imports each time when none are kept', 0, 3 * KEYS.length],
-  ['imports each time when more take turns than are kept', 2, 3 * KEYS.length],
-  ['imports each key once when all are kept', KEYS.length, KEYS.length],
+  ['imports a key on every use if it is disabled', 0, 3 * KEYS.length],
+  ['imports a key on every use if more keys alternate than it can hold', 2, 3 * KEYS.length],
+  ['imports each key only once if it can hold all the keys', KEYS.length, KEYS.length],
 ])('the HMAC key cache %s', async (_, kept, imports) => {
   const { count, subtle } = counted()
   const hash = nativeHash(subtle, kept === 0 ? undefined : cachedHmacKeys(subtle, kept))

@@ -19,18 +19,18 @@ async function introduced(one: Suite, other: Suite) {
 
 export async function compareMeetings(one: Suite, other: Suite, findings: Findings): Promise<void> {
   const { alice, bob, alices, bobs } = await introduced(one, other)
-  findings.same('the initiator knows whom it met', alices.peer, bob.id)
-  findings.same('the responder knows whom it met', bobs.peer, alice.id)
+  findings.same('the initiator learns the responder’s id', alices.peer, bob.id)
+  findings.same('the responder learns the initiator’s id', bobs.peer, alice.id)
   compareSessions('a handshake', alices, bobs, findings)
   await talk(one, other, alices, bobs, findings)
 }
 
 function compareSessions(of: string, alices: Session, bobs: Session, findings: Findings): void {
-  findings.same(`${of} gives the initiator its way to send`, alices.send, bobs.receive)
-  findings.same(`${of} gives the responder its way to send`, alices.receive, bobs.send)
-  findings.same(`${of} gives one root`, alices.root, bobs.root)
-  findings.same(`${of} gives one secret for paths`, alices.paths, bobs.paths)
-  findings.same(`${of} gives one name of the link`, alices.link, bobs.link)
+  findings.same(`${of} gives matching keys for the initiator’s records`, alices.send, bobs.receive)
+  findings.same(`${of} gives matching keys for the responder’s records`, alices.receive, bobs.send)
+  findings.same(`${of} gives both peers the same root secret`, alices.root, bobs.root)
+  findings.same(`${of} gives both peers the same path secret`, alices.paths, bobs.paths)
+  findings.same(`${of} gives both peers the same link id`, alices.link, bobs.link)
 }
 
 const CONTROL = { path: 0, lane: 0, ordered: true } as const
@@ -45,20 +45,20 @@ async function talk(one: Suite, other: Suite, alices: Session, bobs: Session, fi
   const carry = async (from: RecordLayer, to: RecordLayer, what: string, type: 'data' | 'rekeyDone') => {
     const record = await from.seal(CONTROL, type, utf8(what), NOW)
     const opened = await to.open(CONTROL, record, NOW)
-    findings.same(`"${what}" is heard`, opened.kind === 'opened' ? opened.body : undefined, utf8(what))
+    findings.same(`"${what}" is received`, opened.kind === 'opened' ? opened.body : undefined, utf8(what))
     return record
   }
   await carry(alice, bob, 'hello', 'data')
   const early = await carry(bob, alice, 'hello to you', 'data')
   const again = await alice.open(CONTROL, early, NOW)
-  findings.holds('a record is heard once', again.kind === 'drop')
+  findings.holds('a replayed record is dropped', again.kind === 'drop')
   const offer = await offering.offer()
   const answer = offer && (await answering.receive('rekeyOffer', offer, NOW))
-  if (answer?.kind !== 'send') return findings.holds('fresh secrets are taken', false)
+  if (answer?.kind !== 'send') return findings.holds('the key update offer is accepted', false)
   const done = await offering.receive('rekeyAnswer', answer.body, NOW)
-  findings.holds('fresh secrets are agreed on', done.kind === 'send')
+  findings.holds('the key update completes', done.kind === 'send')
   await carry(alice, bob, '', 'rekeyDone')
   const fresh = await carry(bob, alice, 'under fresh keys', 'data')
-  findings.holds('and are used', early[1] !== fresh[1] && alice.settled && bob.settled)
+  findings.holds('the new keys are in use', early[1] !== fresh[1] && alice.settled && bob.settled)
   for (const end of [alice, bob, offering, answering]) end.close()
 }

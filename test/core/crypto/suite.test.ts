@@ -13,7 +13,7 @@ beforeAll(async () => {
 })
 
 describe('the default suite', () => {
-  it('uses the platform for every algorithm that it supports, and reports which those are', () => {
+  it('uses the native implementation of every algorithm that the platform supports, and reports which ones are native', () => {
     expect(suites.native.status).toMatchObject({ hash: 'native', aead: 'native', signature: 'native' })
     expect(['native', 'mixed']).toContain(suites.native.status.kem)
     const mixed = { hash: 'native', aead: 'pure', kem: 'mixed', signature: 'pure' }

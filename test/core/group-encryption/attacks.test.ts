@@ -39,7 +39,7 @@ type Six = [Member, Member, Member, Member, Member, Member]
 const six = async () => (await company(suite, 6)) as Six
 const first = (frames: readonly Uint8Array[]) => frames[0] as Uint8Array
 
-/** Returns a broadcast from Alice. Bob has its key. */
+/** Returns a broadcast frame from Alice, after delivering its key to the other members. */
 async function sealedHello(): Promise<{ readonly members: Six; readonly frame: Uint8Array }> {
   const members = await six()
   const [alice] = members
@@ -49,7 +49,7 @@ async function sealedHello(): Promise<{ readonly members: Six; readonly frame: U
 }
 
 describe('joining a room', () => {
-  it('a new member cannot decrypt earlier broadcasts, even with all frames and the keys it gets', async () => {
+  it('a new member cannot decrypt earlier broadcasts, even if it has every frame and has received the current key', async () => {
     const members = await six()
     const [alice, bob] = members
     const saw: Uint8Array[] = []
@@ -69,7 +69,7 @@ describe('joining a room', () => {
     expect(bob.said).toEqual(['1', '2', '3', '4'])
   })
 
-  it('a new member that asks for a key gets the current one, not an earlier one', async () => {
+  it('a new member that requests an earlier key receives the current key instead', async () => {
     const members = await six()
     const [alice] = members
     await alice.says('before')
@@ -86,7 +86,7 @@ describe('joining a room', () => {
 })
 
 describe('leaving a room', () => {
-  it('a former member cannot decrypt later broadcasts, even with all frames', async () => {
+  it('a former member cannot decrypt later broadcasts, even if it still receives every frame', async () => {
     const members = (await company(suite, 8)) as Six
     const [alice, bob, , , , frank] = members
     await alice.says('1')
@@ -118,7 +118,7 @@ describe('leaving a room', () => {
     expect(grace.said).toEqual([])
   })
 
-  it('a member that returns decrypts broadcasts from then on', async () => {
+  it('a member that rejoins can decrypt the broadcasts that are sent after its return', async () => {
     const members = (await company(suite, 8)) as Six
     const [alice, , , , , frank] = members
     await alice.says('1')
@@ -140,7 +140,7 @@ describe('a malicious edge', () => {
     const [alice, bob] = members
     for (let bit = 0; bit < frame.length * 8; bit++) await bob.hears(alice.id, flipped(frame, bit))
     expect(bob.said).toEqual([])
-    // A changed type is malformed. A changed key id waits for a key that never comes. A changed
+    // A changed type makes the frame malformed. With a changed key id, the frame waits for a key that never arrives. A changed
     // counter is too far ahead or selects the wrong key. All other changes fail authentication.
     await bob.waits(60_000)
     expect(bob.drops.length).toBe(frame.length * 8)
@@ -226,7 +226,7 @@ describe('a malicious edge', () => {
     expect(hashes).toBe(45) // 0 to 8 chain steps, plus one message key for each frame
   })
 
-  it('cannot lower the step limit permanently with forgeries, because a valid frame restores it', async () => {
+  it('cannot permanently lower the limit on key chain steps with forgeries, because a valid frame restores the limit', async () => {
     const { members, frame } = await sealedHello()
     const [alice, bob] = members
     for (let time = 0; time < 8; time++) await bob.hears(alice.id, flipped(frame, 300))
@@ -314,7 +314,7 @@ describe('attacks by members', () => {
     expect([bob.said, bob.drops]).toEqual([[], ['malformed', 'malformed', 'malformed']])
   })
 
-  it('a member that floods the sender with key requests gets one answer a second', async () => {
+  it('a member that floods the sender with key requests gets one response per second', async () => {
     const { members, frame } = await sealedHello()
     const [alice, bob, mallory] = members
     const tag = fromBase64url(bob.sealed.tag) as Uint8Array

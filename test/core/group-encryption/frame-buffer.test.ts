@@ -66,7 +66,7 @@ describe('an erased key chain', () => {
   })
 })
 
-describe('waiting frames', () => {
+describe('frames that wait for their key', () => {
   it('are dropped after two seconds without a key', async () => {
     const members = await six()
     const [alice, bob, carol] = members
@@ -93,7 +93,7 @@ describe('waiting frames', () => {
     expect(bob.said.length).toBe(BROADCAST_HELD_MAX)
   })
 
-  it('are limited in bytes over all senders, and delivery frees the bytes', async () => {
+  it('are limited in total size across all senders, and no longer count once they are delivered', async () => {
     const members = (await company(suite, 7)) as Six
     const [alice, bob, carol, , , frank] = members
     const large = new Uint8Array(BROADCAST_BYTES_MAX)
@@ -115,7 +115,7 @@ describe('waiting frames', () => {
     expect(bob.drops.length).toBe(2 * dropped)
   })
 
-  it('are limited in bytes while they wait for decryption', async () => {
+  it('are limited in total size while they are queued for decryption', async () => {
     const [alice, bob] = await six()
     const frame = new Uint8Array(BROADCAST_OPENING_BYTES_MAX / 64).fill(0xb1)
     await Promise.all(Array.from({ length: 65 }, () => bob.hears(alice.id, frame)))
@@ -124,7 +124,7 @@ describe('waiting frames', () => {
     expect(bob.drops.at(-1)).toBe('malformed')
   })
 
-  it('include keys from an unknown sender, which are accepted if the room announces the sender and dropped otherwise', async () => {
+  it('include a key from an unknown sender, which is accepted only if the room announces that sender in time', async () => {
     const [alice, bob, carol] = [
       await Member.of(suite, 1),
       await Member.of(suite, 2),
@@ -150,7 +150,7 @@ describe('waiting frames', () => {
     expect(bob.drops).toEqual(['too-much-held'])
   })
 
-  it('from a former member are delivered for a limited time after it has left', async () => {
+  it('are still delivered for a limited time after their sender has left', async () => {
     const [alice, bob] = await six()
     await alice.says('goodbye')
     await bob.misses(alice.id)
@@ -164,7 +164,7 @@ describe('waiting frames', () => {
   })
 })
 
-/** Sends a broadcast that the receiver may be unable to decrypt, and delivers the key request and its answer. */
+/** Sends a broadcast that the receiver may be unable to decrypt, then delivers any resulting key request and its response. */
 async function recover(sender: Member, receiver: Member): Promise<void> {
   await sender.says('probe')
   await carry(sender, [receiver])
@@ -175,7 +175,7 @@ async function recover(sender: Member, receiver: Member): Promise<void> {
 
 describe('a member that leaves and rejoins', () => {
   it.each([0, BROADCAST_DEPARTED_MS - 1, BROADCAST_DEPARTED_MS])(
-    'exchanges broadcasts again after only one side saw it leave for %i ms',
+    'can exchange broadcasts again after only the other member saw it as absent for %i ms',
     async (absentMs) => {
       const [alice, bob] = await six()
       await recover(alice, bob)
@@ -230,7 +230,7 @@ describe('a key request', () => {
     expect([alice.service.length, alice.drops]).toEqual([1, ['unwanted']])
   })
 
-  it('does not cause further losses if the key is already on its way', async () => {
+  it('does not cause further broadcasts to be lost if the key is already in transit', async () => {
     const [alice, bob] = await six()
     await alice.says('1')
     await carryFrames(alice, [bob])
@@ -261,7 +261,7 @@ describe('a key request', () => {
     expect([restarted.said, alice.drops]).toEqual([['new'], []])
   })
 
-  it('gets the current key if it names a generation that has ended', async () => {
+  it('is answered with the current key if it names a key generation that has ended', async () => {
     const members = await six()
     const [alice, bob, , , , frank] = members
     await alice.says('1')
@@ -288,7 +288,7 @@ describe('a key request', () => {
     expect(bob.service.map(({ to }) => to)).toEqual([carol.id, dave.id])
   })
 
-  it('recovers after more lost frames than BROADCAST_STEPS_MAX', async () => {
+  it('lets a receiver recover after it has missed more than BROADCAST_STEPS_MAX frames', async () => {
     const members = await six()
     const [alice, bob, carol] = members
     await alice.says('first')

@@ -32,7 +32,7 @@ const six = async () => (await company(suite, 6)) as Six
 
 describe.each(BACKENDS)('with %s cryptography', (backend) => {
   it.each([2, 11])(
-    'a broadcast to a room of %i members takes one frame, plus one key per member',
+    'broadcasting to a room of %i members takes one frame per message, plus one key for each other member',
     async (size) => {
       const members = await company(suites[backend], size)
       const [alice] = members as Six
@@ -73,7 +73,7 @@ describe('a broadcast', () => {
     expect(alice.frames).toEqual([])
   })
 
-  it('sends the bytes as they were at the call, even if they change later', async () => {
+  it('contains the bytes that were passed in, even if the caller modifies them afterwards', async () => {
     const members = await six()
     const [alice, bob] = members
     const bytes = utf8('as it was')
@@ -140,7 +140,7 @@ describe('broadcast order', () => {
     for (const member of [bob, carol]) expect([member.said, member.drops]).toEqual([['1', '2'], []])
   })
 
-  it('is preserved by dropping repeated frames and frames older than the last one', async () => {
+  it('is preserved by dropping duplicate frames and frames that are older than the last delivered frame', async () => {
     const members = await six()
     const [alice, bob] = members
     for (const number of ['1', '2', '3']) await alice.says(number)
@@ -153,7 +153,7 @@ describe('broadcast order', () => {
     ])
   })
 
-  it('follows the counters for frames that had to wait for their key', async () => {
+  it('is restored from the frame counters if frames had to wait for their key', async () => {
     const members = await six()
     const [alice, bob] = members
     for (const number of ['1', '2', '3']) await alice.says(number)
@@ -162,7 +162,7 @@ describe('broadcast order', () => {
     expect(bob.said).toEqual(['1', '2', '3'])
   })
 
-  it('does not hold back a sender that has restarted', async () => {
+  it('does not block the broadcasts of a sender that has restarted', async () => {
     const members = await six()
     const [alice, bob] = members
     await alice.says('before')
@@ -182,7 +182,7 @@ describe('key generations', () => {
   const idOfFrame = (frame: Uint8Array | undefined) =>
     Buffer.from(frame?.subarray(1, 9) ?? []).toString('hex')
 
-  it('a generation ends when members that have its key leave, but only once if several leave together', async () => {
+  it('a generation ends when a member that has its key leaves, and simultaneous leaves cause only one new generation', async () => {
     const members = (await company(suite, 9)) as Six
     const [alice, , , , , frank] = members
     await alice.says('1')
@@ -231,7 +231,7 @@ describe('key generations', () => {
     expect(idOfFrame(alice.frames[0])).not.toBe(before[0])
   })
 
-  it('a receiver erases a key soon after its successor arrives, and immediately once the successor is used', async () => {
+  it('a receiver erases a key soon after the next key arrives, or immediately once the next key is used', async () => {
     const members = (await company(suite, 7)) as Six
     const [alice, bob, carol, , , frank] = members
     await alice.says('1')

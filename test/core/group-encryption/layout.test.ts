@@ -41,7 +41,7 @@ describe('padding', () => {
       expect(pad(new Uint8Array(length)).length).toBeLessThanOrEqual(Math.max(64, 2 * (length + 2)))
   })
 
-  it('makes the largest broadcast fill a room frame exactly', () => {
+  it('makes the largest allowed broadcast exactly fill a room message', () => {
     const largest = pad(new Uint8Array(BROADCAST_BYTES_MAX))
     const frame = writeFrame({ id: new Uint8Array(8), counter: 0 }, new Uint8Array(largest.length + 16))
     expect(frame.length).toBe(MESSAGE_BYTES_MAX - PAYLOAD_AT)

@@ -12,7 +12,7 @@ import { GroupSession } from '../../../protocol/core/group-encryption/group-sess
 
 export const text = (bytes: Uint8Array) => Buffer.from(bytes).toString()
 
-/** The connection id of a numbered member, as the bytes that name the sender in a broadcast. */
+/** Returns the connection id of a numbered member as bytes, which is how a broadcast identifies its sender. */
 export const idBytes = (number: number) => utf8(idOf(number))
 export const idOf = (number: number): string => toBase64url(new Uint8Array(16).fill(number))
 
@@ -26,7 +26,7 @@ export class Member {
   readonly drops: DropReason[] = []
   /** The sender that each drop was attributed to. */
   readonly droppedFrom: string[] = []
-  /** Sent messages that no test has delivered yet. */
+  /** The service messages that this member has sent and that the test has not delivered yet. */
   readonly service: { readonly to: string; readonly bytes: Uint8Array }[] = []
   readonly frames: Uint8Array[] = []
   nowMs = 0
@@ -70,7 +70,8 @@ export class Member {
     for (let at = this.sealed.wakeAtMs; at !== undefined && at <= until; at = this.sealed.wakeAtMs) {
       this.nowMs = Math.max(this.nowMs, at)
       await this.#perform(this.sealed.wake(this.nowMs))
-      if (this.sealed.wakeAtMs === at) throw new Error(`woken at ${at}, and wants to be again`)
+      if (this.sealed.wakeAtMs === at)
+        throw new Error(`the session set the same wake-up time again after waking at ${at}`)
     }
     this.nowMs = until
   }

@@ -1,6 +1,6 @@
-// Random schedules of a room: members join, leave, return, send, and receive late or not at all.
-// Each member delivers only broadcasts that are meant for it, once, and in the order of their
-// sender. If no time passes, it delivers all that arrive. Every other frame is reported as a drop.
+// Runs random schedules in which the members of a room join, leave, rejoin and broadcast, and frames arrive late or never.
+// Each member must deliver only the broadcasts that are meant for it, at most once, and in the order in which they were sent.
+// If no time passes, it must deliver every such broadcast that arrives. Any frame that is not delivered must be reported as a drop.
 //
 // The room reports joins, leaves and frames to each member in one order, as a socket does, and
 // loses some frames. Links lose nothing. Two kinds of outsiders must not decrypt anything: former
@@ -70,7 +70,7 @@ class Course {
     await this.arrive(true)
   }
 
-  /** Delivers everything that is in transit, inboxes first or links first. */
+  /** Delivers everything that is in transit. `linksFirst` decides whether link messages arrive before room events. */
   async arrive(linksFirst: boolean): Promise<void> {
     const links = async () => {
       for (const participant of this.here.values())
@@ -206,8 +206,8 @@ const timeless = fc.array(fc.oneof(...HAPPENS), LENGTH)
 const timely = fc.array(fc.oneof(...HAPPENS, { weight: 2, arbitrary: wait }), LENGTH)
 
 /**
- * Expects that each member delivered only broadcasts meant for it, once, and in the order of their
- * sender.
+ * Asserts that each member delivered only the broadcasts meant for it, at most once, and in the order in which they were
+ * sent.
  */
 function expectSafe(course: Course): void {
   const byText = new Map(course.said.map((said) => [said.text, said]))
@@ -252,7 +252,7 @@ function expectAccountedFor(course: Course): void {
     const reported = [...member.heard.map(({ from }) => from), ...drops]
     for (const { by } of came) {
       const at = reported.indexOf(by.member.id)
-      expect(at, `a frame of ${by.number}`).not.toBe(-1)
+      expect(at, `the outcome of a frame from member ${by.number}`).not.toBe(-1)
       reported.splice(at, 1)
     }
   }
@@ -293,7 +293,7 @@ describe('random schedules', () => {
       }),
       { numRuns: 80 },
     )
-    // Use the average, because a busy machine completes fewer runs.
+    // The check uses the average per run, because a busy machine completes fewer runs.
     expect(delivered / runs).toBeGreaterThan(5)
   })
 

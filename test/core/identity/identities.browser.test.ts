@@ -66,8 +66,8 @@ function identitiesOf(page: Page, call: string, ...args: readonly unknown[]): Pr
 }
 
 /**
- * Returns all data in all databases of the origin, with bytes as hexadecimal text. For a key, it
- * includes whether the page can export it.
+ * Returns the contents of all the origin's databases as text, with bytes in hexadecimal. The text for a CryptoKey
+ * states whether the page can export that key.
  */
 function everythingKept(page: Page): Promise<string[]> {
   return page.evaluate(async () => {
@@ -124,7 +124,7 @@ describe('an identity', () => {
     expect(await identitiesOf(alice, 'list')).toEqual([{ name: 'alice', id, locked: false }])
   })
 
-  it('opens after each of several reloads, though the page never closes it', async () => {
+  it('can be opened after each of several reloads, even though the page never closes it', async () => {
     const page = await browser.page()
     const id = await connects(page, 'alice')
     for (let i = 0; i < 4; i++) {
@@ -133,7 +133,7 @@ describe('an identity', () => {
     }
   })
 
-  it('is new for each tab that does not name one', async () => {
+  it('is generated afresh for each tab that connects without an identity name', async () => {
     const one = await browser.page()
     const two = await browser.tabBeside(one)
     const idOf = (page: Page) => page.evaluate(async (url) => (await sdk.connect(url)).id, edge.url)
@@ -151,7 +151,7 @@ describe('two tabs', () => {
     expect(other).toBe(id)
   })
 
-  it('both lose an identity when one of them forgets it', async () => {
+  it('both lose an identity when one of them calls forget()', async () => {
     const one = await browser.page()
     const two = await browser.tabBeside(one)
     const id = await connects(one, 'alice')
@@ -196,7 +196,7 @@ describe('an identity in IndexedDB', () => {
       const kept = await everythingKept(page)
       expect(kept).toContain('key secret AES-GCM false InvalidAccessError')
       expect(kept.filter((each) => each.startsWith('key '))).toHaveLength(1)
-      // The id is found, which proves that the search works.
+      // The id is stored in plaintext, so finding it confirms that this search works.
       expect(kept.join(' ')).toContain(hex(id))
       for (const secret of [ROOT, seed]) {
         expect(kept.join(' ')).not.toContain(hex(secret).slice(0, 16))
@@ -270,7 +270,7 @@ describe('a page', () => {
       return { code, message, listing, id: id as string }
     })
 
-  it('without crypto.subtle cannot store an identity, but can connect', async () => {
+  it('that lacks crypto.subtle cannot store an identity, but can still connect', async () => {
     const page = await browser.page()
     await onPlainHttp(page)
     expect(await page.evaluate(() => isSecureContext)).toBe(false)
@@ -289,7 +289,7 @@ describe('a page', () => {
       `Object.defineProperty(globalThis, 'indexedDB', { value: undefined })`,
     ],
     [
-      'that may not use IndexedDB',
+      'that is denied access to IndexedDB',
       'storage-failed',
       `for (const name of ['open', 'databases'])
         IDBFactory.prototype[name] = () => { throw new DOMException('not here', 'SecurityError') }`,

@@ -1,4 +1,4 @@
-// Identities in Node: files, and several processes with one identity.
+// Tests persistent identities in Node, including their files and the use of one identity by several processes.
 
 import { chmodSync, copyFileSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,7 +13,7 @@ import { as, create, directory, here, kill, program, url } from './identity-dire
 const SLOWLY = { timeout: 120_000 }
 
 describe('an identity', () => {
-  it('is created at first use, and stays the same', async () => {
+  it('is created on first use, and has the same id on later uses', async () => {
     const first = await openClient(url, as('alice'))
     const { id } = first
     await first.close()
@@ -23,14 +23,14 @@ describe('an identity', () => {
     expect(isPeerId(id)).toBe(true)
   })
 
-  it('is separate for each name, and clients without a name have ids of their own', async () => {
+  it('is different for each name, and for each client that gives no name', async () => {
     const names = ['alice', 'Alice', 'al.ice', 'al:ice~@', 'alice-2', 'alice-2-3']
     const made: PersistentIdentity[] = []
     for (const name of names) made.push(await create(name))
     const [one, other] = [await openClient(url), await openClient(url)]
     expect(new Set([...made.map(({ id }) => id), one.id, other.id]).size).toBe(names.length + 2)
     expect((await here().list()).map(({ name }) => name)).toEqual([...names].sort())
-    // An identity is not affected by another identity whose name starts with its own.
+    // The identity 'alice-2' must not be affected by 'alice-2-3', whose name has the same prefix.
     await openClient(url, as('alice-2-3'))
     expect((await openClient(url, as('alice-2'))).id).toBe(made[4]?.id)
   })
@@ -71,7 +71,7 @@ describe('an identity', () => {
     expect(bob.id).toBe(again.id)
   })
 
-  it('fails with the cause if its folder cannot be written', async () => {
+  it('fails to open if its folder is not writable, with an error that includes the cause', async () => {
     writeFileSync(join(directory, 'a-file'), '')
     const inFile = { name: 'alice', directory: join(directory, 'a-file', 'under') }
     const error = await openPersistentIdentity(inFile).catch((problem: unknown) => problem)
@@ -80,7 +80,7 @@ describe('an identity', () => {
     expect(await codeOf(openClient(url, as('bob')))).toBe('storage-failed')
   })
 
-  it('does not open under another name', async () => {
+  it('is reported as damaged if its file was copied to another name', async () => {
     await create('alice')
     copyFileSync(join(directory, 'alice.sqlite'), join(directory, 'bob.sqlite'))
     expect(await codeOf(openClient(url, as('bob')))).toBe('identity-damaged')
@@ -120,7 +120,7 @@ describe('several processes', () => {
 })
 
 describe('a passphrase', () => {
-  it('locks and opens an identity', { tags: ['slow'] }, async () => {
+  it('is required to open an identity that was created with it', { tags: ['slow'] }, async () => {
     const { id } = await create('alice', 'correct horse')
     expect(await here().list()).toEqual([{ name: 'alice', id, locked: true }])
     expect(await codeOf(openClient(url, as('alice')))).toBe('identity-locked')
@@ -128,7 +128,7 @@ describe('a passphrase', () => {
     expect((await openClient(url, as('alice', 'correct horse'))).id).toBe(id)
   })
 
-  it('locks a new identity, and is refused for an identity without a lock', async () => {
+  it('locks an identity that is created with it, and is refused for an identity that is not locked', async () => {
     const waypost = await openClient(url, as('alice', 'correct horse'))
     await waypost.close()
     expect(await codeOf(openClient(url, as('alice')))).toBe('identity-locked')
@@ -151,7 +151,9 @@ describe('a backup', () => {
     expect((await openClient(url, bob)).id).toBe(id)
   })
 
-  it('needs the passphrase of a locked identity', { tags: ['slow'] }, async () => {
+  it('of a locked identity can be exported only with that identity’s passphrase', {
+    tags: ['slow'],
+  }, async () => {
     const { id } = await create('alice', 'of alice')
     expect(await codeOf(here().export('alice', 'of the backup'))).toBe('identity-locked')
     expect(await codeOf(here().export('alice', 'p', { unlock: 'of the backup' }))).toBe('wrong-passphrase')
@@ -164,7 +166,7 @@ describe('a backup', () => {
     expect(await here().import('copy', await here().export('alice', 'p'), 'p')).toBe(id)
   })
 
-  it('reports the reason and changes nothing if it cannot be imported', async () => {
+  it('that cannot be imported causes an error with the reason, and changes nothing', async () => {
     const { id } = await create('alice')
     const backup = await here().export('alice', 'p')
     expect(await codeOf(here().import('alice', backup, 'p'))).toBe('identity-taken')
@@ -174,7 +176,7 @@ describe('a backup', () => {
     expect(await here().list()).toEqual([{ name: 'alice', id, locked: false }])
   })
 
-  it('restores an identity, without the data that its device stored', async () => {
+  it('restores the identity itself, but not the data that was stored with it', async () => {
     const opened = await openPersistentIdentity({ name: 'alice', directory })
     await opened.storage.commit(new Map([['ticket', Uint8Array.of(1)]]))
     await opened.release()

@@ -62,7 +62,7 @@ export async function kill(child: ChildProcess): Promise<void> {
   if (child.exitCode === null && child.signalCode === null) await gone
 }
 
-/** Runs this source in another process, with `url` and `directory`. `says` returns its output lines. */
+/** Runs `source` in a child process in which `url` and `directory` are defined. `says` returns the lines that it has printed. */
 export function program(source: string): { child: ChildProcess; says: () => string[] } {
   const head = `import { connect } from './test/support/relay-client.ts'
     const [url, directory] = process.argv.slice(1)

@@ -8,7 +8,7 @@ import { isPeerId, PEER_ID_BYTES, parsePeerId, peerIdText } from '../../../proto
 const ids = fc.uint8Array({ minLength: PEER_ID_BYTES, maxLength: PEER_ID_BYTES })
 
 describe('a peer id', () => {
-  it('is written like a SHA-256 multihash in IPFS tools', () => {
+  it('has the same text form as a SHA-256 multihash in IPFS tools', () => {
     // The multibase prefix b, then the lowercase base32 (RFC 4648) of 0x12 0x20 and the hash of an
     // empty input.
     const id = new Uint8Array(createHash('sha256').digest())
@@ -25,7 +25,7 @@ describe('a peer id', () => {
     )
   })
 
-  it('becomes a different id or invalid if one character changes', () => {
+  it('turns into a different id, or becomes invalid, if one character changes', () => {
     const text = peerIdText(new Uint8Array(PEER_ID_BYTES).fill(7))
     for (let at = 0; at < text.length; at++) {
       const other = text.slice(0, at) + (text[at] === 'c' ? 'd' : 'c') + text.slice(at + 1)
@@ -40,14 +40,14 @@ describe('a peer id', () => {
   const good = peerIdText(new Uint8Array(PEER_ID_BYTES).fill(0xa5))
 
   it.each<[string, string]>([
-    ['nothing', ''],
-    ['one letter less', good.slice(0, -1)],
-    ['one letter more', `${good}a`],
-    ['capitals', good.toUpperCase()],
+    ['empty text', ''],
+    ['one character too few', good.slice(0, -1)],
+    ['one character too many', `${good}a`],
+    ['upper case', good.toUpperCase()],
     ['another base', `z${good.slice(1)}`],
-    ['a letter that is none of the alphabet', `${good.slice(0, 20)}1${good.slice(21)}`],
+    ['a character outside the base32 alphabet', `${good.slice(0, 20)}1${good.slice(21)}`],
     ['a space', ` ${good.slice(1)}`],
-    ['another hash', `b${'a'.repeat(good.length - 1)}`],
+    ['another hash function', `b${'a'.repeat(good.length - 1)}`],
     ['left-over bits that are not zero', good.slice(0, -1) + nextLetter(good.at(-1) as string)],
   ])('is invalid (%s)', (_, text) => {
     expect(isPeerId(text)).toBe(false)

@@ -49,13 +49,13 @@ async function expectCode(code: string, refused: Promise<unknown>): Promise<void
     () => 'nothing',
     (error: { code?: string; name: string }) => error.code ?? error.name,
   )
-  expectThat(outcome === code, `an error ${code}, not ${outcome}`)
+  expectThat(outcome === code, `the error ${code}, but got ${outcome}`)
 }
 
 export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'open'>>>> = {
   'returns what was committed, and nothing that was deleted': async (host) => {
     const { storage, release } = await host.open('alice')
-    expectThat((await storage.get('a')) === undefined, 'nothing at first')
+    expectThat((await storage.get('a')) === undefined, 'a new storage is empty')
     await storage.commit(changesOf({ a: bytes(1), b: bytes(2, 2), c: bytes() }))
     await expectEntries(storage, { a: bytes(1), b: bytes(2, 2), c: bytes() })
     await storage.commit(changesOf({ a: bytes(3), b: undefined, d: bytes(4), never: undefined }))
@@ -65,7 +65,7 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
     await release()
   },
 
-  'copies the values it takes and returns': async (host) => {
+  'copies values both when it stores them and when it returns them': async (host) => {
     const { storage, release } = await host.open('alice')
     const value = bytes(1, 2)
     const changes = changesOf({ a: value })
@@ -81,7 +81,7 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
     await release()
   },
 
-  'lists a folder with everything below it, and nothing beside it': async (host) => {
+  'lists all keys under a folder, and no other keys': async (host) => {
     const { storage, release } = await host.open('alice')
     const keys = [
       'out',
@@ -101,16 +101,16 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
         .map(([key]) => key)
         .sort()
         .join(' ')
-    expectThat((await list('out/')) === 'out/a out/a/1 out/a/b/c', 'all below out/')
-    expectThat((await list('out/a/')) === 'out/a/1 out/a/b/c', 'all below out/a/')
-    expectThat((await list('a/')) === 'a//b', 'an empty part')
-    expectThat((await list('nowhere/')) === '', 'nothing below nowhere/')
-    expectThat((await list('')) === [...keys].sort().join(' '), 'everything')
+    expectThat((await list('out/')) === 'out/a out/a/1 out/a/b/c', 'the keys under out/')
+    expectThat((await list('out/a/')) === 'out/a/1 out/a/b/c', 'the keys under out/a/')
+    expectThat((await list('a/')) === 'a//b', 'a key with an empty segment is listed')
+    expectThat((await list('nowhere/')) === '', 'no keys under nowhere/')
+    expectThat((await list('')) === [...keys].sort().join(' '), 'all keys are listed')
     for (const [i, key] of keys.entries()) expectThat((await storage.get(key))?.[0] === i, key)
     await release()
   },
 
-  'orders numbers, and lists any range of them': async (host) => {
+  'sorts numeric keys by value, and lists any range of them': async (host) => {
     const { storage, release } = await host.open('alice')
     const numbers = [0, 1, 2, 9, 10, 11, 100, 999_999_999_999_999]
     const shuffled = [...numbers].sort((one, other) => (one % 7) - (other % 7))
@@ -126,7 +126,7 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
     await release()
   },
 
-  'commits in the order of the calls, and shows each commit whole': async (host) => {
+  'applies commits in call order, and makes each commit visible atomically': async (host) => {
     const { storage, release } = await host.open('alice')
     const commits: Promise<void>[] = []
     const lists: Promise<readonly Entry[]>[] = []
@@ -140,16 +140,16 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
     for (const [i, entries] of (await Promise.all(lists)).entries()) {
       const values = new Map(entries)
       const [large, small] = [values.get('large'), values.get('small')]
-      expectThat(values.size >= i + 3, `a list after commit ${i} shows it`)
+      expectThat(values.size >= i + 3, `a list after commit ${i} includes that commit`)
       const shown = small?.[0] as number
-      expectThat(large?.length === (shown % 2 === 0 ? 100_000 : 1), 'both values are of one commit')
-      expectThat(large?.[0] === bytesOf(shown, 1)[0], 'both values are of one commit')
+      expectThat(large?.length === (shown % 2 === 0 ? 100_000 : 1), 'both values come from the same commit')
+      expectThat(large?.[0] === bytesOf(shown, 1)[0], 'both values come from the same commit')
     }
-    expectThat((await storage.get('small'))?.[0] === 19, 'the last commit counts')
+    expectThat((await storage.get('small'))?.[0] === 19, 'the value of the last commit is stored')
     await release()
   },
 
-  'keeps the entries of each identity apart': async (host) => {
+  'isolates the entries of different identities from each other': async (host) => {
     const [alice, bob] = [await host.open('alice'), await host.open('bob')]
     await alice.storage.commit(changesOf({ a: bytes(1), b: bytes(2) }))
     await bob.storage.commit(changesOf({ b: bytes(3) }))
@@ -158,19 +158,19 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
     await Promise.all([alice.release(), bob.release()])
   },
 
-  'gives a lock to one caller at a time': async (host) => {
+  'grants a lock to one caller at a time': async (host) => {
     const { storage, release } = await host.open('alice')
     let holders = 0
     const work = async () => {
       const unlock = await storage.lock('a/b')
-      expectThat(++holders === 1, 'one holder')
+      expectThat(++holders === 1, 'only one caller holds the lock')
       const count = (await storage.get('count'))?.[0] ?? 0
       await storage.commit(changesOf({ count: bytes(count + 1) }))
       holders--
       unlock()
     }
     await Promise.all([work(), work(), work()])
-    expectThat((await storage.get('count'))?.[0] === 3, 'three times counted')
+    expectThat((await storage.get('count'))?.[0] === 3, 'all three increments were stored')
     const [one, other] = [await storage.lock('one'), await storage.lock('other')]
     one()
     other()
@@ -178,9 +178,9 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
   },
 }
 
-/** Checks for a storage that outlives its client. */
+/** Additional checks for persistent storage, which outlives its client. */
 export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
-  'has everything when it is opened again': async (host) => {
+  'retains all entries when it is reopened': async (host) => {
     const expected: Record<string, Uint8Array> = {}
     for (let round = 0; round < 4; round++) {
       const { storage, release } = await host.open('alice')
@@ -196,7 +196,7 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
     }
   },
 
-  'is shared by all who have the identity open': async (host) => {
+  'is shared by all clients that have the identity open': async (host) => {
     const [one, other] = [await host.open('alice'), await host.open('alice')]
     await one.storage.commit(changesOf({ a: bytes(1) }))
     await expectEntries(other.storage, { a: bytes(1) })
@@ -206,14 +206,17 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
     const reads = [one, other].map(async ({ storage }) => {
       for (let i = 0; i < 20; i++) {
         const { a, b } = Object.fromEntries(await storage.list(''))
-        expectThat(i === 0 || b === undefined || a?.join() === b.join(), 'both values are of one commit')
+        expectThat(
+          i === 0 || b === undefined || a?.join() === b.join(),
+          'both values come from the same commit',
+        )
       }
     })
     await Promise.all([...writes, ...reads])
     await Promise.all([one.release(), other.release()])
   },
 
-  'passes a lock on when its holder closes': async (host) => {
+  'grants a lock to the next caller when the holder closes its storage': async (host) => {
     const [one, other] = [await host.open('alice'), await host.open('alice')]
     await one.storage.lock('tab')
     let isHeld = false
@@ -221,7 +224,7 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
       isHeld = true
     })
     await other.storage.list('')
-    expectThat(!isHeld, 'the other waits')
+    expectThat(!isHeld, 'the second caller waits for the lock')
     await one.release()
     await waiting
     const third = await host.open('alice')
@@ -232,7 +235,7 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
     await other.release()
   },
 
-  'refuses the commits of a tab whose fence another tab has replaced': async (host) => {
+  'refuses a tab’s commits after another tab has taken over its fence': async (host) => {
     const [one, other] = [await host.open('alice'), await host.open('alice')]
     let lost = 0
     const stale = await one.storage.fence('tab', () => lost++)
@@ -249,7 +252,7 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
     await Promise.all([one.release(), other.release()])
   },
 
-  'finishes its commits when it closes, and accepts no more': async (host) => {
+  'finishes pending commits when it closes, and refuses new ones': async (host) => {
     const { storage, release } = await host.open('alice')
     const committing = [0, 1, 2].map((i) => storage.commit(changesOf({ [i]: bytes(i) })))
     const releasing = release()

@@ -37,7 +37,7 @@ afterAll(async () => {
   await browser?.close()
 })
 
-/** Opens a page in a separate browser profile, or in a new tab of the same profile as `beside`. */
+/** Opens a page in a new browser profile. If `beside` is given, the page opens as another tab in that page's profile. */
 async function page(beside?: Page): Promise<Page> {
   const made = beside === undefined ? await browser.page() : await browser.tabBeside(beside)
   pages.push(made)
@@ -50,7 +50,7 @@ const opens = (page: Page) =>
     globalThis.opened = await storages.openPersistentIdentity('alice')
   })
 
-/** Commits a value of this length for each seed. Returns 'done' or the code of the error. */
+/** Commits a value of `length` bytes for each seed, or a deletion for null. Returns 'done' or the error code. */
 const commits = (page: Page, changes: Record<string, number | null>, length = 10) =>
   page.evaluate(
     async ([changes, length]) => {
@@ -122,7 +122,7 @@ describe('storage in IndexedDB', () => {
     expect(await lists(tab)).toEqual([...Object.keys(many), 'a', 'b'].sort())
   })
 
-  it('does not prevent clearing the site’s data, and then fails until it is opened again', async () => {
+  it('lets the site’s data be cleared, and then fails commits until it is reopened', async () => {
     const tab = await page()
     await opens(tab)
     await commits(tab, { a: 1 })

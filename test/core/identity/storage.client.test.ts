@@ -20,7 +20,7 @@ describe('storage in memory', () => {
 const open = (name = 'alice') => openPersistentIdentity({ name, directory })
 const path = () => `${directory}/alice.sqlite`
 
-/** Changes the database as another program could. */
+/** Runs SQL directly on the database file, as another program could. */
 function changeFile(sql: string): void {
   const database = new DatabaseSync(path())
   database.exec(sql)

@@ -58,7 +58,7 @@ describe('a process that is killed while it commits', () => {
       await ended
       const said = Number(says().at(-1) ?? last)
       const found = await check()
-      expect(found, `round ${round}: it said ${said}`).toBeGreaterThanOrEqual(said)
+      expect(found, `round ${round}: the last acknowledged commit was ${said}`).toBeGreaterThanOrEqual(said)
       expect(found).toBeLessThanOrEqual(said + 1)
       last = found
     }

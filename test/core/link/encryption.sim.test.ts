@@ -1,4 +1,4 @@
-// Encrypted links under all network conditions. Messages on each lane arrive once and in order within a session. When the network
+// Tests encrypted links under many network conditions. Messages on each lane arrive once and in order within a session. When the network
 // recovers, both ends have a path. These tests run a sample of schedules, plus every schedule that has ever failed. `npm run test:long
 // -- core --links` runs any number.
 
@@ -34,7 +34,7 @@ describe('encrypted links', () => {
       ).toBeGreaterThan(0)
   })
 
-  it(`pass ${SCHEDULES} schedules with several rooms, some of which lie or relay nothing`, {
+  it(`pass ${SCHEDULES} schedules with several rooms, some of which are malicious or relay nothing`, {
     timeout: 120_000,
   }, async () => {
     let messages = 0

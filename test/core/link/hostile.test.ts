@@ -77,7 +77,7 @@ describe('a forged acknowledgement', () => {
     expect(effects.some(({ kind }) => kind === 'settled')).toBe(false)
   })
 
-  it('cannot release more than LINK_WINDOW_BYTES by advertising a huge window', () => {
+  it('cannot put more than LINK_WINDOW_BYTES in flight by advertising a huge window', () => {
     const victim = new Victim()
     victim.sends(10 * MIB)
     victim.hears({ ...ACK, next: 1, windowBytes: 0xffff_ffff })
@@ -140,7 +140,7 @@ describe('forged data', () => {
     expect(lane.windowBytes).toBeLessThan(KIB)
   })
 
-  it('cannot keep large frames in memory through small slices of them', () => {
+  it('cannot keep large frames in memory by having small slices of them buffered', () => {
     const message = new Uint8Array(64 * KIB)
     const lane = newLane()
     lane.take({ ...DATA, seq: 1, fragment: message.subarray(0, 10) })
@@ -160,7 +160,7 @@ describe('forged data', () => {
     expect(held).toBeLessThanOrEqual(LINK_WINDOW_BYTES + FRAGMENT_BYTES_MAX)
   })
 
-  it('is dropped if its epoch is old, or if its base is greater than its sequence number', () => {
+  it('is dropped if its epoch is outdated, or if its `base` field is greater than its sequence number', () => {
     const victim = new Victim()
     victim.hears({ ...DATA, epoch: 9 })
     expect(drops(victim.hears({ ...DATA, epoch: 8, seq: 1 }))).toEqual(['stale'])
@@ -183,7 +183,7 @@ describe('forged data', () => {
     expect(take(5, true, true)).toEqual([[5]])
   })
 
-  it('cannot cause a wake-up loop by starting a new epoch before an acknowledgement', () => {
+  it('cannot cause a wake-up loop by starting a new epoch while an acknowledgement is pending', () => {
     const victim = new Victim()
     victim.hears(DATA)
     victim.hears({ ...DATA, seq: 1 })

@@ -1,4 +1,4 @@
-// Messages over links while connections break, the edge restarts, and direct paths open, go silent
+// Sends messages over links while connections break, the edge restarts, and direct paths open, go silent
 // and close. Each message arrives once and in order, or the simulation throws. Each sender learns
 // the outcome.
 
@@ -44,7 +44,7 @@ class Paths {
     }
   }
 
-  /** Ends all silences, so that the remaining messages can arrive. */
+  /** Resumes all silent paths, so that the remaining messages can arrive. */
   rest(): void {
     for (const path of this.#paths.values()) path.resumes()
   }
@@ -121,7 +121,7 @@ describe('a message to a peer that appears to be gone', () => {
     (seed) => {
       const sim = gathered(seed, 2, GOOD_NETWORK)
       const [alice, bob] = [sim.alive.get('person 0')!, sim.alive.get('person 1')!]
-      sim.runs(seed * 1_000) // Each seed lands at a different point between two pings.
+      sim.runs(seed * 1_000) // Each seed starts the failure at a different time between two pings.
       // Bob’s socket breaks, and he reconnects at once. Alice’s own socket fails before she learns of this.
       bob.connection?.breaks()
       expect(sim.sends(alice, bob, 'control')).toBe(true)
@@ -145,7 +145,7 @@ describe('with many clients', () => {
     expectAllDelivered(sim)
   })
 
-  it('while clients come and go, senders learn every outcome and no message arrives twice in a session', () => {
+  it('while clients join and leave, senders learn the outcome of every message, and none arrives twice in a session', () => {
     const sim = gathered('lives', 10, POOR_NETWORK)
     const { world, random } = sim
     for (let i = 0; i < 200; i++) {

@@ -100,7 +100,7 @@ describe('retransmission', () => {
     expect(world.a.machine.roundTripMs('relay')).toBeGreaterThan(1_300)
   })
 
-  it('a late acknowledgement does not close the window', () => {
+  it('an outdated acknowledgement does not shrink the send window to zero', () => {
     const world = new World()
     world.opens('relay')
     world.sends(world.a, 'one')
@@ -130,7 +130,7 @@ describe('timeouts', () => {
     expect(world.a.outcomes.get(lasting)).toBe('acknowledged')
   })
 
-  it('a timeout is exact to the millisecond, even at the end of a long queue', () => {
+  it('a message times out exactly at its deadline, even at the end of a long queue', () => {
     const world = new World()
     for (let i = 0; i < 500; i++) world.sends(world.a, `${i}`)
     const brief = world.sends(world.a, 'brief', { ttlMs: 250 })
@@ -148,7 +148,7 @@ describe('timeouts', () => {
     expect(dataFrames(world)).toBe(0)
   })
 
-  it('the rest of a partly sent message is still sent, so that later messages arrive', () => {
+  it('the rest of a partly sent message is still sent after it times out, so that later messages arrive', () => {
     const world = new World()
     world.opens('relay')
     world.passes = (_, { kind }) => kind !== 'linkAck'
@@ -217,7 +217,7 @@ describe('cancellation', () => {
     expect(world.a.outcomes.get(found)).toBe('acknowledged')
   })
 
-  it('a restarted peer gets all messages that were not acknowledged', () => {
+  it('a peer that has restarted receives every message that it had not acknowledged', () => {
     const world = new World()
     world.opens('relay')
     world.sends(world.a, 'before')

@@ -14,7 +14,7 @@ function bothPaths(): World {
 }
 
 describe('streams', () => {
-  it('send each fragment once on a congested direct path, while messages take the relay', () => {
+  it('send each fragment only once on a congested direct path, while ordinary messages switch to the relay', () => {
     const world = bothPaths()
     world.weather.webrtc = { ...FAIR, delayMs: 2_000 }
     for (let i = 0; i < 20; i++) {
@@ -30,7 +30,7 @@ describe('streams', () => {
   it.each([
     ['both directions', false, STREAMS_SILENCE_MS + 1_000],
     ['one direction', true, 2 * STREAMS_SILENCE_MS],
-  ])('take the relay after a direct path has failed in %s', (_, isOneWay, withinMs) => {
+  ])('switch to the relay after the direct path has failed in %s', (_, isOneWay, withinMs) => {
     const world = bothPaths()
     world.passes = (from, _frame, path) => path !== 'webrtc' || (isOneWay && from === world.b)
     world.sends(world.a, 'file', { lane: 'streams' })
@@ -41,7 +41,7 @@ describe('streams', () => {
     expect(world.b.delivered).toEqual([{ lane: 'streams', text: 'file', via: 'relay' }])
   })
 
-  it('take the relay at once when the direct path closes', () => {
+  it('switch to the relay immediately when the direct path closes', () => {
     const world = bothPaths()
     world.passes = (_from, _frame, path) => path !== 'webrtc'
     world.sends(world.a, 'file', { lane: 'streams' })
@@ -66,7 +66,7 @@ describe('a direct path', () => {
     expect(world.a.direct).toEqual(['directResponsive'])
   })
 
-  it('is abandoned without loss when it goes silent, and is used again when it recovers', () => {
+  it('is abandoned without losing messages when it goes silent, and is used again when it recovers', () => {
     const world = bothPaths()
     world.passes = (_from, _frame, path) => path !== 'webrtc'
     world.sends(world.a, 'into the void')
@@ -79,21 +79,20 @@ describe('a direct path', () => {
     expect(world.a.direct).toEqual(['directResponsive', 'directSilent', 'directResponsive'])
   })
 
-  it('is abandoned without loss within a second when it breaks under load', () => {
+  it('is abandoned within a second, without losing messages, when it breaks under load', () => {
     const world = bothPaths()
     for (let i = 0; i < 40; i++) {
       if (i === 10) world.passes = (_from, _frame, path) => path !== 'webrtc'
       world.sends(world.a, `${i}`)
       world.after(50)
-      // Ten messages were sent before the break. A second later the next ones have arrived by
-      // relay.
+      // Ten messages were sent before the path broke. One second later, the following messages have arrived through the relay.
       if (i === 30) expect(world.b.delivered.length).toBeGreaterThan(20)
     }
     world.after(1_000)
     expect(world.b.texts('control')).toEqual(Array.from({ length: 40 }, (_, i) => `${i}`))
   })
 
-  it('reports its round trips, jitter and unanswered pings', () => {
+  it('reports its round-trip time, its jitter and the fraction of pings that were lost', () => {
     const world = new World()
     world.opens('relay')
     world.opens('webrtc')
@@ -120,7 +119,7 @@ describe('a direct path', () => {
     expect(world.b.texts('control')).toHaveLength(100)
   })
 
-  it('stays on probation for longer each time it fails', () => {
+  it('must prove stable for longer after each failure before it is used again', () => {
     const world = bothPaths()
     const backAfterMs: number[] = []
     for (let flap = 0; flap < 4; flap++) {
@@ -148,7 +147,7 @@ describe('a direct path', () => {
     expect(world.a.direct).toEqual(['directResponsive', 'directSilent', 'directResponsive'])
   })
 
-  it('a datagram is sent once over one path, or not at all', () => {
+  it('a datagram is sent once if a path is up, and is dropped otherwise', () => {
     const world = new World()
     const datagram = (text: string) =>
       world.give(world.a, { kind: 'datagram', data: new TextEncoder().encode(text) })

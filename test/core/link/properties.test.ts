@@ -1,6 +1,6 @@
-// The invariants of protocol/core/link/machine.ts under random events. Two links use paths that
-// lose, repeat and reorder frames, and that break and return. Readers are slow, pages reload, and
-// senders cancel.
+// Checks the invariants of protocol/core/link/machine.ts under random events. Two links use paths that
+// lose, duplicate and reorder frames, and that break and recover. Readers are slow, pages reload, and
+// senders cancel messages.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -153,7 +153,7 @@ function expectOrdered(receiver: Side): void {
 }
 
 describe('two links', () => {
-  it('deliver in order and once per epoch, settle each message once, and never loop', () => {
+  it('deliver messages in order and once per epoch, report one outcome for each message, and never loop', () => {
     fc.assert(
       fc.property(
         fc.array(step, { minLength: 10, maxLength: 80, size: 'max' }),

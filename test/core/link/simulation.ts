@@ -11,7 +11,7 @@ import { RELAY_CENTS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { decode, encode, type Lane, type LinkFrame } from '../../../protocol/core/wire/frames.ts'
 import { World as Clock } from '../../sim/simulator.ts'
 
-/** Maximum number of wake-ups at the same instant. Any more are treated as an endless loop. */
+/** Maximum number of wake-ups at the same instant. Exceeding it is treated as an endless loop. */
 const WAKES_AT_ONCE_MAX = 4
 
 export interface Weather {
@@ -50,7 +50,7 @@ export class Side {
    * immediately.
    */
   holding: { lane: Lane; bytes: number }[] | undefined
-  /** A protocol on top of this link, if any. It receives the messages of its lane. */
+  /** An optional protocol that runs on top of this link and receives all messages on one lane. */
   upper: Upper | undefined
   #wakes = 0
   #wokenAtMs = 0
@@ -114,7 +114,7 @@ export class World {
       )
   }
 
-  /** Closes the path and loses the frames on it. */
+  /** Closes the path and discards the frames that are in flight on it. */
   breaks(path: PathName): void {
     if (!this.up[path]) return
     this.up[path] = false

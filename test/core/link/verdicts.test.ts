@@ -51,7 +51,7 @@ class Pair {
 }
 
 describe('a link that waits for verdicts', () => {
-  it('settles each message according to its own verdict, and never before the verdict is known', () => {
+  it('reports each message’s outcome according to the receiver’s verdict, and never before that verdict', () => {
     const pair = new Pair()
     for (const token of [1, 2, 3]) pair.send(token)
     pair.decide(1, 'invalid')
@@ -74,7 +74,7 @@ describe('a link that waits for verdicts', () => {
     expect(pair.outcomes.filter((outcome) => outcome.endsWith('invalid'))).toHaveLength(1_500)
   })
 
-  it('keeps verdicts across lost acknowledgements, even if the receiver replaces its link', () => {
+  it('still reports the verdicts after acknowledgements were lost, even if the receiver replaces its link', () => {
     const pair = new Pair()
     pair.losesAcknowledgements = true
     for (const token of [1, 2]) pair.send(token)

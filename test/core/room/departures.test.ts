@@ -1,4 +1,4 @@
-// What a member that reconnects can conclude from the room's record of departures. test/sim/clients checks the resulting `missed` events.
+// Tests what a reconnecting member can infer from the room's record of departures. test/sim/clients checks the resulting `missed` events.
 
 import { expect, it } from 'vitest'
 import { knowsAllDeparted } from '../../../protocol/core/room/departures.ts'
@@ -7,7 +7,7 @@ import { Person, Room } from './server/members.ts'
 
 const welcomeOf = (person: Person) => person.hears('welcome').at(-1) as WelcomeFrame
 
-it('tells a reconnecting member that someone joined and left in the meantime, even if the room has hibernated since', () => {
+it('the room reports to a reconnecting member that someone joined and left meanwhile, even after hibernating', () => {
   const room = new Room()
   const alice = new Person('alice').joins(room)
   const { departures } = welcomeOf(alice)
@@ -20,8 +20,8 @@ it('tells a reconnecting member that someone joined and left in the meantime, ev
 })
 
 it.each([
-  ['vouches for an absence while it is awake', false],
-  ['vouches for nothing after it has hibernated', true],
+  ['can confirm that no unknown member has left, as long as it has stayed awake', false],
+  ['cannot confirm that no unknown member has left once it has hibernated', true],
 ])('an empty room %s', (_, hibernates) => {
   const room = new Room()
   const alice = new Person('alice').joins(room)

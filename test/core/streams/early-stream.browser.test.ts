@@ -1,4 +1,4 @@
-// A stream that opens as soon as its sender is in the room, while the receiver still loads the code for streams.
+// Tests a stream that is opened as soon as its sender has joined, while the receiver is still loading the code for streams.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'
@@ -6,7 +6,7 @@ import { newRoom } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
 declare global {
-  /** Exists in the receiving page. */
+  /** The number of bytes that arrived. This global exists only in the receiving page. */
   var received: Promise<number>
 }
 

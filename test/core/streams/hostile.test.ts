@@ -44,7 +44,7 @@ const of = <Kind extends StreamsEffect['kind']>(effects: readonly StreamsEffect[
 const drops = (effects: readonly StreamsEffect[]) => of(effects, 'drop').map(({ reason }) => reason)
 
 describe('a peer that exceeds a window', () => {
-  it('loses that stream, and no other', () => {
+  it('loses only the stream whose window it exceeded', () => {
     const victim = new Victim()
     victim.hears([open(0), open(2), data(0, STREAM_WINDOW_BYTES_MIN)])
     const effects = victim.hears([data(0, 1)])
@@ -68,7 +68,7 @@ describe('a peer that exceeds a window', () => {
 })
 
 describe('a peer that fills all windows', () => {
-  it('cannot make them grow without limit while the application does not read', () => {
+  it('cannot make the windows grow without limit while the application is not reading', () => {
     const victim = new Victim()
     const credits = new Map(Array.from({ length: 100 }, (_, i) => [i * 2, STREAM_WINDOW_BYTES_MIN]))
     let tokens = 0
@@ -105,7 +105,7 @@ describe('a peer that fills all windows', () => {
 })
 
 describe('a peer that opens streams endlessly', () => {
-  it('has streams beyond STREAMS_MAX refused with a reason', () => {
+  it('is refused with a reason once it has opened STREAMS_MAX streams', () => {
     const victim = new Victim()
     for (let i = 0; i < STREAMS_MAX; i++) victim.hears([open(i * 2)])
     const effects = victim.hears([open(STREAMS_MAX * 2)])
@@ -133,7 +133,7 @@ describe('a peer that opens streams endlessly', () => {
     expect(bytes).toBeLessThan(STREAMS_UNSETTLED_MESSAGES_MAX * STREAMS_MESSAGE_BYTES_MAX)
   })
 
-  it('leaves nothing behind by opening and immediately resetting streams', () => {
+  it('cannot leak stream state by opening streams and resetting them immediately', () => {
     const victim = new Victim()
     for (let i = 0; i < 50_000; i++) {
       const id = i * 2
@@ -163,7 +163,7 @@ describe('peer instances', () => {
     expect(victim.machine.openStreams).toBe(1)
   })
 
-  it('an `over` frame for another instance ends only the streams of its sender', () => {
+  it('an `over` frame that is addressed to another instance ends only the streams that its sender opened', () => {
     const victim = new Victim()
     const mine = victim.machine.reserve()!
     victim.machine.receive({ kind: 'open', stream: mine, label: '' }, 0)
@@ -178,13 +178,13 @@ describe('peer instances', () => {
 
 describe('invalid messages', () => {
   it.each([
-    ['a stream nobody opened', [data(8, 1)], ['unexpected']],
-    ['an opening with our own parity', [open(1)], ['unexpected']],
-    ['an opening twice', [open(0), open(0)], ['duplicate']],
-    ['an opening out of its turn', [open(4), open(2)], ['duplicate']],
+    ['data for a stream that was never opened', [data(8, 1)], ['unexpected']],
+    ['opening a stream with an id that is reserved for our side', [open(1)], ['unexpected']],
+    ['opening the same stream twice', [open(0), open(0)], ['duplicate']],
+    ['opening streams out of order', [open(4), open(2)], ['duplicate']],
     ['data after the end', [open(0), { kind: 'end', stream: 0 }, data(0, 1)], ['stale']],
     [
-      'a refusal of what is its own',
+      'refusing a stream that the sender itself opened',
       [open(0), { kind: 'refuse', stream: 0, reason: 'unwanted' }],
       ['unexpected'],
     ],
@@ -198,7 +198,7 @@ describe('invalid messages', () => {
     expect(drops(victim.machine.receive({ kind: 'message', message }, 0))).toEqual(['too-large'])
   })
 
-  it('a message for another instance is dropped, and answered once with the current instance', () => {
+  it('a message for another instance is dropped, and gets one reply that names the current instance', () => {
     const victim = new Victim()
     const effects = victim.hears([open(0)], { to: 77 })
     expect(drops(effects)).toEqual(['stale'])

@@ -1,4 +1,4 @@
-// One long stream between two pages. Meanwhile the direct path breaks five times, and the edge
+// Tests one long stream between two pages. During the transfer, the direct path breaks five times and the edge
 // restarts once.
 
 // @module-tag slow
@@ -10,7 +10,7 @@ import { areLinked, openPair, type PageClient } from '../../support/page-client.
 
 const BYTES = 21_000_000
 const CUTS = 5
-/** The edge is killed and restarted between the path failure with this number and the next one. */
+/** Number of path failures after which the edge is killed and restarted. */
 const RESTART_AFTER_CUT = 3
 
 interface Progress {

@@ -1,4 +1,4 @@
-// The streams machine over two real links, with one situation in each test.
+// Tests the streams machine over two real link machines, with one scenario per test.
 
 import { beforeEach, describe, expect, it } from 'vitest'
 import { STREAMS_MAX } from '../../../protocol/core/streams/machine.ts'
@@ -17,12 +17,12 @@ beforeEach(() => {
 
 const knows = (side: Streamer, id: number): Known => {
   const known = side.known.get(id)
-  if (known === undefined) throw new Error(`${side.name} knows nothing of ${id}`)
+  if (known === undefined) throw new Error(`${side.name} has no stream with id ${id}`)
   return known
 }
 const opened = (side: Streamer): number => {
   const id = side.opens()
-  if (id === undefined) throw new Error('no stream may be opened')
+  if (id === undefined) throw new Error('the machine refused to open a stream')
   return id
 }
 
@@ -76,7 +76,7 @@ describe('a stream', () => {
     expect(a.machine.wakeAtMs).toBeUndefined()
   })
 
-  it('buffers only its first window if it is not read, and delays no other stream', () => {
+  it('buffers only its initial window while it is not being read, and does not delay other streams', () => {
     b.reading = false
     const stuck = opened(a)
     const free = opened(a)
@@ -133,7 +133,7 @@ describe('a stream', () => {
     expect([a.machine.openStreams, b.machine.openStreams]).toEqual([0, 0])
   })
 
-  it('does not acknowledge its end if the reader stopped it while the end was in flight', () => {
+  it('does not confirm its end to the writer if the reader stopped the stream while the end frame was in flight', () => {
     const id = opened(a)
     streams.world.after(100)
     a.writes(id, 5)
@@ -167,7 +167,7 @@ describe('with many streams', () => {
     streams.world.after(2_000)
     for (const id of ids) expect(knows(a, id).in).toMatchObject({ received: 100, sawEnd: true })
     expect([a.machine.openStreams, b.machine.openStreams]).toEqual([0, 0])
-    // Each stream has five frames and a hundred bytes each way, but there are far fewer messages
+    // Each stream sends five frames and a hundred bytes in each direction, but batching results in far fewer messages
     // than streams.
     expect(a.sizes.length + b.sizes.length).toBeLessThan(500)
   })

@@ -1,5 +1,5 @@
-// Runs one random schedule from a seed. Two pages have streams between them, while paths lose,
-// repeat and reorder messages, break and switch, pages reload, and links fail. The simulation
+// Runs one random schedule from a seed. Two pages exchange streams while their paths lose, duplicate and reorder
+// messages. Paths also break and switch, pages reload, and links fail. The simulation
 // throws if a byte is lost, repeated or out of order. In the end, each stream must be complete at
 // both sides, or have ended at both.
 
@@ -8,7 +8,7 @@ import { type Half, type Streamer, StreamsWorld } from './simulation.ts'
 
 const STEPS = 60
 const STREAMS_AT_ONCE = 12
-/** Long enough to repair all losses, although some messages are resent only after 8 s. */
+/** Time allowed for repairing all losses. It is generous because some messages are resent only after 8 s. */
 const SETTLING_MS = 600_000
 
 export function runSchedule(seed: number): void {
@@ -34,7 +34,8 @@ export function runSchedule(seed: number): void {
     for (const [at, half] of halves.entries()) check(`seed ${seed}: ${key} ${at}`, half, at === 0)
   }
   const open = [a, b].map((each) => [...each.known.keys()].filter((id) => each.machine.isOpen(id)).sort())
-  if (`${open[0]}` !== `${open[1]}`) throw new Error(`seed ${seed}: open are ${open.join(' and ')}`)
+  if (`${open[0]}` !== `${open[1]}`)
+    throw new Error(`seed ${seed}: the open streams differ: ${open.join(' and ')}`)
 }
 
 function act(
@@ -74,11 +75,11 @@ function check(key: string, half: Half, opener: boolean): void {
   }
   if (writer === undefined && reader === undefined) {
     if (half.received !== half.written) fail('bytes are missing')
-    if (half.ended && !half.sawEnd) fail('an end was not seen')
+    if (half.ended && !half.sawEnd) fail('the reader did not see the end')
     if (half.ended && !half.acknowledged) fail('an end was not acknowledged')
   }
   if (writer !== undefined && reader === undefined && !half.sawEnd && (half.known || !opener))
-    fail('the reader waits for ever')
+    fail('the reader was not notified that the writer failed')
   if (reader !== undefined && writer === undefined && !half.acknowledged && (half.known || opener))
-    fail('the writer writes for ever')
+    fail('the writer was not notified that the reader failed')
 }

@@ -1,4 +1,4 @@
-// Random schedules of streams. STREAM_SCHEDULES sets their number, and STREAM_SEED the first seed.
+// Runs random schedules of stream operations. STREAM_SCHEDULES sets the number of schedules, and STREAM_SEED sets the first seed.
 // All seeds that ever failed are listed here.
 
 import { describe, expect, it } from 'vitest'
@@ -10,7 +10,7 @@ const AT_ONCE = 100
 
 /** Seeds that exposed a bug in the past. */
 const FAILED_ONCE: readonly number[] = [
-  11_435, // abandoned twice before the peer knew the new instance, so `over` named the wrong one
+  11_435, // the link was abandoned twice before the peer learned the new instance, so `over` named the wrong instance
   13_291, // the same bug
   15_013, // the same bug, with data in flight
   15_233, // the same bug, at the other peer

@@ -1,5 +1,5 @@
-// Streams over two simulated links, with losses, path switches and restarts. The ledger of all
-// streams throws if a byte is lost, repeated or out of order, or if a side holds more than a
+// Simulates streams over two links, with losses, path switches and restarts. A ledger tracks all
+// streams, and the simulation throws if a byte is lost, repeated or out of order, or if a side buffers more than one
 // window.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
@@ -192,29 +192,31 @@ export class Streamer {
 
   #heard(effect: Extract<StreamsEffect, { readonly stream: number }>): void {
     const known = this.known.get(effect.stream)
-    if (known === undefined) throw new Error(`${effect.kind} of stream ${effect.stream}, which there is not`)
+    if (known === undefined) throw new Error(`${effect.kind} for unknown stream ${effect.stream}`)
     const { out, in: half } = known
     switch (effect.kind) {
       case 'data': {
         if (half.sawEnd || half.failed[1] !== undefined) throw new Error('data after the end')
         for (const byte of effect.bytes) {
-          if (byte !== byteAt(half.salt, half.received)) throw new Error(`byte ${half.received} is another`)
+          if (byte !== byteAt(half.salt, half.received))
+            throw new Error(`byte ${half.received} has the wrong value`)
           half.received++
         }
-        if (half.received > half.written) throw new Error('more than was written')
-        if (half.received - half.read > STREAM_WINDOW_BYTES_MAX) throw new Error('more than the window')
+        if (half.received > half.written) throw new Error('received more bytes than were written')
+        if (half.received - half.read > STREAM_WINDOW_BYTES_MAX)
+          throw new Error('the unread bytes exceed the window')
         if (this.reading) this.reads(effect.stream)
         return
       }
       case 'ended':
-        if (half.sawEnd || half.failed[1]) throw new Error('a second end')
-        if (!half.ended || half.received !== half.written) throw new Error('an end before the end')
+        if (half.sawEnd || half.failed[1]) throw new Error('the stream ended twice')
+        if (!half.ended || half.received !== half.written) throw new Error('the stream ended prematurely')
         half.sawEnd = true
         return
       case 'acknowledged':
         if (!half || out.acknowledged || !out.ended)
-          throw new Error('an end acknowledged that was not, or twice')
-        if (out.failed[0] !== undefined) throw new Error('acknowledged though failed')
+          throw new Error('the end was acknowledged twice, or before it was sent')
+        if (out.failed[0] !== undefined) throw new Error('a failed stream was acknowledged')
         if (!out.sawEnd) throw new Error('acknowledged, but the reader does not have everything')
         out.acknowledged = true
         return
@@ -226,7 +228,7 @@ export class Streamer {
         if (effect.half !== 'sending' && !half.sawEnd) half.failed[1] ??= effect.failure
         return
       default:
-        throw new Error(`what is ${effect.kind}?`)
+        throw new Error(`unexpected effect ${effect.kind}`)
     }
   }
 }
@@ -262,8 +264,8 @@ export class StreamsWorld {
   }
 
   /**
-   * Makes both sides abandon the link, and one side also delete it. After reconnecting, that side has a new link without the other
-   * knowing.
+   * Makes both sides abandon the link, and makes `streamer` also delete it. After reconnecting, `streamer` has a new link, which the
+   * other side does not know.
    */
   forgets(streamer: Streamer): void {
     this.abandons(streamer)

@@ -1,4 +1,4 @@
-// Streams between pages, directly and by relay.
+// Tests streams between browser pages, both over a direct path and through the relay.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { ByteStream } from '../../../client/index.ts'
@@ -10,7 +10,7 @@ import { LocalEdge } from '../../support/local-edge.ts'
 import { areLinked, openPair, type PageClient } from '../../support/page-client.ts'
 
 declare global {
-  /** The page’s end of the last stream. */
+  /** This page’s end of the most recently opened stream. */
   var stream: ByteStream | undefined
   var written: number
 }
@@ -29,7 +29,7 @@ afterAll(async () => {
 const WAYS = [{ via: 'direct' }, { via: 'relay' }] as const
 const optionsOf = (via: string) => ({ room: `streams ${via}`, relayOnly: via === 'relay' })
 
-/** Opens a stream. Both pages have their end in the global `stream`. */
+/** Opens a stream, and stores each page's end of it in that page's global `stream`. */
 async function openStream(from: PageClient, to: PageClient): Promise<void> {
   await to.page.evaluate(() => {
     globalThis.stream = undefined
@@ -128,7 +128,7 @@ describe.each(WAYS)('a stream over the $via path', ({ via }) => {
     }
   })
 
-  it('can be closed in one direction, from both sides', async () => {
+  it('can be half-closed by either side', async () => {
     for (const [first, second] of [
       [alice, bob],
       [bob, alice],
@@ -145,7 +145,7 @@ describe.each(WAYS)('a stream over the $via path', ({ via }) => {
     }
   })
 
-  it('works alongside a thousand others', { tags: ['slow'] }, async () => {
+  it('works alongside a thousand other streams', { tags: ['slow'] }, async () => {
     const before = (await alice.report()).links[0]?.streams // earlier tests left some streams half-open
     const texts = Array.from({ length: 1_000 }, (_, i) => `hello ${i}`)
     expect(await echoes(texts)).toEqual(texts)
@@ -167,7 +167,7 @@ it('ends with an error as soon as a directly connected peer closes', async () =>
   expect(performance.now() - beganAtMs).toBeLessThan(DEPARTED_GRACE_MS / 2)
 })
 
-it('stream ends with an error when the page of the peer crashes', { tags: ['slow'] }, async () => {
+it('a stream ends with an error when the peer’s page crashes', { tags: ['slow'] }, async () => {
   // Tests both paths at once, because the client waits some time for a lost peer to return.
   const ends = await Promise.all(
     WAYS.map(async ({ via }) => {

@@ -1,4 +1,4 @@
-// Streams on channels between Node clients, by relay. They behave like Web Streams.
+// Tests channel streams between Node clients, through the relay. They must behave like Web Streams.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { ByteStream, Room, Waypost } from '../../../client/index.ts'
@@ -201,7 +201,7 @@ describe('a stream', () => {
     expect(await codeOf(open(alice, bob, { signal: AbortSignal.abort() }))).toBe('aborted')
   })
 
-  it('fails at once when the peer closes, unless all its bytes have arrived', async () => {
+  it('fails immediately when the peer closes its client, unless all the stream’s bytes have already arrived', async () => {
     const { alice, bob } = await pair()
     const [mine, theirs] = await opened(alice, bob)
     const writer = theirs.writable.getWriter()
@@ -222,7 +222,7 @@ describe('a stream', () => {
     expect(reportOf(alice.waypost).links.every(({ streams }) => streams === 0)).toBe(true)
   })
 
-  it('fails with `closed` at the side that closes', async () => {
+  it('fails with `closed` when the local client is closed', async () => {
     const { alice, bob } = await pair()
     const [mine] = await opened(alice, bob)
     const read = failureOf(mine.readable.getReader().read())

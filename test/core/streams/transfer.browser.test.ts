@@ -27,7 +27,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/** Measures the heap of the page, and the bytes of its arrays, which are outside the heap. */
+/** Returns a function that measures the page's heap plus its array buffers, which are stored outside the heap. */
 async function memoryOf(page: Page): Promise<() => Promise<number>> {
   const session = await page.context().newCDPSession(page)
   return async () => {
@@ -87,7 +87,7 @@ describe('two pages', () => {
       return sums
     })
     expect(got).toMatchObject({ bytes: 50 * MIB, sum })
-    // On a busy machine the direct path falls silent for moments, and the relay takes over.
+    // On a busy machine, the direct path sometimes goes silent briefly and the relay takes over.
     expect(got.direct).toBeGreaterThan(25 * MIB)
     // The limit allows for eight messages of 256 KiB, the window, and the browser's buffers.
     expect(most).toBeLessThan(32 * MIB)

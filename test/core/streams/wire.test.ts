@@ -70,7 +70,7 @@ function problemOf(message: Uint8Array): string {
 
 describe('the streams README', () => {
   it.each(blocks('streams').map((block) => [block.line, block] as const))(
-    'shows the bytes of a message (line %i)',
+    'has an example whose bytes match the described message (line %i)',
     (_, block: Block) => {
       const { bytes, value } = annotated(block)
       expect(decodeStreams(bytes)).toEqual(value)
@@ -78,14 +78,14 @@ describe('the streams README', () => {
     },
   )
 
-  it('shows each frame and each reason', () => {
+  it('documents every frame type and every refusal reason', () => {
     const shown = blocks('streams').flatMap((block) => decodeStreams(annotated(block).bytes).frames)
     expect(new Set(shown.map(({ kind }) => kind))).toEqual(new Set(Object.keys(STREAM_FRAME)))
     const reasons = [...tablesUnder(page).values()].flat().map(([number, name]) => [name, Number(number)])
     expect(Object.fromEntries(reasons)).toEqual(STREAM_REFUSAL)
   })
 
-  it('names the problem of each refused message', () => {
+  it('states the correct error for each example of an invalid message', () => {
     const lines = blocks('refused').flatMap(({ lines }) => lines)
     expect(lines.length).toBeGreaterThan(5)
     for (const line of lines) {
@@ -96,7 +96,7 @@ describe('the streams README', () => {
 })
 
 describe('stream frame numbers', () => {
-  it('never change, and are different from those of the core', () => {
+  it('never change, and do not overlap with the core frame numbers', () => {
     expect(STREAM_FRAME).toEqual({
       open: 0x50,
       data: 0x51,

@@ -1,4 +1,4 @@
-// Two Chromium pages with a real edge. They connect by relay first, then directly.
+// Tests two Chromium pages with a real edge. They connect through the relay first, and then directly.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'
@@ -47,7 +47,7 @@ describe('two pages', () => {
     expect(link?.roundTripMs.direct).toBeGreaterThan(0)
   })
 
-  it('both use the relay and report why if one of them sets relayOnly', async () => {
+  it('both use the relay if one of them sets relayOnly, and both report that as the reason', async () => {
     const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
     const room = newRoom()
     await alice.joins(edge.url, room, { relayOnly: true })

@@ -12,7 +12,7 @@ it.each([
   ['active', 'actpass', 'passive'],
   ['passive', 'actpass', 'active'],
 ])(
-  'with our DTLS role %s and their role %s, their next offer is given the role %s',
+  'when our DTLS role is %s and the peer’s is %s, the peer’s next offer is applied with the role %s',
   (ours, theirs, expected) => {
     const connection = {
       currentLocalDescription: ours === null ? null : { sdp: sdp(ours) },

@@ -1,4 +1,4 @@
-// Eight pages in one room. The edge is killed and restarted, and one page crashes.
+// Tests eight pages in one room. The edge is killed and restarted, and one page crashes.
 
 // @module-tag slow
 
@@ -69,7 +69,7 @@ describe('eight pages', () => {
     for (const peer of others(peers[0] as PageClient)) await peer.receives('after the restart')
   })
 
-  it('see only the crashed page leave, within 45 seconds', async () => {
+  it('see a crashed page leave within 45 seconds, and see no other page leave', async () => {
     const crashed = peers.pop() as PageClient
     const beganAtMs = performance.now()
     await crashed.dies()

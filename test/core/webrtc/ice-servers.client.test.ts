@@ -90,7 +90,7 @@ function servers({ turn = true, own, isKnown = true, paths = DEFAULT_PATH_INFO }
   return new IceServers({ edges: { current, client: current.client } as Edges, custom: own })
 }
 
-/** Follows the ICE servers as a connection does, and counts the renewals. */
+/** Subscribes to changes of the ICE servers, as a connection does, and counts the renewals. */
 function connection(of: IceServers): { renewals: number } {
   const told = { renewals: 0 }
   followed.push(of.follow(() => told.renewals++))
@@ -111,14 +111,14 @@ describe('TURN credentials', () => {
     expect(ice.status?.expiresInMs).toBeGreaterThan(3_590_000)
   })
 
-  it('are used for calls but not for links if they cost more than PATH_CENTS_MAX', async () => {
+  it('are used for calls but not for links if TURN traffic costs more than PATH_CENTS_MAX', async () => {
     const ice = servers({ paths: { centsMax: 1, turnCents: 5 } })
     expect([ice.ready('link'), asked.length]).toEqual([undefined, 0])
     await ice.ready('call')
     expect([ice.forLinks(), ice.now]).toEqual([STUN, turnServers(1)])
   })
 
-  it('are requested after the edge announced that it has TURN', async () => {
+  it('are requested once the edge has announced that it offers TURN', async () => {
     const turn = answer
     answer = (response, n) =>
       n > 1
@@ -165,7 +165,7 @@ describe('TURN credentials', () => {
     vi.useFakeTimers({ now: Date.now() + 2 * lifetimeMs })
     await vi.advanceTimersByTimeAsync(10 * lifetimeMs)
     expect(asked).toHaveLength(3)
-    // A new connection finds the old credentials expired.
+    // The old credentials have expired by the time that the next connection opens.
     expect([ice.now, ice.status?.state]).toEqual([STUN, 'idle'])
     vi.useRealTimers()
     vi.setSystemTime(Date.now() + 100 * lifetimeMs)
@@ -186,11 +186,14 @@ describe('TURN credentials', () => {
 
   it.each<[string, (response: ServerResponse) => void]>([
     ['a refusal', refuses(502, { error: { code: 'turn-refused' } })],
-    ['a service that is away', refuses(503, { error: { code: 'turn-unavailable', retryAfterMs: 1 } })],
-    ['no JSON', (response) => response.end('<html>')],
-    ['null', (response) => response.end('null')],
-    ['no list', refuses(200, { iceServers: {}, lifetimeMs: 1_000 })],
-    ['no life', refuses(200, { iceServers: turnServers(1), lifetimeMs: 0 })],
+    [
+      'the TURN service was unavailable',
+      refuses(503, { error: { code: 'turn-unavailable', retryAfterMs: 1 } }),
+    ],
+    ['a response that is not JSON', (response) => response.end('<html>')],
+    ['a null response', (response) => response.end('null')],
+    ['a response without a server list', refuses(200, { iceServers: {}, lifetimeMs: 1_000 })],
+    ['a response with a lifetime of zero', refuses(200, { iceServers: turnServers(1), lifetimeMs: 0 })],
     ['a broken connection', (response) => response.socket?.destroy()],
   ])('are requested again after %s, and the failure is counted', async (_, fails) => {
     answer = fails
@@ -199,7 +202,7 @@ describe('TURN credentials', () => {
     await ice.ready()
     expect(ice.status).toMatchObject({ state: 'failed', successes: 0, failures: 1, expiresInMs: undefined })
     expect([ice.now, told.renewals]).toEqual([STUN, 0])
-    // A connection does not wait again right after a failure.
+    // Right after a failure, a connection does not wait for credentials again.
     expect(ice.ready()).toBeUndefined()
     answer = gives(3_600_000)
     await expect.poll(() => told.renewals).toBe(1)
@@ -208,7 +211,7 @@ describe('TURN credentials', () => {
     expect(second - first).toBeGreaterThanOrEqual(950)
   })
 
-  it('delay a connection by at most TURN_AWAITED_MS, and are applied to it when they arrive', async () => {
+  it('delay a connection by at most TURN_AWAITED_MS, and are applied to that connection if they arrive later', async () => {
     let give = () => {}
     answer = (response, n) => {
       give = () => gives(3_600_000)(response, n)

@@ -1,4 +1,4 @@
-// Paths that fail while messages are sent. No message is lost or delivered twice, and the direct
+// Tests paths that fail while messages are being sent. No message is lost or delivered twice, and the direct
 // path opens again.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
@@ -85,7 +85,7 @@ describe('a direct path', () => {
   }, async () => {
     const [alice, bob] = await openDirectPair()
     const stop = await startCounting(alice, bob)
-    // Datagrams and streams are not used here, so one queue keeps the order.
+    // This test uses no datagrams or streams, so a single delay queue is enough to preserve the order.
     await bob.page.evaluate(() => {
       const { send } = RTCDataChannel.prototype
       const line = { delayMs: 250, last: Promise.resolve() }
@@ -107,7 +107,7 @@ describe('a direct path', () => {
     const [alice, bob] = await openDirectPair()
     const stop = await startCounting(alice, bob)
     await bob.receives(10)
-    // The data channels of the page close when it sends, as when the browser gives up on a
+    // Bob's data channels close on their next send, as they do when the browser gives up on a
     // connection.
     await bob.page.evaluate(() => {
       const real = RTCDataChannel.prototype.send
@@ -123,7 +123,7 @@ describe('a direct path', () => {
     await expectCounted(bob, await stop())
   })
 
-  it('works while the edge is unreachable, and the room is joined again later', {
+  it('keeps working while the edge is unreachable, and the client rejoins the room afterwards', {
     tags: ['slow'],
   }, async () => {
     const [alice, bob] = await openDirectPair()

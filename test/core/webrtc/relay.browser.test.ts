@@ -1,4 +1,4 @@
-// A browser in a network that blocks UDP. Everything works by relay, and the status gives the
+// Tests a browser on a network that blocks UDP. All traffic goes through the relay, and the status reports the
 // reason.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'

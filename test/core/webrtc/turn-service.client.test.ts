@@ -87,7 +87,7 @@ async function ask() {
 }
 
 describe('credentials from Cloudflare’s TURN service', () => {
-  it('are requested with the key and lifetime, and returned without URLs that browsers block', async () => {
+  it('are requested with the configured key and lifetime, and are returned without the URLs that browsers block', async () => {
     const beforeMs = Date.now()
     const { status, headers, body } = await ask()
     expect([status, headers.get('cache-control')]).toEqual([200, 'no-store'])
@@ -126,15 +126,15 @@ describe('credentials from Cloudflare’s TURN service', () => {
   it.each<[string, number, unknown]>([
     ['does not know the key', 401, { errors: [{ message: 'unauthorized' }] }],
     ['does not know the route', 404, 'not here'],
-    ['answers no JSON', 201, '<html>'],
-    ['answers nothing', 201, ''],
-    ['answers null', 201, 'null'],
-    ['gives no list', 201, { iceServers: server }],
-    ['gives an empty list', 201, { iceServers: [] }],
-    ['gives no credentials', 201, { iceServers: [{ urls: ['turn:turn.cloudflare.com:3478'] }] }],
-    ['gives what browsers block alone', 201, { iceServers: [{ ...server, urls: ['turn:t:53'] }] }],
-    ['gives URLs of another kind', 201, { iceServers: [{ ...server, urls: ['https://t'] }] }],
-    ['goes on without end', 201, ' '.repeat(TURN_UPSTREAM_BYTES_MAX + 1)],
+    ['returns invalid JSON', 201, '<html>'],
+    ['returns an empty body', 201, ''],
+    ['returns null', 201, 'null'],
+    ['returns no server list', 201, { iceServers: server }],
+    ['returns an empty server list', 201, { iceServers: [] }],
+    ['returns no credentials', 201, { iceServers: [{ urls: ['turn:turn.cloudflare.com:3478'] }] }],
+    ['returns only URLs that browsers block', 201, { iceServers: [{ ...server, urls: ['turn:t:53'] }] }],
+    ['returns URLs that are not TURN URLs', 201, { iceServers: [{ ...server, urls: ['https://t'] }] }],
+    ['returns an oversized response', 201, ' '.repeat(TURN_UPSTREAM_BYTES_MAX + 1)],
   ])('fail with 502 if the service %s', async (_, status, body) => {
     answer = answers(status, body)
     const { status: got, body: said } = await ask()

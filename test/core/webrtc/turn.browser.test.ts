@@ -23,7 +23,7 @@ let browser: TestBrowser
 let edge: LocalEdge
 
 beforeAll(async () => {
-  // Chromium may use relayed candidates only.
+  // Chromium is restricted to TURN relay candidates.
   ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch({ webrtcBlocked: true })])
 })
 afterEach(() => browser?.closePages())
@@ -35,11 +35,11 @@ afterAll(async () => {
 interface Meeting {
   readonly alice: PageClient
   readonly bob: PageClient
-  /** Number of requests for credentials, by both pages. */
+  /** Returns the total number of credential requests that the two pages have made. */
   readonly asked: () => number
 }
 
-/** Runs in a page. As behind a firewall, the browser finds its own addresses, and reaches the peer only by TURN. */
+/** Simulates a firewall in a page. The browser still gathers its own addresses, but can reach the peer only through TURN. */
 function blockUdp(): void {
   globalThis.RTCPeerConnection = Object.getPrototypeOf(RTCPeerConnection)
   const { addIceCandidate } = RTCPeerConnection.prototype
@@ -72,7 +72,7 @@ async function meet(
   return { alice, bob, asked: () => asked }
 }
 
-/** Makes Alice send numbers on a stream. Bob records them, along with the longest gap between two. */
+/** Makes Alice send numbers on a stream. Bob records them, along with the longest delay between two chunks. */
 async function countOnStream(alice: PageClient, bob: PageClient): Promise<void> {
   await bob.page.evaluate(() => {
     const got = { numbers: [] as number[], silenceMs: 0, ended: false }
@@ -152,7 +152,7 @@ describe.skipIf(lacking !== '')(`with a real TURN server${lacking}`, () => {
     const { count, numbers, silenceMs } = await endCounting(alice, bob)
     process.stdout.write(`${count} numbers, ${ended.size} expired, silence ${Math.round(silenceMs)} ms\n`)
     expect(numbers).toEqual(Array.from({ length: count }, (_, n) => n))
-    // Both ends have let their first and second credentials expire.
+    // The first two sets of credentials have expired at both ends.
     expect(ended.size).toBeGreaterThanOrEqual(4)
     // On a busy machine the new credentials may be late. The relay is used until then.
     await bob.reaches(alice, 'direct')
@@ -174,7 +174,7 @@ describe.skipIf(lacking !== '')(`with a real TURN server${lacking}`, () => {
     expect((await alice.report()).turn).toBeUndefined()
   })
 
-  it('a client gets a TURN server from ICE_SERVERS with its pass, and connects through it', async () => {
+  it('a client uses its pass to fetch a TURN server that is listed in ICE_SERVERS, and connects through that server', async () => {
     const server = await coturnServer([turn.url], TURN_SECRET, new Uint8Array(32), Date.now() + 600_000)
     const { alice, bob, asked } = await meet({ ICE_SERVERS: JSON.stringify([server]) })
     await areLinked(alice, bob, 'direct')
@@ -229,7 +229,7 @@ describe('without TURN', () => {
     expect((await alice.report()).turn).toBeUndefined()
   })
 
-  it('if UDP is blocked, peers at different addresses give up the direct attempt, and peers at the same address continue', {
+  it('if UDP is blocked, peers give up the direct attempt unless they have the same public address', {
     tags: ['slow'],
   }, async () => {
     const stun = await StunServer.start('silent')
@@ -251,7 +251,7 @@ describe('without TURN', () => {
     expect((await bob.report()).links[0]?.direct.state).toBe('attempting')
   })
 
-  it('if the TURN service is unreachable, the client asks again and uses the relay meanwhile', async () => {
+  it('if the TURN service is unreachable, the client retries its request and uses the relay meanwhile', async () => {
     const TURN_API_BASE = `http://127.0.0.1:${await freePort()}/v1`
     const { alice, bob } = await meet({ TURN_KEY_ID: 'key', TURN_KEY_API_TOKEN: 'token', TURN_API_BASE })
     expect(await alice.sends('meanwhile', { to: bob })).toBe('relay')

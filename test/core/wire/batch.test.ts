@@ -1,4 +1,4 @@
-// Batches: frames come out in the order in which they were packed, in as few messages as the limits
+// Tests batching. Frames are unpacked in the order in which they were packed, and use as few messages as the limits
 // allow.
 
 import fc from 'fast-check'
@@ -13,7 +13,7 @@ import {
 } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 
-/** Returns a frame of this size. It is filled with its number, so that a test can check the order. */
+/** Returns a frame of `length` bytes that is filled with `number`, so that a test can check the order of frames. */
 function sized(length: number, number: number): Uint8Array {
   const frame = new Uint8Array(length).fill(number)
   frame[0] = FRAME.relay
@@ -55,7 +55,7 @@ describe('packing frames into messages', () => {
     )
   })
 
-  it('produces the same message from frames in pieces and from a reused buffer', () => {
+  it('produces the same message when the frames are given in pieces and the output buffer is reused', () => {
     const room = new Uint8Array(MESSAGE_BYTES_MAX + 1)
     fc.assert(
       fc.property(frameLists, fc.nat(), (frames, at) => {

@@ -16,7 +16,7 @@ import {
 import { anyFrame, bytes, FRAMES, frameLike, KINDS, u32 } from './arbitrary.ts'
 import { toHex } from './notation.ts'
 
-/** Returns a frame, or the problem with the bytes. Any error other than a WireError fails the test. */
+/** Returns the decoded frame, or the name of the decoding problem. Any error other than a WireError fails the test. */
 function read(bytes: Uint8Array): Frame | string {
   try {
     return decode(bytes)
@@ -26,15 +26,15 @@ function read(bytes: Uint8Array): Frame | string {
   }
 }
 
-/** Expects a refusal, or a frame whose only encoding is these bytes. */
+/** Asserts that the bytes are either refused or are the canonical encoding of a frame. */
 function expectRefusedOrCanonical(bytes: Uint8Array): void {
   const frame = read(bytes)
-  // Lax frames ignore unknown bytes, so they have several encodings.
+  // A welcome frame ignores trailing bytes, so it has more than one valid encoding.
   if (typeof frame === 'string' || frame.kind === 'welcome') return
   expect(toHex(encode(frame))).toBe(toHex(bytes))
 }
 
-/** Frames with a fixed size. Any other length is refused. */
+/** Sizes of the fixed-length frames. Such a frame is refused if it has any other length. */
 const SIZES: Partial<Record<FrameKind, number>> = {
   refusal: 7,
   left: 6,
@@ -81,7 +81,7 @@ describe.each(KINDS)('%s', (kind) => {
 
   it('a truncated frame is refused, or is another valid frame', () => {
     const least = SIZES[kind] ?? LEAST_SIZES[kind]
-    if (least === undefined) throw new Error(`say how long a ${kind} is at least`)
+    if (least === undefined) throw new Error(`add the size of a ${kind} frame to SIZES or LEAST_SIZES`)
     const cutAnywhere = (frame: Frame) => {
       const whole = encode(frame)
       for (let length = 0; length < whole.length; length++) {
@@ -118,14 +118,14 @@ describe('length fields', () => {
   const session = new Uint8Array(16)
   const member = { address: 1, peer, session, metadata: new Uint8Array([1, 2, 3]) }
   it.each([
-    ['in a batch', { kind: 'batch', frames: [new Uint8Array([FRAME.sweep, 0, 0])] }, 1],
+    ['a frame in a batch', { kind: 'batch', frames: [new Uint8Array([FRAME.sweep, 0, 0])] }, 1],
     [
-      'of a hello',
+      'a hello',
       { kind: 'join', version: 1, peer, session, hello: Uint8Array.of(1, 2, 3), metadata: new Uint8Array() },
       50,
     ],
-    ['of metadata in a roster', { kind: 'roster', last: true, members: [member] }, 54],
-    ['of a candidate', { kind: 'candidates', connection: 1, candidates: ['abc'] }, 5],
+    ['metadata in a roster', { kind: 'roster', last: true, members: [member] }, 54],
+    ['a candidate', { kind: 'candidates', connection: 1, candidates: ['abc'] }, 5],
   ] as const)(
     '%s is refused if its declared length is too long, and never decodes to the same frame if it is too short',
     (_, frame: Frame, at) => {
@@ -163,7 +163,7 @@ describe('decode', () => {
     expect(frame.kind === 'relay' && frame.payload.buffer).toBe(bytes.buffer)
   })
 
-  it('throws exactly where tryDecode returns undefined', () => {
+  it('throws for exactly those inputs for which tryDecode returns undefined', () => {
     fc.assert(
       fc.property(fc.oneof(frameLike, anyFrame.map(encode)), (bytes) => {
         const frame = read(bytes)
@@ -174,7 +174,7 @@ describe('decode', () => {
 })
 
 describe('zero-copy encoding', () => {
-  it('encodeInPieces gives the same bytes, and does not copy the fragment of a link', () => {
+  it('encodeInPieces produces the same bytes as encode, without copying the fragment of a linkData frame', () => {
     fc.assert(
       fc.property(anyFrame, (frame) => {
         const pieces = encodeInPieces(frame)

@@ -1,4 +1,4 @@
-// A number in the registry never changes its meaning. The lists here only grow.
+// Checks that no number in the frame registry ever changes its meaning. Entries may be added to these lists, but never removed.
 
 import { expect, it } from 'vitest'
 import { STREAM_FRAME } from '../../../protocol/core/streams/frames.ts'

@@ -16,7 +16,7 @@ import { anyFrame, bytes, frameLike, member } from './arbitrary.ts'
 
 const MARGIN = 70_000 // more than any 16-bit length could reach
 
-/** Returns the bytes in the middle of a larger buffer with other content. */
+/** Copies the bytes into the middle of a larger buffer that is filled with `canary`, and returns a view of the copy. */
 function surrounded(inner: Uint8Array, canary: number): Uint8Array {
   const outer = new Uint8Array(inner.length + 2 * MARGIN).fill(canary)
   outer.set(inner, MARGIN)

@@ -1,4 +1,4 @@
-// Member addresses. The room finds a slot without a search, and the tag distinguishes successive
+// Tests member addresses. An address contains a slot, which the room can look up directly, and a tag that distinguishes successive
 // members of a slot.
 
 import fc from 'fast-check'

@@ -33,7 +33,7 @@ function problemOf(read: () => unknown): string {
 
 describe('WIRE.md', () => {
   it.each(of('wire').map((block) => [block.words.slice(1).join(' '), at(block), block] as const))(
-    'shows the bytes of %s (%s)',
+    'has an example of the %s frame whose bytes match the codec (%s)',
     (_, __, block) => {
       const [, kind, note] = block.words
       const { bytes, value } = annotated(block)
@@ -58,7 +58,7 @@ describe('WIRE.md', () => {
     ['left', LEFT],
     ['undeliverable', UNDELIVERABLE],
     ['decline', DECLINE],
-  ] as const)('lists every number of %s', (frame, table) => {
+  ] as const)('lists every reason code of the %s frame', (frame, table) => {
     const listed = (tablesUnder(page).get(frame) ?? []).map(([number, name]) => [name, Number(number)])
     expect(Object.fromEntries(listed)).toEqual(table)
   })
@@ -74,7 +74,7 @@ describe('WIRE.md', () => {
   })
 
   it.each(of('cbor').map((block) => [block.words[1], annotated(block)] as const))(
-    'shows the values of a %s on a channel',
+    'shows the correct CBOR encoding of a channel %s',
     (_, { bytes, value }) => {
       expect(decodeCbor(bytes)).toEqual(Object.values(value))
       expect(toHex(encodeCbor(Object.values(value), ''))).toBe(toHex(bytes))

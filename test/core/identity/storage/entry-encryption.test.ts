@@ -17,7 +17,7 @@ const KEY = Uint8Array.from({ length: 32 }, (_, i) => i)
 const OTHER_KEY = new Uint8Array(32).fill(1)
 const utf8 = (text: string) => new TextEncoder().encode(text)
 
-/** HKDF-Expand for at most 32 bytes is one HMAC. */
+/** Computes HKDF-Expand, which is a single HMAC for outputs of up to 32 bytes. */
 const expanded = (label: string) => createHmac('sha256', KEY).update(label).update(Uint8Array.of(1)).digest()
 const hidden = (path: string) =>
   `1${createHmac('sha256', expanded('waypost/1 stored keys')).update(path).digest().subarray(0, 16).toString('base64url')}`
@@ -33,7 +33,7 @@ describe('the storage location of a key', () => {
     expect(await encryptKey('')).toBe('')
   })
 
-  it('differs for each key, and for each encryption key', async () => {
+  it('differs between storage keys, and between encryption keys', async () => {
     const [one, other] = [await entryEncryption(keeping, KEY), await entryEncryption(keeping, OTHER_KEY)]
     const key = fc
       .string({ unit: 'grapheme', minLength: 1, maxLength: 20 })

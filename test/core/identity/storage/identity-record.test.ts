@@ -1,4 +1,4 @@
-// The identity record on a device, and the backup. Both open only with the right key or passphrase,
+// Tests the identity record that a device stores, and its backup. Both must decrypt only with the right key or passphrase,
 // and only if no byte has changed.
 
 import { createDecipheriv, createHash, pbkdf2Sync } from 'node:crypto'
@@ -55,7 +55,7 @@ describe('a locked box', () => {
   const about = utf8('about')
   const secret = utf8('secret')
 
-  it('opens only with its passphrase and its context', async () => {
+  it('opens only with the passphrase and the context that it was locked with', async () => {
     const box = await lockBox(keeping, 'open', about, secret, 10)
     expect(await unlockBox(keeping, 'open', about, box)).toEqual(secret)
     expect(await unlockBox(keeping, 'opem', about, box)).toBeUndefined()
@@ -96,7 +96,7 @@ describe('a backup', () => {
     expect(await makeBackup(keepingOf('golden'), ROOT, 'correct horse')).toBe(GOLDEN)
   })
 
-  it('opens with Node’s crypto, as documented', () => {
+  it('can be decrypted with Node’s crypto by following the documentation', () => {
     const bytes = Buffer.from(GOLDEN.slice('waypost-backup-1-'.length), 'base64url')
     const label = Buffer.from('waypost/1 identity backup')
     const box = bytes.subarray(0, 68)
@@ -116,14 +116,14 @@ describe('a backup', () => {
     expect(bytes.readUInt32BE(0)).toBe(PASSPHRASE_ROUNDS)
   })
 
-  it('returns the seed, even if an email wrapped its lines', async () => {
+  it('restores the seed, even if an email program has wrapped the backup’s lines', async () => {
     const text = await makeBackup(keeping, ROOT, 'correct horse')
     expect(await openBackup(keeping, text, 'correct horse')).toEqual(ROOT)
     const wrapped = ` ${text.match(/.{1,40}/g)?.join('\r\n')}\n`
     expect(await openBackup(keeping, wrapped, 'correct horse')).toEqual(ROOT)
   })
 
-  it('distinguishes a wrong passphrase, a damaged text and a later version', async () => {
+  it('fails with distinct results for a wrong passphrase, damaged text and a newer format version', async () => {
     const text = await makeBackup(keeping, ROOT, 'correct horse')
     expect(await openBackup(keeping, text, 'Correct horse')).toBe('wrong-passphrase')
     expect(await openBackup(keeping, text.replace('-1-', '-2-'), 'correct horse')).toBe('newer')
@@ -154,7 +154,7 @@ describe('an identity record', () => {
   const about: IdentityMetadata = { name: 'alice', id: new Uint8Array(32).fill(3), locked: false }
   const locked: IdentityMetadata = { ...about, locked: true }
 
-  it('opens with the key of the device', async () => {
+  it('can be decrypted only with the device key', async () => {
     const secrets = newSecrets(keeping.suite.random, ROOT)
     const key = await deviceKey()
     const sealed = await sealSecrets(keeping, key, about, secrets, undefined)

@@ -93,7 +93,7 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
       case 'sendMessage':
         if (effect.socket !== this.socket) throw new Error('sent on a closed socket')
         if (this.machine.state !== 'joined' && this.machine.state !== 'ended') {
-          throw new Error('sent before the welcome and the whole roster')
+          throw new Error('the client sent a frame before it had the welcome and the whole roster')
         }
         for (const frame of framesOf(effect.message)) this.frames.push(decode(frame))
         this.echoes.push(...framesOf(effect.message).filter(([type]) => type === FRAME.sweep))
@@ -101,7 +101,8 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
       case 'arrived':
       case 'departed': {
         const { connectionId: id, peer, session } = effect.member
-        if (this.here.has(id) === (effect.kind === 'arrived')) throw new Error(`${effect.kind} twice`)
+        if (this.here.has(id) === (effect.kind === 'arrived'))
+          throw new Error(`${effect.kind} was emitted twice`)
         if (effect.kind === 'arrived') this.here.add(id)
         else this.here.delete(id)
         const hello = 'hello' in effect ? ' with a hello' : ''
@@ -110,7 +111,8 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
       }
       case 'returned':
       case 'described':
-        if (!this.here.has(effect.member.connectionId)) throw new Error(`${effect.kind}, and not here`)
+        if (!this.here.has(effect.member.connectionId))
+          throw new Error(`${effect.kind} was emitted for an absent member`)
         this.told.push(`${effect.kind} ${effect.member.peer[0]}`)
         return
       case 'received':

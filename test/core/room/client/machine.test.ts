@@ -56,7 +56,7 @@ describe('a join', () => {
     expect(scene.machine.wakeAtMs).toBeUndefined()
   })
 
-  it('also times out between two attempts', () => {
+  it('times out even while the client is waiting between two attempts', () => {
     const scene = new Scene({ firstJoinWithinMs: 1_000, random: () => 0.999 }).starts()
     for (let i = 0; i < 20 && scene.machine.state !== 'ended'; i++) scene.closes().after(100)
     expect(scene.told.at(-1)).toBe('ended unreachable')
@@ -78,7 +78,7 @@ describe('a join', () => {
     },
   )
 
-  it('is tried again if an attempt that timed out arrives late and replaces the socket', () => {
+  it('is retried if an earlier attempt that had timed out reaches the room late and supersedes the current socket', () => {
     const scene = new Scene()
       .starts()
       .after(JOIN_TIMEOUT_MS + RECONNECT_BASE_MS)
@@ -103,7 +103,7 @@ describe('a join', () => {
 })
 
 describe('reconnection', () => {
-  it('uses jittered exponential backoff, with a low maximum during the grace period', () => {
+  it('uses exponential backoff with jitter, and a lower maximum delay during the grace period', () => {
     const scene = new Scene({ random: () => 0.999_999 }).starts().welcomes()
     const waitsMs: number[] = []
     for (let i = 0; i < 14; i++) {
@@ -122,7 +122,7 @@ describe('reconnection', () => {
     ])
   })
 
-  it('slows down if the room accepts and drops sockets at once', () => {
+  it('backs off if the room keeps accepting sockets and closing them immediately', () => {
     const scene = joined()
     for (let i = 0; i < 300; i++) {
       if (scene.machine.state === 'connecting') scene.welcomes().closes()
@@ -139,7 +139,7 @@ describe('reconnection', () => {
     expect(scene.machine.state).toBe('connecting')
   })
 
-  it('does not wait if the network changed', () => {
+  it('skips the backoff delay when the network changes', () => {
     const scene = joined().closes()
     scene.give({ kind: 'networkChanged' })
     expect(scene.opened).toEqual([1, 2])
@@ -154,7 +154,7 @@ describe('reconnection', () => {
   })
 })
 
-it('a ban ends the room without waiting for the socket to close', () => {
+it('a ban stops the room client immediately, without waiting for the socket to close', () => {
   const scene = joined(1).says({ kind: 'refusal', code: 'blacklisted', refusedType: 0, retryAfterMs: 0 })
   expect([scene.machine.state, scene.closed]).toEqual(['ended', [1]])
 })
@@ -166,13 +166,13 @@ describe('a ping', () => {
     expect(scene.texts.length).toBeGreaterThanOrEqual(HOUR_MS / KEEP_ALIVE_MS - 1)
   })
 
-  it('is replaced by a sweep when others are present, so presence costs no extra messages', () => {
+  it('is replaced by a sweep frame when other members are present, so detecting absent members needs no extra messages', () => {
     const scene = joined(1).after(HOUR_MS)
     expect([scene.opened, scene.texts]).toEqual([[1], []])
     expect(scene.sent('sweep')).toHaveLength(HOUR_MS / KEEP_ALIVE_MS)
   })
 
-  it('is not triggered by an immediate reply to the room, but follows any other message', () => {
+  it('accompanies an outgoing message, unless the client is immediately reacting to a frame from the room', () => {
     const scene = joined(1)
       .after(KEEP_ALIVE_MS / 2)
       .says(joins(member(2)))
@@ -182,7 +182,7 @@ describe('a ping', () => {
     expect(scene.give({ kind: 'endOfTurn' }).after(1_000).sent('sweep')).toHaveLength(2)
   })
 
-  it('shares a message with other frames if it is due soon', () => {
+  it('is sent early, together with other outgoing frames, if it is due soon', () => {
     const scene = joined(1).after(KEEP_ALIVE_MS / 4)
     broadcast(scene, 'news')
     scene.give({ kind: 'endOfTurn' })
@@ -218,13 +218,13 @@ describe('a ping', () => {
 })
 
 describe('the roster', () => {
-  it('follows the joins and leaves of the room', () => {
+  it('is updated when the room announces joins and leaves', () => {
     const scene = joined()
     scene.says(joins(member(1)), { kind: 'left', address: 0x0001_0001, reason: 'closed' })
     expect(scene.told).toEqual(['entered', 'arrived 1.1', 'departed 1.1'])
   })
 
-  it('survives a reconnect, even with new addresses', () => {
+  it('is preserved across a reconnect, even if the members have new addresses', () => {
     const scene = joined(1).closes().after(RECONNECT_BASE_MS)
     scene.welcomes(member(1, 1, 0x0007_0101))
     expect(scene.told).toEqual(['arrived 1.1', 'entered', 'interrupted', 'returned 1', 'entered again'])
@@ -282,7 +282,7 @@ describe('the roster', () => {
     },
   )
 
-  it('ends a silent member’s grace period at the same time as that member does', () => {
+  it('shortens a silent member’s grace period, so that it ends at the same time here as on that member’s side', () => {
     const scene = joined(1).says({ kind: 'left', address: member(1).address, reason: 'vanished' })
     const noticedEarlierMs = WELCOME.presenceTimeoutMs - (KEEP_ALIVE_MS + PONG_TIMEOUT_MS)
     expect(scene.after(RECONNECT_GRACE_MS - noticedEarlierMs - 1).here.size).toBe(1)
@@ -307,7 +307,7 @@ describe('the roster', () => {
     expect(scene.says({ kind: 'left', address: member(1).address, reason: 'revoked' }).here.size).toBe(0)
   })
 
-  it('does not keep a directly linked member that cannot renew its access on a closed edge', () => {
+  it('removes a disconnected member despite a direct link if the edge requires access tokens', () => {
     const { session, address } = member(1)
     const scene = joined().says({ kind: 'access', session, denied: 0, user: '{}' }, joins(member(1)))
     scene.give({ kind: 'linked', connectionId: toBase64url(session), isLinked: true })
@@ -339,7 +339,7 @@ describe('the roster', () => {
     expect(joined(SELF, 1).told).toEqual(['arrived 1.1', 'entered'])
   })
 
-  it('has one member for each address', () => {
+  it('replaces a member when another member joins with the same address', () => {
     const scene = joined(1)
     scene.says(joins(member(2, 1, member(1).address)))
     expect(scene.told.slice(2)).toEqual(['departed 1.1', 'arrived 2.1'])
@@ -347,7 +347,7 @@ describe('the roster', () => {
 })
 
 describe('sent frames', () => {
-  it('metadata is sent after a join if it changed meanwhile', () => {
+  it('metadata that changed during a join is sent once the join completes', () => {
     const scene = new Scene().starts()
     scene.give({ kind: 'describe', metadata: Uint8Array.of(1) }).welcomes()
     expect(scene.sent('metadata').map(({ metadata }) => [...metadata])).toEqual([[1]])
@@ -371,14 +371,14 @@ describe('sent frames', () => {
     expect(scene.machine.outgoing.waitingBytes).toBe(0)
   })
 
-  it('a broadcast waits during a reconnect', () => {
+  it('a broadcast is queued during a reconnect, and is sent afterwards', () => {
     const scene = joined().closes()
     broadcast(scene, 'hello')
     scene.after(RECONNECT_BASE_MS).welcomes().after(1)
     expect(scene.sent('broadcast').length).toBe(1)
   })
 
-  it('a broadcast is sent before leaving', () => {
+  it('a queued broadcast is sent before the client leaves', () => {
     const scene = joined(1)
     broadcast(scene, 'goodbye')
     scene.give({ kind: 'leave' })
@@ -386,13 +386,13 @@ describe('sent frames', () => {
     expect(scene.told.slice(-2)).toEqual(['departed 1.1', 'ended left'])
   })
 
-  it('a relayed frame is dropped if its recipient is missing', () => {
+  it('a relayed frame is dropped if its recipient is not in the room', () => {
     const scene = joined()
     scene.give({ kind: 'relay', to: 'nobody', payload: new Uint8Array() })
     expect(scene.told.at(-1)).toBe('drop no-such-member')
   })
 
-  it('the read report counts only bytes from the current socket', () => {
+  it('the `drained` frame counts only the bytes that were read from the current socket', () => {
     const scene = joined(1)
     const payload = new Uint8Array(60_000)
     const from = member(1).address
@@ -412,7 +412,7 @@ describe('sent frames', () => {
 
 describe('when the edge announces invalid limits', () => {
   it.each([0, 1, 0xffff_ffff])(
-    'the client still pings with a keep-alive interval of %i ms, but not in a busy loop',
+    'the client keeps pinging, without a busy loop, if the announced keep-alive interval is %i ms',
     (keepAliveMs) => {
       const scene = new Scene().starts()
       scene.says({ ...WELCOME, keepAliveMs }, { kind: 'roster', last: true, members: [] }).after(120_000)
@@ -432,7 +432,7 @@ describe('when the edge announces invalid limits', () => {
     expect(scene.sent('broadcast').length).toBeGreaterThan(0)
   })
 
-  it('the client caps a requested wait of several weeks', () => {
+  it('the client waits only a limited time if the edge requests a delay of several weeks', () => {
     const scene = joined(1)
     scene.says({ kind: 'refusal', code: 'rate-limited', refusedType: 0, retryAfterMs: 0xffff_ffff })
     broadcast(scene, 'hello')

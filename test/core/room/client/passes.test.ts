@@ -1,5 +1,5 @@
-// Tests how a room’s client handles passes. It opens a socket only with a pass, gets a new one if that is refused, and
-// renews it before it expires.
+// Tests how the room client handles passes. The client opens a socket only with a pass, requests a new pass if one is refused, and
+// renews the pass before it expires.
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -29,7 +29,7 @@ describe('a pass', () => {
     expect([scene.shown, scene.told]).toEqual([['mine'], ['arrived 1.1', 'entered']])
   })
 
-  it('fails the first join if obtaining it exceeds the join’s timeout', () => {
+  it('that takes longer than the join timeout to obtain makes the first join fail', () => {
     const scene = awaiting().after(30_000)
     expect(scene.told).toEqual(['ended unreachable'])
     scene.give({ kind: 'pass', pass: 'late', renewAtMs: NEVER })
@@ -52,12 +52,12 @@ describe('a pass', () => {
     expect([scene.opened.length, scene.machine.state]).toEqual([1, 'joined'])
   })
 
-  it('is requested for each attempt, because the last one may have expired', () => {
+  it('is requested for each connection attempt, because the previous pass may have expired', () => {
     const scene = new Scene().starts().welcomes().closes().after(1_000)
     expect(scene.shown).toEqual(['pass 1', 'pass 2'])
   })
 
-  it.each(['pass-expired', 'pass-forged'] as const)('is requested again after %s', (refusal) => {
+  it.each(['pass-expired', 'pass-forged'] as const)('is requested again after the refusal %s', (refusal) => {
     const scene = new Scene().starts().closes(codeOf(refusal)).after(1_000)
     expect([scene.told, scene.shown]).toEqual([['passRefused pass 1'], ['pass 1', 'pass 2']])
     scene.welcomes()
@@ -65,8 +65,8 @@ describe('a pass', () => {
   })
 
   it.each([
-    ['end a client that never joined', false, 'ended'],
-    ['do not end a client that the edge accepted before', true, 'connecting'],
+    ['stop a client that has never joined', false, 'ended'],
+    ['do not stop a client that the edge has accepted before', true, 'connecting'],
   ])('repeated refusals %s', (_, hasJoined, state) => {
     const scene = new Scene().starts()
     const closes = (code?: number) => {
@@ -109,7 +109,7 @@ describe('the next pass', () => {
     return scene.starts().welcomes()
   }
 
-  it('is requested in time, and requested again only if the response is late', () => {
+  it('is requested when renewal is due, and is requested again only if the response is late', () => {
     const scene = renewing(60_000).after(59_999)
     expect(scene.sent('passWanted')).toEqual([])
     scene.after(1)
@@ -120,7 +120,7 @@ describe('the next pass', () => {
     expect(scene.sent('passWanted').length).toBe(2)
   })
 
-  it('is handed to the host, and its successor is requested in time', () => {
+  it('is passed to the host, and is itself renewed when that is due', () => {
     const scene = renewing(60_000).after(60_000).says({ kind: 'pass', pass: 'next' })
     expect(scene.told).toEqual(['entered', 'passRenewed next'])
     scene.give({ kind: 'pass', pass: 'next', renewAtMs: scene.nowMs + 500_000 }).after(499_999)
@@ -135,7 +135,7 @@ describe('the next pass', () => {
     expect(scene.sent('passWanted')).toEqual([])
   })
 
-  it('is not requested without a socket, and a refused request is repeated', () => {
+  it('is not requested while the client has no socket, and is requested again after a refusal', () => {
     const scene = renewing(60_000)
     scene.passes = 'awaited'
     scene.closes().after(100_000)

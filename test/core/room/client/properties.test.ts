@@ -1,5 +1,5 @@
-// The invariants of protocol/core/room/client/machine.ts under random events of the network, the
-// edge and the application. The scene throws if a peer arrives twice, if a frame is sent too early
+// Checks the invariants of protocol/core/room/client/machine.ts under random events from the network, the
+// edge and the application. The `Scene` helper throws if a peer arrives twice, if a frame is sent too early
 // or on a closed socket, or if the machine loops.
 
 import fc from 'fast-check'
@@ -128,7 +128,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
     ),
   },
   {
-    // Late events of an old socket.
+    // Events from a previous socket arrive late.
     weight: 1,
     arbitrary: someone.map(
       (each): Step =>

@@ -115,7 +115,7 @@ describe('the room’s rate limit', () => {
     )
   }, 60_000)
 
-  it('the send queue uses the full rate limit, because small relayed frames share full batches', () => {
+  it('the send queue uses the full rate limit by packing small relayed frames into full batches', () => {
     const outgoing = allowed()
     for (let i = 0; i < 20_000; i++) outgoing.push(relay(50))
     const left = drain(outgoing, 10, START_MS, START_MS + 10_000)
@@ -155,7 +155,7 @@ describe('an urgent frame', () => {
     expect(next?.atMs).toBeLessThan(START_MS + 400)
   })
 
-  it('with metadata is sent only once, however often it was queued', () => {
+  it('that carries metadata is sent only once, however often it was queued', () => {
     const outgoing = allowed()
     for (let i = 0; i < 1_000; i++) outgoing.push(METADATA, true)
     expect(typesIn(outgoing.take(2, START_MS))).toEqual([FRAME.metadata])
@@ -164,7 +164,7 @@ describe('an urgent frame', () => {
 })
 
 describe('waiting frames', () => {
-  it('are limited in size, and further relayed frames are dropped', () => {
+  it('are limited in total size, and relayed frames beyond that limit are dropped', () => {
     const outgoing = allowed()
     for (let i = 0; i < 1_000; i++) outgoing.push(relay(60_000))
     expect(outgoing.waitingBytes).toBeLessThan(17 * MIB)
@@ -173,7 +173,7 @@ describe('waiting frames', () => {
     expect(empty.waitingBytes).toBeLessThan(300_000 * relay(0).length)
   })
 
-  it('that are broadcasts do not take space away from relayed frames', () => {
+  it('have separate size limits for broadcasts and relayed frames', () => {
     const outgoing = allowed()
     for (let i = 0; i < 256; i++) outgoing.push(broadcast(65_000))
     const before = outgoing.waitingBytes

@@ -18,7 +18,7 @@ import {
 
 type Sent<Kind> = Extract<OutboxEffect, { kind: Kind }>
 
-/** Ada sends, and Bob receives. Statuses and requests arrive at once. The other members never answer. */
+/** A room in which Ada sends and Bob receives. Status messages and requests arrive instantly, and the other members never respond. */
 class Room {
   /** The messages that Bob's application received. */
   readonly received: string[] = []
@@ -113,27 +113,27 @@ class Room {
 }
 
 describe('message ordering in a large room', () => {
-  it('holds a message to one member until the frame before it has arrived', () => {
+  it('delays a message to one member until the broadcast that was sent before it has arrived', () => {
     const room = new Room(12).send('all').send('you', 'bob').passLink()
     expect(room.received).toEqual([])
     expect(room.passFrames().received).toEqual(['all', 'you'])
   })
 
-  it('does not let a frame overtake a message to one member', () => {
+  it('does not let a broadcast overtake an earlier message to one member', () => {
     const room = new Room(12).send('you', 'bob').send('all').passFrames()
     expect(room.received).toEqual([])
     expect(room.passLink().received).toEqual(['you', 'all'])
     expect(room.send('next').link).toEqual([])
   })
 
-  it('never delivers a frame that was sent before a member joined after a newer message to that member', () => {
+  it('never delivers a broadcast from before a member joined once that member has received a newer message', () => {
     const room = new Room(0)
     for (let index = 0; index < 12; index++) room.ada({ kind: 'added', member: `m${index}` })
     room.send('old').ada({ kind: 'added', member: 'bob' }).send('new', 'bob').passFrames().passLink()
     expect(room.after(2_000).received).toEqual(['new'])
   })
 
-  it('does not make one priority wait for another', () => {
+  it('does not delay messages of one priority for missing messages of another priority', () => {
     expect(new Room(12).send('low', undefined, 3).send('high', 'bob', 1).passLink().received).toEqual([
       'high',
     ])
@@ -149,14 +149,17 @@ describe('loss recovery', () => {
   it.each<[string, (room: Room) => unknown]>([
     ['a reconnect', (room) => room.bob({ kind: 'returned', member: 'ada' })],
     ['a frame that could not be decrypted', (room) => room.bob({ kind: 'frameLost', member: 'ada' })],
-    ['the edge skipped the member', (room) => room.ada({ kind: 'skipped', member: 'bob' })],
+    [
+      'the edge has skipped the recipient of a broadcast',
+      (room) => room.ada({ kind: 'skipped', member: 'bob' }),
+    ],
   ])('recovers the last message after %s', (_, happen) => {
     const room = new Room(12).send('a').passFrames().send('b').loseFrames()
     happen(room)
     expect(room.after(1_000).received).toEqual(['a', 'b'])
   })
 
-  it('reports messages that the sender no longer has', () => {
+  it('reports messages as missed if the sender no longer has them', () => {
     const room = new Room(12).send('a').passFrames().send('b').loseFrames().after(100_000)
     expect(room.send('c').passFrames().after(1_000).received).toEqual(['a', 'c', '(missed)'])
   })
@@ -166,18 +169,18 @@ describe('loss recovery', () => {
     expect(room.after(1_000).received).toEqual(['a', '(missed)'])
   })
 
-  it('does not report a copy as lost while it is still in the queue of a slow member', () => {
+  it('does not report a message as lost while it is still queued on the link to a slow member', () => {
     const room = new Room(3).send('a').passLink().send('b').bob({ kind: 'returned', member: 'ada' })
     expect(room.after(120_000).passLink().received).toEqual(['a', 'b'])
   })
 
-  it('reports the gap to a member that timed out, without repairing what was sent while it was gone', () => {
+  it('reports missed messages to a member that timed out, but does not resend what was sent during its absence', () => {
     const room = new Room(12).ada({ kind: 'removed', member: 'bob', hasLeft: false })
     room.send('secret').loseFrames().ada({ kind: 'added', member: 'bob' })
     expect(room.after(1_000).received).toEqual(['(missed)'])
   })
 
-  it('reports the gap to a member that timed out, even if the room was empty meanwhile', () => {
+  it('reports missed messages to a member that timed out, even if the room was empty in the meantime', () => {
     const room = new Room(1).ada({ kind: 'removed', member: 'bob', hasLeft: false })
     expect(room.send('a').ada({ kind: 'added', member: 'bob' }).after(1_000).received).toEqual(['(missed)'])
   })
@@ -209,7 +212,7 @@ describe('loss recovery', () => {
     expect(room.bob({ kind: 'removed', member: 'ada', isBlocked: false }).received).toEqual(['(missed)'])
   })
 
-  it('skips a huge gap that a hostile member claims without iterating over it', () => {
+  it('handles a hostile member’s claim of a huge gap without iterating over the missing messages', () => {
     const streams = Array(4).fill([1, 2 ** 47, []])
     expect(
       new Room(3).bob({ kind: 'status', member: 'ada', status: ['answer', 1, streams] }).received,
@@ -228,7 +231,7 @@ describe('loss recovery', () => {
 })
 
 describe('a room-wide send', () => {
-  it('waits for the edge, and repeats the frame after a reconnect', () => {
+  it('waits for the edge’s confirmation, and resends the frame after a reconnect', () => {
     const room = new Room(12).send('a')
     room.frames.splice(0)
     expect(room.ada({ kind: 'online', isOnline: false }).outcomes).toEqual([])
@@ -248,7 +251,7 @@ describe('a room-wide send', () => {
     expect(room.ada({ kind: 'removed', member: 'bob', hasLeft: false }).outcomes).toEqual(['unreachable'])
   })
 
-  it('fails when too many sends wait for the edge', () => {
+  it('fails when too many sends are waiting for the edge’s confirmation', () => {
     const room = new Room(12)
     for (let count = 0; count <= UNCONFIRMED_MAX; count++) room.send('a')
     expect(room.outcomes).toEqual(['queue-full'])

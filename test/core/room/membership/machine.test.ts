@@ -70,14 +70,14 @@ describe('the membership machine', () => {
     expect(scene.take()).toEqual(['question to bob', 'join bob connected {"n":1}', 'release hello'])
   })
 
-  it('announces a new member after three seconds even without its presence, and keeps requesting it with backoff', () => {
+  it('announces a new member after three seconds even if its presence is missing, and keeps requesting the presence', () => {
     const scene = new Scene().give({ kind: 'arrived', member: 'bob', reach: 'edge' })
     expect(scene.after(3_000).take()).toEqual(['question to bob', 'join bob connected {}', 'question to bob'])
     expect(scene.after(60_000).take()).toEqual(Array(4).fill('question to bob'))
     expect(scene.presence('bob', 1, { n: 1 }).after(600_000).take()).toEqual(['update bob connected {"n":1}'])
   })
 
-  it('reports a reconnect as two updates, and sends only the newest presence afterwards', () => {
+  it('reports a member’s reconnect as two updates, and then sends that member only our newest presence', () => {
     const scene = withBob().give({ kind: 'reachChanged', member: 'bob', reach: 'none' })
     for (let change = 0; change < 10; change++) scene.give({ kind: 'ownPresenceChanged' }).after(1_000)
     scene.give({ kind: 'reachChanged', member: 'bob', reach: 'edge' })
@@ -97,31 +97,31 @@ describe('the membership machine', () => {
     expect(scene.after(60_000).take()).toEqual(['message to bob'])
   })
 
-  it('ignores an older presence', () => {
+  it('ignores a presence that is older than the one already received', () => {
     expect(withBob().presence('bob', 3, { n: 3 }).presence('bob', 2, { n: 2 }).take()).toEqual([
       'update bob connected {"n":3}',
     ])
   })
 
-  it('emits nothing for a member after its leave, but still delivers its last messages', () => {
+  it('emits no updates for a member that has left, but still delivers that member’s last messages', () => {
     const scene = withBob().give({ kind: 'departed', member: 'bob', hasLeft: true })
     scene.presence('bob', 2, { n: 2 }).give({ kind: 'hold', member: 'bob', message: 'bye', bytes: 3 })
     expect(scene.take()).toEqual(['leave bob', 'release bye'])
     expect(scene.after(DEPARTED_GRACE_MS).take()).toEqual(['silenced bob', 'forgotten bob'])
   })
 
-  it('does not forget a member that has rejoined when the grace period from its earlier leave ends', () => {
+  it('keeps a member that has rejoined, even after the grace period of its earlier departure ends', () => {
     const scene = withBob().give({ kind: 'departed', member: 'bob', hasLeft: true })
     scene.give({ kind: 'arrived', member: 'bob', reach: 'edge' }).presence('bob', 2, {}).take()
     expect(scene.after(2 * DEPARTED_GRACE_MS).take()).toEqual([])
   })
 
-  it('refuses the messages of a sender that the roster never shows', () => {
+  it('refuses the messages of a sender that never appears in the roster', () => {
     const scene = new Scene().give({ kind: 'hold', member: 'eve', message: 'hello', bytes: 5 })
     expect(scene.after(STRANGER_WAITS_MS).take()).toEqual(['refuse hello'])
   })
 
-  it('buffers messages from an unknown sender while we are offline, because the next roster may list it', () => {
+  it('buffers messages from an unknown sender while we are offline, because the next roster may list that sender', () => {
     const scene = new Scene().give({ kind: 'hold', member: 'bob', message: 'hello', bytes: 5 })
     expect(
       scene
@@ -139,7 +139,7 @@ describe('the membership machine', () => {
     expect(scene.give({ kind: 'reachChanged', member: 'bob', reach: 'link' }).take()).toEqual(['evict bob'])
   })
 
-  it('publishes presence in a large room, and uses a link only for a member that has lost its connection to the edge', () => {
+  it('publishes presence through the edge in a large room, and over a link only to a member that has lost the edge', () => {
     const scene = new Scene(...Array.from({ length: 30 }, (_, index) => `m${index}`))
     expect(scene.take().filter((effect) => !effect.startsWith('listed'))).toEqual(['publishPresence'])
     scene.presence('m0', 1, {}).give({ kind: 'reachChanged', member: 'm0', reach: 'link' }).take()

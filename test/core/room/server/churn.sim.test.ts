@@ -1,5 +1,5 @@
-// Members join and leave at random. In a quiet period, each member sees exactly the members that
-// are there. A member that has gone disappears in time. The same seed gives the same result.
+// Simulates members that join and leave at random. Once the activity stops, each member must see exactly the members that
+// are present. A member that has vanished must be removed in time, and the same seed must give the same result.
 
 import { describe, expect, it } from 'vitest'
 import { measuredLatency } from '../../../sim/latency.ts'
@@ -10,7 +10,7 @@ import { RoomSimulation } from '../../../sim/room-simulation.ts'
 const GHOST_MS_MAX = 45_000 // protocol/core/room/server/limits.ts promises removal within 45 s.
 
 /**
- * Runs about ten minutes in which up to this many people join, leave, vanish and reload. Ends with
+ * Simulates about ten minutes in which up to `people` clients join, leave, vanish and reload, followed by
  * a quiet period.
  */
 function churn(
@@ -59,7 +59,7 @@ describe('with members joining and leaving at random', () => {
     expect(hashes[2]).not.toBe(hashes[0])
   })
 
-  it('evicting the object between any two events does not change the result', () => {
+  it('evicting the Durable Object between any two events does not change the result', () => {
     expect(churn('sleep', 8, GOOD_NETWORK, 150, true).world.hash).toBe(
       churn('sleep', 8, GOOD_NETWORK, 150, false).world.hash,
     )

@@ -1,5 +1,5 @@
-// The invariants of protocol/core/room/server/machine.ts under random conversations: joins, reloads,
-// reconnects, all kinds of messages, invalid bytes, lost sockets, and time. After each step, the
+// Checks the invariants of protocol/core/room/server/machine.ts under random sequences of actions: joins, reloads,
+// reconnects, all kinds of messages, invalid bytes, lost sockets, and waits. After each step, the
 // views of all members must match the room.
 
 import fc from 'fast-check'
@@ -12,7 +12,7 @@ import { toHex } from '../../wire/notation.ts'
 import { expectAgreement, Person, Room } from './members.ts'
 import { Conversation, type Step, step } from './model.ts'
 
-// Low limits, so that random conversations reach each of them.
+// The limits are low so that random sequences of actions reach each of them.
 const TIGHT: Partial<RoomConfig> = {
   peersMax: 4,
   tokens: { perSecond: 20, burst: 100 },
@@ -76,7 +76,7 @@ describe('under random sequences of actions', () => {
     )
   })
 
-  it('the room charges for each message, and answers each frame at most once (invariant 4)', () => {
+  it('the room counts each message against the rate limit, and responds to each frame at most once (invariant 4)', () => {
     fc.assert(
       fc.property(conversations, (steps) => {
         const conversation = new Conversation(new Room(TIGHT), 'person ')

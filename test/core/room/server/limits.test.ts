@@ -1,4 +1,4 @@
-// Tests what happens at each limit of a room, and that only the member that exceeds it is affected.
+// Tests what happens at each of a room's limits, and that only the member that exceeds a limit is affected.
 
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
@@ -23,14 +23,14 @@ const generous = { tokens: { perSecond: 1e6, burst: 1e6 }, bytes: { perSecond: 1
 
 describe('invalid frames', () => {
   it.each([
-    ['nothing at all', new Uint8Array(), 'malformed', 0],
-    ['a type nobody knows', Uint8Array.of(0xee, 1), 'malformed', 0xee],
+    ['an empty message', new Uint8Array(), 'malformed', 0],
+    ['an unknown type', Uint8Array.of(0xee, 1), 'malformed', 0xee],
     ['a relay without an address', Uint8Array.of(FRAME.relay, 1, 2), 'malformed', FRAME.relay],
-    ['a broadcast without a place for one', Uint8Array.of(FRAME.broadcast), 'malformed', FRAME.broadcast],
-    ['a sweep with more behind it', Uint8Array.of(FRAME.sweep, 0), 'malformed', FRAME.sweep],
+    ['a broadcast without an address field', Uint8Array.of(FRAME.broadcast), 'malformed', FRAME.broadcast],
+    ['a sweep with trailing bytes', Uint8Array.of(FRAME.sweep, 0), 'malformed', FRAME.sweep],
     ['an empty batch', Uint8Array.of(FRAME.batch), 'malformed', FRAME.batch],
     [
-      'a message over the bound',
+      'a message above the size limit',
       new Uint8Array(MESSAGE_BYTES_MAX + 1).fill(FRAME.relay),
       'too-large',
       FRAME.relay,
@@ -135,7 +135,7 @@ describe('pass renewal', () => {
 })
 
 describe('a member that exceeds its rate limit', () => {
-  it('is told once how long to wait, and can send again after that', () => {
+  it('is notified once of how long to wait, and can send again after that time', () => {
     const { room, alice, bob } = two()
     for (let i = 0; i < TOKENS_BURST + 50; i++) alice.tells(bob, 'much')
     expect(bob.hears('relay').length).toBe(TOKENS_BURST)
@@ -155,7 +155,7 @@ describe('a member that exceeds its rate limit', () => {
     expect(alice.hears('refusal')).toMatchObject([{ code: 'rate-limited', retryAfterMs: 5_000 }])
   })
 
-  it('is charged an eighth of a token for each extra frame in a batch, and more for broadcasts in larger rooms', () => {
+  it('is charged 1/8 token for each additional frame in a batch, and extra tokens for each recipient of a broadcast', () => {
     const room = new Room({ tokens: { perSecond: 1, burst: 10 } })
     const { alice, bob } = two(room)
     const relay = encode({ kind: 'relay', address: bob.address, payload: utf8('x') })
@@ -212,7 +212,7 @@ describe('a member that does not read its socket', () => {
     expect([bob.hears('broadcast').length, carol.hears('broadcast').length]).toEqual([0, 1])
   })
 
-  it('is sent more after it reports read bytes, but cannot report more than it received', () => {
+  it('is sent more data after it reports what it has read, but gains nothing by overstating that amount', () => {
     const { alice, bob } = two(new Room(generous))
     fill(alice, bob, 2 * UNREAD_BYTES_MAX)
     bob.hears('relay')

@@ -31,7 +31,7 @@ describe('a join', () => {
     expectAgreement(room)
   })
 
-  it('gives the new member its limits, and a ping interval that fits the timeout', () => {
+  it('sends the new member its limits, and a ping interval that is shorter than the presence timeout', () => {
     const room = new Room({ presenceTimeoutMs: 6_000, peersMax: 7 })
     const [welcome] = new Person('alice').joins(room).hears('welcome')
     expect(welcome).toMatchObject({
@@ -105,7 +105,7 @@ describe('a join', () => {
     expectClosed(new Person('one more').joins(room), 4005, 'room-full')
   })
 
-  it('takes the lowest free slot, with a different address from the slot’s previous member', () => {
+  it('is assigned the lowest free slot, but not the address of the slot’s previous member', () => {
     const { room, bob } = meeting()
     const { address } = bob
     bob.closes()
@@ -170,7 +170,7 @@ describe('a reconnect', () => {
     expect(bob.hears('relay')).toMatchObject([{ address: alice.address, payload: utf8('still here?') }])
   })
 
-  it('with new metadata sends it to the others', () => {
+  it('with new metadata causes that metadata to be sent to the other members', () => {
     const { room, alice, bob } = meeting()
     bob.resumes(room, { metadata: utf8('moved') })
     expect(alice.hears('metadata')).toEqual([
@@ -179,7 +179,7 @@ describe('a reconnect', () => {
     expectAgreement(room)
   })
 
-  it('is announced in a large room, so that the others repair missed broadcasts', () => {
+  it('is announced in a large room, so that the other members can resend missed broadcasts', () => {
     const { room, alice, bob } = meeting()
     for (let more = 3; more <= SMALL_ROOM_PEERS_MAX; more++) new Person(`guest ${more}`).joins(room)
     alice.hears('joined')
@@ -258,7 +258,7 @@ describe('a leave', () => {
     expectAgreement(room)
   })
 
-  it('is announced once, even if one message triggers its detection twice', () => {
+  it('is announced only once, even if two sweeps in the same message detect it', () => {
     const { room, alice, bob, carol } = meeting()
     bob.vanishes()
     room.passes(PRESENCE_TIMEOUT_MS + 1)
@@ -268,7 +268,7 @@ describe('a leave', () => {
     expectAgreement(room)
   })
 
-  it('is announced before the rest of the same message is handled', () => {
+  it('that a sweep detects takes effect before the later frames of the same message are handled', () => {
     const { room, alice, bob } = meeting()
     bob.vanishes()
     room.passes(PRESENCE_TIMEOUT_MS + 1)
@@ -279,7 +279,7 @@ describe('a leave', () => {
     ])
   })
 
-  it('is postponed by a sweep, which counts as a ping and is answered', () => {
+  it('by timeout is postponed when the member sends a sweep, because a sweep counts as a ping', () => {
     const { room, alice, bob } = meeting()
     bob.vanishes()
     room.passes(PRESENCE_TIMEOUT_MS)
@@ -323,7 +323,7 @@ describe('a frame', () => {
     ])
   })
 
-  it('with metadata reaches all other members, and later members get it with the roster', () => {
+  it('with metadata reaches all other members, and members who join later find the metadata in the roster', () => {
     const { room, alice, bob } = meeting()
     bob.describes('away')
     bob.metadata = Uint8Array.from(utf8('away'))

@@ -27,7 +27,7 @@ export class Room {
     this.host = new RoomHost({ ...roomConfig({}), ...config }, (effect) => this.effects.push(effect))
   }
 
-  /** Advances the time, in steps that are short enough for all pings. */
+  /** Advances the time in steps of one keep-alive interval, so that no ping is skipped. */
   passes(ms: number): void {
     const untilMs = this.nowMs + ms
     while (this.nowMs < untilMs) {
@@ -68,7 +68,7 @@ export class Person {
   readonly peer = new Uint8Array(32)
   session = new Uint8Array(16)
   metadata = new Uint8Array()
-  /** Frames of the current socket. */
+  /** The frames that were received on the current socket. */
   heard: Frame[] = []
   view = new RosterView()
   line: Line | undefined
@@ -88,8 +88,7 @@ export class Person {
   joins(room: Room, as: JoinsAs = {}): this {
     if (this.#room !== undefined) this.closes()
     this.session = new Uint8Array(16)
-    // The first two bytes become the tag of the address. They differ between all sessions of a
-    // test.
+    // The first two bytes become the tag in the member's address, so they must be different for every session in a test.
     this.#sessions++
     new DataView(this.session.buffer).setUint16(0, this.#sessions * 256 + (this.#number % 256))
     new DataView(this.session.buffer).setUint32(4, this.#number)
@@ -147,7 +146,7 @@ export class Person {
   }
 
   get address(): number {
-    if (this.view.address === undefined) throw new Error('was never welcomed')
+    if (this.view.address === undefined) throw new Error('this person has not received a welcome')
     return this.view.address
   }
 
@@ -156,11 +155,11 @@ export class Person {
   }
 
   get room(): Room {
-    if (this.#room === undefined) throw new Error('is in no room')
+    if (this.#room === undefined) throw new Error('this person has not joined a room')
     return this.#room
   }
 
-  /** Returns the frames of one kind since the last call. */
+  /** Returns the frames of the given kind that have arrived since the last call. */
   hears<Kind extends FrameKind>(kind: Kind): Extract<Frame, { kind: Kind }>[] {
     const fresh = this.heard.slice(this.#read)
     this.#read = this.heard.length

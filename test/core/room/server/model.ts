@@ -1,4 +1,4 @@
-// Random conversations in a room. The steps are plain values, which fast-check can shrink and
+// Generates random sequences of actions in a room. The steps are plain values, which fast-check can shrink and
 // print. `Conversation` runs them.
 
 import fc from 'fast-check'
@@ -19,7 +19,7 @@ const size = fc.oneof(
   { weight: 1, arbitrary: fc.constantFrom(60_000, 65_530, 65_531) },
 )
 
-/** A frame to the room. Its recipient is a current or former address of a person. */
+/** Generates a frame for the room. If the frame has a recipient, it uses one of that person's current or former addresses. */
 const say = fc.oneof(
   fc.record({ say: fc.constantFrom('relay', 'signal'), to: who, past: fc.nat(3), bytes: size }),
   fc.record({ say: fc.constant('broadcast'), bytes: size }),
@@ -102,7 +102,7 @@ export class Conversation {
     if (person.view.address !== undefined) this.addresses[step.who]!.push(person.view.address)
   }
 
-  /** Returns the number of messages that a step sends, and the largest number of frames in them. */
+  /** Returns the number of messages that a step sends, and an upper bound on the number of frames that they contain. */
   sizeOf(step: Step): { readonly messages: number; readonly frames: number } {
     if (step.does === 'say') return { messages: step.times, frames: step.times * BATCH_FRAMES_MAX }
     if (step.does === 'batch') return { messages: 1, frames: Math.max(1, step.frames.length) }

@@ -1,5 +1,5 @@
-// Attacks on the handshake. Each attacker does everything right except for the one thing that the
-// test is about.
+// Tests attacks on the handshake. Each attacker follows the protocol except in the one respect that the
+// test examines.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { concat } from '../../../../protocol/core/base/bytes.ts'
@@ -54,7 +54,7 @@ describe('when the responder is impersonated, the initiator', () => {
     const forger = await Forger.dialling(suite, RELAY)
     const { content } = await forger.read(await m2Of(await listen(suite, peers.bob), forger.m1))
     const theirs = readAuth(content ?? new Uint8Array())
-    if (theirs === undefined) throw new Error('no proof')
+    if (theirs === undefined) throw new Error('the M2 contains no proof of identity')
     expect(await answered(async () => theirs)).toEqual(drop('signature'))
   })
 
@@ -95,7 +95,7 @@ describe('when the initiator is impersonated, the responder', () => {
 
   it('drops an M3 that is signed with the responder’s own stolen key (key compromise impersonation)', async () => {
     expect(await dialled(signed(peers.bob, SIGN_INITIATOR, peers.alice))).toEqual(drop('signature'))
-    // Whoever has bob’s key can still join as a second tab of bob.
+    // An attacker with Bob’s key can still connect as a second tab of Bob.
     const session = { peer: peers.bob.id }
     expect(await dialled(signed(peers.bob, SIGN_INITIATOR))).toMatchObject({ kind: 'established', session })
   })
@@ -110,13 +110,13 @@ describe('when the initiator is impersonated, the responder', () => {
 
 describe('a man in the middle', () => {
   it('cannot reuse one peer’s proof in a handshake with the other', async () => {
-    // Mallory has keys for both sides: a session with alice as "bob", and one with bob as "alice".
+    // Mallory runs two handshakes: one with Alice in which she poses as Bob, and one with Bob in which she poses as Alice.
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
     const forger = await Forger.dialling(suite, RELAY)
     const m2 = await m2Of(bob, forger.m1)
     const bobs = readAuth((await forger.read(m2)).content ?? new Uint8Array())
-    if (bobs === undefined) throw new Error('no proof')
+    if (bobs === undefined) throw new Error('the M2 contains no proof of identity')
     const relayed = await forgedM2(suite, alice.m1, RELAY, async () => bobs)
     expect(await alice.receive(relayed)).toEqual(drop('signature'))
   })
@@ -141,31 +141,27 @@ describe('a man in the middle', () => {
   it('cannot redirect a handshake to another peer', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const mallorys = await listen(suite, peers.mallory)
-    // Mallory is honest here, and was tricked. Alice gets an answer from a peer that she did not
+    // Here Mallory is an honest peer to whom the M1 was redirected, so Alice gets a response from a peer that she did not
     // dial.
     expect(await alice.receive(await m2Of(mallorys, alice.m1))).toEqual(drop('wrong-peer'))
   })
 
   const otherBindings: readonly (readonly [string, Binding, Binding])[] = [
-    [
-      'the slots: the caller sits elsewhere',
-      RELAY,
-      { ...RELAY, initiator: at(RELAY.initiator, 0x0003_abcd) },
-    ],
-    [
-      'the slots: the called sits elsewhere',
-      RELAY,
-      { ...RELAY, responder: at(RELAY.responder, 0x0003_ef01) },
-    ],
-    ["the caller's life", RELAY, { ...RELAY, initiator: anew(RELAY.initiator) }],
-    ["the called one's life", RELAY, { ...RELAY, responder: anew(RELAY.responder) }],
-    ['the slots: the two changed places', RELAY, swapped(RELAY)],
+    ['the initiator’s address', RELAY, { ...RELAY, initiator: at(RELAY.initiator, 0x0003_abcd) }],
+    ['the responder’s address', RELAY, { ...RELAY, responder: at(RELAY.responder, 0x0003_ef01) }],
+    ['the initiator’s session', RELAY, { ...RELAY, initiator: anew(RELAY.initiator) }],
+    ['the responder’s session', RELAY, { ...RELAY, responder: anew(RELAY.responder) }],
+    ['which address belongs to which peer', RELAY, swapped(RELAY)],
     ['the room', RELAY, { ...RELAY, room: 'lobby2' } as Binding],
     ['the network', RELAY, { ...RELAY, network: 'demo2' } as Binding],
-    ['where a name ends', RELAY, { ...RELAY, network: 'demol', room: 'obby' } as Binding],
-    ["the caller's certificate", DTLS, { ...DTLS, initiator: new Uint8Array(32).fill(0x33) } as Binding],
-    ["the called one's certificate", DTLS, { ...DTLS, responder: new Uint8Array(32).fill(0x33) } as Binding],
-    ['whose certificate is whose', DTLS, swapped(DTLS)],
+    [
+      'where the network name ends and the room name begins',
+      RELAY,
+      { ...RELAY, network: 'demol', room: 'obby' } as Binding,
+    ],
+    ['the initiator’s certificate', DTLS, { ...DTLS, initiator: new Uint8Array(32).fill(0x33) } as Binding],
+    ['the responder’s certificate', DTLS, { ...DTLS, responder: new Uint8Array(32).fill(0x33) } as Binding],
+    ['which certificate belongs to which peer', DTLS, swapped(DTLS)],
     ['the kind of channel', RELAY, DTLS],
   ]
 

@@ -30,7 +30,7 @@ export async function forgedM2(
   claim: Claim,
 ): Promise<Uint8Array> {
   const made = await suite.kem.encapsulate(readM1(m1) ?? new Uint8Array())
-  if (made === undefined) throw new Error('no key in that M1')
+  if (made === undefined) throw new Error('the M1 contains no valid public key')
   const front = coveredM2(suite.random(32), made.ciphertext)
   const h2 = await suite.hash.sha256(await transcriptOf(suite, m1, binding), front)
   const keys = await boxKeys(suite.hash, made.sharedSecret, h2)
@@ -38,7 +38,7 @@ export async function forgedM2(
   return concat([front, await (await suite.aead.key(keys.responder)).seal(NONCE_0, h2, content)])
 }
 
-/** An initiator with a false identity. It has its own M1, and decrypts the M2 that it receives. */
+/** An initiator that claims a false identity. It creates its own M1, so it can decrypt the M2 that it receives. */
 export class Forger {
   readonly m1: Uint8Array
   readonly #suite: Suite
@@ -61,7 +61,7 @@ export class Forger {
   /** Returns the transcripts, the keys and the decrypted content. */
   async read(bytes: Uint8Array) {
     const m2 = readM2(bytes)
-    if (m2 === undefined) throw new Error('no M2')
+    if (m2 === undefined) throw new Error('the bytes are not a valid M2')
     const { hash, aead } = this.#suite
     const secret = await this.#pair.decapsulate(m2.ciphertext)
     const h2 = await hash.sha256(await transcriptOf(this.#suite, this.m1, this.#binding), m2.covered)

@@ -72,7 +72,7 @@ describe('golden bytes', () => {
     ] as const) {
       const join = await joiner.start(DTLS)
       const answer = await joined.receive(join?.message as Uint8Array, DTLS)
-      if (answer.kind !== 'accepted') throw new Error('not accepted')
+      if (answer.kind !== 'accepted') throw new Error('the join was not accepted')
       messages.push(join?.message as Uint8Array, answer.accept)
     }
     expect(messages.map(hex)).toMatchInlineSnapshot(`
@@ -106,7 +106,7 @@ describe('golden bytes', () => {
     records.push(await bobs.seal(control, 'data', utf8('frame'), NOW))
     const offer = await rekeying.offer()
     const answer = await theirs.receive('rekeyOffer', offer as Uint8Array, NOW)
-    if (answer.kind !== 'send') throw new Error('no answer')
+    if (answer.kind !== 'send') throw new Error('the offer was not answered')
     const done = await rekeying.receive('rekeyAnswer', answer.body, NOW)
     records.push(await alices.seal(control, 'rekeyDone', new Uint8Array(), NOW))
     expect(done).toEqual({ kind: 'send', type: 'rekeyDone', body: new Uint8Array() })

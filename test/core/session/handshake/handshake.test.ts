@@ -1,4 +1,4 @@
-// Successful handshakes between all pairs of implementations, also with lost or repeated messages.
+// Tests successful handshakes between all pairs of implementations, including handshakes with lost or repeated messages.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Backend, Suite } from '../../../../protocol/core/crypto/suite.ts'
@@ -8,7 +8,7 @@ import { eraseSession, type Session } from '../../../../protocol/core/session/ha
 import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
 import { type Cast, cast, DTLS, dial, drop, listen, m2Of, meet, RELAY } from './peer-pair.ts'
 
-/** Another member of the same room. */
+/** The channel binding for another member of the same room. */
 const ELSEWHERE = { ...RELAY, responder: { address: 0x0003_0303, session: new Uint8Array(16).fill(3) } }
 
 const suites = {} as Record<Backend, Suite>
@@ -93,7 +93,7 @@ describe('a handshake', () => {
     expect(await responder.receive(m3s[0] as Uint8Array)).toEqual(drop('unexpected'))
   })
 
-  it('asks the host for permission before the responder does any cryptography', async () => {
+  it('checks the host’s rate limit before the responder performs any cryptography', async () => {
     const { alice, bob } = casts.native
     let asked = 0
     const admits = () => {
@@ -159,7 +159,7 @@ describe('one hello for several peers', () => {
 })
 
 describe('invalid arguments', () => {
-  it('throw an error that names them', async () => {
+  it('cause an error that describes the invalid argument', async () => {
     const { alice, bob } = casts.native
     const suite = suites.native
     await expect(dial(suite, alice, { ...bob, id: new Uint8Array(31) })).rejects.toThrow('32 bytes')

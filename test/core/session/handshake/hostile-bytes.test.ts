@@ -19,7 +19,7 @@ beforeAll(async () => {
   peers = await cast(suite)
 })
 
-/** Returns the first and last bit of each field, from the offsets of the fields. */
+/** Returns the positions of the first and last bit of each field, given the fields' byte offsets. */
 const edges = (...begins: readonly number[]) =>
   begins.flatMap((at) => [at * 8, at * 8 - 1]).filter((bit) => bit >= 0)
 const M1_EDGES = edges(0, 4, 5, 6, 38, 38 + 1184, 1254)
@@ -55,7 +55,7 @@ describe('bit flips', () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
     const told = await alice.receive(await m2Of(bob, alice.m1))
-    if (told.kind !== 'established') throw new Error('no M3')
+    if (told.kind !== 'established') throw new Error('the initiator produced no M3')
     const refused = async (bit: number) => {
       expect(await bob.receive(flipped(told.m3, bit))).toMatchObject({ kind: 'drop' })
     }
@@ -144,7 +144,7 @@ describe('random bytes', () => {
   })
 })
 
-it('a channel binding separates the names of the network and the room', async () => {
+it('a channel binding encodes the network name and the room name unambiguously', async () => {
   const seen = new Set<string>()
   for (const [network, room] of [
     ['ab', 'c'],

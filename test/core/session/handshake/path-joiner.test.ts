@@ -1,4 +1,4 @@
-// Tests adding a path to an existing link. Each path number can be used only once, only on the channel that both ends see, and only by
+// Tests adding a path to an existing link. A path number can be used only once, only if both ends see the same channel, and only by
 // the link's two peers.
 
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -23,7 +23,7 @@ beforeAll(async () => {
   sessions = await meet(await dial(suite, alice, bob), await listen(suite, bob))
 })
 
-/** Copies a session, because each can be used only once. */
+/** Copies a session, because a session's path secret can be used only once. */
 const copy = (session: Joinable): Joinable => ({ ...session, paths: session.paths.slice() })
 const both = () => ({
   alice: new PathJoiner(suite, copy(sessions.alices)),
@@ -32,13 +32,13 @@ const both = () => ({
 
 async function started(joins: PathJoiner, binding = DTLS): Promise<Join> {
   const join = await joins.start(binding)
-  if (join === undefined) throw new Error('no more paths')
+  if (join === undefined) throw new Error('the path joiner could not start a join')
   return join
 }
 
 async function accepted(joins: PathJoiner, message: Uint8Array, binding = DTLS) {
   const answer = await joins.receive(message, binding)
-  if (answer.kind !== 'accepted') throw new Error(`not accepted but ${JSON.stringify(answer)}`)
+  if (answer.kind !== 'accepted') throw new Error(`expected an acceptance, but got ${JSON.stringify(answer)}`)
   return answer
 }
 
@@ -83,11 +83,11 @@ describe('joins on several channels', () => {
   })
   const startedOn = async (joins: PathJoiner, byte: number) => {
     const join = await joins.start(channel(byte))
-    if (join === undefined) throw new Error('no join')
+    if (join === undefined) throw new Error('the path joiner could not start a join')
     return join
   }
 
-  it('are accepted in any order, and again after a lost acceptance', async () => {
+  it('are accepted in any order, and are accepted again if the first acceptance was lost', async () => {
     const { alice, bob } = both()
     const [one, two] = [await startedOn(alice, 10), await startedOn(alice, 20)]
     const second = await bob.receive(two.message, channel(20))
@@ -100,7 +100,7 @@ describe('joins on several channels', () => {
     expect(await bob.receive(one.message, channel(10))).toEqual({ ...first, again: true })
   })
 
-  it('are remembered for the last eight channels, and older ones are dropped', async () => {
+  it('are remembered for the last eight channels, and are dropped as replays on older channels', async () => {
     const { alice, bob } = both()
     const early = await startedOn(alice, 100)
     const joins: Join[] = []
@@ -142,7 +142,7 @@ describe('refused joins', () => {
     const { alice, bob } = both()
     const join = await started(alice)
     expect(await alice.receive(join.message, DTLS)).toEqual(drop('unexpected'))
-    // The MAC covers the role of the joining peer, so a changed number does not help.
+    // The MAC covers the role of the joining peer, so changing the path number does not make the join valid.
     expect(await alice.receive(patched(join.message, 6, Uint8Array.of(0, 1)), DTLS)).toEqual(drop('mac'))
     expect(await join.receive(patched(join.message, 4, Uint8Array.of(5)))).toEqual(drop('mac'))
     const { accept } = await accepted(bob, join.message)

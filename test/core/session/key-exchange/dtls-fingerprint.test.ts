@@ -1,4 +1,4 @@
-// The certificate fingerprint in a session description (SDP).
+// Tests reading the certificate fingerprint from a session description (SDP).
 
 import { describe, expect, it } from 'vitest'
 import { fingerprintOf } from '../../../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
@@ -33,12 +33,12 @@ describe('a certificate fingerprint', () => {
   })
 
   it.each([
-    ['nothing', sdp()],
+    ['no fingerprint', sdp()],
     ['another algorithm', sdp(line(hex('ab'), 'sha-512'))],
-    ['too little', sdp(line(hex('ab').slice(3)))],
-    ['too much', sdp(line(`${hex('ab')}:00`))],
-    ['what is no number', sdp(line(hex('xy')))],
-    ['one in the middle of a line', sdp(`a=x ${line(hex('ab'))}`)],
+    ['a fingerprint that is too short', sdp(line(hex('ab').slice(3)))],
+    ['a fingerprint that is too long', sdp(line(`${hex('ab')}:00`))],
+    ['a fingerprint that is not hexadecimal', sdp(line(hex('xy')))],
+    ['a fingerprint in the middle of a line', sdp(`a=x ${line(hex('ab'))}`)],
   ])('is undefined if the description contains %s', (_, text) => {
     expect(fingerprintOf(text)).toBeUndefined()
   })

@@ -28,7 +28,7 @@ export class Script {
     return effects.map(inWords)
   }
 
-  /** Returns the task that began last, of the given kind if there is one. */
+  /** Returns the id of the most recently started task. If `as` is given, only tasks of that kind are considered. */
   task(as?: string): number {
     const found = this.#begun.findLast((begun) => as === undefined || begun.as === as)
     if (found === undefined) throw new Error(`no ${as ?? 'task'} was begun`)

@@ -18,7 +18,7 @@ describe('dialling', () => {
     expect(other.machine.isBusy).toBe(true)
   })
 
-  it('resends M1 after 1, 2, 4, 8 and again 8 seconds', () => {
+  it('resends M1 with a delay that doubles from 1 second up to 8 seconds', () => {
     const script = new Script()
     script.up(1)
     script.wants()
@@ -27,7 +27,7 @@ describe('dialling', () => {
     expect(script.after(31_500)).toEqual([1, 3, 7, 15, 23, 31].map((at) => `${at}: say m1 on 1`))
   })
 
-  it('moves to the next room after seven seconds without an answer', () => {
+  it('tries the next shared room after seven seconds without a response', () => {
     const script = new Script()
     for (const way of [1, 2, 3]) script.up(way)
     script.up(4, 'webrtc')
@@ -79,7 +79,7 @@ describe('dialling', () => {
     expect(script.established(1, 'initiator', 'm3')).toContain('attach 1 as number 0 of 1')
   })
 
-  it('moves to another room if its room closes, and stops if no handshake is possible', () => {
+  it('moves to another room if the current room closes, and stops if no handshake is possible', () => {
     const script = new Script()
     script.up(1)
     script.up(2)
@@ -161,12 +161,12 @@ describe('when both peers dial at once', () => {
     return script
   }
 
-  it('the handshake of the smaller peer id wins', () => {
+  it('the handshake that was started by the peer with the smaller id wins', () => {
     expect(dialled(true).hears(1, 'm1', 'theirs')).toEqual([])
     expect(dialled(false).hears(1, 'm1', 'theirs')).toEqual(['end 1', 'answer 2 on 1', 'feed 2 theirs'])
   })
 
-  describe('after three unanswered messages from the smaller peer id', () => {
+  describe('after the peer with the smaller id has sent M1 three times without a response', () => {
     const stale = () => {
       const script = dialled(true)
       script.after(2_999)
@@ -224,7 +224,7 @@ describe('when peers share two rooms, the key exchange', () => {
     expect(script.hears(1, 'm3')).toEqual(['feed 1 m3'])
   })
 
-  it('lets the peer that wins the tie-break dial while each side is only answering the other’s hello', () => {
+  it('lets only the tie-break winner dial when both sides have merely responded to each other’s hello', () => {
     expect(inTwoRooms(true).wants()).toEqual(['dial 2 on 2'])
     expect(inTwoRooms(false).wants()).toEqual([])
   })

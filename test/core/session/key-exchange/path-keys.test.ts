@@ -6,7 +6,7 @@ import { SESSION_LIFE_MS } from '../../../../protocol/core/session/key-exchange/
 import { Script } from './machine-driver.ts'
 
 describe('additional paths', () => {
-  it('the initiator joins a new path, and resends its join after 1 and 3 seconds', () => {
+  it('the initiator sends a join for a new path, and resends it after 1 and 3 seconds', () => {
     const script = Script.with('initiator')
     expect(script.up(2, 'webrtc')).toEqual(['join 2 on 2'])
     expect(script.says(2, 'join')).toEqual(['say join on 2'])
@@ -15,7 +15,7 @@ describe('additional paths', () => {
     expect(script.joined(2, 4)).toEqual(['end 2', 'attach 2 as number 4 of 1', 'open 2 first'])
   })
 
-  it('the responder never joins a path, and sends on it only after receiving a record there', () => {
+  it('the responder never starts a join, and sends on a new path only after it has received a record on that path', () => {
     const script = Script.with('responder')
     expect(script.up(2, 'webrtc')).toEqual([])
     expect(script.hears(2, 'join')).toEqual(['accept 2 on 2', 'feed 2 join'])
@@ -33,7 +33,7 @@ describe('additional paths', () => {
     expect(script.wants()).toEqual([])
   })
 
-  it('the initiator joins a relay path if it has no other, and starts a new handshake if that fails', () => {
+  it('the initiator joins a relay path if it has no other path, and starts a new handshake if the join fails', () => {
     const script = Script.with('initiator')
     expect(script.up(2)).toEqual([])
     expect(script.down(1)).toEqual(['end 1', 'join 2 on 2'].slice(1))
@@ -99,14 +99,14 @@ describe('additional paths', () => {
 })
 
 describe('session renewal', () => {
-  it('a session is renewed after a day, by its initiator', () => {
+  it('the initiator renews a session after one day', () => {
     const script = Script.with('initiator')
     expect(script.after(SESSION_LIFE_MS - 1)).toEqual([])
     expect(script.after(1)).toEqual(['0.001: dial 2 on 1'])
     expect(Script.with('responder').after(2 * SESSION_LIFE_MS)).toEqual([])
   })
 
-  it('a session is renewed later if there is no relay at that time', () => {
+  it('a renewal that is due while no relay is available happens once a relay is back', () => {
     const script = Script.with('initiator')
     script.down(1)
     expect(script.after(2 * SESSION_LIFE_MS)).toEqual([])
@@ -114,7 +114,7 @@ describe('session renewal', () => {
     expect(script.after(0)).toEqual(['0: dial 3 on 2'])
   })
 
-  it('a session is renewed when messages are not answered, and stays in use until then', () => {
+  it('a session is renewed when messages go unanswered, and stays in use until the renewal completes', () => {
     const script = Script.with('responder')
     expect(script.give({ kind: 'unanswered' })).toEqual(['dial 2 on 1'])
     expect(script.give({ kind: 'unanswered' })).toEqual([])

@@ -1,4 +1,4 @@
-// Random inputs from peers, rooms, tasks and hosts, in random order. The machine never loops, its
+// Feeds the key exchange machine random inputs from peers, rooms, tasks and hosts. The machine never loops, its
 // effects are consistent, and it releases everything that it holds.
 
 import fc from 'fast-check'
@@ -26,7 +26,7 @@ class Watch {
   see(effect: KeyExchangeEffect): void {
     switch (effect.kind) {
       case 'begin':
-        if (effect.task <= this.begun) throw new Error('a number was used twice')
+        if (effect.task <= this.begun) throw new Error('a task number was used twice')
         this.begun = effect.task
         this.tasks.set(effect.task, effect)
         return
@@ -34,14 +34,14 @@ class Watch {
         if (!this.tasks.delete(effect.task)) throw new Error(`${effect.task} ended twice`)
         return
       case 'feed':
-        if (!this.tasks.has(effect.task)) throw new Error(`${effect.task} gets input after its end`)
+        if (!this.tasks.has(effect.task)) throw new Error(`task ${effect.task} got input after it ended`)
         return
       case 'retire':
         if (!this.sessions.delete(effect.session)) throw new Error(`${effect.session} retired twice`)
         return
       case 'attach':
         if (effect.session !== this.current) {
-          if (this.attached.size > 0) throw new Error('paths are left to the session before')
+          if (this.attached.size > 0) throw new Error('paths are still attached to the previous session')
           if (!this.sessions.has(effect.session))
             throw new Error('attached to a session that is not established')
           this.current = effect.session
@@ -49,11 +49,11 @@ class Watch {
         this.attached.set(effect.path, effect.number)
         return
       case 'open':
-        if (!this.attached.has(effect.path)) throw new Error('open and not attached')
+        if (!this.attached.has(effect.path)) throw new Error('a path was opened before it was attached')
         this.open.add(effect.path)
         return
       case 'detach':
-        if (!this.attached.delete(effect.path)) throw new Error('detached twice')
+        if (!this.attached.delete(effect.path)) throw new Error('a path was detached twice')
         this.open.delete(effect.path)
         return
       default:
@@ -159,7 +159,7 @@ class Run {
       { kind: 'impossible' },
     ]
     if (as === 'join' || as === 'accept') result.push({ kind: 'joined', number: 2 + c, reply })
-    // A task establishes only one session. handshake-tasks.ts ensures that.
+    // A task establishes only one session, which handshake-tasks.ts guarantees in the real host.
     else if (!this.watch.sessions.has(task) && task !== this.watch.current) {
       this.watch.sessions.add(task)
       const role = as === 'dial' ? 'initiator' : 'responder'
@@ -170,7 +170,7 @@ class Run {
         task,
         result: { kind: 'established', role, reply: said },
       })
-      if (known < this.watch.sessions.size) throw new Error('sessions come from nowhere')
+      if (known < this.watch.sessions.size) throw new Error('a session appeared that no task established')
       return
     }
     this.give({ kind: 'result', task, result: result[b % result.length] as TaskResult })
@@ -197,7 +197,7 @@ describe('the key exchange machine', () => {
         for (const each of steps) {
           run.takes(each)
           const of = (...as: string[]) => [...run.watch.tasks.values()].filter((task) => as.includes(task.as))
-          // The limit allows for one dial in progress, one finished dial that is remembered, and one answer.
+          // There can be one dial in progress, one finished dial that is kept to resend M3, and one response in progress.
           expect(of('dial').length).toBeLessThanOrEqual(2)
           expect(of('answer').length).toBeLessThanOrEqual(1)
           expect(run.watch.sessions.size).toBeLessThanOrEqual(2)

@@ -1,5 +1,5 @@
-// Key updates within a link. No record is lost during the change, and only the two peers can cause
-// it. An attacker with the old keys cannot decrypt new records.
+// Tests key updates within a link. No record is lost during an update, and only the two peers can start
+// one. An attacker with the old keys cannot decrypt new records.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Backend, Encapsulated, Kem, Suite } from '../../../../protocol/core/crypto/suite.ts'
@@ -21,13 +21,13 @@ const generationOf = (record: Uint8Array) => (record[1] as number) >>> 4
 
 async function offered(alice: End): Promise<Uint8Array> {
   const offer = await alice.rekeying.offer()
-  if (offer === undefined) throw new Error('no offer')
+  if (offer === undefined) throw new Error('the key updater made no offer')
   return offer
 }
 
 async function sent(answer: ReturnType<End['rekeying']['receive']>): Promise<Uint8Array> {
   const what = await answer
-  if (what.kind !== 'send') throw new Error(`nothing to send but ${JSON.stringify(what)}`)
+  if (what.kind !== 'send') throw new Error(`expected a message to send, but got ${JSON.stringify(what)}`)
   return what.body
 }
 
@@ -85,7 +85,7 @@ describe('key updates', () => {
     expect(busy.alice.rekeying.due(0)).toBe(true)
   })
 
-  /** Returns what an eavesdropper on the offer and the answer can decrypt, given either the old keys or the new secret. */
+  /** Returns the result of an eavesdropper's attempt to decrypt a new record, when it knows either the old keys or the new secret. */
   async function eavesdropped(knows: 'the keys before' | 'the fresh secret') {
     let made: Encapsulated | undefined
     const watched: Kem = {
@@ -137,7 +137,7 @@ describe('key updates', () => {
     expect(await bob.rekeying.receive('rekeyOffer', again, 0)).toMatchObject({ kind: 'send' })
   })
 
-  it('simultaneous messages lead to one new secret', async () => {
+  it('concurrent offers and answers produce only one new secret', async () => {
     const { alice, bob } = ends(suites.native)
     const offers = await Promise.all([alice.rekeying.offer(), alice.rekeying.offer()])
     expect(offers[0]).toEqual(offers[1])
@@ -162,7 +162,7 @@ describe('key updates', () => {
     expect(await bob.hears(later, GOSSIP)).toBe('epoch')
   })
 
-  it('late records can still be decrypted with the last ratchet steps of the old keys', async () => {
+  it('late records can still be decrypted if they use the final ratchet steps of the old keys', async () => {
     const { alice, bob } = ends(suite)
     passes(1, alice)
     await bob.hears(await alice.says('0'))
@@ -194,7 +194,7 @@ describe('key updates', () => {
     expect(bob.layer.settled).toBe(true)
   })
 
-  it('key update messages are dropped if they come from the wrong peer, are out of turn or are malformed', async () => {
+  it('update messages are dropped if they come from the wrong peer, arrive out of sequence or are malformed', async () => {
     const { alice, bob } = ends(suite)
     const offer = await offered(alice)
     expect(await alice.rekeying.receive('rekeyOffer', offer, 0)).toEqual(drop('unexpected'))

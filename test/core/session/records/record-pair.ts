@@ -1,4 +1,4 @@
-// Two ends of a link with shared secrets, without a handshake. Shared by the tests of records.
+// Helpers for the record tests. They create the two ends of a link from fixed secrets, without a handshake.
 
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../../protocol/core/crypto/suite.ts'

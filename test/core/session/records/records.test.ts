@@ -33,7 +33,7 @@ const epochOf = (record: Uint8Array) => record[1]
 describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as const)))(
   '%s to %s',
   (one, other) => {
-    it('a record decrypts in both directions, on each channel, before and after a key step', async () => {
+    it('a record decrypts in both directions and on every channel, before and after a ratchet step', async () => {
       const { alice, bob } = ends(suites[one], suites[other])
       for (let minute = 0; minute < 3; minute++) {
         for (const channel of [CONTROL, BULK, GOSSIP]) {
@@ -47,7 +47,7 @@ describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as 
 )
 
 describe('a record', () => {
-  it('adds eight bytes and a tag to its content', async () => {
+  it('is longer than its content by an eight-byte header and an authentication tag', async () => {
     const record = await ends(suite).alice.says(new Uint8Array(100))
     expect(record.length).toBe(100 + OVERHEAD_BYTES)
     expect(record.byteOffset).toBe(RECORD_FRONT_BYTES)
@@ -78,7 +78,7 @@ describe('a record', () => {
     }
   })
 
-  it('has its own nonce, so equal contents look different', async () => {
+  it('has a unique nonce, so equal contents produce different ciphertexts', async () => {
     const { alice } = ends(suite)
     const zeros = new Uint8Array(64)
     const seen = new Set<string>()
@@ -112,7 +112,7 @@ describe('a record', () => {
     expect(await bob.hears(await alice.says('still here'))).toBe('still here')
   })
 
-  it('keeps its place in the order, even if the caller does not await it', async () => {
+  it('is processed in call order, even if the caller does not await each call', async () => {
     const { alice, bob } = ends(suites.native)
     const records = await Promise.all(Array.from({ length: 50 }, (_, i) => alice.says(`${i}`)))
     const heard = await Promise.all(records.map((record) => bob.hears(record)))
@@ -141,7 +141,7 @@ describe('an unordered channel', () => {
     for (const record of records) expect(await bob.hears(record, GOSSIP)).toBe('replayed')
   })
 
-  it('drops records behind the window, and a forged record does not advance the window', async () => {
+  it('drops records that are older than the replay window, and does not advance the window for a forged record', async () => {
     const { alice, bob } = ends(suite)
     const old = await alice.says('old', GOSSIP)
     const edge = await alice.says('edge', GOSSIP)
@@ -184,7 +184,7 @@ describe('key ratchet steps', () => {
     expect(await bob.hears(record)).toBe('next')
   }, 60_000)
 
-  it('a step happens after a minute of use, and only once after an hour of silence', async () => {
+  it('a step happens after a minute of use, but an idle hour causes only one step', async () => {
     const { alice, bob } = ends(suite)
     passes(3_600_000, alice, bob)
     expect(epochOf(await alice.says('', GOSSIP))).toBe(0)
@@ -211,7 +211,7 @@ describe('key ratchet steps', () => {
     expect(bob.layer.wakeAtMs).toBeUndefined()
   })
 
-  it('a receiver follows up to STEPS_AHEAD_MAX unseen steps, and decrypts the records in between', async () => {
+  it('a receiver can skip ahead by up to STEPS_AHEAD_MAX steps, and still decrypts the records of the skipped steps', async () => {
     const { alice, bob } = ends(suite)
     const records: Uint8Array[] = []
     for (let step = 0; step <= STEPS_AHEAD_MAX + 1; step++) {
@@ -224,7 +224,7 @@ describe('key ratchet steps', () => {
       expect(await bob.hears(records[step] as Uint8Array, GOSSIP)).toBe(`${step}`)
   })
 
-  it('the step number wraps around in the header’s four bits', async () => {
+  it('the step number wraps around when it no longer fits into its four header bits', async () => {
     const { alice, bob } = ends(suite)
     for (let step = 0; step < 40; step++) {
       const record = await alice.says(`${step}`)
@@ -276,7 +276,7 @@ describe('closing and misuse', () => {
     await expect(keys.next(suite.hash)).rejects.toThrow('erased')
   })
 
-  it('a session throws if its secrets were already used, because two layers would repeat nonces', () => {
+  it('creating a second record layer from the same secrets throws, because it would reuse nonces', () => {
     const session = { send: new Uint8Array(32).fill(1), receive: new Uint8Array(32).fill(2) }
     new RecordLayer(suite, session).close()
     expect(session.send).toEqual(new Uint8Array(32))

@@ -39,7 +39,7 @@ describe('connecting', () => {
     expect(pair.parties.map(({ told }) => told.filter((each) => each === 'opened').length)).toEqual([1, 1])
   })
 
-  it('is not disturbed by a late copy of the refused offer', () => {
+  it('is not disturbed by a late copy of the offer that lost the collision', () => {
     const pair = new Pair(seeded(3))
     for (const party of pair.parties) pair.connects(party)
     pair.after(1_000)
@@ -93,7 +93,7 @@ describe('failed attempts', () => {
     expect(failures).toBeLessThan(20)
   })
 
-  it('both peers report no-path in time, and connect after the network changes', () => {
+  it('both peers report no-path when the attempt times out, and connect after the network changes', () => {
     const pair = new Pair(seeded(6))
     pair.network = false
     pair.connects(pair.other)
@@ -139,7 +139,7 @@ describe('failed attempts', () => {
 })
 
 describe('an open connection', () => {
-  it('survives restarts that were not needed', () => {
+  it('survives unnecessary ICE restarts', () => {
     const pair = open()
     const { id } = pair.other.browser ?? { id: 0 }
     for (let i = 0; i < 5; i++) {
@@ -150,7 +150,7 @@ describe('an open connection', () => {
     expect(pair.polite.told.filter((each) => each !== 'drop stale')).toEqual(['opened'])
   })
 
-  it('survives an unnecessary restart that goes unanswered, and stops retrying the restart', () => {
+  it('survives an unnecessary ICE restart that gets no answer, and eventually stops retrying it', () => {
     const pair = open()
     pair.loss = 1
     const before = pair.other.signals.length
@@ -164,7 +164,7 @@ describe('an open connection', () => {
     expect(pair.bothOpen).toBe(true)
   })
 
-  it('restarts at once when the network changes, and stays the same connection', () => {
+  it('restarts ICE immediately when the network changes, and keeps the same connection id', () => {
     const pair = open()
     const { id } = pair.other.browser ?? { id: 0 }
     for (const party of pair.parties) {
@@ -175,14 +175,14 @@ describe('an open connection', () => {
     expect(pair.other.browser?.id).toBe(id)
   })
 
-  it('restarts when it goes silent for an unknown reason', () => {
+  it('restarts ICE when it goes silent for an unknown reason', () => {
     const pair = open()
     pair.changesNetwork(pair.polite, false)
     pair.after(5_000)
     expect(pair.bothOpen).toBe(true)
   })
 
-  it('restarts even if the answer was lost and its sender sees no problem', () => {
+  it('completes an ICE restart even if the answer is lost and the answering peer notices no problem', () => {
     const pair = open()
     const receive = pair.other.machine.receive.bind(pair.other.machine)
     let lost = 0
@@ -195,7 +195,7 @@ describe('an open connection', () => {
     expect([pair.bothOpen, lost]).toEqual([true, 2])
   })
 
-  it('restarts even if an answer was lost and the polite peer then made its own offer', () => {
+  it('completes an ICE restart even if an answer is lost and the polite peer then makes its own offer', () => {
     const pair = open()
     const receive = pair.other.machine.receive.bind(pair.other.machine)
     let lost = 0
@@ -209,7 +209,7 @@ describe('an open connection', () => {
     expect(pair.parties.flatMap(({ told }) => told).filter((each) => each.startsWith('failed'))).toEqual([])
   })
 
-  it('restarts when its credentials were replaced, and stays open meanwhile', () => {
+  it('restarts ICE when its TURN credentials are renewed, and stays open during the restart', () => {
     const pair = open()
     const connection = pair.other.browser?.id ?? 0
     const offers = () => pair.other.signals.filter(({ kind }) => kind === 'offer')
@@ -227,7 +227,7 @@ describe('an open connection', () => {
     ])
   })
 
-  it('does not restart for new credentials while it is still being opened', () => {
+  it('does not restart ICE for new TURN credentials while it is still being opened', () => {
     const pair = new Pair(seeded(9))
     pair.network = false
     pair.connects(pair.other)
@@ -239,7 +239,7 @@ describe('an open connection', () => {
     expect([offers(), pair.other.machine.state.kind]).toEqual([before, 'attempting'])
   })
 
-  it('is not trusted while it is silent, even if ICE reports it as connected', () => {
+  it('is given up if it stays silent, even if ICE reports it as connected', () => {
     const pair = open()
     const connection = pair.other.browser?.id ?? 0
     pair.loss = 1

@@ -1,4 +1,4 @@
-// Two negotiation machines that are connected to each other, each with a simplified browser. The
+// Connects two negotiation machines to each other, and gives each a simplified browser. The
 // browser creates descriptions, and accepts them only in the right state. It connects when both
 // ends have accepted each other’s description and the network allows it.
 
@@ -14,7 +14,7 @@ import { World } from '../../../sim/simulator.ts'
 /** One RTCPeerConnection. */
 interface Browser {
   readonly id: number
-  /** The offer that waits for its answer. */
+  /** The local offer that has not been answered yet. */
   pending: string | undefined
   /**
    * The two descriptions of the last offer/answer exchange. Both ends have the same value if they completed the same
@@ -189,7 +189,7 @@ export class Pair {
   /** Browser calls take a few milliseconds, and run one after another. */
   #work(party: Party, step: (browser: Browser) => void): void {
     const { browser } = party
-    if (browser === undefined) throw new Error('an effect without a connection')
+    if (browser === undefined) throw new Error('the machine emitted an effect while it had no connection')
     browser.busyUntilMs = Math.max(browser.busyUntilMs, this.nowMs) + 1 + this.#random() * 5
     this.#clock.at(browser.busyUntilMs, () => {
       if (browser.over) return

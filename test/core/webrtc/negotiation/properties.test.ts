@@ -1,5 +1,5 @@
-// Random events for signals and connections. In the end both peers have the same connection, and no
-// attempt took longer than allowed. The pair throws if a machine loops or wakes without an effect.
+// Applies random signalling and connection events to two peers. In the end both must share one connection, and no
+// attempt may have exceeded its timeout. `Pair` throws if a machine loops, or wakes without changing its deadline.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'

@@ -30,25 +30,33 @@ const gathered = (candidates: Candidate[], more: Partial<Gathered> = {}): Gather
 
 describe('the NAT type', () => {
   it.each<[string, Gathered, string]>([
-    ['one port, two answers', gathered([mapped(1)]), 'cone'],
-    ['two ports', gathered([mapped(1), mapped(2)]), 'symmetric'],
+    ['two servers that report the same port', gathered([mapped(1)]), 'cone'],
+    ['two servers that report different ports', gathered([mapped(1), mapped(2)]), 'symmetric'],
     [
-      'two ports, though a third server is silent',
+      'two different ports, even though a third server is silent',
       gathered([mapped(1), mapped(2)], { finished: false }),
       'symmetric',
     ],
-    ['two interfaces', gathered([mapped(1), mapped(2, '3')]), 'cone'],
-    ['two ways out of one', gathered([mapped(1), mapped(2, '2', '198.51.100.1')]), 'cone'],
-    ['one answer of two', gathered([mapped(1)], { finished: false }), 'unknown'],
-    ['one answer, one refusal', gathered([mapped(1)], { errors: 1 }), 'unknown'],
-    ['one server', gathered([mapped(1)], { servers: 1 }), 'unknown'],
-    ['answers that add nothing', gathered([]), 'open'],
-    ['silence', gathered([], { finished: false }), 'udp-blocked'],
-    ['refusals', gathered([], { errors: 2 }), 'udp-blocked'],
-    ['no interface at all', { ...gathered([]), candidates: [] }, 'udp-blocked'],
-    ['two ports beside IPv6', gathered([mapped(1), mapped(2), mapped(3, '3', '2001:db8::1')]), 'unknown'],
-    ['a busy browser', { ...gathered([]), candidates: [], finished: false }, 'unknown'],
-    ['no server', gathered([], { servers: 0 }), 'unknown'],
+    ['different ports on two network interfaces', gathered([mapped(1), mapped(2, '3')]), 'cone'],
+    ['two public addresses for one interface', gathered([mapped(1), mapped(2, '2', '198.51.100.1')]), 'cone'],
+    ['a response from only one of two servers', gathered([mapped(1)], { finished: false }), 'unknown'],
+    ['one response and one error', gathered([mapped(1)], { errors: 1 }), 'unknown'],
+    ['a response from the only server', gathered([mapped(1)], { servers: 1 }), 'unknown'],
+    ['responses that reveal no new address', gathered([]), 'open'],
+    ['no responses', gathered([], { finished: false }), 'udp-blocked'],
+    ['errors from all servers', gathered([], { errors: 2 }), 'udp-blocked'],
+    ['a browser without any network interface', { ...gathered([]), candidates: [] }, 'udp-blocked'],
+    [
+      'two IPv4 ports and an IPv6 address',
+      gathered([mapped(1), mapped(2), mapped(3, '3', '2001:db8::1')]),
+      'unknown',
+    ],
+    [
+      'a browser that has gathered no candidates yet',
+      { ...gathered([]), candidates: [], finished: false },
+      'unknown',
+    ],
+    ['an empty server list', gathered([], { servers: 0 }), 'unknown'],
   ])('is inferred from %s', (_, seen, nat) => {
     expect(natOf(seen)).toBe(nat)
   })
@@ -95,7 +103,7 @@ describe('a network profile', () => {
 })
 
 describe('choosing a TURN server', () => {
-  it('both peers measure the same three servers, and only servers that both know', () => {
+  it('both peers pick the same three servers to measure, from those that both of them know', () => {
     const one = { a: 60, b: 50, c: 50, d: 50, e: 40 }
     const other = { e: 70, d: 50, c: 50, b: 50, a: 45, foreign: 99 }
     expect(serversToTime(one, other)).toEqual(['d', 'a', 'e'])

@@ -47,7 +47,7 @@ describe('path choice', () => {
     [50, 25, 'webrtc'],
     [400, 350, 'relay'],
   ])(
-    'a direct round trip of %i ms and a relayed one of %i ms make a new link choose %s',
+    'with round trips of %i ms (direct) and %i ms (relayed), a new link chooses %s',
     (webrtcMs, relayMs, path) => {
       const { a, b } = linked(webrtcMs, relayMs)
       expect([a.machine.path, b.machine.path]).toEqual([path, path])
@@ -55,7 +55,7 @@ describe('path choice', () => {
     },
   )
 
-  it('a link in use switches paths only for a gain of at least 20 %', () => {
+  it('a link that is in use switches paths only if the other path is at least 20 % faster', () => {
     const world = linked(200, 250)
     setRoundTrips(world, 300, 250)
     expect(chat(world, 35_000)).toEqual(new Set(['webrtc']))
@@ -63,20 +63,20 @@ describe('path choice', () => {
     expect(chat(world, 10_000)).toContain('relay')
   })
 
-  it('the relay wins against a more expensive TURN path that is at most 20 ms faster', () => {
+  it('a link prefers the relay to a more expensive TURN path that is at most 20 ms faster', () => {
     const cents = { webrtc: CLOUDFLARE_TURN_CENTS, relay: RELAY_CENTS }
     expect(linked(60, 78, cents).a.machine.path).toBe('relay')
     expect(linked(60, 84, cents).a.machine.path).toBe('webrtc')
   })
 
-  it('an excluded relay is used only while the direct path is dead', () => {
+  it('a relay that is excluded by its cost is used only while the direct path is down', () => {
     const world = linked(300, 20, { webrtc: 0, relay: Number.POSITIVE_INFINITY })
     expect(chat(world, 60_000)).toEqual(new Set(['webrtc']))
     world.passes = (_from, _frame, path) => path === 'relay'
     expect(chat(world, 2_000)).toContain('relay')
   })
 
-  it('a link leaves a path that becomes slow, returns later, and loses nothing', () => {
+  it('a link switches away from a path that becomes slow, switches back when it recovers, and loses no messages', () => {
     const world = linked(60, 100)
     setRoundTrips(world, 320, 100)
     chat(world, 4_000)
@@ -89,8 +89,8 @@ describe('path choice', () => {
     expect(world.b.texts('control')).toHaveLength(80)
   })
 
-  it('a link leaves a faster path that retransmits a fifth of its packets', () => {
-    // The loss is estimated from few pings, so about a third of such links try the direct path again for a while.
+  it('a link switches away from a faster path that has to retransmit a fifth of its packets', () => {
+    // The loss is estimated from only a few pings, so about a third of these links temporarily return to the direct path.
     const minutes = [1, 2, 3, 4, 5].map((seed) => {
       const world = linked(60, 100)
       const random = seeded(seed)
@@ -105,7 +105,7 @@ describe('path choice', () => {
     expect(minutes.filter((paths) => !paths.has('webrtc')).length).toBeGreaterThanOrEqual(3)
   })
 
-  it('pauses of a busy peer do not count as loss', () => {
+  it('delays that are caused by a busy peer are not mistaken for packet loss', () => {
     const world = linked(60, 100)
     for (let pause = 0; pause < 30; pause++) {
       setRoundTrips(world, 360, 400)
@@ -115,7 +115,7 @@ describe('path choice', () => {
     }
   })
 
-  it('a link leaves a chosen relay within a second after it went silent', () => {
+  it('a link that uses the relay switches to the direct path within a second if the relay goes silent', () => {
     const world = linked(300, 100)
     world.passes = (_from, _frame, path) => path === 'webrtc'
     chat(world, 700)
@@ -123,16 +123,19 @@ describe('path choice', () => {
     expect(chat(world, 60_000)).toEqual(new Set(['webrtc']))
   })
 
-  it.each([20, 200, 450])('a link leaves a dead direct path within a second (round trip of %i ms)', (ms) => {
-    const world = linked(ms, ms)
-    // Pings that are already in flight still arrive in the simulation, and would delay detecting the failure.
-    world.after(ms)
-    world.passes = (_from, _frame, path) => path === 'relay'
-    chat(world, 1_000)
-    expect(world.a.machine.path).toBe('relay')
-  })
+  it.each([20, 200, 450])(
+    'a link abandons a dead direct path within a second (round trip of %i ms)',
+    (ms) => {
+      const world = linked(ms, ms)
+      // Pings that are already in flight still arrive in the simulation, and would delay detecting the failure.
+      world.after(ms)
+      world.passes = (_from, _frame, path) => path === 'relay'
+      chat(world, 1_000)
+      expect(world.a.machine.path).toBe('relay')
+    },
+  )
 
-  it('a large transfer takes WebRTC, although the relay is faster', () => {
+  it('a large transfer uses WebRTC even if the relay has a shorter round trip', () => {
     const world = linked(300, 100)
     world.sends(world.a, 'large', { bytes: 4_000_000 })
     world.after(1_500)
@@ -173,7 +176,7 @@ describe('path choice', () => {
     [10, 0],
     [60, 1],
   ])(
-    'a new direct path with a round trip of %i ms that beats the relay is compared with it %i times',
+    'when a new direct path with a round trip of %i ms is faster than the relay, the link pings the relay %i times',
     (ms, times) => {
       const world = new World()
       const pings = countRelayPings(world)
@@ -185,7 +188,7 @@ describe('path choice', () => {
     },
   )
 
-  it('a link never pings the relay if the direct path is too fast for the relay to win', () => {
+  it('a link never pings the relay if the direct path is so fast that the relay could not be chosen', () => {
     const world = linked(10, 2)
     const pings = countRelayPings(world)
     chat(world, 2 * COMPARE_EVERY_MS)
