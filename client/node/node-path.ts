@@ -7,13 +7,15 @@ import type { Binding } from '../../protocol/core/session/handshake/channel-bind
 import type { Role } from '../../protocol/core/session/handshake/session.ts'
 import { fingerprintOf } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
 import type { NegotiationInput } from '../../protocol/core/webrtc/negotiation/machine.ts'
+import type { Address } from '../../protocol/node/addresses.ts'
 import { abilitiesIn, tcpDescriptionIn, tcpLine } from '../../protocol/node/addresses.ts'
 import { type Abilities, type Transport, transportsBetween } from '../../protocol/node/transports.ts'
 import { bothEnds, type DirectPath, type DirectPathListener, type IceServers } from '../core/index.ts'
-import type { NodeConnector } from './connector.ts'
 import type { FrameSocket } from './frame-socket.ts'
+import type { PublicHost } from './local-addresses.ts'
 import { RtcConnection, type RtcLibrary } from './rtc-connection.ts'
 import { TcpAttempt } from './tcp-attempt.ts'
+import type { TcpListener } from './tcp-listener.ts'
 
 /**
  * How long TCP is tried alone before WebRTC starts too. This leaves time for one retransmitted SYN, which the kernel sends after
@@ -23,6 +25,16 @@ const TCP_BEFORE_WEBRTC_MS = 1_500
 /** Timeout for TCP when there is no other transport to fall back on. */
 const TCP_ALONE_MS = 8_000
 
+export interface PathOwner {
+  readonly abilities: Abilities
+  readonly listener: TcpListener | undefined
+  readonly rtcLibrary: RtcLibrary | undefined
+  readonly publicHost: PublicHost
+  readonly addresses: readonly Address[]
+  readonly dialled: ReadonlyMap<string, Address>
+  readonly paths: Set<NodePath>
+}
+
 export class NodePath implements DirectPath {
   readonly via = 'webrtc'
   readonly listener: DirectPathListener
@@ -30,7 +42,7 @@ export class NodePath implements DirectPath {
   transport: Transport | undefined
   usesTurn = false
   readonly #id: number
-  readonly #connector: NodeConnector
+  readonly #owner: PathOwner
   readonly #servers: IceServers
   #tcp: TcpAttempt | undefined
   #socket: FrameSocket | undefined
@@ -42,12 +54,12 @@ export class NodePath implements DirectPath {
   #fallback: ReturnType<typeof setTimeout> | undefined
   #isClosed = false
 
-  constructor(id: number, servers: IceServers, listener: DirectPathListener, connector: NodeConnector) {
+  constructor(id: number, servers: IceServers, listener: DirectPathListener, owner: PathOwner) {
     this.#id = id
     this.#servers = servers
     this.listener = listener
-    this.#connector = connector
-    connector.paths.add(this)
+    this.#owner = owner
+    owner.paths.add(this)
   }
 
   /**
@@ -56,7 +68,7 @@ export class NodePath implements DirectPath {
    */
   makeOffer(round: number, restart: boolean): void {
     if (restart) return
-    this.#start(true, this.#connector.abilities, () => this.#describe('offer', round))
+    this.#start(true, this.#owner.abilities, () => this.#describe('offer', round))
   }
 
   /** A second offer is a browser's ICE restart. We give up the path, so that it is replaced by a new connection. */
@@ -75,7 +87,7 @@ export class NodePath implements DirectPath {
     this.#do(() => {
       if (this.#peerSdp !== '') return
       this.#peerSdp = sdp
-      const order = transportsBetween(this.#connector.abilities, abilitiesIn(sdp))
+      const order = transportsBetween(this.#owner.abilities, abilitiesIn(sdp))
       const hasWebRtc = order.includes('webrtc')
       const fallBack = () => {
         if (this.transport !== undefined) return
@@ -112,14 +124,14 @@ export class NodePath implements DirectPath {
 
   close(): void {
     this.#isClosed = true
-    this.#connector.paths.delete(this)
+    this.#owner.paths.delete(this)
     clearTimeout(this.#fallback)
     for (const part of [this.#tcp, this.#socket, this.#rtc]) part?.close()
   }
 
   /** Prepares the transports that a peer with these abilities can use. */
   #start(isOfferer: boolean, peer: Abilities, describe: () => void): void {
-    const { abilities, listener, rtcLibrary, publicHost } = this.#connector
+    const { abilities, listener, rtcLibrary, publicHost } = this.#owner
     const order = transportsBetween(abilities, peer)
     const [hasTcp, hasWebRtc] = [order.includes('tcp'), order.includes('webrtc')]
     this.#isStarted = true
@@ -130,7 +142,7 @@ export class NodePath implements DirectPath {
         this.#tcp = new TcpAttempt({
           listener,
           isOfferer,
-          addresses: this.#connector.addresses,
+          addresses: this.#owner.addresses,
           publicHost: publicHost.known,
           connected: (socket, transport) => this.#useSocket(socket, transport),
         })
@@ -146,7 +158,7 @@ export class NodePath implements DirectPath {
   #startTcp(): void {
     const peer = tcpDescriptionIn(this.#peerSdp)
     if (peer && !this.#isClosed)
-      this.#tcp?.start(peer, this.#connector.dialled.get(this.listener.endpoint.connectionId))
+      this.#tcp?.start(peer, this.#owner.dialled.get(this.listener.endpoint.connectionId))
   }
 
   #useSocket(socket: FrameSocket, transport: Transport): void {
