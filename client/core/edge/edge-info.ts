@@ -16,7 +16,21 @@ import { quotaProblemOfResponse } from '../../../protocol/core/edge/budget/quota
 import { REGION_LENGTH_MAX } from '../../../protocol/core/edge/regions.ts'
 import { DISCOVERED_EDGES_MAX, EDGE_URL_LENGTH_MAX } from '../../../protocol/core/failover/limits.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Edge, EdgeClient } from './edge.ts'
+import type { Failures } from '../base/failures.ts'
+import type { Storage } from '../identity/storage.ts'
+
+/** The part of `Edge` that is needed to send it a request. */
+export interface EdgeAddress {
+  readonly url: URL
+  readonly client: {
+    readonly network: string
+    readonly identity: { readonly connectionId: string }
+    readonly storage: Storage
+    readonly failures: Failures
+    readonly closed?: AbortSignal
+  }
+  address(path: string): URL
+}
 
 export interface EdgeInfo {
   /** True for a closed edge, on which the application decides who is admitted. */
@@ -39,7 +53,10 @@ export interface EdgeInfo {
 const ANSWER_TIMEOUT_MS = 10_000
 
 /** Returns a signal that also aborts when the client closes, so that no request keeps a process alive. */
-export function untilClosed({ client }: Edge, ...signals: (AbortSignal | null | undefined)[]): AbortSignal {
+export function untilClosed(
+  { client }: EdgeAddress,
+  ...signals: (AbortSignal | null | undefined)[]
+): AbortSignal {
   return AbortSignal.any([client.closed, ...signals].filter((signal) => !!signal))
 }
 
@@ -51,7 +68,7 @@ export const isTemporaryStatus = (status: number) => status >= 500 || status ===
  * with `not-allowed` or `version-mismatch` if a retry would not help.
  */
 export async function requestEdgeInfo(
-  edge: Edge,
+  edge: EdgeAddress,
   signal = AbortSignal.timeout(ANSWER_TIMEOUT_MS),
 ): Promise<EdgeInfo> {
   const { url } = edge
@@ -87,7 +104,7 @@ export async function requestEdgeInfo(
 /** Returns the other edges that this edge listed in its last response. */
 export async function readOtherEdges(
   url: URL,
-  { network, storage, failures }: EdgeClient,
+  { network, storage, failures }: EdgeAddress['client'],
 ): Promise<readonly string[]> {
   const bytes = await storage
     .get(othersKey(url, network))

@@ -9,8 +9,7 @@ import {
   TUNNEL_POST_LENGTH_MAX,
 } from '../../../protocol/core/edge/tunnel/events.ts'
 import { watchPageHide } from '../base/page-events.ts'
-import type { Edge } from './edge.ts'
-import { readEdgeError } from './edge-info.ts'
+import { type EdgeAddress, readEdgeError } from './edge-info.ts'
 
 /** Minimum interval between a tunnel's requests, because all clients behind one proxy share a rate limit. */
 const TUNNEL_POST_PERIOD_MS = 50
@@ -28,13 +27,13 @@ export class TunnelSocket {
   binaryType: BinaryType = 'arraybuffer'
   onmessage: ((event: MessageEvent) => void) | null = null
   onclose: ((event: CloseEvent) => void) | null = null
-  readonly #edge: Edge
+  readonly #edge: EdgeAddress
   readonly #ended = new AbortController()
   #key = ''
   #unsent = ''
   #isPosting = false
 
-  constructor(edge: Edge, url: URL, subprotocols: readonly string[]) {
+  constructor(edge: EdgeAddress, url: URL, subprotocols: readonly string[]) {
     this.#edge = edge
     const path = url.pathname.slice(edge.url.pathname.length) + url.search
     // A failed request looks like a broken WebSocket, which does not report a cause either. The owner reconnects, and diagnoses an edge

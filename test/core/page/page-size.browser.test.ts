@@ -12,7 +12,7 @@ const FILES_MAX = 4
  * would delay every first message by a round trip if it loaded on demand, and about 1 kB for the shared codec and the complete error hints.
  * Until the client is smaller, this limit only stops further growth.
  */
-const GZIPPED_BYTES_MAX = 54_500
+const GZIPPED_BYTES_MAX = 54_200
 
 let browser: TestBrowser
 let edge: LocalEdge
@@ -26,7 +26,7 @@ afterAll(async () => {
   await Promise.all([browser?.close(), edge?.stop(), chat?.close()])
 })
 
-it('a page loads at most 54.5 kB in 4 files before its first message arrives', async () => {
+it('a page loads at most 54.2 kB in 4 files before its first message arrives', async () => {
   for (const { files, gzippedBytes } of await chat.firstMessage(browser, edge.url)) {
     expect(files).toBeLessThanOrEqual(FILES_MAX)
     expect(gzippedBytes).toBeLessThanOrEqual(GZIPPED_BYTES_MAX)

@@ -37,10 +37,10 @@ export class FakeResponse {
 
   constructor(
     body: string | null,
-    init: { readonly status: number; readonly headers?: Fields; readonly webSocket?: unknown },
+    init: { readonly status?: number; readonly headers?: Fields; readonly webSocket?: unknown },
   ) {
     this.#body = body ?? ''
-    this.status = init.status
+    this.status = init.status ?? 200
     this.headers = new FakeHeaders(init.headers)
     this.webSocket = init.webSocket
   }
