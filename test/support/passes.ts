@@ -53,5 +53,5 @@ export async function bidForPass(hash: Hash, origin: string, network: string, pu
     audienceOf(hash, origin, network),
     peerIdOf(hash, publicKey),
   ])
-  return { audience, subject, place: await proofOfWorkBinding(hash, audience, subject) }
+  return { audience, subject, binding: await proofOfWorkBinding(hash, audience, subject) }
 }

@@ -41,7 +41,7 @@ async function asksForPass(network: string, signing = newKey()) {
   const challenge = readChallenge(bytes)
   if (challenge === undefined) throw new Error('no challenge')
   const bid = await bidForPass(hash, ORIGIN, network, key.publicKey)
-  const searcher = nonceSearcher(sha256Block(), bytes, bid.place, challenge.bits, PROOF_OF_WORK_PUZZLES)
+  const searcher = nonceSearcher(sha256Block(), bytes, bid.binding, challenge.bits, PROOF_OF_WORK_PUZZLES)
   while (!searcher.step(10_000));
   const body = await encodePassRequest(challenge, bid.audience, searcher.proofOfWork(), key)
   const init = { method: 'POST', body, headers: { 'Content-Type': 'application/octet-stream' } }

@@ -28,8 +28,14 @@ export const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex')
 
 export const keysOf = (fill: number): Promise<EdgeKeys> => edgeKeys(hash, new Uint8Array(32).fill(fill))
 
-export function proofOfWorkOf(challenge: Challenge, place: Uint8Array): Uint8Array {
-  const searcher = nonceSearcher(sha256Block(), challenge.bytes, place, challenge.bits, PROOF_OF_WORK_PUZZLES)
+export function proofOfWorkOf(challenge: Challenge, binding: Uint8Array): Uint8Array {
+  const searcher = nonceSearcher(
+    sha256Block(),
+    challenge.bytes,
+    binding,
+    challenge.bits,
+    PROOF_OF_WORK_PUZZLES,
+  )
   while (!searcher.step(10_000));
   return searcher.proofOfWork()
 }
@@ -54,7 +60,7 @@ export async function requestOf({ keys, key, nowMs = NOW_MS, bits = 4, origin, n
   const given = await makeChallenge(hash, keys, { scope: SCOPE.pass, resource }, bits, nowMs, random)
   const challenge = readChallenge(given)!
   const bid = await bidForPass(hash, origin ?? ORIGIN, network ?? NETWORK, key.publicKey)
-  return encodePassRequest(challenge, bid.audience, proofOfWorkOf(challenge, bid.place), key)
+  return encodePassRequest(challenge, bid.audience, proofOfWorkOf(challenge, bid.binding), key)
 }
 
 export const decide = (

@@ -63,8 +63,14 @@ async function proofOfWorkOf(
   peer: Uint8Array,
 ): Promise<Uint8Array> {
   if (challenge.bits === 0) return new Uint8Array(PROOF_OF_WORK_BYTES)
-  const place = await proofOfWorkBinding(hash, audience, peer)
-  const searcher = nonceSearcher(sha256Block(), challenge.bytes, place, challenge.bits, PROOF_OF_WORK_PUZZLES)
+  const binding = await proofOfWorkBinding(hash, audience, peer)
+  const searcher = nonceSearcher(
+    sha256Block(),
+    challenge.bytes,
+    binding,
+    challenge.bits,
+    PROOF_OF_WORK_PUZZLES,
+  )
   while (!searcher.step(10_000));
   return searcher.proofOfWork()
 }

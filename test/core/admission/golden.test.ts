@@ -73,22 +73,22 @@ it('a challenge matches its documented layout', async () => {
 it('a proof of work consists of the first valid nonce of each puzzle', async () => {
   const bytes = await made()
   const challenge = readChallenge(bytes)!
-  const { place } = await bidForPass(hash, ORIGIN, NETWORK, key.publicKey)
-  expect(hex(place)).toBe(hex(sha256('waypost/1 proof of work', audience, id)))
+  const { binding } = await bidForPass(hash, ORIGIN, NETWORK, key.publicKey)
+  expect(hex(binding)).toBe(hex(sha256('waypost/1 proof of work', audience, id)))
   const nonces = Array.from({ length: 16 }, (_, i) => {
     for (let nonce = 0; ; nonce++) {
-      if ((sha256(bytes, Uint8Array.of(i), place, u32(nonce))[0] ?? 0) >> 2 === 0) return u32(nonce)
+      if ((sha256(bytes, Uint8Array.of(i), binding, u32(nonce))[0] ?? 0) >> 2 === 0) return u32(nonce)
     }
   })
-  expect(hex(proofOfWorkOf(challenge, place))).toBe(hex(Buffer.concat(nonces)))
-  expect(hex(proofOfWorkOf(challenge, place))).toBe(GOLDEN.proofOfWork)
+  expect(hex(proofOfWorkOf(challenge, binding))).toBe(hex(Buffer.concat(nonces)))
+  expect(hex(proofOfWorkOf(challenge, binding))).toBe(GOLDEN.proofOfWork)
 })
 
 it('a pass request is signed over the challenge and the audience', async () => {
   const bytes = await made()
   const challenge = readChallenge(bytes)!
   const bid = await bidForPass(hash, ORIGIN, NETWORK, key.publicKey)
-  const proofOfWork = proofOfWorkOf(challenge, bid.place)
+  const proofOfWork = proofOfWorkOf(challenge, bid.binding)
   const request = await encodePassRequest(challenge, bid.audience, proofOfWork, key)
   expect(request.length).toBe(5_357)
   expect(hex(request.subarray(0, 32 + 64 + 1952))).toBe(

@@ -44,7 +44,7 @@ async function requestOn(bytes: Uint8Array, network = 'demo', origin = ORIGIN) {
   const challenge = readChallenge(bytes)
   if (challenge === undefined) throw new Error('no challenge')
   const bid = await bidForPass(hash, origin, network, key.publicKey)
-  const searcher = nonceSearcher(sha256Block(), bytes, bid.place, challenge.bits, PROOF_OF_WORK_PUZZLES)
+  const searcher = nonceSearcher(sha256Block(), bytes, bid.binding, challenge.bits, PROOF_OF_WORK_PUZZLES)
   while (!searcher.step(10_000));
   return encodePassRequest(challenge, bid.audience, searcher.proofOfWork(), key)
 }
@@ -222,24 +222,24 @@ describe('the cost of issuing a pass', () => {
   it('is less than 10 ms of CPU time to verify the request', async () => {
     const challenge = readChallenge(await challengeOf())
     if (challenge === undefined) throw new Error('no challenge')
-    const { place, audience } = await bidForPass(hash, ORIGIN, 'demo', key.publicKey)
+    const { binding, audience } = await bidForPass(hash, ORIGIN, 'demo', key.publicKey)
     const searcher = nonceSearcher(
       sha256Block(),
       challenge.bytes,
-      place,
+      binding,
       challenge.bits,
       PROOF_OF_WORK_PUZZLES,
     )
     while (!searcher.step(10_000));
     const proofOfWork = searcher.proofOfWork()
-    const signature = await key.sign(audience, place)
+    const signature = await key.sign(audience, binding)
     const times = { proofOfWork: 0, signature: 0 }
     // In production, a Worker's clock advances only during I/O. In tests it runs normally, so we can measure CPU time.
     for (let i = 0; i < 20; i++) {
       const began = performance.now()
-      expect(await isValidProofOfWork(hash, challenge, place, proofOfWork)).toBe(true)
+      expect(await isValidProofOfWork(hash, challenge, binding, proofOfWork)).toBe(true)
       const between = performance.now()
-      expect(await signatures.verify(key.publicKey, audience, place, signature)).toBe(true)
+      expect(await signatures.verify(key.publicKey, audience, binding, signature)).toBe(true)
       times.proofOfWork += (between - began) / 20
       times.signature += (performance.now() - between) / 20
     }

@@ -27,7 +27,7 @@ interface Made {
 }
 
 const hash = nativeHash(crypto.subtle as unknown as Subtle)
-const PLACE = Uint8Array.from({ length: 32 }, (_, i) => 255 - i)
+const BINDING = Uint8Array.from({ length: 32 }, (_, i) => 255 - i)
 let browser: TestBrowser
 let script = ''
 let page: Page | undefined
@@ -72,11 +72,11 @@ async function open(workers: 'allowed' | 'forbidden' | 'missing' = 'allowed'): P
 }
 
 function make(page: Page, challenge: number[]): Promise<Made> {
-  return page.evaluate(makeInPage, { challenge, place: [...PLACE] })
+  return page.evaluate(makeInPage, { challenge, binding: [...BINDING] })
 }
 
 /** Runs in the page. */
-async function makeInPage(task: { challenge: number[]; place: number[] }): Promise<Made> {
+async function makeInPage(task: { challenge: number[]; binding: number[] }): Promise<Made> {
   const challenge = proofs.readChallenge(Uint8Array.from(task.challenge))
   if (challenge === undefined) throw new Error('no challenge')
   let [frames, longestMs, lastMs, going] = [0, 0, performance.now(), true]
@@ -91,7 +91,7 @@ async function makeInPage(task: { challenge: number[]; place: number[] }): Promi
   lastMs = performance.now()
   requestAnimationFrame(painted)
   const beganMs = performance.now()
-  const proofOfWork = await proofs.solveChallenge(challenge, Uint8Array.from(task.place))
+  const proofOfWork = await proofs.solveChallenge(challenge, Uint8Array.from(task.binding))
   const tookMs = performance.now() - beganMs
   going = false
   longestMs = Math.max(longestMs, performance.now() - lastMs)
@@ -102,7 +102,7 @@ const isGood = (made: Made, challenge: number[], bits: number) =>
   isValidProofOfWork(
     hash,
     { bytes: Uint8Array.from(challenge), bits, scope: 1, timeMs: 0 },
-    PLACE,
+    BINDING,
     Uint8Array.from(made.proofOfWork),
   )
 
@@ -135,11 +135,11 @@ describe('an aborted proof of work', () => {
     })
     // This difficulty would take minutes.
     const answer = await page.evaluate(
-      async ({ challenge, place }) => {
+      async ({ challenge, binding }) => {
         const hard = proofs.readChallenge(Uint8Array.from(challenge))
         if (hard === undefined) throw new Error('no challenge')
         const stop = new AbortController()
-        const made = proofs.solveChallenge(hard, Uint8Array.from(place), { signal: stop.signal })
+        const made = proofs.solveChallenge(hard, Uint8Array.from(binding), { signal: stop.signal })
         await new Promise((resolve) => setTimeout(resolve, 300))
         const atMs = performance.now()
         stop.abort()
@@ -149,7 +149,7 @@ describe('an aborted proof of work', () => {
         )
         return { code, afterMs: performance.now() - atMs }
       },
-      { challenge: challengeOf(22), place: [...PLACE] },
+      { challenge: challengeOf(22), binding: [...BINDING] },
     )
     expect(answer.code).toBe('aborted')
     expect(answer.afterMs).toBeLessThan(100)
@@ -159,13 +159,13 @@ describe('an aborted proof of work', () => {
   it('does not start if the signal was already aborted', async () => {
     const page = await open()
     const code = await page.evaluate(
-      async ({ challenge, place }) => {
+      async ({ challenge, binding }) => {
         const hard = proofs.readChallenge(Uint8Array.from(challenge))
         if (hard === undefined) throw new Error('no challenge')
-        const made = proofs.solveChallenge(hard, Uint8Array.from(place), { signal: AbortSignal.abort() })
+        const made = proofs.solveChallenge(hard, Uint8Array.from(binding), { signal: AbortSignal.abort() })
         return made.catch((error) => error.code)
       },
-      { challenge: challengeOf(22), place: [...PLACE] },
+      { challenge: challengeOf(22), binding: [...BINDING] },
     )
     expect(code).toBe('aborted')
   })

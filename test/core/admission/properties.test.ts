@@ -99,12 +99,12 @@ it('the platform’s SHA-256 accepts the nonces that our solver finds', async ()
       bytes(32),
       bytes(32),
       fc.integer({ min: 0, max: 10 }),
-      async (challenge, place, bits) => {
+      async (challenge, binding, bits) => {
         const proven = { bytes: challenge, bits, scope: 1, timeMs: 0 }
-        const proofOfWork = proofOfWorkOf(proven, place)
-        expect(await isValidProofOfWork(hash, proven, place, proofOfWork)).toBe(true)
-        expect(await isValidProofOfWork(hash, proven, place, proofOfWork.subarray(1))).toBe(false)
-        const elsewhere = place.map((byte) => byte ^ 1)
+        const proofOfWork = proofOfWorkOf(proven, binding)
+        expect(await isValidProofOfWork(hash, proven, binding, proofOfWork)).toBe(true)
+        expect(await isValidProofOfWork(hash, proven, binding, proofOfWork.subarray(1))).toBe(false)
+        const elsewhere = binding.map((byte) => byte ^ 1)
         if (bits === 10) expect(await isValidProofOfWork(hash, proven, elsewhere, proofOfWork)).toBe(false)
       },
     ),

@@ -161,7 +161,7 @@ async function enter(port: number, person: number): Promise<Member> {
     const searcher = nonceSearcher(
       sha256Block(),
       challenge.bytes,
-      bid.place,
+      bid.binding,
       challenge.bits,
       PROOF_OF_WORK_PUZZLES,
     )

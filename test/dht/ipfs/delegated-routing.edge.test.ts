@@ -1,6 +1,7 @@
 // Checks the responses of the Delegated Routing API against the OpenAPI document.
 
 import { describe, expect, it } from 'vitest'
+import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { fetchDescribed } from '../../support/edge/openapi-response.ts'
 
 describe('Delegated Routing API', () => {
@@ -18,4 +19,10 @@ describe('Delegated Routing API', () => {
       expect(status).toBe(path.endsWith('none') ? 422 : 200)
     }
   })
+
+  it('tells caches that a response depends on the origin if ORIGINS is set', () =>
+    deployedWith({ ORIGINS: 'https://app.example' }, async () => {
+      const { headers } = await fetchDescribed(`https://edge.example/routing/v1/providers/${CID}`)
+      expect(headers.get('Vary')).toBe('Origin, Accept')
+    }))
 })

@@ -118,8 +118,9 @@ function answerPeers(c: EdgeContext, list: 'Providers' | 'Peers', peers: readonl
   const seconds = entries.length === 0 ? EMPTY_SECONDS : FOUND_SECONDS
   const headers = {
     'Cache-Control': `public, max-age=${seconds}, stale-while-revalidate=172800, stale-if-error=172800`,
-    Vary: 'Accept',
   }
+  // Appending preserves `Vary: Origin`, which is set if the edge restricts origins.
+  c.header('Vary', 'Accept', { append: true })
   if (!(c.req.header('Accept') ?? '').includes(NDJSON)) return c.json({ [list]: entries }, 200, headers)
   const lines = entries.map((entry) => `${JSON.stringify(entry)}\n`).join('')
   return c.body(lines, 200, { ...headers, 'Content-Type': NDJSON })
@@ -271,7 +272,8 @@ async function getIpns(c: EdgeContext): Promise<Response> {
   const found = answer?.kind === 'record' ? readIpns(answer.bytes) : undefined
   if (answer?.kind !== 'record' || found === undefined) return refuseFailure(c)
   const seconds = Math.max(0, Math.min(60, Math.floor((answer.expiresAtMs - Date.now()) / 1_000)))
-  const headers = { 'Content-Type': IPNS_TYPE, 'Cache-Control': `public, max-age=${seconds}`, Vary: 'Accept' }
+  const headers = { 'Content-Type': IPNS_TYPE, 'Cache-Control': `public, max-age=${seconds}` }
+  c.header('Vary', 'Accept', { append: true })
   return c.body(found.record.slice() as Uint8Array<ArrayBuffer>, 200, headers)
 }
 
