@@ -174,9 +174,9 @@ export class PeerStream implements WaypostStream {
       const progressAtMs = Math.max(beganAtMs, this.#port.progressAtMs(this.id, expectsData))
       // While the peer is reconnecting, we extend the default timeout. Otherwise the stream would fail before the peer's grace period ends.
       const isReconnecting = this.#timeoutMs === undefined && !this.#port.isReachable()
-      const dueAtMs = progressAtMs + this.timeoutMs + (isReconnecting ? RECONNECT_GRACE_MS : 0)
-      if (nowMs() < dueAtMs) alarm = setAlarm(dueAtMs, check)
-      else this.breakOff(new WaypostError('timeout', `${problem} for ${this.timeoutMs} ms`), TIMED_OUT)
+      const limitMs = this.timeoutMs + (isReconnecting ? RECONNECT_GRACE_MS : 0)
+      if (nowMs() < progressAtMs + limitMs) alarm = setAlarm(progressAtMs + limitMs, check)
+      else this.breakOff(new WaypostError('timeout', `${problem} for ${limitMs} ms`), TIMED_OUT)
     }
     let alarm: Alarm = setAlarm(beganAtMs + this.timeoutMs, check)
     return waiting.finally(() => alarm.cancel())

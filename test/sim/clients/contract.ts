@@ -91,7 +91,10 @@ export class Contract implements Observer {
     const waitedMs = client.page.awakeMs - call.startedAtAwakeMs
     this.#pending.delete(call)
     this.#stage.count(error === undefined ? 'calls resolved' : `calls rejected: ${error.code}`)
-    if (waitedMs > timeoutMs + SLACK_MS)
+    // docs/guarantees.md (4): each of a stream's three steps may take one grace period longer while the peer is reconnecting.
+    const pages = [...this.clients.values()].map(({ page }) => page)
+    const isExtended = what.startsWith('stream') && this.#faults.affected(pages, call.startedAtMs)
+    if (waitedMs > timeoutMs + (isExtended ? 3 * RECONNECT_GRACE_MS : 0) + SLACK_MS)
       broken('late result', `took ${waitedMs} ms, with a timeout of ${timeoutMs} ms`)
     if (error?.code === 'not-allowed') broken('wrong cause', `rejected on an open edge with ${error.message}`)
     if (error !== undefined && error.name !== 'WaypostError')
