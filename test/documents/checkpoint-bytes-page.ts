@@ -1,4 +1,4 @@
-// Computes checkpoints with the client's own function. Runs in Node and in browsers.
+// Computes checkpoints with the client's own function. This file runs in Node and in browsers.
 
 import { mergeLog } from '../../client/documents/updates.ts'
 

@@ -1,4 +1,4 @@
-// A shared document in Chromium, with IndexedDB, BroadcastChannel and WebRTC, at an open edge.
+// Tests a shared document in Chromium, using IndexedDB, BroadcastChannel, WebRTC and an edge that requires no tokens.
 // @module-tag slow
 
 import type { Page } from 'playwright-core'

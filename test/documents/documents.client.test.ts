@@ -1,4 +1,4 @@
-// Shared documents with real clients, their storage and a real edge. The edge requires tokens, so all sockets hold leases.
+// Tests shared documents with real clients, real storage and a real edge. The edge requires tokens, so all sockets hold leases.
 
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -50,7 +50,10 @@ const users = ({ awareness }: SharedDocument) =>
 const raw = async (waypost: Waypost, link: string, ...messages: Uint8Array[]) =>
   rawSocket(edge.url, await accessOf(waypost, link), { messages, token: await withAccess({}).token() })
 
-/** Opening a document appends immediately, so this adds entries without waiting five seconds for each. */
+/**
+ * Adds one log entry. A newly opened document saves its first edit immediately, so reopening it avoids the five-second wait between
+ * entries.
+ */
 async function appendEntry(waypost: Waypost, link: string, content: string): Promise<void> {
   const document = await openDocument(waypost, link)
   await synced(document)
@@ -104,7 +107,7 @@ it('an invite URL can be used once, by one identity, and grants the role that it
   expect(await codeOf(ada.members.remove(owner.id))).toBe('not-allowed')
 })
 
-it("a removed member's edits are preserved, it receives no new ones, and a new member can read the whole history", async () => {
+it('a removed member receives no new edits, and its earlier edits remain readable for new members', async () => {
   const [guest, other] = await Promise.all([client('bob'), client()])
   const ada = await open()
   const bob = await openDocument(guest, await ada.members.invite('write'))
@@ -184,7 +187,7 @@ it('the edge compacts the log after two members have voted, and a new member loa
 })
 
 // Covers classic-jazz#3320, in which edits were never sent if their document was not opened again.
-it('background sync uploads the edits of closed documents, and downloads them for a restored identity', {
+it('background sync uploads the edits of closed documents, and downloads them to a device that imports the identity', {
   tags: ['slow'],
 }, async () => {
   const first = await client('ada')
@@ -247,7 +250,7 @@ it('an edit that exceeds the quota stays on the device', async () => {
   await expect.poll(() => [ada.problem, ada.saved]).toEqual(['over-quota', 'device'])
 })
 
-it('the log closes sockets that send malicious frames, and reveals nothing to strangers', async () => {
+it('the log server closes sockets that send malicious frames, and reveals nothing to non-members', async () => {
   const waypost = await client()
   const ada = await openDocument(waypost, name)
   await synced(ada)

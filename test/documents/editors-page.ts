@@ -1,4 +1,4 @@
-// A page with CodeMirror and TipTap, each with its own unmodified Yjs packages and its own document.
+// A page with CodeMirror and TipTap, each of which edits a separate document through its unmodified Yjs binding.
 
 import { EditorView } from '@codemirror/view'
 import { Editor } from '@tiptap/core'

@@ -46,9 +46,11 @@ class Tab {
 }
 
 /**
- * Waits until the tabs show the same content with exactly the letters of these words, and only each other's cursors.
+ * Waits until all tabs show the same content, made of exactly the letters in `words`, and each tab shows the cursors of the other tabs
+ * only.
  *
- * Words that are typed at the same place and time can interleave, as in "tw threeo". That is the editors' choice of cursor position, and loses nothing.
+ * Words that are typed at the same place and time can interleave, as in "tw threeo". This results from where the editors place the cursor,
+ * and no text is lost.
  */
 async function converge(tabs: readonly Tab[], words: string, saved: string): Promise<void> {
   const sorted = (text = '') => text.replace(/<.*?>/g, ' ').match(/\w/g)?.sort()
@@ -70,7 +72,7 @@ async function converge(tabs: readonly Tab[], words: string, saved: string): Pro
   })
 }
 
-it('three editors converge after offline edits and a reload, with live cursors and no stale ones', async () => {
+it('three editors converge after offline edits and a reload, and show only the cursors of connected tabs', async () => {
   const edge = await LocalEdge.start()
   // With WebRTC blocked, a device that loses its connection to the edge cannot reach other devices either.
   const browser = await TestBrowser.launch({ webrtcBlocked: true })

@@ -6,7 +6,7 @@ import { type FieldsOptions, fields } from '../../client/documents/index.ts'
 
 afterEach(() => vi.useRealTimers())
 
-/** Ada writes 1. Bob writes 2 later, without having seen it. */
+/** Ada writes 1. Bob writes 2 later, without having seen Ada's write. */
 function conflicting(options?: FieldsOptions<number>) {
   const [one, other] = [new Y.Doc(), new Y.Doc()]
   const [ada, bob] = [fields({ doc: one }, 'map', options), fields({ doc: other }, 'map', options)]
@@ -22,7 +22,7 @@ function conflicting(options?: FieldsOptions<number>) {
   return { ada, bob, sync }
 }
 
-it('the newest concurrent write wins, and a later write wins even from a slow clock', () => {
+it('the newest concurrent write wins, and a subsequent write wins even if its author has a slow clock', () => {
   const { ada, sync } = conflicting()
   expect(sync()).toEqual([2, 2])
   vi.setSystemTime(0)
@@ -30,7 +30,7 @@ it('the newest concurrent write wins, and a later write wins even from a slow cl
   expect(sync()).toEqual([3, 3])
 })
 
-it('a resolver gets the versions in the same order on each device', () => {
+it('a custom resolver receives the conflicting values in the same order on each device', () => {
   expect(conflicting({ conflict: (versions) => Number(versions.join('')) }).sync()).toEqual([21, 21])
 })
 

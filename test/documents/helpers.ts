@@ -27,7 +27,7 @@ export const synced = (document: SharedDocument) => expect.poll(() => document.s
 export const shows = (document: SharedDocument, content: string) =>
   expect.poll(() => text(document)).toBe(content)
 
-/** Resolves to the keys with which a client opens a document that has members. */
+/** Resolves to the keys that a client uses to open the document at the given URL. */
 export function accessOf(waypost: Waypost, link: string): Promise<DocumentAccess> {
   return urlAccess(hostOf(waypost, 'documents'), parseUrl(link) as DocumentUrl)
 }

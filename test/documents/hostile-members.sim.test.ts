@@ -1,5 +1,5 @@
-// Members with a modified client try to get from peers what the edge would refuse them, or to make others pay
-// for their edits.
+// Tests attacks by members with a modified client. They try to make peers accept changes that the edge would refuse, or to make other
+// members upload their edits for them.
 
 import { expect, it } from 'vitest'
 import * as Y from 'yjs'
@@ -62,7 +62,7 @@ it.each(['stays open', 'is opened again'])(
   },
 )
 
-it('a member that keeps repeating a false entry cannot keep another from saving, or from learning that it has left', async () => {
+it('a member that keeps resending a conflicting roster entry cannot stop others from saving edits or rotating the keys', async () => {
   const { document, edge, ada, eve } = await create('read')
   const { membership, log } = replicaOf(eve)
   const [forPeers, forEdge] = [
@@ -83,7 +83,7 @@ it('a member that keeps repeating a false entry cannot keep another from saving,
   expect({ unsaved: device.pending.size, epoch: adas.roster.epoch }).toEqual({ unsaved: 0, epoch: 1 })
 })
 
-it("an entry that only peers have does not make a connected member's edits stale", async () => {
+it("a connected member can still save edits after a peer sends it a roster entry that the edge doesn't have", async () => {
   const { document, ada, eve } = await create('read')
   sendByLink(eve, ada, await replicaOf(eve).membership.sign('leave', NO_BYTES))
   await document.pass(1_000)
@@ -134,7 +134,7 @@ it('a peer cannot join with an expired invitation', async () => {
   expect(replicaOf(ada).membership.roster.find(eve.access.self.id)?.role).toBe('read')
 })
 
-/** Returns a function that sends a live edit of this size, which its author never appends. */
+/** Returns a function that sends a live edit of the given size, without ever appending that edit to the log. */
 function freeloader(eve: SimulatedDevice) {
   const { membership, log } = replicaOf(eve)
   const doc = new Y.Doc()
@@ -145,7 +145,7 @@ function freeloader(eve: SimulatedDevice) {
   }
 }
 
-it("a writer's live edits cost another writer at most 4 MiB, and its appended edits still arrive", async () => {
+it("a writer uploads only about 4 MiB of another writer's unsaved live edits, and still receives that writer's saved edits", async () => {
   const { document, edge, ada, eve } = await create('write')
   const sendLive = freeloader(eve)
   for (let step = 0; step < 120; step++) {

@@ -5,7 +5,7 @@
 // device, and a new client reads from the edge while the tabs are disconnected.
 //
 // Starting a renderer process costs over a second of CPU time, so each tab runs its client in a worker and
-// most kills terminate only that. Like a crashed page, a terminated worker runs no more code.
+// most kills terminate only the worker. Like a crashed page, a terminated worker runs no more code.
 
 import { EventEmitter, once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -31,7 +31,7 @@ const CRASH_SHARE = 0.1
 const TYPING_MS = 800
 /** This timeout is longer than the five-second interval between two log entries. */
 const CLAIM_TIMEOUT_MS = 7_000
-/** Number of parallel runs, each with its own edge and device. One can use the CPU while another waits. */
+/** Number of parallel runs, each with its own edge and device. One run can use the CPU while another waits. */
 const LANES = 2
 
 interface Stage {
@@ -71,12 +71,12 @@ class KilledDocument {
       worker.onmessage = ({ data }) => resolve(data)
       worker.postMessage(${JSON.stringify([this.#stage.line.url, this.#name, PASSWORD])})
     })`)
-    if (typeof loaded === 'string') throw new Error(`the document does not open: ${loaded}`)
+    if (typeof loaded === 'string') throw new Error(`the document failed to open: ${loaded}`)
     this.#compare('device', expected, loaded)
   }
 
   /**
-   * Half of the kills come right after a claim, which is when a premature claim is most likely to be exposed.
+   * Half of the kills happen right after a tab reports its edits as saved, because that is most likely to expose a premature report.
    */
   async typeAndKill(victim: (typeof VICTIMS)[number]): Promise<void> {
     const { browser, edge, line, random } = this.#stage

@@ -1,4 +1,4 @@
-// The expiry of idle documents on an open edge, and the ids that name documents.
+// Tests that an open edge deletes idle documents, and that it decodes document ids in URLs correctly.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
@@ -40,7 +40,7 @@ it('an open edge deletes an idle document, and a member uploads it again', async
   await shows(await openDocument(await openClient(edge.url), link), 'kept')
 })
 
-it('the log verifies entries against the document id, however the URL encodes it', async () => {
+it('the log server verifies entries against the document id even if the id is percent-encoded in the URL', async () => {
   const waypost = await openClient(edge.url)
   const ada = await openDocument(waypost, 'spelling')
   await synced(ada)

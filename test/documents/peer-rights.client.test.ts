@@ -1,4 +1,4 @@
-// Peer-to-peer sync must not give a peer anything that the edge would refuse it. The peers have direct links, and reach the edge
+// Peer-to-peer sync must not let a peer do anything that the edge would forbid. The peers have direct links, and reach the edge
 // through a proxy that the tests switch off.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
@@ -59,7 +59,7 @@ async function loseEdge(proxy: FlakyProxy, ...documents: SharedDocument[]): Prom
   await expect.poll(() => documents.some((document) => document.synced)).toBe(false)
 }
 
-/** Messages on a link keep their order. So when the last edit is shown, all that the peers sent before it has been handled. */
+/** Makes two peers edit in turn. Links preserve message order, so once the last edit is visible, all earlier messages have been handled. */
 async function takeTurns(first: SharedDocument, second: SharedDocument, watcher: SharedDocument) {
   body(first).insert(0, '2')
   await expect.poll(() => [text(second), text(watcher)].every((each) => each.includes('2'))).toBe(true)
@@ -76,7 +76,7 @@ it('peers ignore edits sent without the `send` right, and awareness sent without
   )
   const met = meeting(...peers)
   const open = (peer: Waypost) => openDocument(peer, name, { password })
-  // The pupil may not create the document. If it reached the edge first, it would only try again after 30 seconds.
+  // The pupil is not allowed to create the document. If the pupil reached the edge first, it would wait 30 seconds before retrying.
   const teacher = await open(peers[0])
   await synced(teacher)
   const [pupil, author] = await Promise.all([open(peers[1]), open(peers[2])])
@@ -91,7 +91,7 @@ it('peers ignore edits sent without the `send` right, and awareness sent without
   expect([text(teacher), text(author), users(teacher)]).toEqual(['12', '12', ['pupil']])
 })
 
-it('on a closed edge, peers ignore a writer that does not join the room where its rights would be visible', async () => {
+it('on a closed edge, peers ignore a writer that hides its token rights by not joining the room of the document', async () => {
   const { proxy, name, peers } = await classroom(
     edges.closed,
     withAccess({}),

@@ -3,7 +3,7 @@
 import * as Y from 'yjs'
 import { seeded } from '../support/seeded-random.ts'
 
-/** Values that engines could encode differently, such as split surrogates, a byte order mark and unusual numbers. */
+/** Values that JavaScript engines could encode differently, such as split surrogates, a byte order mark and unusual numbers. */
 const WORDS = ['a', 'word ', 'ü', '日本', '😀', '\ud83d', '\ufeff', '\n']
 const VALUES = [0.1, -0, 1e21, 2 ** 40, NaN, null, true, 'text', { b: 1, 2: [3], a: {} }, Uint8Array.of(1, 2)]
 const FORMATS = [{ bold: true }, { bold: null }, { italic: true }, { link: { href: '/a', at: 0.1 } }]

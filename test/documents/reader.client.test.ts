@@ -48,7 +48,7 @@ it('the independent reader can read the checkpoint of a password-protected docum
   await expect.poll(() => runReader('plän', 'ﬁve')).toMatchObject({ roster: 1, votes: 2, body: 'one two' })
 })
 
-it('the independent reader joins by invitation, reads two epochs and a large edit, and detects each forgery', {
+it('the independent reader joins by invitation, reads across a key rotation, and rejects forged data', {
   tags: ['slow'],
 }, async () => {
   await edge.restart({})

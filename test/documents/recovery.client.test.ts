@@ -1,4 +1,4 @@
-// Documents at a closed edge whose token endpoint fails or refuses, and calls that must settle in time.
+// Tests how documents recover when the token endpoint fails or refuses a request, and that calls respect their timeouts.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { clientOf } from '../../client/core/client.ts'

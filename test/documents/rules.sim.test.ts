@@ -1,4 +1,4 @@
-// Document rules that take weeks of time, a malicious member or a damaged device to test. The real client and
+// Tests the document rules that only apply after weeks, or when a member is malicious or a device is damaged. The real client and
 // log server run in the simulator.
 
 import { expect, it } from 'vitest'
@@ -89,7 +89,7 @@ it("the roster refuses a join with another peer's key, a copied access hash, and
   expect(await isAccepted(document, bob, await join(own))).toBe(true)
 })
 
-it('after a member leaves, the next admin rotates to keys that the member cannot decrypt', async () => {
+it('after a member leaves, the next admin to connect rotates the keys, and that member cannot decrypt the new ones', async () => {
   const document = await create()
   const bob = await document.admit('bob', 'write')
   close(document.owner)
@@ -103,7 +103,7 @@ it('after a member leaves, the next admin rotates to keys that the member cannot
   expect([roster.epoch, membership.roster.epoch, membership.keys]).toEqual([1, 1, undefined])
 })
 
-/** The admin signs Bob's removal. Before it is sent, the edge acknowledges the letters that Bob types. */
+/** Makes the admin sign Bob's removal, but delays sending it until the edge has acknowledged the letters that Bob types. */
 async function crossRemoval(document: SimulatedDocument, bob: SimulatedDevice, letters: string) {
   const admin = replicaOf(document.owner)
   const typed = Promise.withResolvers<void>()
@@ -118,7 +118,7 @@ async function crossRemoval(document: SimulatedDocument, bob: SimulatedDevice, l
   return attempts
 }
 
-it('removal keeps the entries that the edge acknowledged while the admin was signing it', async () => {
+it('removing a member preserves the edits that the edge acknowledged while the admin was signing the removal', async () => {
   const document = await create()
   const bob = await document.admit('bob', 'write')
   const invitation = await document.invite('read')
@@ -127,7 +127,7 @@ it('removal keeps the entries that the edge acknowledged while the admin was sig
   await document.pass(2_000)
   close(document.owner, bob)
   const { log } = document.edge.server
-  // No writer has appended the letters again.
+  // The log has only three entries, so no other writer had to upload the letters again.
   expect([log.roster.epoch, log.head.seq, attempts.count]).toEqual([1, 3, 2])
   expect(bodyOf(await document.admit('carol', invitation)).toString()).toBe('abc')
 })
@@ -145,7 +145,7 @@ it('a writer that appends constantly cannot delay its removal', async () => {
   expect(document.edge.server.log.roster.epoch).toBe(1)
 })
 
-it('the log accepts edits again if the admin disappears after a stale removal', async () => {
+it('the log accepts edits again if an admin sends an outdated removal and never retries it', async () => {
   const document = await create()
   const { edge, owner } = document
   const bob = await document.admit('bob', 'write')
@@ -239,7 +239,7 @@ it("a document reopens after an edit that breaks Yjs, and removing the edit's au
   await document.pass(2_000)
   close(mallory)
   const damaged = replicaOf(owner)
-  // The damaged tab stays open, and must not pass on its content.
+  // The damaged tab stays open, and must not sync its damaged content to the new tab.
   const second = (await owner.openTab()).replica
   document.changeRoster(second, () => second.membership.remove(mallory.access.self.id, 0))
   second.doc.getText('body').insert(2, 'c')
@@ -249,7 +249,7 @@ it("a document reopens after an edit that breaks Yjs, and removing the edit's au
   expect(bodyOf(carol).toString()).toBe('abc')
 })
 
-it('the client reports its own exceptions as such, rather than blaming the edge or a peer', async () => {
+it('the client reports its internal exceptions as internal errors, rather than blaming the edge or a peer', async () => {
   const document = await create()
   const { edge, owner } = document
   const bob = await document.admit('bob', 'write')
@@ -267,7 +267,7 @@ it('the client reports its own exceptions as such, rather than blaming the edge 
   expect([replicaOf(owner).log.problem, edge.errors]).toEqual(['internal', [listener, bug]])
 })
 
-it('a full document requests a checkpoint, and then accepts the waiting edits', async () => {
+it('a document at its size limit requests a checkpoint, and then accepts the waiting edits', async () => {
   const document = await create()
   const { edge, owner } = document
   await document.admit('bob', 'write')

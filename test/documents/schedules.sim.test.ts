@@ -11,6 +11,6 @@ it('all members converge, and no saved edit is lost', async () => {
   expect(checkpoints).toBeGreaterThan(0)
 })
 
-it('the same seed gives the same schedule', async () => {
+it('the same seed produces the same schedule', async () => {
   expect(await playDocumentSchedule(3)).toEqual(await playDocumentSchedule(3))
 })

@@ -1,4 +1,4 @@
-// The order in which closed documents sync.
+// Tests the order in which closed documents sync.
 
 import { expect, it } from 'vitest'
 import { syncPhases } from '../../client/documents/catalogue.ts'

@@ -17,7 +17,7 @@ import { MailSocket, pathOf } from './socket.edge.ts'
 
 const from = (host: number) => ({ 'CF-Connecting-IP': `203.0.113.${host}` })
 const bytesIn = (text: unknown) => fromBase64url(text as string) as Uint8Array
-/** A fixed key, so that the hashes of the addresses never collide by chance. */
+/** Returns an owner with a fixed key, so that the hashes of the senders' IP addresses never collide by chance. */
 const fixedOwner = (seed: number) => newOwner('default', new Uint8Array(32).fill(seed))
 
 async function proven(owner: MailOwner, envelope: Uint8Array) {
@@ -40,7 +40,7 @@ async function getsOneTime(owner: MailOwner, headers: HeadersInit, proofOfWork =
   return bytesIn(body.bundle).length > HEAD_BYTES
 }
 
-it('one address can fill only its share of a mailbox, even across hibernation, so ten new senders can still deliver', () =>
+it('senders at one IP address can fill only a share of a mailbox, even across hibernation, which leaves room for other senders', () =>
   deployedWith({ PROOF_OF_WORK_BITS: '4', MAILBOX_MESSAGES_MAX: '64' }, async () => {
     const owner = await fixedOwner(1)
     await allows(owner)
@@ -55,7 +55,7 @@ it('one address can fill only its share of a mailbox, even across hibernation, s
     for (let host = 1; host <= 10; host++) expect(await send(host)).toBe(201)
   }))
 
-it('one address can claim only its share of prekeys, even with proofs of work, so ten new senders still get one each', () =>
+it('senders at one IP address can claim only a share of the prekeys, even with proofs of work, which leaves some for other senders', () =>
   deployedWith({ PROOF_OF_WORK_BITS: '4' }, async () => {
     const owner = await fixedOwner(2)
     const count = MAILBOX_SOURCE_DRAWS_MAX + 10

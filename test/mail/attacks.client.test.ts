@@ -104,7 +104,7 @@ describe('a client with a malicious mailbox', () => {
     expect(Object.values(dropsOf(bob)).reduce((sum, n) => sum + n, 0)).toBe(4)
   })
 
-  it('gives the sender no receipt when the mailbox confirms an envelope and then deletes it', async () => {
+  it('gets no receipt for a message that the mailbox confirms but does not store', async () => {
     const [alice, bob] = [await opens(), await opens()]
     edge.lies.forgets = true
     const lost = await alice.mail.send('lost', { to: bob.id })
@@ -132,7 +132,7 @@ describe('a client with a malicious mailbox', () => {
     tags: ['slow'],
     timeout: 150_000,
   }, async () => {
-    const onBusyDisk = { timeout: 60_000 } // 33 MB are stored.
+    const onBusyDisk = { timeout: 60_000 } // The client writes 33 MB to disk.
     const bob = await opens()
     bob.stopListening()
     const seals = await attacker(bob)
@@ -252,7 +252,9 @@ describe('a client that gets mail from a malicious peer', () => {
     expect(kinds.at(-1)).toBe('access')
   })
 
-  it('queues only one envelope for a peer that refuses receipts', { tags: ['slow'] }, async () => {
+  it('queues only one envelope of receipts for a peer whose mailbox keeps refusing them', {
+    tags: ['slow'],
+  }, async () => {
     const [alice, bob] = [await opens(), await opens()]
     edge.lies.put = (mailbox) => (mailbox === alice.id ? { status: 500 } : undefined)
     for (let i = 0; i < 3; i++) {

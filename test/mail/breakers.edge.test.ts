@@ -24,7 +24,7 @@ async function mailbox(broken = false) {
   await runInDurableObject(mailboxObject(owner.id), (_, { storage }) =>
     storage.sql.exec('ALTER TABLE envelopes RENAME TO lost'),
   )
-  // A running mailbox knows that it is empty without reading the table.
+  // The object must be evicted, because a running mailbox knows that it is empty and would not read the missing table.
   await evictDurableObject(mailboxObject(owner.id))
   return owner
 }
@@ -69,7 +69,7 @@ describe('the circuit breaker for mailboxes', () => {
     expect((await Metrics.read()).value('waypost_object_calls_total', { outcome: 'timeout' })).toBe(1)
   })
 
-  it('does not count errors that the caller caused', async () => {
+  it('does not count errors caused by invalid arguments as failures', async () => {
     const owner = await mailbox()
     const refusing = vi.spyOn(RelayMailbox.prototype, 'page').mockImplementation(() => {
       throw new RangeError('what was asked is out of range')
@@ -103,7 +103,7 @@ describe('load shedding', () => {
     const shed = await Promise.race(reading)
     expect([shed.status, shed.body.error]).toMatchObject([503, { code: 'overloaded', retryAfterMs: 5_000 }])
     expect((await fetchEdge('/v1/bootstrap')).body.error.code).toBe('overloaded')
-    // Writes have their own share, and critical requests have no limit.
+    // Part of the capacity is reserved for writes, and critical requests have no limit.
     expect((await fetchEdge('/v1/passes', { method: 'POST' })).body.error.code).not.toBe('overloaded')
     for (let i = 0; i < 20; i++) expect((await fetchEdge('/health')).status).toBe(200)
     release()

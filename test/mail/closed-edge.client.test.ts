@@ -44,7 +44,7 @@ it('a closed edge still delivers a message when two tokens in a row expire in fl
   const expired: ReturnType<typeof withAccess>[] = []
   const ada = await open('sender', { token: () => (expired.pop() ?? withAccess({})).token() })
   await expect.poll(() => [stateOf(ada), stateOf(bob)]).toEqual(['open', 'open'])
-  // The cached token has expired, as it usually has after a while. Its replacement is then delayed by a stalled connection.
+  // Simulates a cached token that has expired, followed by a replacement that also expires because the connection stalls.
   vi.spyOn(Tokens.prototype, 'cached').mockImplementationOnce(function (this: Tokens) {
     expired.push(withAccessFor(-3_600_000), withAccessFor(-1_800_000))
     return this.fresh()
@@ -65,7 +65,7 @@ it('queued mail is reported as failed when a closed edge refuses the user perman
   expect(await receipt).toEqual({ id: error.messageId, to: bob.id, state: 'failed' })
 })
 
-it('a mailbox socket closes after its token has expired, but stays open while it has a valid token', {
+it('a mailbox socket stays open while its token is valid, and closes after the token expires', {
   tags: ['slow'],
 }, async () => {
   let sockets = 0

@@ -1,8 +1,9 @@
-// Records the messages between peers that are killed now and then. It reports a fault if a message that `send()` confirmed never arrives,
-// if a message arrives twice without a valid reason, or if it arrives out of order.
+// Records the messages between peers that are killed at random. The record reports a fault if a message that `send()` confirmed never
+// arrives, if a message arrives twice without a valid reason, or if it arrives out of order.
 //
 // A message may arrive again after a restart if the peer was killed while the handler ran, or before the handler's completion was stored.
-// It must not arrive again if the peer has since received a later message from the same sender, or if the sender got a `read` receipt.
+// The message must not arrive again if the peer has since received a later message from the same sender, or if the sender got a `read`
+// receipt.
 
 import type { PersonSays } from './person.ts'
 
@@ -38,7 +39,8 @@ export class MailRecord {
         return
       case 'sent':
         this.counts.sent++
-        if (said.via !== 'mailbox') this.faults.push(`${said.n} went by ${said.via}`)
+        if (said.via !== 'mailbox')
+          this.faults.push(`message ${said.n} was sent via ${said.via} instead of the mailbox`)
         this.#of(person, said.peer).sent.set(said.n, said.id)
         return
       case 'failed':
@@ -96,7 +98,7 @@ export class MailRecord {
       if (n <= talk.last) this.faults.push(`${what} came after ${talk.last}`)
       talk.last = Math.max(talk.last, n)
     } else {
-      this.#again(talk, before, life, said, `${what} before in life ${before.life},`)
+      this.#again(talk, before, life, said, `${what} and earlier in run ${before.life},`)
       if (before.handledAtMs !== undefined) this.#againThoughHandled(person, before.life, before.handledAtMs)
     }
     const last = talk.lastIn.get(life) ?? -1
@@ -113,10 +115,10 @@ export class MailRecord {
     what: string,
   ): void {
     this.counts.again++
-    if (before.life === life) this.faults.push(`${what} came twice`)
+    if (before.life === life) this.faults.push(`${what} arrived twice in the same run`)
     for (const [between, last] of lastIn)
       if (between > before.life && between < life && last > n)
-        this.faults.push(`${what} was skipped in ${between}`)
+        this.faults.push(`${what} was skipped in run ${between}`)
     if (read.has(id)) this.faults.push(`${what} had already been reported as read`)
   }
 

@@ -12,6 +12,6 @@ it('a known device keeps its slot, and a fifth device evicts the least recently 
   expect(slotFor(seenAt(5, 3, 4, 6), 'new')).toBe(1)
 })
 
-it('a device gets no mail if another was seen more than 30 days later', () => {
+it('a device gets no mail if it was last seen more than 30 days before the most recently seen device', () => {
   expect(activeDevices(seenAt(0, 1, MAIL_DEVICE_IDLE_MS + 1))).toEqual(['d1', 'd2'])
 })

@@ -79,7 +79,7 @@ it('a device that joins a conversation gets later mail, and both devices can ans
   for (const { waypost } of [alice, phone, desk]) expect(reportOf(waypost).drops).toEqual({})
 })
 
-it("a dead device's full mailbox does not block mail to another device", async () => {
+it('the full mailbox of an abandoned device does not block mail to the other devices of the same identity', async () => {
   const [alice, phone] = [await open('alice'), await open('phone')]
   await phone.waypost.close()
   const send = (text: string) => alice.mail.send(text, { to: phone.id, priority: 'low' })
@@ -101,7 +101,7 @@ it('a message reaches each device once through the mailbox, even if the peer is 
   for (const device of [phone, desk]) await expect.poll(device.messages).toEqual(['by link', 'the last'])
 })
 
-it('mail needs no proof of work for devices that have written over a link, whichever tabs it joined', async () => {
+it('a reply by mail needs no proof of work if the recipient has written over a link, whichever tabs the link connected', async () => {
   const [leader, phone, desk] = [await open('alice'), await open('phone'), await addDevice('desk')]
   const [alice, deskTab] = [await openTab('alice'), await openTab('desk')]
   for (const [from, to] of [
@@ -111,7 +111,7 @@ it('mail needs no proof of work for devices that have written over a link, which
     await link(from, to)
     expect((await from.mail.send('hi', { to: to.id })).via).toBe('relay')
   }
-  // The keys follow the greetings on their links.
+  // Each access key is sent after the first message on its link, so it has arrived once a second message has.
   for (const { mail } of [phone, deskTab]) await mail.send('bye', { to: alice.id })
   await expect.poll(() => leader.received.length).toBe(4)
   await Promise.all([alice.waypost.close(), leader.waypost.close()])
@@ -125,7 +125,7 @@ it('mail needs no proof of work for devices that have written over a link, which
 })
 
 it.for(['mailbox', 'link'])(
-  'no listener runs after close(), and the next run gets the rest: by %s',
+  'no listener runs after close(), and the remaining messages arrive after reopening (via %s)',
   async (path) => {
     const [alice, phone] = [await open('alice'), await open('phone')]
     if (path === 'link') await link(alice, phone)
@@ -146,7 +146,7 @@ it.for(['mailbox', 'link'])(
   },
 )
 
-it('each device gets messages in order while the link moves from one to another', async () => {
+it('each device gets messages in order even if the link to one of the devices closes midway', async () => {
   const [alice, phone, desk] = [await open('alice'), await open('phone'), await addDevice('desk')]
   await link(alice, phone)
   const room = await link(alice, desk)
@@ -182,7 +182,7 @@ it('a message is removed from the inbox once it is handled by a tab that does no
   await expect.poll(() => first.status()?.inbox).toBe(0)
 })
 
-it('a message over a link reaches all tabs, unless it is addressed to one', async () => {
+it('a message over a link reaches all tabs, unless it is addressed to a specific tab', async () => {
   const [alice, first, second] = [await open('alice'), await open('phone'), await openTab('phone')]
   const room = await link(alice, second)
   await alice.mail.send('to the tab', { to: room.peers[0] ?? '' })
@@ -250,7 +250,7 @@ it('the sender pays for a one-time prekey with a proof of work after an attacker
   expect(proofsNeeded).toEqual([true, false])
 })
 
-it('the owner restores access rules that someone with a stolen pass had changed', async () => {
+it('a reconnecting owner restores its access rules after an attacker has changed them with a stolen pass', async () => {
   const [alice, bob] = [await open('alice'), await open('bob')]
   await bob.waypost.close()
   await fetch(`${edge.url}/v1/mailboxes/${bob.id}/access`, {

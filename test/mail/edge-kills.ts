@@ -1,6 +1,6 @@
-// Clients with two edges send messages over links and by mail while the first edge is killed and restarted.
+// Clients that are configured with two edges send messages over links and by mail while the first edge is killed and restarted.
 // `npm test` does this once with a few clients (failover.faults.test.ts), and `npm run test:long -- mail
-// --edges 400` with any number.
+// --edges 400` does it with the given number of clients.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -77,7 +77,9 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
     const isBack = ({ waypost, room, talksAtMs }: Person) =>
       talksAtMs > 0 && room.state === 'joined' && waypost.status().edge === `${second.url}/`
     if (!(await until(() => people.every(isBack), BACK_MS_MAX)))
-      faults.push(`${people.filter((person) => !isBack(person)).length} clients were not back in time`)
+      faults.push(
+        `${people.filter((person) => !isBack(person)).length} clients did not switch to the second edge in time`,
+      )
     backMs.push(...people.map(({ talksAtMs }) => talksAtMs - killedMs))
     await expectMail('while the first edge was down')
     await first.up()
@@ -85,7 +87,9 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
     const hasReturned = ({ waypost, room }: Person) =>
       room.state === 'joined' && waypost.status().edge === `${first.url}/`
     if (!(await until(() => people.every(hasReturned), RETURN_MS_MAX)))
-      faults.push(`${people.filter((person) => !hasReturned(person)).length} clients did not return in time`)
+      faults.push(
+        `${people.filter((person) => !hasReturned(person)).length} clients did not return to the first edge in time`,
+      )
     returnMs.push(performance.now() - upMs)
     print(`killed ${kill + 1} times; back within ${Math.round(Math.max(...backMs))} ms`)
     await expectMail('after the first edge returned')

@@ -1,4 +1,4 @@
-// Encoding and decoding the content of an envelope, including its size calculations and arbitrary input.
+// Tests the encoding and decoding of envelope content, including size calculations and the handling of arbitrary input.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'

@@ -1,4 +1,4 @@
-// A malicious edge that gives senders false responses to prekey requests and to puts.
+// Tests senders against a malicious edge that returns false responses when they request prekeys or store envelopes.
 
 import { describe, expect, it } from 'vitest'
 import { openSuite } from '../../client/core/identity/identity.ts'
@@ -50,7 +50,7 @@ describe('a sender that gets a false response to a put', () => {
   })
 })
 
-it('stops reading an endless response', async () => {
+it('a sender stops reading a response body that never ends', async () => {
   const [alice, bob] = [await opens(), await opens()]
   edge.lies.put = () => ({ status: 200, body: ENDLESS })
   const sending = codeOf(alice.mail.send('hello', { to: bob.id }))

@@ -1,4 +1,4 @@
-// The frames of a mailbox socket. Each has exactly one encoding, which the README shows, and any other bytes
+// Tests the frames of a mailbox socket. Each frame has exactly one encoding, which the README shows, and any other bytes
 // cause a WireError.
 
 import { readFileSync } from 'node:fs'
@@ -59,7 +59,7 @@ const frameLike = fc.oneof(
     .map(([type, rest]) => Uint8Array.from([type, ...rest])),
 )
 
-/** Returns the frame or the WireError's problem. Any other error fails the test. */
+/** Returns the decoded frame, or the `problem` code if decoding throws a WireError. Any other error fails the test. */
 function read(bytes: Uint8Array): MailFrame | string {
   try {
     return decodeMail(bytes)
@@ -126,7 +126,7 @@ it('an ack frame is rejected if it has too many ids', () => {
 })
 
 describe('decodeMail()', () => {
-  it('throws only a WireError, for any bytes', () => {
+  it('never throws anything but a WireError, whatever the input', () => {
     fc.assert(fc.property(frameLike, expectRefusedOrCanonical), { numRuns: 5_000 })
   })
 

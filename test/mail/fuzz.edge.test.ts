@@ -1,5 +1,5 @@
-// Sends random bytes from a fixed seed to a mailbox, as frames, bodies and headers. Each request is refused with an
-// error code, or is valid. The mailbox keeps working, and keeps its envelopes.
+// Sends random bytes from a fixed seed to a mailbox, as frames, bodies and headers. Every invalid request must be refused with an error
+// code. The mailbox must keep working and must not lose its envelopes.
 
 import { describe, expect, it } from 'vitest'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -36,7 +36,7 @@ describe('a mailbox that receives random socket messages', () => {
     const random = new Random('waypost mailbox 2026-11')
     const good = await goodFrames()
     const refused = new Set<string>()
-    // Each round uses a new owner, because an owner that sends any more garbage is banned.
+    // Each round uses a new owner, because an owner would be banned for sending more than one round of garbage.
     for (let round = 0; round < 25; round++) {
       const owner = await newOwner()
       await allows(owner)
@@ -105,7 +105,7 @@ describe('a mailbox that receives random requests', () => {
           }),
         () => fetchEdge(`/v1/mailboxes/${encodeURIComponent(envelopes() || 'x')}/messages`, { headers }),
       ])()
-      // Some changed requests are still valid.
+      // Some mutated requests are still valid.
       if (status < 300) continue
       const { code } = answered.error
       expect(status).toBeLessThan(500)
@@ -119,7 +119,7 @@ describe('a mailbox that receives random requests', () => {
     expect((await put(owner, await contactPut(owner))).status).toBe(201)
   })
 
-  it('refuses random upgrade headers by sending a frame on the socket', async () => {
+  it('refuses random upgrade headers by sending a refusal frame on the socket', async () => {
     const random = new Random('waypost mailbox upgrade 2026-11')
     const owner = await newOwner()
     for (let i = 0; i < 40; i++) {

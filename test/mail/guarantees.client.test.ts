@@ -1,4 +1,4 @@
-// The delivery guarantees of mail when something goes wrong: races between a link and the mailbox, wrong clocks, a tab that loses its
+// Tests the delivery guarantees of mail when something goes wrong: races between a link and the mailbox, wrong clocks, a tab that loses its
 // lock without noticing, and an edge that refuses prekeys.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -203,7 +203,7 @@ describe('mail and links', () => {
 })
 
 describe('status().unsent', () => {
-  it('counts mail in the outbox once: during send(), after its timeout, and after a restart', async () => {
+  it('counts each message in the outbox once, whether during send(), after a timeout or after a restart', async () => {
     const [identity, bob] = [anIdentity(), await opens()]
     const alice = await openMailPeer(edge.url, identity)
     await hasMailbox(alice)
@@ -262,7 +262,7 @@ describe('a tab that was replaced as the leader without noticing', () => {
     expect(ownerSocket?.acked).toEqual([])
   })
 
-  it('reads the stored keys again before it sends anything', async () => {
+  it('reloads its keys from storage before it sends any mail', async () => {
     const [alice, bob] = [await opens(), await opens()]
     await alice.mail.send('before', { to: bob.id })
     const { ownerSocket } = alice.box

@@ -35,7 +35,10 @@ export interface Answer {
   readonly body?: unknown
 }
 
-/** Overrides for honest responses. If a function returns undefined, the edge responds honestly. With `never`, it does not respond. */
+/**
+ * Overrides for honest responses. If a function returns undefined, the edge responds honestly. If it returns `never`, the edge does not
+ * respond at all.
+ */
 export interface Lies {
   put?(mailbox: string, request: PutRequest): Answer | 'never' | undefined
   draw?(mailbox: string, query: URLSearchParams): Answer | 'never' | undefined
@@ -69,7 +72,7 @@ const hash = nativeHash(crypto.subtle as unknown as Subtle)
 
 export class HostileEdge {
   readonly boxes = new Map<string, Box>()
-  /** All envelopes that were stored, in order. `puts` also counts those that were refused. */
+  /** All envelopes that were stored, in order. The `puts` counter below also includes refused envelopes. */
   readonly put: (HostileEnvelope & { readonly mailbox: string })[] = []
   puts = 0
   homes = 0

@@ -21,7 +21,7 @@ export async function attacker(
   const identity = as ?? (await newOwner())
   const peer = parsePeerId(victim.id)
   const bundle = await readBundle(suite, victim.box.head as Uint8Array, peer, Date.now())
-  if (bundle.kind !== 'bundle') throw new Error(`no bundle: ${bundle.reason}`)
+  if (bundle.kind !== 'bundle') throw new Error(`the prekey bundle was rejected: ${bundle.reason}`)
   let sessionRecord = newSessionRecord(peer, Date.now())
   const me = { identity: { id: identity.id, key: identity.key }, mailbox: mailbox ?? identity.id }
   return async (content: Content): Promise<HostileEnvelope> => {

@@ -1,5 +1,5 @@
 // Processes with persistent identities send each other mail while they and the edge are killed at random.
-// `npm test` kills a few times, and `npm run test:long -- mail --clients 100` a hundred times.
+// `npm test` performs a few kills, and `npm run test:long -- mail --clients 100` performs a hundred.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -68,7 +68,7 @@ class Person {
     lines.on('line', (line) => this.#said(life, line))
   }
 
-  /** Stops sending. */
+  /** Makes the client stop sending new messages. */
   rest(): void {
     this.status = { outbox: -1, inbox: -1 }
     this.#child?.stdin?.write('rest\n')

@@ -1,5 +1,4 @@
-// The long runs for mail, in which messages must survive crashes of the edge and the clients, and broken
-// connections.
+// The long runs for mail, in which messages must survive edge crashes, client crashes and broken connections.
 
 import type { LongRuns } from '../support/long-run.ts'
 import { killEdges } from './edge-kills.ts'

@@ -1,4 +1,4 @@
-// Mail between browsers. Tabs close while they send, reload while they receive, crash, go offline, and share an identity with another
+// Tests mail between browsers. Tabs close while they send, reload while they receive, crash, go offline, and share an identity with another
 // device.
 
 // @module-tag slow
@@ -32,7 +32,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/** Connects with the identity 'me' of the page's browser. Returns its id. */
+/** Connects the page using the identity 'me' that is stored in its browser, and returns the peer id. */
 function arrives(page: Page, room = ''): Promise<string> {
   return page.evaluate(
     async ([url, room]) => {
@@ -101,7 +101,7 @@ async function withMailbox(): Promise<{ page: Page; id: string }> {
   return { page, id }
 }
 
-/** Waits until messages to the peer take the route `way`. If `way` is undefined, waits until the page knows that no link is left. */
+/** Waits until messages to the peer take the route `way`. If `way` is undefined, waits until the page reports no link to the peer. */
 async function has(page: Page, way: Via | undefined, id: string): Promise<void> {
   const wayTo = (id: string) => mailed.waypost.status().links.find(({ peer }) => peer === id)?.via
   await expect.poll(() => page.evaluate(wayTo, id)).toBe(way)
@@ -244,7 +244,7 @@ describe('mail written offline', () => {
 })
 
 describe('mail from a page that starts offline', () => {
-  /** Loads the page, as a service worker would, and then connects without a network. */
+  /** Simulates a page served by a service worker: it is loaded first, and then calls connect() without a network. */
   async function startsOffline(
     text: string,
   ): Promise<{ tab: Page; bob: Awaited<ReturnType<typeof withMailbox>> }> {
@@ -275,7 +275,7 @@ describe('mail from a page that starts offline', () => {
 })
 
 describe('mail for a page that reloads', () => {
-  it('arrives in order across the reloads, and none of the fifty messages is repeated after it was handled', async () => {
+  it('arrives completely and in order, and only unhandled messages are redelivered', async () => {
     const [alice, bob] = [await browser.page(), await withMailbox()]
     await arrives(alice)
     const texts = Array.from({ length: 50 }, (_, i) => `number ${i}`)
@@ -336,7 +336,7 @@ describe('mail for a peer with a link', () => {
     await arrives(bob.page, 'direct')
     await has(alice, 'direct', bob.id)
     await browser.killPage(bob.page)
-    // The link does not know yet that the peer is gone. Later messages must not overtake these.
+    // The sender has not detected the crash yet, so these two messages go to the dead link. Later messages must not overtake them.
     await begins(alice, bob.id, 'to a dead tab')
     await begins(alice, bob.id, 'and another')
     await has(alice, undefined, bob.id)

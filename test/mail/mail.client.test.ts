@@ -51,7 +51,7 @@ describe('mail', () => {
     await expect.poll(() => bob.messages()).toEqual(['a message'])
   })
 
-  it('works if another feature fails to load', async () => {
+  it('still works if another feature fails to load', async () => {
     const to = await awayPeer('bob')
     const parts = await openParts(
       [new URL(`${edge.url}/`)],
@@ -139,7 +139,7 @@ describe('mail', () => {
     expect(reportOf(carol).mail).toBeUndefined()
   })
 
-  it('is stored in the mailbox for ttlMs, regardless of timeoutMs', async () => {
+  it('is stored in the mailbox for the duration given by ttlMs, regardless of timeoutMs', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const puts = vi.spyOn(MailboxApi.prototype, 'put')
@@ -150,7 +150,7 @@ describe('mail', () => {
     await expect(alice.mail.send('for ever', { to, ttlMs: 31 * DAY_MS })).rejects.toThrow(RangeError)
   })
 
-  it('is still delivered after send() has timed out, with a receipt that has the same id as the error', async () => {
+  it('is still delivered after send() has timed out, and its receipt matches the messageId of the error', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const error = await alice.mail.send('late', { to, timeoutMs: 1 }).catch((error) => error)

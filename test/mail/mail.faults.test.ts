@@ -7,7 +7,7 @@ import { killPeople } from './kills.ts'
 // The test takes ten seconds, or several times as long on a busy machine.
 const timeout = 240_000
 
-it('mail survives kills of clients and of the edge, and arrives in order and once', {
+it('mail survives kills of clients and of the edge, and arrives in order without duplicates', {
   tags: ['slow'],
   timeout,
 }, async () => {

@@ -1,4 +1,4 @@
-// The mailbox socket against a real edge. Each envelope arrives once and is deleted when acknowledged, and
+// Tests the mailbox socket against a real edge. Each envelope arrives once and is deleted when acknowledged, and
 // the newest connection takes over the mailbox.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'

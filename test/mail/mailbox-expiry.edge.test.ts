@@ -1,4 +1,4 @@
-// Abandoned mailboxes are deleted with their metrics. Mailboxes that are in use stay.
+// Tests that abandoned mailboxes are deleted along with their metrics, and that mailboxes in use are not.
 
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from 'cloudflare:test'
 import { expect, it } from 'vitest'
@@ -69,7 +69,7 @@ it('mailbox expiry is postponed if the owner is connected or has read over HTTP'
     expect((await onDisk(id)).alarmMs).toBeGreaterThan(Date.now() + MAILBOX_ABANDONED_MS)
 })
 
-it('an abandoned mailbox keeps the device list while another device has a mailbox', async () => {
+it('an abandoned mailbox retains the device list while another device of the same identity has a mailbox', async () => {
   const owner = await opened()
   const init = {
     method: 'PUT',

@@ -1,5 +1,5 @@
-// Reads an edge's mailboxes from its files while the edge is not running. It reads a copy of the files, so that crash recovery is left to
-// the edge's next process.
+// Reads an edge's mailboxes from its files while the edge is not running. The files are copied first, so that the edge still has to perform
+// crash recovery when it restarts.
 
 import { createHash } from 'node:crypto'
 import { cpSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
@@ -62,7 +62,7 @@ function readOne(path: string, mailbox: string, found: Map<string, EnvelopeOnDis
       const digest = createHash('sha256').update(envelope).digest().subarray(0, ENVELOPE_ID_BYTES)
       if (!digest.equals(id) || bytes !== envelope.length)
         faults.push(`${mailbox}: envelope ${seq} in row ${rowId} does not match its metadata`)
-      if (found.has(text)) faults.push(`${mailbox}: envelope ${text} is there twice`)
+      if (found.has(text)) faults.push(`${mailbox}: envelope ${text} is stored twice`)
       found.set(text, { mailbox, seq, priority, bytes })
     }
   } finally {

@@ -1,4 +1,4 @@
-// The HTTP API of mailboxes: storing, reading and acknowledging envelopes, prekeys, and refused requests.
+// Tests the HTTP API of mailboxes: storing, reading and acknowledging envelopes, handing out prekeys, and refusing invalid requests.
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
@@ -184,7 +184,7 @@ describe('a mailbox that gets an unauthorized request', () => {
 })
 
 describe('networks', () => {
-  it('each have a separate mailbox for the same key', async () => {
+  it('each have a separate mailbox for the same identity', async () => {
     const here = await openOwner('here')
     const there = { ...here, network: 'there' }
     const request = await contactPut(here)
@@ -283,7 +283,7 @@ describe('prekeys over HTTP', () => {
     expect((await draw()).subarray(0, HEAD_BYTES)).toEqual(next.subarray(0, HEAD_BYTES))
   })
 
-  it('that another device published are replaced by a new publication, since this device cannot use them', async () => {
+  it('are all replaced when the owner publishes a different signed prekey', async () => {
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, 3))
     const next = await publicationOf(owner, 2)

@@ -1,6 +1,6 @@
 // Sends messages to mailboxes while the edge is killed repeatedly. After each kill, the files on disk are
-// compared with the edge's responses. `npm test` kills a few times (mailbox.faults.test.ts), and `npm run
-// test:long -- mail --kills 200` any number of times.
+// compared with the edge's responses. `npm test` performs a few kills (mailbox.faults.test.ts), and `npm run test:long -- mail --kills 200`
+// performs the given number.
 
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -12,7 +12,7 @@ import { CROWDED, overNetwork, sleep } from './traffic/transport.ts'
 
 export interface KillTerms {
   readonly kills: number
-  /** How often all connections are cut in the middle of a frame between two kills. */
+  /** Number of times between two kills that all connections are cut in the middle of a frame. */
   readonly cutsPerKill: number
   readonly seed: number
   readonly print?: (line: string) => void
@@ -31,7 +31,7 @@ const CALM_MS = 500
 const CALM_ENVELOPES = 60
 const CALM_ENVELOPES_MS_MAX = 5_000
 /**
- * The fraction of kills before which the senders pause. That leaves the mailboxes almost empty, so sequence
+ * The fraction of kills that are preceded by a pause in sending. The pause leaves the mailboxes almost empty, so sequence
  * numbers get reused.
  */
 const LULLS = 1 / 3
@@ -103,7 +103,7 @@ interface Stats {
   readonly total: Readonly<Record<'depth' | 'accepted' | 'acknowledged' | 'expired', number>>
 }
 
-/** Returns the statistics once they have stopped changing, when all mailboxes have reported. */
+/** Returns the statistics once they stop changing, which means that all mailboxes have reported. */
 async function statsOf(url: string): Promise<Stats> {
   const untilMs = performance.now() + STATS_MS_MAX
   for (let before = ''; ; await sleep(3 * CROWDED.REPORT_EVERY_MS)) {
@@ -120,12 +120,14 @@ function faultsOf(
   left: number,
 ): readonly string[] {
   const wrong = [
-    mailboxes !== OWNERS && `${mailboxes} mailboxes are counted`,
+    mailboxes !== OWNERS && `the statistics wrongly report ${mailboxes} mailboxes`,
     total.depth !== left && `${total.depth} envelopes are counted as waiting, and ${left} are on disk`,
     total.accepted !== total.acknowledged + total.expired + left &&
-      'accepted is not acknowledged + expired + waiting',
-    total.accepted < envelopes.size && `${total.accepted} envelopes are counted of ${envelopes.size}`,
-    total.accepted > counts.attempts && `${total.accepted} envelopes are counted of ${counts.attempts} puts`,
+      'the accepted count does not equal acknowledged + expired + waiting',
+    total.accepted < envelopes.size &&
+      `${total.accepted} envelopes are counted, but ${envelopes.size} were sent`,
+    total.accepted > counts.attempts &&
+      `${total.accepted} envelopes are counted for only ${counts.attempts} puts`,
   ]
   return wrong.filter((each) => each !== false)
 }

@@ -99,7 +99,7 @@ describe('a mailbox owner', () => {
     expect((await later.all('envelope', 4)).length).toBe(4)
   })
 
-  it('can take over with a second socket, which closes the first as superseded', async () => {
+  it('can open a second socket, which makes the mailbox close the first one as superseded', async () => {
     const owner = await openOwner()
     const before = await MailSocket.owner(owner)
     await before.next('ready')
@@ -260,7 +260,7 @@ describe('a hibernating mailbox', () => {
     expect((await onDisk(owner.id)).alarmMs).toBeLessThan(alarmMs ?? 0)
     expect((await onDisk(owner.id)).alarmMs).toBeGreaterThan(Date.now() + 200_000)
   })
-  it('leaves an alarm in place if it is too early, because moving it would write a row', async () => {
+  it('does not postpone an alarm that is earlier than necessary, because that would cost a row write', async () => {
     const owner = await openOwner()
     const early = await contactPut(owner, { ttlS: 600 })
     await put(owner, early)

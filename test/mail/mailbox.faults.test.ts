@@ -14,7 +14,7 @@ async function survives(terms: Omit<KillTerms, 'seed'>): Promise<void> {
   // One bug usually affects many envelopes, so showing the first ten faults is enough.
   expect([faults.length, ...faults.slice(0, 10)]).toEqual([0])
   expect(counts.delivered).toBe(counts.answered)
-  // Many puts were answered, and some only after they were sent again.
+  // Checks that the run was meaningful: many puts were confirmed, and some of them only after a retry.
   expect(counts.answered).toBeGreaterThan(50)
   expect(counts.answeredKnown).toBeGreaterThan(0)
 }

@@ -69,7 +69,7 @@ describe('an outbox with a message for a mailbox', () => {
 })
 
 describe('an outbox with a message that a link is sending', () => {
-  it('does not store a message if the link is quick', () => {
+  it('does not store the message if the link delivers it quickly', () => {
     const { dispatch } = outbox()
     expect(dispatch({ kind: 'add', item: item('a'), held: true })).toEqual([])
     expect(dispatch({ kind: 'cancel', id: 'a' }, MAIL_PERSIST_AFTER_MS - 1)).toEqual(['forget a'])
@@ -87,7 +87,7 @@ describe('an outbox with a message that a link is sending', () => {
 })
 
 describe('the outbox of a page that may close at any moment', () => {
-  it('stores the messages held by links immediately, and only once', () => {
+  it('immediately stores the messages that links are still sending, and stores them only once', () => {
     const { dispatch } = outbox()
     dispatch({ kind: 'add', item: item('a'), held: true })
     dispatch({ kind: 'add', item: item('b', 'carol'), held: true })
@@ -128,7 +128,7 @@ describe('an outbox with several messages', () => {
     dispatch({ kind: 'add', item: item('a'), held: true })
     failsOnce('b', 'bob')
     expect(machine.wakeAtMs).toBeLessThan(FAR_MS)
-    expect(dispatch({ kind: 'release', id: 'a' })).toEqual(['persist a', 'seal a']) // Before b, because it was added first.
+    expect(dispatch({ kind: 'release', id: 'a' })).toEqual(['persist a', 'seal a']) // a was added before b.
     expect(machine.wakeAtMs).toBe(FAR_MS)
     for (let i = 0; i < MAIL_PUTS_MAX - 2; i++) dispatch({ kind: 'add', item: item(`${i}`, `peer ${i}`) })
     failsOnce('c', 'carol')
@@ -157,11 +157,14 @@ describe('an outbox whose messages are refused', () => {
     return { words, left: machine.size }
   }
 
-  it.each(['unreachable', 'rate-limited', 'internal'] as const)('waits after %s', (reason) => {
-    expect(refused(reason)).toEqual({ words: [], left: 1 })
-  })
+  it.each(['unreachable', 'rate-limited', 'internal'] as const)(
+    'waits before retrying after the error %s',
+    (reason) => {
+      expect(refused(reason)).toEqual({ words: [], left: 1 })
+    },
+  )
   it.each(['bad-access', 'bad-proof-of-work', 'stale-proof-of-work'] as const)(
-    'retries with a new proof after %s',
+    'retries with a new proof after the error %s',
     (reason) => {
       expect(refused(reason)).toEqual({ words: ['put a 0'], left: 1 })
     },
@@ -177,7 +180,7 @@ describe('an outbox whose messages are refused', () => {
     expect(refused(reason)).toEqual({ words: [`failed a: ${why}`, 'forget a'], left: 0 })
   })
 
-  it('keeps receipts that a quota refused, and sends them again', () => {
+  it('retries receipts that were refused because the edge exceeded its quota', () => {
     const { dispatch } = outbox()
     dispatch({ kind: 'add', item: item('a', 'bob', { isReceipt: true }) })
     dispatch({ kind: 'sealed', id: 'a', envelopes: 1 })
@@ -185,7 +188,7 @@ describe('an outbox whose messages are refused', () => {
     expect(dispatch({ kind: 'wake' }, MAIL_RETRY_MAX_MS)).toEqual(['put a 0'])
   })
 
-  it('waits for the requested time, up to a maximum', () => {
+  it('waits for the retry delay that the edge requests, up to a maximum', () => {
     const { dispatch, machine } = outbox()
     dispatch({ kind: 'add', item: item('a') })
     dispatch({ kind: 'sealed', id: 'a', envelopes: 1 })
@@ -244,7 +247,7 @@ const anyInput: fc.Arbitrary<OutboxInput> = fc.oneof(
 )
 
 describe('an outbox under random events', () => {
-  it('gives each message exactly one outcome and one deletion, in bounded time', () => {
+  it('finishes and deletes each message exactly once, within a bounded time', () => {
     fc.assert(
       fc.property(
         fc.array(fc.tuple(anyInput, fc.integer({ min: 0, max: 2_000 })), { maxLength: 60 }),

@@ -69,7 +69,7 @@ export async function workProof(
   { origin, network }: { readonly origin: string; readonly network: string },
 ): Promise<Proof> {
   const read = readChallenge(challenge)
-  if (read === undefined) throw new Error('no challenge')
+  if (read === undefined) throw new Error('the challenge is malformed')
   const resource = await mailResource(hash, await audienceOf(hash, origin, network), mailbox)
   const place = await proofOfWorkBinding(hash, resource, await envelopeHash(hash, envelope))
   const searcher = nonceSearcher(sha256Block(), challenge, place, read.bits, PROOF_OF_WORK_PUZZLES)

@@ -51,7 +51,7 @@ async function subscribed(name: string) {
   return peer
 }
 
-it("sends one empty push while the owner is offline, signed with the subscription's key", async () => {
+it("the edge sends an offline owner a single empty push, which is signed with the subscription's key", async () => {
   const [ada, bob, eve] = [await person('ada'), await subscribed('bob'), await subscribed('eve')]
   await ada.mail.send('while the page is open', { to: bob.id })
   await expect.poll(() => bob.messages()).toHaveLength(1)
@@ -83,7 +83,7 @@ it("sends one empty push while the owner is offline, signed with the subscriptio
   expect(pushes('eve')).toEqual([])
 })
 
-it('enablePush() refuses other servers, the mailbox of another peer, and a client without an identity', async () => {
+it('enablePush() refuses an unlisted push service, the mailbox of another peer, and a client without an identity', async () => {
   const [mallory, bob] = [await person('mallory'), await person('bob')]
   await expect(enablePush(mallory.waypost, registration(`${edge.url}/health`))).rejects.toThrow(
     'add it to PUSH_SERVICES',
@@ -95,7 +95,7 @@ it('enablePush() refuses other servers, the mailbox of another peer, and a clien
   await expect(enablePush(await openClient(edge.url), registration(''))).rejects.toThrow('`identity`')
 })
 
-it('a wildcard matches only subdomains', () => {
+it('a wildcard in the list of push services matches only subdomains', () => {
   const origins = [
     'https://a.push.example',
     'https://evilpush.example',

@@ -144,7 +144,7 @@ describe('GET /network/queue/stats', () => {
 })
 
 describe('cost of mailbox statistics', () => {
-  it('an envelope costs the metrics service one row if the owner is connected, and two otherwise', async () => {
+  it('the metrics service writes one row per envelope if the owner is connected, and two otherwise', async () => {
     const owner = await newOwner('priced')
     await allows(owner)
     await reaches('priced', { mailboxes: 1 })
@@ -164,7 +164,7 @@ describe('cost of mailbox statistics', () => {
     expect((await rows()).statements).toBe(1)
   })
 
-  it('the sum over many mailboxes is cached for the advertised time, even across hibernation', async () => {
+  it('the sum over many mailboxes is cached for the time given in staleMsMax, even across hibernation', async () => {
     const network = 'many'
     const open = (name: number) =>
       service.report({ kind: 'mailbox', network, name: `${name}` }, { gauges: { 'depth low': 2 } })

@@ -1,4 +1,4 @@
-// Tests mail while the edge cannot store anything, in the production-like mode.
+// Tests mail on a production-like edge that has exhausted its budget and cannot store anything.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -28,7 +28,7 @@ const useUpBudget = () => edge.deploy({ vars: { BUDGET_SCALE: '0.0000001' } })
 const restoreBudget = () => edge.deploy({ vars: { BUDGET_SCALE: null } })
 
 it.for(['in the same run', 'after a reload'])(
-  'receipts refused because the budget is exhausted are sent over a link %s, and so are later messages',
+  'receipts that the edge refuses for lack of budget are sent over a link instead (%s)',
   { tags: ['slow'] },
   async (when) => {
     await restoreBudget()

@@ -32,7 +32,10 @@ async function opened(): Promise<MailOwner> {
   return owner
 }
 
-/** Sets an alarm that is early enough to cover later envelopes too. In practice, the first envelope of a month sets this alarm. */
+/**
+ * Makes the mailbox set an early alarm, so that later envelopes do not need to set one. In practice, the first envelope of a month sets
+ * this alarm.
+ */
 async function aged(owner: MailOwner): Promise<void> {
   const request = await contactPut(owner, { ttlS: 600 })
   await put(owner, request)
@@ -40,7 +43,7 @@ async function aged(owner: MailOwner): Promise<void> {
 }
 
 describe('mailbox rows: envelopes', () => {
-  it('an envelope writes a row when it is stored and when it is acknowledged, but not when it is delivered', async () => {
+  it('storing and acknowledging an envelope each write one row, and delivering it writes none', async () => {
     const owner = await opened()
     const rows = await meter(owner)
     const request = await contactPut(owner)
@@ -57,7 +60,7 @@ describe('mailbox rows: envelopes', () => {
     expect(await rows()).toEqual({ statements: ENVELOPE_ROWS.taken, alarms: 0 })
   })
 
-  it('an envelope writes two rows in total, even if objects hibernate and statistics are read in between', async () => {
+  it('an envelope costs two row writes in total, even if objects hibernate and statistics are read in between', async () => {
     const owner = await opened()
     await aged(owner)
     const mailbox = mailboxObject(owner.id)
@@ -83,7 +86,7 @@ describe('mailbox rows: envelopes', () => {
 })
 
 describe('mailbox rows: setup', () => {
-  it('opening writes the tables, the owner and the access rules once', async () => {
+  it('opening a mailbox writes the tables, the owner and the access rules once', async () => {
     const owner = await newOwner('opening')
     const rows = await meter(owner)
     await allows(owner)
@@ -107,7 +110,7 @@ describe('mailbox rows: setup', () => {
 })
 
 describe('the mailbox alarm', () => {
-  it('writes one row for all envelopes that expire no earlier than the first', async () => {
+  it('is set only once if no later envelope expires before the first one', async () => {
     const owner = await opened()
     const rows = await meter(owner)
     const ownerSocket = await MailSocket.owner(owner)
@@ -120,7 +123,7 @@ describe('the mailbox alarm', () => {
     expect(await rows()).toEqual({ statements: 10, alarms: 1 })
   })
 
-  it('writes another row for each envelope that expires earlier', async () => {
+  it('is set again for each envelope that expires before the pending alarm', async () => {
     const owner = await opened()
     const rows = await meter(owner)
     for (const ttlS of [2_592_000, 86_400 * 2, 3_600]) await put(owner, await contactPut(owner, { ttlS }))

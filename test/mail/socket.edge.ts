@@ -1,4 +1,4 @@
-// A mailbox socket for edge tests, which keeps the received frames in order.
+// A mailbox socket for edge tests, which records the frames that it receives, in order.
 
 import { framesOf } from '../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
@@ -27,7 +27,7 @@ export function helloOf(fields: Partial<HelloFrame> = {}): HelloFrame {
 
 export class MailSocket {
   readonly frames: Heard[] = []
-  /** Number of messages that contained the frames. */
+  /** Number of binary WebSocket messages received. Each message can contain several frames. */
   messages = 0
   pongs = 0
   closed: CloseSeen | undefined
@@ -55,7 +55,7 @@ export class MailSocket {
 
   static async offering(path: string, offered: readonly string[]): Promise<MailSocket> {
     const { webSocket, status } = await upgrade(path, offered)
-    if (webSocket === null) throw new Error(`no socket: ${status}`)
+    if (webSocket === null) throw new Error(`the WebSocket upgrade failed with status ${status}`)
     return new MailSocket(webSocket)
   }
 
@@ -83,7 +83,8 @@ export class MailSocket {
         const frame = this.frames[this.#read++] as Heard
         if (frame.kind === kind) return frame as Extract<Heard, { kind: Kind }>
       }
-      if (this.closed !== undefined) throw new Error(`closed (${this.closed.reason}) before a ${kind} came`)
+      if (this.closed !== undefined)
+        throw new Error(`the socket closed (${this.closed.reason}) before a ${kind} frame arrived`)
       await this.#change()
     }
   }
@@ -104,8 +105,8 @@ export class MailSocket {
   }
 
   /**
-   * Resolves when the object has processed everything that was sent before. Sends an unexpected frame, and waits for
-   * its refusal.
+   * Resolves when the object has processed everything that was sent before. To detect this, it sends an unexpected frame and waits for the
+   * refusal.
    */
   async settled(): Promise<void> {
     const wanted = this.of('refusal').length + 1

@@ -70,7 +70,7 @@ function isOnDisk(storage: DurableObjectStorage, { id, envelope }: StoredEnvelop
 }
 
 describe('the SQLite mailbox store', () => {
-  it('leaves nothing on disk of deleted envelopes', async () => {
+  it('leaves no trace of deleted envelopes in its table', async () => {
     await inStorage((storage) => {
       const { envelopes } = storesOver(storage)
       const all = Array.from({ length: 8 }, (_, at) => storedEnvelopeOf(at + 1))

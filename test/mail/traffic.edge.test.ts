@@ -1,5 +1,5 @@
-// Runs the traffic of mailbox.faults.test.ts inside workerd, while mailbox objects are evicted with their
-// sockets either kept or closed. Every confirmed put must be delivered in order, and stay on disk until then.
+// Runs the traffic of mailbox.faults.test.ts inside workerd, while mailbox objects are evicted. Depending on the test, their sockets stay
+// open or are closed. Every confirmed put must be delivered in order, and stay on disk until then.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { exports } from 'cloudflare:workers'
@@ -84,7 +84,7 @@ async function survives(webSockets: 'hibernate' | 'close', times: number): Promi
   await traffic.rest()
   expect(ledger.faults).toEqual([])
   expect(ledger.counts.delivered).toBe(ledger.counts.answered)
-  // Most evictions found an object that was running.
+  // Checks that the run was meaningful: there was enough traffic, and most evictions hit a running object.
   expect(wasMuch()).toBe(true)
   expect(evictions).toBeGreaterThan(ledger.run / 2)
   for (const owner of mailboxes) expect((await idsOnDisk(owner)).size).toBe(0)
@@ -94,11 +94,11 @@ async function survives(webSockets: 'hibernate' | 'close', times: number): Promi
 const timeout = 180_000
 
 describe('a mailbox that is evicted under load', () => {
-  it('loses no envelope if it is evicted and its sockets stay', { timeout }, () =>
+  it('loses no envelope if its sockets stay open', { timeout }, () =>
     deployedWith(CROWDED, () => survives('hibernate', 8)),
   )
 
-  it('loses no envelope if it is evicted and its sockets close', { timeout }, () =>
+  it('loses no envelope if its sockets are closed', { timeout }, () =>
     deployedWith(CROWDED, () => survives('close', 8)),
   )
 })

@@ -1,4 +1,4 @@
-// The keys of a document, as the section "Keys" of the format page describes them.
+// Derives the keys of a document, following the section "Keys" of protocol/documents/README.md.
 
 import { createHash, createHmac, pbkdf2Sync } from 'node:crypto'
 import { chacha20poly1305 } from '@noble/ciphers/chacha.js'
@@ -27,7 +27,7 @@ export function fieldsOf(bytes: Buffer) {
   let at = 0
   const take = (length = bytes.length - at) => {
     at += length
-    if (at > bytes.length) throw new Error('a field is cut off')
+    if (at > bytes.length) throw new Error('a field is truncated')
     return bytes.subarray(at - length, at)
   }
   const number = (length: number) => take(length).readUIntBE(0, length)

@@ -1,5 +1,5 @@
-// A second reader of shared documents. It was written from protocol/documents/README.md and the page
-// on admission, and imports nothing of Waypost. It prints a summary and the text `body` as JSON.
+// An independent program that reads shared documents. It was written from protocol/documents/README.md and the page
+// on admission, and imports no Waypost code. It prints a summary and the Y.Text named `body` as JSON.
 //
 //   node main.ts EDGE NAME PASSWORD
 //   node main.ts EDGE LINK             joins as a new member, which uses up the link

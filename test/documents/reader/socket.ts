@@ -1,4 +1,4 @@
-// Gets a pass, and downloads a document over its socket. Nothing here is trusted yet.
+// Gets a pass, and downloads a document over its socket. The downloaded data is not trusted until verify.ts has checked it.
 
 import { randomBytes } from 'node:crypto'
 import { on } from 'node:events'
@@ -17,7 +17,7 @@ async function passOf(edge: string, member: Member): Promise<string> {
   const signature = member.sign('waypost/1 pass', join(challenge, audience))
   const body = join(challenge, zeros(64), member.signingKey, signature)
   const answer = await fetch(`${edge}/v1/passes?network=${NETWORK}`, { method: 'POST', body })
-  if (!answer.ok) throw new Error(`the edge gives no pass: ${await answer.text()}`)
+  if (!answer.ok) throw new Error(`the edge refused to issue a pass: ${await answer.text()}`)
   return ((await answer.json()) as { pass: string }).pass
 }
 
@@ -36,7 +36,8 @@ function receiverOf(socket: WebSocket) {
       const fields = fieldsOf(Buffer.from(value[0].data))
       const [type, number] = [fields.number(1), fields.number(4)]
       if (type === FRAME.denied) throw new Error('the edge does not know this key')
-      if (type === FRAME.result && number !== 0) throw new Error(`the edge answers with result ${number}`)
+      if (type === FRAME.result && number !== 0)
+        throw new Error(`the edge responded with result code ${number}`)
       if (type === wanted) return fields
     }
   }
@@ -72,7 +73,8 @@ export async function openSocket(edge: string, id: Buffer, member: Member) {
       Object.assign(stored, { votes, log: [] })
       ;[base, digest] = [votes[0].body.readUInt32BE(36), votes[0].body.subarray(40)]
       seq = base
-    } else if (flags & FLAG.restart) throw new Error('the edge has another order of entries than it sent')
+    } else if (flags & FLAG.restart)
+      throw new Error('the order of entries at the edge changed during the download')
     if (log.length > 0 && after !== seq) throw new Error(`a page begins after entry ${after}, not ${seq}`)
     for (const entry of log) [seq, digest] = [seq + 1, sha256(digest, entry.hash)]
     stored.log.push(...log)
@@ -95,7 +97,7 @@ export async function openSocket(edge: string, id: Buffer, member: Member) {
     },
     async readAll(): Promise<StoredDocument> {
       while (!(await readPage()).isLast) socket.send(read())
-      // The edge compares our digest with its own.
+      // One more read makes the edge compare our digest of the log with its own.
       do socket.send(read())
       while (!(await readPage()).isLast)
       if (stored.votes[0] !== undefined) await download(0, stored.votes[0])

@@ -27,7 +27,7 @@ export interface StoredDocument {
   readonly blobs: Map<string, Buffer>
 }
 
-/** `from` and `until` are indexes of the roster entries that add and end the slot. */
+/** `from` and `until` are the indexes of the roster entries that added and removed this member or invitation. */
 interface Slot {
   readonly id: Buffer
   readonly key: Buffer
@@ -93,7 +93,7 @@ export class Roster {
 
   #add(from: number, role: number, record: Buffer, isInvitation = false): Slot {
     const [id, key] = [record.subarray(0, 32), record.subarray(32, 32 + 1952)]
-    check(memberId(key).equals(id), 'a record has the id of another key')
+    check(memberId(key).equals(id), 'the id in a member record does not match its key')
     const slot = { id, key, role, isInvitation, from, until: Number.POSITIVE_INFINITY }
     this.slots.push(slot)
     return slot
@@ -116,7 +116,7 @@ export class Roster {
       const member = Object.assign(this.#add(index, signer.role, record), { envelope: take(ENVELOPE_BYTES) })
       check(
         isSigned(member.key, 'waypost/1 document join', join(previous, record), take()),
-        'a join has a wrong proof',
+        'a join entry has an invalid proof',
       )
     } else if (kind === KIND.remove) {
       const ended = list(() => this.slots[number(2)])
@@ -136,7 +136,7 @@ function checkVotes(roster: Roster, [one, other]: Entry[]): void {
     check(hasSigned(voter, vote), 'a vote has a wrong signature')
   }
   const [first, second] = [roster.signerOf(one), roster.signerOf(other)]
-  check(first.role !== ROLE.read || second.role !== ROLE.read, 'both votes are by readers')
+  check(first.role !== ROLE.read || second.role !== ROLE.read, 'both votes were cast by readers')
   check(
     first !== second || first.role === ROLE.admin || roster.slots.length === 1,
     'one writer cast both votes',
@@ -152,7 +152,7 @@ function checkLog(roster: Roster, log: Entry[]): void {
     const [hash, previous] = [entry.hash.toString('hex'), entry.previous.toString('hex')]
     check(
       entry.kind <= KIND.largeEdit && signer.role !== ROLE.read && !signer.isInvitation,
-      'an edit is not by a writer',
+      'an edit was not signed by a writer',
     )
     check(!later.has(previous) && !later.has(hash), 'an edit is out of order')
     check(covered.has(`${entry.signer} ${hash}`) || hasSigned(signer, entry), 'an edit has a wrong signature')
@@ -161,7 +161,7 @@ function checkLog(roster: Roster, log: Entry[]): void {
   }
 }
 
-/** Returns the checkpoint and the edits as Yjs updates. `readKey` is that of the latest epoch. */
+/** Returns the checkpoint and the edits as Yjs updates. `readKey` must be the read key of the latest epoch. */
 export function verifiedUpdates(stored: StoredDocument, readKey: Uint8Array): Uint8Array[] {
   const roster = new Roster(stored)
   checkVotes(roster, stored.votes)

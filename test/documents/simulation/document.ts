@@ -16,8 +16,8 @@ import { SimulatedEdge } from './edge.ts'
 const SETTLE_MS = 300_000
 
 /**
- * Waits for all pending promise callbacks. A tick requested from a promise runs after them, and is cheaper
- * than a turn of the event loop.
+ * Waits for all pending promise callbacks. When `process.nextTick` is called from a promise callback, it runs after the remaining ones, and
+ * is cheaper than a turn of the event loop.
  */
 async function flushPromises(): Promise<void> {
   await undefined
@@ -53,7 +53,7 @@ export class SimulatedDocument implements Setting {
     await this.world.runsWithPromises(ms, flushPromises)
   }
 
-  /** Waits until the devices have the edge's log, and writers have nothing pending. */
+  /** Waits until the devices have caught up with the edge's log, and no writer has unsaved edits. */
   settle(devices: SimulatedDevice[]): Promise<void> {
     const isSettled = ({ log, device, membership }: Replica) =>
       log.isSynced &&

@@ -1,4 +1,5 @@
-// A writer that breaks the rules: it ignores requests for votes or votes for false checkpoints, and appends garbage or an edit that breaks Yjs.
+// A writer that breaks the rules: it ignores requests for votes or votes for false checkpoints, and appends garbage or an edit that breaks
+// Yjs.
 
 import * as Y from 'yjs'
 import { LogConnection } from '../../../client/documents/log-content.ts'
@@ -21,7 +22,8 @@ export function forbiddenUpdate(): Uint8Array {
 export function harmfulUpdate(): Uint8Array {
   const [client, depth] = [2, 12_000]
   const number = (value: number): number[] => (value < 128 ? [value] : [128 | value, ...number(value >> 7)])
-  // Each struct is a type (7), names its parent, and is an array (0). The first parent is the root type "n".
+  // Each Yjs struct is encoded as the tag for a shared type (7), a reference to its parent, and the tag for an array (0). The first parent
+  // is the root type "n".
   const inner = Array.from({ length: depth - 1 }, (_, clock) => [7, 0, client, ...number(clock), 0])
   const structs = [1, ...number(depth), client, 0, 7, 1, 1, 0x6e, 0, ...inner.flat()]
   return Uint8Array.from([...structs, 1, client, 1, 0, 1])
@@ -76,7 +78,7 @@ export class HostileDevice extends SimulatedDevice {
     })
   }
 
-  /** The false checkpoint is the same each time, so two sockets of this device agree. */
+  /** Votes for a false checkpoint. Its content is always the same, so votes from two sockets of this device match. */
   #voteFalsely(replica: Replica, seq: number): void {
     const { random, suite } = this.#setting
     const { membership, device } = replica

@@ -1,7 +1,7 @@
-// One random schedule of a shared document, and the checks at its end. The same seed gives the same schedule.
+// Runs one random schedule of events on a shared document, and checks the result. The same seed produces the same schedule.
 //
-// Members edit, reload, lose the edge, link with each other, join, leave and are removed. The edge sleeps, restarts, fills up, and
-// compacts after a few entries. In some schedules it also lies, or loses data.
+// Members edit, reload, disconnect from the edge, connect to each other, join, leave and are removed. The edge hibernates, restarts, runs
+// out of space, and compacts the log after a few entries. In some schedules it also tampers with frames or loses data.
 
 import type { Replica } from '../../../client/documents/replica.ts'
 import type { MemberKeys } from '../../../protocol/documents/crypto/keys.ts'
@@ -31,7 +31,7 @@ const STEP_KINDS = Object.entries(WEIGHTS).flatMap(([kind, weight]) =>
 )
 const EDGE_KINDS = ['honest', 'lying', 'forgetful'] as const
 const LONG_SHARE = 0.05
-/** The fraction of attacks that break Yjs. Each of these takes as long as 30 schedules. */
+/** The fraction of attacks that break Yjs. Such attacks are rare because each takes as long to run as 30 ordinary schedules. */
 const HARMFUL_SHARE = 0.005
 
 export type ScheduleCounts = Record<
@@ -60,8 +60,7 @@ async function admitMembers(role: DocumentRole, hasHostile: boolean) {
 }
 
 /**
- * Schedules start from copies of this storage, because admitting the members would take longer than the
- * steps.
+ * Each schedule starts from a copy of one of these prepared documents, because admitting the members takes longer than the schedule itself.
  */
 const STARTS = [
   await admitMembers('write', true),
@@ -184,8 +183,8 @@ class Schedule {
   }
 
   /**
-   * Waits until the roster has been uploaded again. Changing a roster that the edge has truncated would fork
-   * it, which needs manual repair.
+   * Removes a member, unless the edge has lost roster entries that have not been uploaded again yet. A change at that point would fork the
+   * roster, and a fork needs manual repair.
    */
   async #remove(chosen: SimulatedDevice, { replica }: SimulatedTab): Promise<void> {
     const { edge, random, world } = this.#document
@@ -249,8 +248,8 @@ class Schedule {
     edge.restart()
     const friendly = this.#devices.filter((each) => !(each instanceof HostileDevice))
     const honest = friendly.filter((each) => !this.#leaving.has(each))
-    // A lying edge can hide a checkpoint from the admin, who then invalidates it by removing a member (seed 894). Such an edge could also
-    // simply delete the checkpoint. In both cases, writers upload the content again.
+    // A lying edge can hide a checkpoint from the admin, who then invalidates the checkpoint by removing a member (seed 894). Such an edge
+    // could also simply delete the checkpoint. In both cases, writers upload the content again.
     const { checkpoint, roster } = edge.server.log
     const mayHaveHidden = this.#edgeKind === 'lying' && checkpoint.seq > 0 && roster.epoch > 0
     // In all other cases, a new member can load every acknowledged edit from the edge, without help from other members.

@@ -1,5 +1,5 @@
-// Attacks by an edge on the envelopes that it stores, each of which would succeed without the check under
-// test. Also checks that no input makes decryption throw.
+// Tests attacks by an edge on the envelopes that it stores. Each attack would succeed without the check under test. Also checks that no
+// input makes decryption throw.
 
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -27,7 +27,7 @@ const FIRST = {
   body: 8_884,
 } as const
 
-/** Returns the number of equal bytes at equal positions, and the length of the longest run of them. */
+/** Returns the number of positions at which the two arrays have the same byte, and the length of the longest matching run. */
 function likeness(one: Uint8Array, other: Uint8Array): { readonly equal: number; readonly longest: number } {
   const now = { equal: 0, longest: 0, run: 0 }
   for (let at = 0; at < one.length; at++) {
@@ -145,7 +145,7 @@ describe('when the edge is malicious', () => {
     for (const envelope of envelopes) expect(await bob.reads(envelope)).toBe('(not-for-us)')
   })
 
-  it('it cannot distinguish first messages from later ones, or tell which ones belong to the same session', async () => {
+  it('envelopes do not reveal whether they are first messages, or which session they belong to', async () => {
     const { alice, bob } = await acquainted(suite)
     const carol = await Correspondent.no(suite, 3, 20)
     const envelopes: Uint8Array[] = []
@@ -203,7 +203,7 @@ describe('a forged envelope', () => {
     await openEnvelope(counting, me, forged(256 * KIB), NOW)
     // The key schedule of HPKE uses HMAC too, but through other functions of the suite. The body is not decrypted.
     expect(done).toEqual({ hmac: 200, decapsulate: 7, opened: 7 * 1_164, verify: 0 })
-    // The most recent peer is tried first, so a real envelope needs only 64 of the 100 HMACs.
+    // The most recent sessions are tried first, so a real envelope matches after 64 HMACs instead of all 100.
     done.hmac = 0
     expect((await openEnvelope(counting, me, await alice.writes(bob, 'x'), NOW)).kind).toBe('opened')
     expect(done.hmac).toBe(64)

@@ -73,7 +73,7 @@ export class Correspondent {
 
   gives({ publication, prekeys }: Published): void {
     const split = splitPublication(publication)
-    if (split === undefined) throw new Error('no publication')
+    if (split === undefined) throw new Error('the prekey publication is malformed')
     this.prekeys = prekeys
     this.publication = publication.slice()
     this.head = split.head.slice()
@@ -91,7 +91,7 @@ export class Correspondent {
   /** Fetches another peer's prekey bundle, and verifies it. */
   async draws(from: Correspondent, oneTime = true, nowMs = NOW): Promise<Bundle> {
     const bundle = await readBundle(this.suite, from.drawn(oneTime), from.id, nowMs)
-    if (bundle.kind === 'drop') throw new Error(`no bundle: ${bundle.reason}`)
+    if (bundle.kind === 'drop') throw new Error(`the prekey bundle was rejected: ${bundle.reason}`)
     return bundle
   }
 

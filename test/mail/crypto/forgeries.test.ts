@@ -1,4 +1,5 @@
-// Attacks by unknown senders, by established peers and by attackers with stolen state. Each would succeed without the check under test.
+// Tests attacks by unknown senders, by established peers and by attackers with stolen state. Each attack would succeed without the check
+// under test.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -27,7 +28,7 @@ const posing = (mallory: Identity, as: Identity): Identity => ({
   key: { publicKey: as.key.publicKey, sign: mallory.key.sign },
 })
 
-/** Changes the state of the cheater's only session, so that it breaks the protocol. */
+/** Modifies the cheater's only session, so that the cheater's next message violates the protocol. */
 function cheats(cheater: Correspondent, change: (sending: SendingPhase, session: Session) => object): void {
   const [sessionRecord] = cheater.book
   const session = sessionRecord!.sessions[0]!
@@ -122,7 +123,7 @@ describe('an unknown sender', () => {
     expect(await bob.reads(envelope, NOW + 39 * DAY)).toBe('(hour)')
   })
 
-  it('cannot date a session record more than a day into the future', async () => {
+  it('cannot make the recipient store a session timestamp that is more than a day in the future', async () => {
     const { alice, bob } = await pairOf(suite)
     const bundle = await alice.draws(bob)
     const ahead = newSessionRecord(bob.id, NOW + 2 * DAY)
@@ -190,7 +191,8 @@ describe('an unknown sender', () => {
     const later = await acquainted(suite)
     cheats(later.bob, ({ ratchetKey }) => ({ ratchetKey: ratchetKey.slice().fill(0, 1_184) }))
     const before = later.alice.kept()
-    // Alice has already received a message from this turn of Bob's, so she ignores the ratchet key. In a new turn, she refuses the message.
+    // Alice has already received a message in Bob's current ratchet turn, so she ignores the invalid key. She refuses a message that starts
+    // a new turn with an invalid key.
     expect(await later.alice.reads(await later.bob.writes(later.alice, 'same turn'))).toBe('same turn')
     later.alice.restores(before)
     await later.bob.reads(await later.alice.writes(later.bob, 'your turn'))
@@ -228,7 +230,7 @@ describe('a peer with an established session', () => {
     expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('x')
   })
 
-  it('is trusted to be at most a day ahead, even if its clock is years ahead', async () => {
+  it('can replace the session a day later, even if its clock was years ahead when the session began', async () => {
     const { alice, bob } = await pairOf(suite)
     await bob.reads(await alice.writes(bob, 'hello'))
     bob.keeps({ ...bob.with(alice)!, createdAtMs: NOW + 1_000 * DAY })
@@ -265,7 +267,7 @@ describe('a peer with an established session', () => {
     alice.restores(before)
     const other = await alice.writes(bob, 'other')
     expect([await bob.reads(one), await bob.reads(other)]).toEqual(['one', '(replayed)'])
-    // A rollback in the middle of a turn loses only one message.
+    // A rollback in the middle of a ratchet turn loses only one message.
     const { alice: carol, bob: dave } = await acquainted(suite)
     await dave.reads(await carol.writes(dave, 'the turn begins'))
     const kept = carol.kept()

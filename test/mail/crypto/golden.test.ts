@@ -1,5 +1,5 @@
-// Golden bytes for mail, made with fixed randomness. If a value here changes, the protocol has changed. An
-// independent implementation of the key schedule also checks it against the README.
+// Compares encrypted mail with golden bytes that were generated from a fixed random seed. If a value here changes, the protocol has
+// changed. An independent implementation of the key schedule also checks that the code matches the README.
 
 import { createDecipheriv, createHash, createHmac } from 'node:crypto'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -26,7 +26,7 @@ beforeAll(async () => {
 })
 
 describe('mail encryption', () => {
-  it('matches the golden bytes of a publication of prekeys', () => {
+  it('matches the golden bytes of a prekey publication', () => {
     expect([bob.publication, bob.head].map(digest)).toMatchInlineSnapshot(`
       [
         "9356 c4d889ef3659b5d8c8127c2c5befc7303c77ef97692a137db876e08cbcf73384 57505031020007a1200007a3f01c7328..bb651d45810c5a1f",
@@ -123,7 +123,7 @@ const u32 = (value: number) => {
 }
 
 describe('a message in an established session', () => {
-  it("can be decrypted as the README says, from the last root and the peer's ratchet key", async () => {
+  it("can be decrypted by following the README, given the previous root key and the recipient's ratchet key", async () => {
     const [one, other] = [await Correspondent.no(suite, 5, 1), await Correspondent.no(suite, 6, 1)]
     await other.reads(await one.writes(other, 'hello'))
     const [before] = other.with(one)!.sessions

@@ -36,7 +36,7 @@ describe('a first message', () => {
     expect(opened.kind === 'opened' && opened.sessionRecord.mailbox).toEqual(alice.mailbox)
   })
 
-  it('uses up its one-time prekey, or has its session recorded if it has no such prekey', async () => {
+  it('uses up its one-time prekey, or else makes the recipient remember the session to prevent replays', async () => {
     const { alice, bob } = await pairOf(suite)
     const before = bob.prekeys
     await bob.reads(await alice.writes(bob, 'hello'))
@@ -64,7 +64,7 @@ describe('a first message', () => {
     expect(await bob.reads(envelopes[1]!)).toBe('1')
   })
 
-  it('must be followed by a new prekey bundle if it gets no reply for a week', async () => {
+  it('that gets no reply for a week makes the sender fetch a new prekey bundle for the next message', async () => {
     const { alice, bob } = await pairOf(suite)
     const first = await alice.writes(bob, 'first')
     const sessionRecord = alice.with(bob)!
@@ -130,7 +130,7 @@ describe('an established session', () => {
     expect(await alice.reads(await bob.writes(alice, 'there'))).toBe('there')
   })
 
-  it('survives arbitrary reordering, loss and duplication, with the state restored after each step', async () => {
+  it('survives arbitrary reordering, loss and duplication, even if the state is saved and restored after each step', async () => {
     const step = fc.record({
       who: fc.boolean(),
       what: fc.constantFrom('write', 'write', 'deliver', 'deliver', 'lose', 'repeat'),
@@ -191,7 +191,7 @@ describe('first messages from both sides at once', () => {
     }
   })
 
-  it('can be answered if one of them is lost', async () => {
+  it('still lead to a working session if one of the two is lost', async () => {
     const { alice, bob } = await pairOf(suite)
     await alice.writes(bob, 'lost')
     expect(await alice.reads(await bob.writes(alice, 'his'))).toBe('his')
@@ -215,7 +215,7 @@ describe('a peer that lost its state', () => {
     }
   })
 
-  it('leaves the other peer with at most four sessions if it does so repeatedly, and the latest session works', async () => {
+  it('can start over repeatedly, while the other peer stores at most four sessions with it', async () => {
     const { alice, bob } = await acquainted(suite)
     for (let time = 1; time <= 6; time++) {
       const nowMs = NOW + time * HOUR

@@ -1,5 +1,5 @@
-// Prekeys: the owner publishes them, and the edge and new senders verify them. Each attack would succeed without the
-// check that it tests.
+// Tests prekeys, which their owner publishes and which the edge and new senders verify. Each attack would succeed without the check under
+// test.
 
 import { readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -40,14 +40,16 @@ beforeAll(async () => {
   mallory = await Correspondent.no(suite, 3, 3)
 })
 
-/** Returns the results of verifying a publication at the edge, and at a sender who gets its first one-time prekey. */
+/**
+ * Verifies a publication twice and returns both results: as the edge does, and as a sender does when it receives the first one-time prekey.
+ */
 async function judged(publication: Uint8Array, owner = bob.id, nowMs = NOW) {
   const atEdge = await verifyPublication(suite, publication, owner, nowMs)
   const bundle = await readBundle(suite, publication.slice(0, HEAD_BYTES + ONE_TIME_BYTES), owner, nowMs)
   return [atEdge, bundle.kind === 'drop' ? bundle.reason : 'bundle']
 }
 
-/** Offsets of the fields in the head, and in the first one-time prekey after it. */
+/** Byte offsets of the fields in a publication's head, and of the fields in its first one-time prekey. */
 const AT = { made: 5, end: 9, key: 13, root: 1_229, owner: 1_261, signature: 3_213 } as const
 const ONE = { index: HEAD_BYTES, id: HEAD_BYTES + 1, key: HEAD_BYTES + 9, path: HEAD_BYTES + 1_225 } as const
 
@@ -181,7 +183,7 @@ describe('a malicious edge', () => {
     expect(await readBundle(suite, patched(ours, ONE.id, others), bob.id, NOW)).toMatchObject({
       reason: 'path',
     })
-    // The forged prekey has a valid Merkle path, but to the root of the edge's own tree.
+    // The forged prekey has a valid Merkle path, but the path leads to the root of a tree that the edge built.
     const key = mallory.publication.subarray(ONE.key, ONE.path)
     const tree = await treeOf(suite.hash, [await leafOf(suite.hash, new Uint8Array(8), key)])
     const forged = patched(
@@ -234,7 +236,7 @@ describe('a malicious edge', () => {
 })
 
 describe('an owner of prekeys', () => {
-  it('keeps its prekeys until no more messages for them can arrive', async () => {
+  it('retains each prekey until no more messages encrypted to it can arrive', async () => {
     let prekeys = NO_PREKEYS
     for (let week = 0; week < 12; week++)
       ({ prekeys } = await makePrekeys(suite, bob.identity, NOW + week * 7 * DAY, prekeys, 1))
@@ -248,7 +250,7 @@ describe('an owner of prekeys', () => {
     expect(forgetOldPrekeys(prekeys, last + 67 * DAY)).toEqual(NO_PREKEYS)
   })
 
-  it('keeps a limited number of prekeys if it publishes too often', async () => {
+  it('retains only a limited number of prekeys if it publishes too often', async () => {
     let prekeys = NO_PREKEYS
     for (let time = 0; time < MAIL_SIGNED_RETAINED_MAX + 2; time++)
       ({ prekeys } = await makePrekeys(suite, bob.identity, NOW + time * HOUR, prekeys))
@@ -258,7 +260,7 @@ describe('an owner of prekeys', () => {
     ])
   })
 
-  it('adds one-time prekeys to its signed prekey', async () => {
+  it('can publish more one-time prekeys without replacing its signed prekey', async () => {
     const first = await makePrekeys(suite, bob.identity, NOW, NO_PREKEYS, 1)
     const more = await replenish(suite, bob.identity, NOW + DAY, first.prekeys, 2)
     expect(more.prekeys.signed).toEqual(first.prekeys.signed)

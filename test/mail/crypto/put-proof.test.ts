@@ -1,4 +1,4 @@
-// The proofs that a sender shows to a mailbox: a contact's access MAC, or a proof of work. Each is valid for
+// Tests the proofs that a sender presents to a mailbox: a contact's access MAC, or a proof of work. Each proof is valid for
 // one envelope in one mailbox.
 
 import { describe, expect, it } from 'vitest'
@@ -77,7 +77,7 @@ describe('a contact', () => {
     expect(await verify(await access(), BOTH, NOW_MS + 3 * DAY_MS)).toBe('bad-access')
   })
 
-  it('can use an access proof for only one key, envelope, day and mailbox', async () => {
+  it('cannot use an access proof that was made for a different key, envelope, day or mailbox', async () => {
     expect(await verify(await access(random(32)))).toBe('bad-access')
     expect(await verify(await access(), { keys: [], strangers: true })).toBe('bad-access')
     expect(await verify(await access(keys[0], day, other))).toBe('bad-access')
@@ -86,7 +86,7 @@ describe('a contact', () => {
     const moved = { ...(await access(keys[0], day)), day: day + 1 } as Proof
     expect(await verify(moved)).toBe('bad-access')
     const proof = await access()
-    if (proof.kind !== 'access') throw new Error('an access proof')
+    if (proof.kind !== 'access') throw new Error('expected an access proof')
     for (let bit = 0; bit < 128; bit += 17) {
       const mac = proof.mac.slice()
       mac[bit >> 3] = (mac[bit >> 3] ?? 0) ^ (1 << (bit & 7))

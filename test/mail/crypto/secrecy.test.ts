@@ -51,7 +51,7 @@ describe('earlier messages', () => {
     expect(await canRead(thief, envelopes)).toEqual([])
   })
 
-  it('reveal neither text nor sender to a thief of the signed prekey if they used a one-time prekey', async () => {
+  it('that used a one-time prekey cannot be decrypted with a stolen signed prekey alone', async () => {
     const { alice, bob } = await pairOf(suite)
     const envelope = await alice.writes(bob, 'first')
     const thief = bob.stolen()
@@ -63,7 +63,7 @@ describe('earlier messages', () => {
     expect(await bob.reads(envelope)).toBe('first')
   })
 
-  it('become secret once the signed prekey is deleted if they used no one-time prekey', async () => {
+  it('that used no one-time prekey become safe from key theft once the signed prekey is deleted', async () => {
     const { alice, bob } = await pairOf(suite)
     const envelope = await alice.writes(bob, 'first', { oneTime: false })
     await bob.reads(envelope)
@@ -137,7 +137,7 @@ describe('earlier messages', () => {
 })
 
 /**
- * Returns the other peer as a thief can rebuild it from the stolen state. Only the seed of its last ratchet key is
+ * Reconstructs the other peer's session as far as a thief can from the stolen state. Only the seed of that peer's latest ratchet key is
  * missing.
  */
 async function mirrored(thief: Correspondent): Promise<Correspondent> {
@@ -168,7 +168,7 @@ describe('later messages', () => {
     // Alice encrypts this message to a key that the thief has.
     const hers = await alice.writes(bob, 'still open')
     expect([await bob.reads(hers), await follows(hers)]).toEqual(['still open', 'still open'])
-    // Bob answers with new randomness. The thief knows the previous root, so it can decrypt the header, but not the
+    // Bob answers with new randomness. The thief knows the previous root key, so it can decrypt the header, but not the
     // message.
     const asAlice = await mirrored(thief)
     const answer = await bob.writes(alice, 'healing')
@@ -181,7 +181,7 @@ describe('later messages', () => {
     expect([await alice.reads(his), await follows(his)]).toEqual(['his', '(not-for-us)'])
   })
 
-  it("cannot be read with the sender's stolen state, starting with the reply to her next message", async () => {
+  it("cannot be read with a peer's stolen state once that peer has sent a new ratchet key", async () => {
     const { alice, bob } = await acquainted(suite)
     const thief = alice.stolen()
     await bob.reads(await alice.writes(bob, 'with fresh randomness'))

@@ -1,5 +1,5 @@
-// The public HPKE-PQ test vectors for our cipher suite. They live in a folder next to the project, and the
-// test is skipped without it.
+// Checks our cipher suite against the public HPKE-PQ test vectors. The vectors are in a folder next to the project, and the test is skipped
+// if that folder is missing.
 
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -48,7 +48,7 @@ describe('a mailbox client that acknowledges envelopes', () => {
     expect([scene.acked, scene.machine.held, scene.machine.heldBytes]).toEqual([[[2, 1, 3]], 0, 0])
   })
 
-  it('acknowledges each id once, including ids that it did not receive itself', () => {
+  it('acknowledges each id once, including the ids of envelopes that it never received', () => {
     const scene = ownerSocket().says(envelopeFrame(1))
     scene.give({ kind: 'ack', ids: [idOf(1), idOf(9), idOf(1)] }).give({ kind: 'endOfTurn' })
     expect(scene.acked).toEqual([[1, 9]])
@@ -130,7 +130,7 @@ describe('a mailbox client that is flooded with envelopes', () => {
     expect([scene.machine.held, dropped(scene, 'over-window')]).toEqual([most, 80 - most])
   })
 
-  it('reconnects to fetch the dropped envelopes once it has room for a full window', () => {
+  it('reconnects to fetch the dropped envelopes once it has room for a full receive window', () => {
     const scene = narrow().says(...upTo(most + 2).map(small))
     scene.takes(1, 2, 3)
     expect(scene.closed).toEqual([])

@@ -48,7 +48,7 @@ export class Scene extends KeptSocketScene<MailboxClientMachine, MailboxClientIn
   /** The numbers of the envelopes that were delivered to the host, grouped by WebSocket message. */
   readonly handed: number[][] = []
   readonly envelopes: ReceivedEnvelope[] = []
-  /** The numbers in each `ack` frame. */
+  /** The envelope numbers in each `ack` frame. */
   readonly acked: number[][] = []
   /** The tokens of the requests in each message, and their responses. */
   readonly asked: number[][] = []
@@ -88,14 +88,14 @@ export class Scene extends KeptSocketScene<MailboxClientMachine, MailboxClientIn
   }
 
   protected override hear(effect: MailboxClientEffect): void {
-    if (this.#ended) throw new Error(`${effect.kind} after the end`)
+    if (this.#ended) throw new Error(`the machine emitted ${effect.kind} after it had ended`)
     switch (effect.kind) {
       case 'openSocket':
         this.#ready = false
         this.hello = effect.hello
         return
       case 'closeSocket':
-        if (effect.socket !== this.socket) throw new Error('closed a socket twice')
+        if (effect.socket !== this.socket) throw new Error('the machine closed a socket twice')
         return
       case 'sendMessage':
         return this.#said(effect.socket, effect.message)
@@ -119,8 +119,9 @@ export class Scene extends KeptSocketScene<MailboxClientMachine, MailboxClientIn
   }
 
   #said(socket: number, message: Uint8Array): void {
-    if (socket !== this.socket || this.closed.includes(socket)) throw new Error('sent on a closed socket')
-    if (!this.#ready) throw new Error('sent before the mailbox was ready')
+    if (socket !== this.socket || this.closed.includes(socket))
+      throw new Error('the machine sent a message on a closed socket')
+    if (!this.#ready) throw new Error('the machine sent a message before the mailbox was ready')
     if (message[0] === FRAME.passWanted) {
       decode(message)
       this.passWanted++
@@ -133,10 +134,10 @@ export class Scene extends KeptSocketScene<MailboxClientMachine, MailboxClientIn
   }
 
   #given(envelopes: readonly ReceivedEnvelope[]): void {
-    if (envelopes.length === 0) throw new Error('no envelopes')
+    if (envelopes.length === 0) throw new Error('the machine delivered an empty list of envelopes')
     for (const { id } of envelopes) {
       const key = toBase64url(id)
-      if (this.#known.has(key)) throw new Error(`envelope ${numberOf(id)} a second time`)
+      if (this.#known.has(key)) throw new Error(`envelope ${numberOf(id)} was delivered twice`)
       this.#known.add(key)
     }
     this.envelopes.push(...envelopes)

@@ -1,4 +1,4 @@
-// The mailbox socket: opening it, keeping it open, closing it, and the frames that it accepts from a mailbox.
+// Tests how the client opens, maintains and closes its mailbox socket, and which frames it accepts from the mailbox.
 
 import { describe, expect, it } from 'vitest'
 import { PONG_TIMEOUT_MS, RECONNECT_BASE_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
@@ -18,7 +18,7 @@ const codeOf = (refusal: RefusalCode) => CLOSE_CODE_BASE + REFUSAL[refusal]
 const HOUR_MS = 3_600_000
 
 describe('a mailbox socket that is opening', () => {
-  it('sends its window, and is open when the mailbox is ready', () => {
+  it('announces its receive window, and counts as open once the mailbox sends `ready`', () => {
     const scene = new Scene().starts()
     expect(scene.hello).toEqual({
       kind: 'hello',
@@ -31,14 +31,14 @@ describe('a mailbox socket that is opening', () => {
     expect([scene.machine.state, scene.told]).toEqual(['joined', ['ready 3 50']])
   })
 
-  it('sends a custom window', () => {
+  it('announces a custom receive window if one is configured', () => {
     expect(new Scene({ window: { envelopes: 1, bytes: 5_000 } }).starts().hello).toMatchObject({
       envelopes: 1,
       bytes: 5_000,
     })
   })
 
-  it('keeps reconnecting until the mailbox is ready in time', () => {
+  it('keeps reconnecting if the mailbox does not send `ready` in time', () => {
     const scene = new Scene().starts().after(JOIN_TIMEOUT_MS - 1)
     expect(scene.closed).toEqual([])
     scene.after(1 + RECONNECT_BASE_MS)
@@ -122,7 +122,7 @@ describe('an open mailbox socket', () => {
   })
 
   it.each(['networkChanged', 'suspected'] as const)(
-    'pings immediately, with a short timeout, after %s',
+    'pings immediately, with a short timeout, after a %s event',
     (kind) => {
       const scene = ownerSocket()
         .give({ kind })
@@ -181,7 +181,7 @@ describe('a mailbox client that receives messages', () => {
     },
   )
 
-  it('drops and counts room frames, and waits for the socket to close after a refusal', () => {
+  it('drops and counts frames that are meant for rooms, and does not close the socket on a refusal frame', () => {
     const scene = ownerSocket()
     scene.sends(encode({ kind: 'left', address: 1, reason: 'lost' }))
     scene.sends(encode({ kind: 'refusal', code: 'malformed', refusedType: 0x66, retryAfterMs: 0 }))

@@ -102,8 +102,10 @@ describe('mailbox client with a real mailbox', () => {
         for (const each of steps) {
           each(world)
           const most = WINDOW.envelopes * MAILBOX_HELD_WINDOWS
-          if (world.ownerSocket.held > most) throw new Error(`${world.ownerSocket.held} are held`)
-          if (world.ownerSocket.held !== world.held.length) throw new Error('the books differ')
+          if (world.ownerSocket.held > most)
+            throw new Error(`${world.ownerSocket.held} unacknowledged envelopes exceed the limit`)
+          if (world.ownerSocket.held !== world.held.length)
+            throw new Error('the client and the test disagree on the number of unacknowledged envelopes')
         }
         heal(world)
         expect([...world.handed].sort((a, b) => a - b)).toEqual([...world.stored].sort((a, b) => a - b))
@@ -114,7 +116,7 @@ describe('mailbox client with a real mailbox', () => {
     )
   })
 
-  it('receives each envelope once, even if increasingly urgent envelopes exceed its limit', () => {
+  it('receives each envelope once, even if higher-priority envelopes arrive when it cannot hold any more', () => {
     const world = new World(() => 0.5)
     for (const priority of [...PRIORITIES].reverse()) {
       world.cut()
@@ -128,7 +130,7 @@ describe('mailbox client with a real mailbox', () => {
     expect([new Set(world.handed).size, world.handed.length, world.stillThere]).toEqual([48, 48, []])
   })
 
-  it('needs one socket for any number of envelopes if nothing fails', () => {
+  it('never reconnects if nothing fails, however many envelopes arrive', () => {
     const world = new World(() => 0.5)
     for (let i = 0; i < 200; i++) {
       world.put(PRIORITIES[i % 4] as (typeof PRIORITIES)[number], 4_096)

@@ -67,7 +67,7 @@ describe('a mailbox pass', () => {
     return scene.starts().isReady()
   }
 
-  it('is renewed in time, and requested again if there is no answer', () => {
+  it('is renewed before it expires, and the renewal is retried if there is no response', () => {
     const scene = renewing().after(59_999)
     expect(scene.passWanted).toBe(0)
     scene.after(1)

@@ -34,7 +34,7 @@ interface Line {
   readonly socket: number
   readonly toHome: ToHome[]
   readonly toMailbox: ToMailbox[]
-  /** All messages are lost, and neither end notices. */
+  /** If true, all messages on this connection are lost, and neither end notices. */
   silent: boolean
   /** The state that the mailbox stores with the socket. */
   state: Uint8Array
@@ -63,7 +63,7 @@ class FlakyStore implements EnvelopeStore {
     return this.#inner.envelope(head)
   }
   #check(): void {
-    if (this.failing) throw new Error('the disk')
+    if (this.failing) throw new Error('simulated storage failure')
   }
 }
 
@@ -152,7 +152,10 @@ export class World {
   after(ms: number): void {
     const untilMs = this.nowMs + ms
     for (let wakes = 0; ; wakes++) {
-      if (wakes > 10_000) throw new Error(`a spin at ${this.nowMs - START_MS} ms, ${this.ownerSocket.state}`)
+      if (wakes > 10_000)
+        throw new Error(
+          `timers fire endlessly at ${this.nowMs - START_MS} ms, in state ${this.ownerSocket.state}`,
+        )
       const atMs = Math.min(this.ownerSocket.wakeAtMs ?? untilMs, this.mailbox.wakeAtMs ?? untilMs)
       if (atMs >= untilMs) break
       this.nowMs = Math.max(this.nowMs, atMs)
@@ -197,7 +200,7 @@ export class World {
         for (const { id, envelope } of effect.envelopes) {
           const number = numberOf(id)
           if (envelope.some((byte) => byte !== (number & 255)))
-            throw new Error(`envelope ${number} is another`)
+            throw new Error(`envelope ${number} has the wrong content`)
           this.handed.push(number)
           this.held.push(number)
         }
@@ -206,7 +209,7 @@ export class World {
         this.drops.set(effect.reason, (this.drops.get(effect.reason) ?? 0) + 1)
         return
       case 'ended':
-        throw new Error(`ended: ${effect.reason}`)
+        throw new Error(`the client ended unexpectedly: ${effect.reason}`)
     }
   }
 
@@ -245,7 +248,7 @@ export class World {
       })
     }
     const frame = decodeMail(said.bytes)
-    if (frame.kind !== 'ack') throw new Error(`the owner said ${frame.kind}`)
+    if (frame.kind !== 'ack') throw new Error(`expected an ack frame, but the owner sent ${frame.kind}`)
     if (line === this.#owner) this.#tell({ kind: 'ack', ids: frame.ids })
   }
 

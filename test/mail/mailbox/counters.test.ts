@@ -38,7 +38,7 @@ describe('mailbox metrics', () => {
     })
   })
 
-  it('report a change when an envelope is stored, but not when a put is refused', () => {
+  it('are marked as changed when an envelope is stored, but not when a put is refused', () => {
     const box = eventful()
     const { changes } = box.machine
     expect(changes).toBeGreaterThan(0)

@@ -49,7 +49,7 @@ describe('mailbox with a failing store', () => {
     box.ack(1)
     expect(box.taken).toBe(0)
     expect(box.has(idOf(1))).toBe(true)
-    expect(box.numbers()).toEqual([]) // Not immediately, since deleting would fail again.
+    expect(box.numbers()).toEqual([]) // Redelivery is delayed, since the deletion would fail again.
     box.store.failing.clear()
     box.waits(5_000)
     expect(box.numbers()).toEqual([1, 2])

@@ -1,4 +1,4 @@
-// The basic rules of a mailbox: what it stores, what it pushes to the owner, and what it deletes.
+// Tests the basic rules of a mailbox: what it stores, what it pushes to the owner, and what it deletes.
 
 import { describe, expect, it } from 'vitest'
 import { MAIL_ENVELOPE_CLASSES } from '../../../protocol/mail/limits.ts'
@@ -58,7 +58,7 @@ describe('a mailbox that stores envelopes', () => {
     expect(box.stored()).toEqual([])
   })
 
-  it('remembers a limited number of deleted ids, and accepts older envelopes again', () => {
+  it('remembers a limited number of deleted ids, and treats an envelope as new once its id is forgotten', () => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     const count = MAILBOX_DELETED_IDS_MAX + 1
     for (let n = 1; n <= count; n++) {
@@ -163,7 +163,7 @@ describe('a mailbox with expiring envelopes', () => {
     expect(box.machine.wakeAtMs).toBeUndefined()
   })
 
-  it('frees space in the window when an envelope expires', () => {
+  it('frees space in the receive window when an envelope expires', () => {
     const box = new TestMailbox()
     box.owner({ envelopes: 1, bytes: 1 })
     box.put(1, { ttlMs: HOUR_MS })
@@ -215,7 +215,7 @@ describe('a mailbox that is read in pages', () => {
   })
 })
 
-it('requires the incarnation to be an integer below 2^48', () => {
+it('MailboxMachine requires its incarnation number to be an integer below 2^48', () => {
   for (const incarnation of [-1, 0.5, 2 ** 48, Number.NaN])
     expect(() => new MailboxMachine(new MemoryEnvelopeStore(), DEFAULT_MAILBOX_CONFIG, incarnation)).toThrow(
       RangeError,

@@ -6,7 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { PRIORITIES, type Priority, PriorityQueue } from '../../../protocol/core/base/priority-queue.ts'
 import { NO_RATE_LIMITS, numberOf, TestMailbox } from './mailbox.ts'
 
-/** Stores `each` envelopes of every priority, interleaved. */
+/** Stores the same number of envelopes (`each`) for every priority, interleaving the priorities. */
 function fill(box: TestMailbox, each: number): void {
   for (let n = 0; n < each * 4; n++) box.put(n + 1, { priority: PRIORITIES[n % 4] as Priority })
 }
@@ -14,7 +14,7 @@ function fill(box: TestMailbox, each: number): void {
 const shares = (served: readonly Priority[]) =>
   PRIORITIES.map((priority) => served.filter((each) => each === priority).length)
 
-/** Returns the priorities of the next `count` envelopes, pushed through a window of this size. */
+/** Returns the priorities of the next `count` envelopes, as the mailbox pushes them to an owner with the given receive window. */
 function pushedWith(box: TestMailbox, window: number, count: number): Priority[] {
   const served: Priority[] = []
   box.owner({ envelopes: window, bytes: 1 << 22 })
@@ -40,19 +40,25 @@ function pagedBy(box: TestMailbox, limit: number, count: number): Priority[] {
 }
 
 describe('a mailbox with priority weights of 4 : 2 : 1 : 0.5', () => {
-  it.each([1, 2, 7, 64])('follows the weights with a window size of %i', (window) => {
-    const box = new TestMailbox(NO_RATE_LIMITS)
-    fill(box, 100)
-    expect(shares(pushedWith(box, window, 150))).toEqual([80, 40, 20, 10])
-  })
+  it.each([1, 2, 7, 64])(
+    'pushes envelopes in proportion to the weights when the window size is %i',
+    (window) => {
+      const box = new TestMailbox(NO_RATE_LIMITS)
+      fill(box, 100)
+      expect(shares(pushedWith(box, window, 150))).toEqual([80, 40, 20, 10])
+    },
+  )
 
-  it.each([1, 2, 7, 64])('follows the weights with a page size of %i', (limit) => {
-    const box = new TestMailbox(NO_RATE_LIMITS)
-    fill(box, 100)
-    expect(shares(pagedBy(box, limit, 150))).toEqual([80, 40, 20, 10])
-  })
+  it.each([1, 2, 7, 64])(
+    'returns envelopes in proportion to the weights when the page size is %i',
+    (limit) => {
+      const box = new TestMailbox(NO_RATE_LIMITS)
+      fill(box, 100)
+      expect(shares(pagedBy(box, limit, 150))).toEqual([80, 40, 20, 10])
+    },
+  )
 
-  it('follows the weights across hibernation', () => {
+  it('maintains these proportions across hibernation', () => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     fill(box, 100)
     box.owner({ envelopes: 1, bytes: 1 << 22 })
@@ -69,7 +75,7 @@ describe('a mailbox with priority weights of 4 : 2 : 1 : 0.5', () => {
 })
 
 describe('a mailbox under a constant stream of critical envelopes', () => {
-  it.each([1, 3])('still pushes a low-priority envelope with a window size of %i', (window) => {
+  it.each([1, 3])('still pushes a low-priority envelope when the window size is %i', (window) => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     box.put(1, { priority: 'low' })
     for (let n = 2; n < 20; n++) box.put(n, { priority: 'critical' })
@@ -84,7 +90,7 @@ describe('a mailbox under a constant stream of critical envelopes', () => {
     }
   })
 
-  it('still returns a low-priority envelope with a page size of one', () => {
+  it('still returns a low-priority envelope when the page size is one', () => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     box.put(1, { priority: 'low' })
     let cursor: Uint8Array | undefined

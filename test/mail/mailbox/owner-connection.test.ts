@@ -1,4 +1,4 @@
-// What the owner's socket receives and when, including after reconnects and hibernation.
+// Tests what the owner's socket receives and when, including after reconnects and hibernation.
 
 import { describe, expect, it } from 'vitest'
 import { MailboxMachine } from '../../../protocol/mail/mailbox/machine.ts'
@@ -25,7 +25,7 @@ describe("the owner's socket", () => {
     expect(box.store.calls.envelope).toBe(1) // a new envelope is not read from the store
   })
 
-  it('receives one window of envelopes, and more after acknowledging', () => {
+  it('receives only as many envelopes as its window allows, and more after it acknowledges some', () => {
     const box = new TestMailbox()
     box.owner({ envelopes: 2, bytes: 1 << 20 })
     for (const n of [1, 2, 3, 4, 5]) box.put(n)
@@ -53,7 +53,7 @@ describe("the owner's socket", () => {
     expect(box.numbers()).toEqual([4])
   })
 
-  it('receives nothing with an empty window, but can still read pages', () => {
+  it('receives nothing if its window size is zero, although the owner can still read pages', () => {
     const box = new TestMailbox()
     box.owner({ envelopes: 0, bytes: 0 })
     box.put(1)
@@ -114,7 +114,7 @@ describe('an owner that reconnects', () => {
     ['no cursor', () => undefined],
     ['a malformed cursor', () => new Uint8Array(34).fill(0xff)],
     ['a cursor of the wrong length', () => new Uint8Array(33)],
-  ])('receives all mail again with %s', (_, cursor) => {
+  ])('receives all mail again if it presents %s', (_, cursor) => {
     const box = new TestMailbox()
     for (const n of [1, 2]) box.put(n)
     box.owner()
@@ -149,7 +149,7 @@ describe('an owner that reconnects', () => {
 })
 
 describe('a hibernating mailbox', () => {
-  it('keeps the window state and pushes new envelopes', () => {
+  it('remembers how full the receive window is, and continues to push new envelopes', () => {
     const box = new TestMailbox()
     box.owner({ envelopes: 3, bytes: 1 << 20 })
     for (const n of [1, 2]) box.put(n)
@@ -161,7 +161,7 @@ describe('a hibernating mailbox', () => {
     expect(box.numbers()).toEqual([4])
   })
 
-  it('skips nothing when sequence numbers are reused', () => {
+  it('skips no envelopes when sequence numbers are reused', () => {
     const box = new TestMailbox()
     box.owner()
     for (const n of [1, 2, 3]) box.put(n)
@@ -173,7 +173,7 @@ describe('a hibernating mailbox', () => {
     expect(box.numbers()).toEqual([1, 2, 3, 4, 5, 6])
   })
 
-  it('skips nothing if an envelope arrives before the socket is restored', () => {
+  it('skips no envelopes if one arrives before the socket is restored', () => {
     const box = new TestMailbox()
     box.owner()
     for (const n of [1, 2, 3]) box.put(n)

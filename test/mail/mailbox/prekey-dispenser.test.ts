@@ -6,7 +6,7 @@ import { MAILBOX_FREE_DRAWS, MAILBOX_SOURCE_DRAWS_MAX } from '../../../protocol/
 import { PrekeyDispenser } from '../../../protocol/mail/mailbox/prekey-dispenser.ts'
 import { MemoryOwnerStore } from './memory-store.ts'
 
-/** The dispenser does not verify publications, so this one is not signed. */
+/** Returns an unsigned publication, which is enough because the dispenser does not verify signatures. */
 function publicationOf(count: number, signedPrekey = 1): Split {
   const publicKey = new Uint8Array(1_216).fill(signedPrekey)
   const head = new Uint8Array(HEAD_BYTES)
@@ -19,7 +19,7 @@ function published(count: number) {
   const dispenser = new PrekeyDispenser(store)
   dispenser.publish(publicationOf(count))
   let challenges = 0
-  /** Draws with a new proof of work, and without an address, so that only the rate limit applies. */
+  /** Requests a prekey with a new proof of work and no IP address, so that only the rate limit applies. */
   const draw = (nowMs: number) => dispenser.draw({ source: undefined, challenge: `${challenges++}` }, nowMs)
   return { dispenser, store, draw }
 }
@@ -46,7 +46,7 @@ describe('prekey dispenser', () => {
     expect(store.oneTimeLeft).toBe(1)
   })
 
-  it('limits the draws of one address, and requires a new proof of work once the free draws are gone', () => {
+  it('limits the prekeys per IP address, and requires a new proof of work once the free prekeys are used up', () => {
     const { dispenser, store } = published(64)
     for (let n = 0; n < 20; n++) dispenser.draw({ source: 1, challenge: undefined }, 0)
     expect(store.oneTimeLeft).toBe(64 - MAILBOX_SOURCE_DRAWS_MAX)
@@ -56,7 +56,7 @@ describe('prekey dispenser', () => {
     expect(dispenser.draw({ source: 31, challenge: 'a' }, 0).proofOfWorkNeeded).toBe(true)
   })
 
-  it('hands out 32 prekeys at once and then one every ten seconds, and otherwise returns only the signed prekey', () => {
+  it('returns only the signed prekey above its rate limit, which is a burst of 32 and then one request every ten seconds', () => {
     const { draw } = published(64)
     for (let n = 0; n < 32; n++) expect(draw(1_000).oneTime).toBeDefined()
     expect(draw(1_000)).toEqual({ head: publicationOf(64).head })

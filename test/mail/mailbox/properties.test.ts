@@ -20,7 +20,7 @@ const put = fc.record({
 const STEPS = {
   put,
   again: fc.record({ kind: fc.constant('again'), which: fc.nat() }),
-  /** Acknowledges every `of`-th envelope that the owner has, beginning at `rest`. */
+  /** Acknowledges each received envelope whose index equals `rest`, modulo `of`. */
   ack: fc.record({ kind: fc.constant('ack'), of: fc.integer({ min: 1, max: 3 }), rest: fc.nat(2) }),
   connect: fc.record({
     kind: fc.constant('connect'),
@@ -192,7 +192,7 @@ class Scenario {
     const stored = new Set(this.box.stored())
     for (const [n, endMs] of this.promised) {
       if (this.deleted.has(n)) expect(stored.has(n)).toBe(false)
-      else if (endMs > this.box.nowMs) expect(stored.has(n), `envelope ${n} is kept`).toBe(true)
+      else if (endMs > this.box.nowMs) expect(stored.has(n), `envelope ${n} must still be stored`).toBe(true)
     }
     const alive = [...this.promised].filter(([n, endMs]) => stored.has(n) && endMs > this.box.nowMs)
     expect(this.box.machine.stats(this.box.nowMs).envelopes).toBe(alive.length)
@@ -227,7 +227,7 @@ class Scenario {
       this.listen()
       const mine = this.box.stored().filter((n) => this.held.has(n))
       if (mine.length === 0) break
-      if (rounds > 1_000) throw new Error('it never ends')
+      if (rounds > 1_000) throw new Error('the mailbox was still not empty after 1,000 rounds')
       this.takes(mine)
     }
     this.box.waits(0)
@@ -254,7 +254,7 @@ describe('a mailbox under random events', () => {
     )
   })
 
-  it('keeps its invariants when the store fails at random (invariant 5)', () => {
+  it('maintains its invariants when the store fails at random (invariant 5)', () => {
     fc.assert(
       fc.property(script(STEPS), (steps) => dispatch(steps).settle()),
       { numRuns: 300 },

@@ -1,4 +1,4 @@
-// A mailbox's storage quota and rate limits. When one sender floods it, other senders still get through and
+// Tests a mailbox's storage quota and rate limits. When one sender floods the mailbox, other senders still get through and
 // stored envelopes are not evicted.
 
 import fc from 'fast-check'
@@ -40,7 +40,7 @@ describe('mailbox quota', () => {
     if (moreUrgent !== undefined) expect(box.put(5_000, { priority: moreUrgent })).toMatchObject({ ok: true })
   })
 
-  it('applies to bytes in the same way', () => {
+  it('limits the bytes of each priority to the same shares as its envelopes', () => {
     const box = new TestMailbox({ ...NO_RATE_LIMITS, bytesMax: 4 * 1_024 * KIB })
     const large = { bytes: 256 * KIB } as const
     expect(flood(box, 1, { ...large, priority: 'low' })).toEqual({ kept: 8, why: 'over-quota' })
@@ -86,7 +86,7 @@ describe('mailbox quota', () => {
     expect(flood(box, 10, { priority: 'low' })).toEqual({ kept: 4, why: 'over-quota' })
   })
 
-  it('never exceeds the total or any share, whatever the order of puts', () => {
+  it('is never exceeded, either in total or for any priority, whatever the order of puts', () => {
     const stored = fc.record({
       priority: fc.constantFrom(...PRIORITIES),
       sender: fc.constantFrom('contact', 'stranger'),
@@ -132,7 +132,7 @@ describe('mailbox rate limit', () => {
     expect(reasonOf(box.put(60, { sender: 'stranger' }))).toBe('ok')
   })
 
-  it('also limits bytes, and says how long to wait', () => {
+  it('also limits bytes per second, and returns a retry delay', () => {
     const { rates } = DEFAULT_MAILBOX_CONFIG
     const box = new TestMailbox()
     const large = { sender: 'stranger', bytes: 256 * KIB } as const
@@ -173,7 +173,7 @@ describe('mailbox rate limit', () => {
 describe('a mailbox with an attacker among its unknown senders', () => {
   const first = { sender: 'stranger', bytes: 16 * KIB, ttlMs: 30 * DAY_MS } as const
 
-  it('leaves room for ten new senders when many addresses send large envelopes, and expires the large ones first', () => {
+  it('leaves room for ten new senders when large envelopes arrive from many IP addresses, and expires those first', () => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     for (let n = 100; n < 164; n++) box.put(n, { ...first, source: n, bytes: 256 * KIB })
     for (let n = 1; n <= 10; n++) expect(reasonOf(box.put(n, { ...first, source: n }))).toBe('ok')
@@ -183,7 +183,7 @@ describe('a mailbox with an attacker among its unknown senders', () => {
     expect(flood(box, 200, { ...first, source: 100, bytes: 256 * KIB }).kept).toBe(16)
   })
 
-  it('leaves enough of the rate limit for ten new senders when one address floods it', () => {
+  it('still accepts ten new senders after a flood from one IP address has been rate-limited', () => {
     const box = new TestMailbox()
     expect(flood(box, 100, { ...first, source: 100 }).why).toBe('rate-limited')
     for (let n = 1; n <= 10; n++) expect(reasonOf(box.put(n, { ...first, source: n }))).toBe('ok')

@@ -79,7 +79,7 @@ const ENVELOPE_TESTS: Tests = {
       expect(headsIn(each).map(({ seq }) => seq)).toEqual([3, 5, 7, 20, 100])
   },
 
-  'stores envelopes of up to 256 KiB exactly': (stores) => {
+  'returns envelopes of up to 256 KiB unchanged': (stores) => {
     const sizes = [1, 4 * KIB, 16 * KIB, 64 * KIB, 256 * KIB]
     const envelopes = sizes.map((size, at) => storedEnvelopeOf(at + 1, { envelope: noise(at, size) }))
     insertAll(stores.envelopes, envelopes)
@@ -190,7 +190,7 @@ const OWNER_TESTS: Tests = {
     expect(owner.opened || stores.again().owner.opened).toBe(false)
   },
 
-  'stays open, and keeps its rules when opened again': (stores) => {
+  'stays open, and preserves its access rules when it is opened a second time': (stores) => {
     stores.owner.open()
     stores.owner.setAccess({ keys: [noise(1, 32)], strangers: false })
     stores.owner.open()
@@ -228,7 +228,7 @@ const OWNER_TESTS: Tests = {
     expect(stores.again().owner.prekeyHead()).toEqual(noise(1, 6_000))
   },
 
-  'pairs leftover prekeys of the previous publication with the head that signed them': (stores) => {
+  'pairs leftover prekeys of the previous publication with the signed head of that publication': (stores) => {
     const { owner } = stores
     owner.open()
     owner.publish(noise(1, 600), prekeysOf(0, 2), true)
@@ -262,7 +262,7 @@ const OWNER_TESTS: Tests = {
     expect(owner.drawOneTime(DRAW)).toEqual({ head: noise(2, 600), oneTime: noise(2, 1_300) })
   },
 
-  'remembers successful draws until the next publication': (stores) => {
+  'remembers the requests that received a prekey until the next publication': (stores) => {
     const { owner } = stores
     owner.open()
     owner.publish(noise(1, 600), prekeysOf(0, 1), true)
@@ -290,7 +290,7 @@ function keepsNothingOf(refused: StoredEnvelope, stores: Stores): void {
 }
 
 /**
- * Set `guardsIds` to false for a store that does not enforce unique ids. The machine already does, and a
+ * Set `guardsIds` to false for a store that does not enforce unique ids. The mailbox machine already enforces them, and a
  * second index would cost one more row write per envelope.
  */
 export function storeCompliance(name: string, inStores: InStores, { guardsIds = true } = {}): void {

@@ -6,12 +6,12 @@
 // order.
 //
 // Redelivery: an unacknowledged envelope may arrive again whenever its owner connects without a cursor from
-// the object's current run. An acknowledged one may only arrive again if its sender repeated the put in a
+// the object's current run. An acknowledged envelope may only arrive again if its sender repeated the put in a
 // later run, because the response was lost and the object no longer remembers the id.
 //
 // Completeness: an owner with room in its window must have been sent every envelope that was confirmed
-// earlier. So if it then makes a request, those envelopes must arrive before the response. The same holds for
-// the last page.
+// earlier. So if the owner then makes a request, those envelopes must arrive before the response. An owner that reads over HTTP must have
+// received them by the last page.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -33,15 +33,14 @@ export interface Tracked {
   putting: boolean
   answered: boolean
   delivered: boolean
-  /** The run in which its owner first acknowledged it. The envelope may be deleted from then on. */
+  /** The run of the object in which the owner first acknowledged this envelope. The envelope may be deleted from then on. */
   ackedInRun: number | undefined
   /** Whether the edge has confirmed the acknowledgement. */
   taken: boolean
 }
 
 /**
- * One of an owner's sockets or sequences of pages, with the envelopes that it received in one run of the
- * object.
+ * Tracks the envelopes that an owner received on one socket, or in one sequence of HTTP pages, during one run of the object.
  */
 export interface Reading {
   /** The incarnation in the reader's cursor, and the envelopes that were received before that cursor. */
@@ -120,13 +119,14 @@ export class Ledger {
   ): boolean {
     const tracked = this.envelopes.get(toBase64url(frame.id))
     if (tracked === undefined) {
-      this.fault(`owner ${owner} got an envelope that nobody put`)
+      this.fault(`owner ${owner} received an envelope that was never sent`)
       return false
     }
-    if (tracked.owner !== owner) this.fault(`${named(tracked)} came to owner ${owner}`)
-    if (tracked.priority !== frame.priority) this.fault(`${named(tracked)} came as ${frame.priority}`)
+    if (tracked.owner !== owner) this.fault(`${named(tracked)} was wrongly delivered to owner ${owner}`)
+    if (tracked.priority !== frame.priority)
+      this.fault(`${named(tracked)} arrived with the wrong priority ${frame.priority}`)
     if (tracked.envelope !== undefined && !equalBytes(tracked.envelope, frame.envelope))
-      this.fault(`${named(tracked)} differs from what was put`)
+      this.fault(`${named(tracked)} differs from what was sent`)
     if (reading.seen.has(tracked.id) && !this.#mayBeNew(tracked))
       this.fault(`${named(tracked)} arrived twice on one socket or cursor`)
     reading.seen.add(tracked.id)
@@ -160,7 +160,8 @@ export class Ledger {
 
   /** Reports the envelopes that the mailbox skipped: they were stored before the owner requested more, but were not delivered. */
   reportSkipped(due: readonly Tracked[]): void {
-    for (const tracked of due) if (!tracked.delivered) this.fault(`${named(tracked)} was passed over`)
+    for (const tracked of due)
+      if (!tracked.delivered) this.fault(`${named(tracked)} was skipped by the mailbox`)
   }
 
   #dueTo(owner: number): Set<Tracked> {
@@ -201,7 +202,7 @@ export class Ledger {
       const row = onDisk.get(tracked.id)
       if (row === undefined) {
         if (tracked.answered && tracked.ackedInRun === undefined)
-          this.fault(`${named(tracked)} was answered, and is not on disk`)
+          this.fault(`${named(tracked)} was confirmed but is not on disk`)
         continue
       }
       if (row.priority !== tracked.priority || row.bytes !== tracked.bytes)
@@ -210,7 +211,7 @@ export class Ledger {
         this.fault(`${named(tracked)} is still on disk after its deletion was confirmed`)
     }
     for (const id of onDisk.keys())
-      if (!this.envelopes.has(id)) this.fault(`${id} is on disk, and nobody put it`)
+      if (!this.envelopes.has(id)) this.fault(`${id} is on disk but was never sent`)
   }
 
   /** Envelopes that were confirmed as stored, but have not arrived or whose acknowledgement has not been confirmed. */
@@ -225,7 +226,7 @@ export class Ledger {
     for (const tracked of this.envelopes.values()) {
       if (tracked.answered && !tracked.delivered)
         this.fault(`${named(tracked)} was confirmed but never arrived`)
-      if (!tracked.answered) this.fault(`${named(tracked)} was never answered`)
+      if (!tracked.answered) this.fault(`${named(tracked)} never got a response`)
     }
   }
 }

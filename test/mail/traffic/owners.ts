@@ -1,6 +1,6 @@
 // Owners that read their mailboxes. Some use a mailbox socket, and reconnect with or without a cursor. Others read
-// pages. They acknowledge envelopes in batches, early or late, and repeat acknowledgements that may be lost, like the
-// client.
+// pages. They acknowledge envelopes in batches, early or late, and, like the real client, repeat any acknowledgements that may have been
+// lost.
 
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
@@ -34,7 +34,7 @@ const LOT_MAX = 64
 /** An owner's rate limit allows five pass requests per second. */
 const PROBE_EVERY_MS = 300
 const WINDOW_ENVELOPES_MIN = 16
-/** Large enough to hold the smallest window of envelopes at the largest envelope size used here. */
+/** The byte limit of the receive window. It fits WINDOW_ENVELOPES_MIN envelopes of the largest size that these tests send. */
 const WINDOW_BYTES = 2 ** 21
 
 /** Envelopes that arrived, and whose acknowledgement is not confirmed yet. */
@@ -102,7 +102,7 @@ abstract class Base implements Reader {
   }
 }
 
-/** Envelopes that were acknowledged together, and those that were due at that time. */
+/** A batch of acknowledged envelopes, along with the envelopes that were stored but not yet delivered when the batch was sent. */
 interface AckBatch {
   readonly ids: readonly string[]
   readonly due: readonly Tracked[]
@@ -180,8 +180,8 @@ export class HomeOwner extends Base {
   }
 
   /**
-   * Sometimes stays offline long enough for many new envelopes to arrive. If the object has restarted, they may have lower sequence
-   * numbers.
+   * Sometimes stays offline long enough for many new envelopes to arrive. If the object has restarted, their sequence numbers may be lower
+   * than the one in the owner's cursor.
    */
   async #stayAway(): Promise<void> {
     const { random } = this.terms
@@ -240,7 +240,7 @@ export class HomeOwner extends Base {
     if (underWay < WINDOW_ENVELOPES_MIN) ledger.reportSkipped(batch.due)
   }
 
-  /** The last acknowledgements may be lost, so they are sent again. */
+  /** Handles a closed socket. Its last acknowledgements may have been lost, so they are queued to be sent again. */
   #left(ownerSocket: OwnerSocket): void {
     ownerSocket.open = false
     if (ownerSocket.cursor !== undefined)

@@ -1,5 +1,5 @@
-// Senders that write to mailboxes continuously. Each has a few flows, meaning a mailbox and a priority. In
-// each flow it sends one envelope at a time, retrying until it gets a response.
+// Senders that write to mailboxes continuously. Each sender has a few flows, where a flow is a pair of a mailbox and a priority. In each
+// flow the sender sends one envelope at a time, retrying until it gets a response.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { PRIORITIES, type Priority } from '../../../protocol/core/base/priority-queue.ts'

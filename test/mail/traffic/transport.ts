@@ -1,4 +1,4 @@
-// How the test senders and owners reach an edge. The same code runs in Node over the network, and inside
+// The transport that the test senders and owners use to reach an edge. The same code runs in Node over the network, and inside
 // workerd, where objects can be evicted.
 
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
@@ -52,7 +52,7 @@ export const CROWDED = {
   MAILBOX_CONTACTS_BYTES_PER_SECOND: 2 ** 30,
   MAILBOX_STRANGERS_PER_SECOND: 1_000_000,
   MAILBOX_STRANGERS_BYTES_PER_SECOND: 2 ** 30,
-  // A busy mailbox delays its metrics by up to this long, and cannot be evicted meanwhile.
+  // A busy mailbox delays its metrics report by at most this interval, and cannot be evicted meanwhile.
   REPORT_EVERY_MS: 1_000,
 }
 
