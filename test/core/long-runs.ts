@@ -38,11 +38,11 @@ function repeatProperties(times: number, firstSeed: number): LongRunResult {
 }
 
 export const runs: LongRuns = {
-  /** Random schedules of whole clients under faults, checked against docs/guarantees.md. */
+  /** Runs complete clients through random fault schedules, and checks the results against docs/guarantees.md. */
   clients: clientSchedules,
-  /** Prints a full trace of the whole-client schedule with the given seed. */
+  /** Prints a full trace of the `clients` schedule that has the given seed. */
   'client-trace': clientTrace,
-  /** Random schedules of encrypted links in one room and in several rooms, and of streams. */
+  /** The next three entries run random schedules for encrypted links in one room, for links in several rooms, and for streams. */
   links: { size: 10_000, run: (count, options) => playSchedules('links', count, options) },
   rooms: { size: 10_000, run: (count, options) => playSchedules('rooms', count, options) },
   streams: { size: 10_000, run: (count, options) => playSchedules('streams', count, options) },
@@ -58,7 +58,7 @@ export const runs: LongRuns = {
   flood: { size: 1_500, run: (perSecond, { print }) => floodAsAProgram(perSecond, print) },
   /** Kills and freezes the first of two edges while N clients use it, and measures how quickly they fail over. */
   outages: { size: 200, run: (clients, { print }) => playOutages(clients, print) },
-  /** Compares the choice of paths and TURN servers with baselines, for N links. */
+  /** Simulates N links, and compares the paths and TURN servers that they choose with baseline strategies. */
   routing: { size: 100_000, run: simulateRouting },
   /** Compares strategies for choosing a relay, with N clients. */
   balancing: {

@@ -1,9 +1,9 @@
-// How one object calls another: when a call is repeated, and which stub it uses.
+// Tests calls from one Durable Object to another: when a call is retried, and which stub it uses.
 
 import { expect, it } from 'vitest'
 import { OrderedCalls } from '../../durable-objects/core/object-calls.ts'
 
-/** Returns a caller with numbered stubs, and the list of stubs that were passed to `use`. The first calls throw the given errors. */
+/** Creates a caller whose first attempts throw the given errors. Stubs are numbers, and `used` lists the stub of each attempt. */
 function failingWith(...errors: Error[]) {
   let made = 0
   const used: number[] = []

@@ -1,4 +1,4 @@
-// Real clients at an edge whose `authorize` hook decides who may enter.
+// Tests real clients against an edge whose `authorize` hook decides who may join a room.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { codeOf, newRoom, openClient } from '../../support/clients.ts'
@@ -32,7 +32,7 @@ it.each([true, { room: ['kitchen'] }, { rooms: 'kitchen' }])(
   },
 )
 
-it('a new answer from the authorize hook changes a member’s claims and rights, and `false` removes the member', {
+it('changing the result of the authorize hook updates a member’s claims and rights, and `false` removes the member', {
   tags: ['slow'],
 }, async () => {
   await Promise.all([setAnswer('anonymous', {}), setAnswer('bob', { claims: { role: 'editor' } })])

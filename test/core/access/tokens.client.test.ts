@@ -1,4 +1,4 @@
-// Real clients at an edge that requires tokens.
+// Tests real clients against an edge that requires access tokens.
 
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -41,31 +41,31 @@ const signed = (alg: 'HS256' | keyof typeof keys, payload: JWTPayload) => () =>
     .sign(alg === 'HS256' ? utf8(TOKEN_SECRET) : keys[alg].privateKey)
 
 it.each([
-  ['an exact room', ours({ rooms: ['team-7'], networks: ['default'] })],
+  ['the exact room name', ours({ rooms: ['team-7'], networks: ['default'] })],
   ['a room prefix', ours({ rooms: ['team-*'] })],
-  ['HS256 from another library', signed('HS256', { exp })],
-  ['ES256', signed('ES256', { exp, aud: 'waypost' })],
-  ['EdDSA', signed('EdDSA', { exp, aud: ['other', 'waypost'] })],
-])('a token with %s opens the room', async (_, token) => {
+  ['an HS256 signature from another library', signed('HS256', { exp })],
+  ['an ES256 signature', signed('ES256', { exp, aud: 'waypost' })],
+  ['an EdDSA signature', signed('EdDSA', { exp, aud: ['other', 'waypost'] })],
+])('a token with %s grants access to the room', async (_, token) => {
   expect((await (await openClient(edge.url, { token })).join('team-7')).state).toBe('joined')
 })
 
 it.each([
-  ['no text', () => '', 'needs a token'],
-  ['another room', ours({ rooms: ['team', 'team-70', 'x*'] }), 'this room'],
-  ['another network', ours({ networks: ['other'] }), 'this network'],
+  ['no content', () => '', 'needs a token'],
+  ['access to other rooms only', ours({ rooms: ['team', 'team-70', 'x*'] }), 'this room'],
+  ['access to another network only', ours({ networks: ['other'] }), 'this network'],
   ['no right to join', ours({ rights: ['mail'] }), "right 'join'"],
-  ['a past end', ours({ expiresAt: new Date(1e12) }), 'expired'],
-  ['no end', signed('HS256', {}), '`exp`'],
+  ['an expiry in the past', ours({ expiresAt: new Date(1e12) }), 'expired'],
+  ['no expiry', signed('HS256', {}), '`exp`'],
   ['a revoked user', ours({ userId: 'mallory' }), 'revoked'],
   ['a revoked id', signed('HS256', { exp, jti: 'stolen' }), 'revoked'],
-  ['another secret', () => createToken('x'.repeat(32), {}), 'invalid token'],
+  ['a signature from another secret', () => createToken('x'.repeat(32), {}), 'invalid token'],
   ['no signature', () => new UnsecuredJWT({ exp }).encode(), 'invalid token'],
   ['another audience', signed('ES256', { exp, aud: 'other' }), '`aud`'],
-  ['another purpose', signed('HS256', { exp, aud: 'password-reset' }), '`aud`'],
-  ['rooms that are no list', signed('HS256', { exp, rooms: null }), 'rooms must be'],
-  ['a server that refuses', () => new Response('', { status: 403 }), 'status 403'],
-])('join() rejects a token with %s, and reports the reason', async (_, token, reason) => {
+  ['an audience meant for password resets', signed('HS256', { exp, aud: 'password-reset' }), '`aud`'],
+  ['a `rooms` claim that is not a list', signed('HS256', { exp, rooms: null }), 'rooms must be'],
+  ['status 403 from the token endpoint', () => new Response('', { status: 403 }), 'status 403'],
+])('join() reports the reason when it rejects a token with %s', async (_, token, reason) => {
   const joining = (await openClient(edge.url, { token })).join('team-7')
   await expect(joining).rejects.toMatchObject({
     code: 'not-allowed',
@@ -121,7 +121,7 @@ it('createToken rejects a short secret, a misspelt field and oversized claims', 
   await expect(createToken(TOKEN_SECRET, { claims: { a: 'a'.repeat(600) } })).rejects.toThrow('512 bytes')
 })
 
-it('TURN credentials require a token in addition to the pass', async () => {
+it('a request for TURN credentials needs a token in addition to the pass', async () => {
   const statusFor = async (options = {}) =>
     (await hostOf(await openClient(edge.url, options), 'test').edge.fetch('v1/turn')).status
   expect([await statusFor(), await statusFor(withAccess({}))]).toEqual([403, 200])
@@ -139,7 +139,7 @@ it('tokens signed with unknown keys cause at most one key download every five se
   expect(downloads - before).toBeLessThanOrEqual(1 + (Date.now() - startMs) / 5_000)
 })
 
-it('members see each other’s user and claims', async () => {
+it('members see each other’s user id and claims', async () => {
   const user = { userId: 'zoë', claims: { role: '✎' } }
   const [zoe, bob] = [
     await openClient(edge.url, withAccess(user)),
@@ -180,7 +180,7 @@ it('a spectator receives messages, but cannot send or publish presence, even wit
   expect(stage.peers.map(({ presence }) => presence)).toEqual([{}])
 })
 
-it('an expired token is replaced on the open socket, and a member that cannot get a new one is removed', {
+it('an expiring token is renewed without reconnecting, and a member that cannot get a new token is removed', {
   tags: ['slow'],
 }, async () => {
   let tokens = 0
@@ -198,7 +198,7 @@ it('an expired token is replaced on the open socket, and a member that cannot ge
   expect([states, renewing.peers]).toEqual([[], []])
 })
 
-it('a removed member cannot message the application through a DHT room', async () => {
+it('a peer that has left the room cannot message the application through a shared internal room', async () => {
   const [ada, eve] = [await openClient(edge.url, withAccess({})), await openClient(edge.url, withAccess({}))]
   for (const client of [ada, eve]) await hostOf(client, 'test').rooms.join('waypost/test').wait()
   const received: unknown[] = []
@@ -222,7 +222,7 @@ it('room passwords work together with tokens', async () => {
   expect(await codeOf(join('eve', 'wrong'))).toBe('wrong-password')
 })
 
-it('a peer cannot renew another peer’s lease', { tags: ['slow'] }, async () => {
+it('a peer cannot extend another peer’s access to a room', { tags: ['slow'] }, async () => {
   const friend = hostOf(await openClient(edge.url, withAccess({})), 'test')
   const waypost = await openClient(edge.url, withAccessFor(5_000))
   const room = await waypost.join('leased')
@@ -231,7 +231,7 @@ it('a peer cannot renew another peer’s lease', { tags: ['slow'] }, async () =>
   await expect.poll(renew, { interval: 500 }).toEqual([204, 'closed'])
 })
 
-it('a member whose token endpoint is down when its lease ends shows as reconnecting, and does not leave', {
+it('a member is shown as reconnecting, not as having left, if its token endpoint is down when its access expires', {
   tags: ['slow'],
 }, async () => {
   let isDown = false

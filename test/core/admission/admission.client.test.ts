@@ -1,5 +1,5 @@
-// Tests admission to the rooms of a real edge. One pass is valid for all rooms and is renewed by them, and the edge may require proof
-// of work.
+// Tests admission to the rooms of a real edge. One pass is valid for all rooms, and any room can renew it. The edge may require a proof of
+// work before it issues a pass.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
 import { Edge } from '../../../client/core/edge/edge.ts'
@@ -43,7 +43,7 @@ describe('a pass', () => {
     const before = await passesGiven(edge)
     const renewed = Edge.prototype.renewed
     const passes: string[] = []
-    // Makes the first pass due for renewal at once.
+    // Makes the first pass due for renewal immediately.
     vi.spyOn(Edge.prototype, 'renewed').mockImplementation(function (this: Edge, pass) {
       renewed.call(this, pass)
       if (passes.push(pass) === 1) this.renewAtMs = 0
@@ -63,7 +63,7 @@ describe('proof of work for a pass', () => {
   }, 90_000)
   afterAll(() => edge?.stop())
 
-  it('makes join() reject if the call is aborted, times out or the client closes while the work is running', async () => {
+  it('is interrupted, and join() rejects, if the call is aborted or times out or the client closes', async () => {
     const waypost = await openClient(edge.url)
     const abort = new AbortController()
     const aborted = codeOf(waypost.join(newRoom(), { signal: abort.signal }))
@@ -99,7 +99,7 @@ describe('rotation of PASS_SECRET', () => {
   }, 90_000)
   afterAll(() => edge?.stop())
 
-  it('lets clients rejoin, with at most one new pass per room if the previous secret was removed', async () => {
+  it('lets clients rejoin, and costs at most one new pass per room if the previous secret is removed', async () => {
     await edge.restart({ ...vars, PASS_SECRET: first })
     const [alice, bob] = [await openClient(edge.url), await openClient(edge.url)]
     const name = newRoom()

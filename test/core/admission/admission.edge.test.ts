@@ -1,5 +1,5 @@
-// Tests admission to rooms in workerd. A room admits a peer only with a valid pass that was issued to that peer, for this network, and
-// that grants access to rooms. Rooms also renew the passes of their members.
+// Tests admission to rooms in workerd. A room admits a peer only with a valid pass that was issued to that peer for this network. Rooms
+// also renew the passes of their members.
 
 import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
@@ -54,7 +54,7 @@ describe('admission to a room', () => {
     await expectRefused(joinSubprotocols(joinOf(), await passFor(newPeer())), 'pass-foreign')
   })
 
-  it('does not announce a join with a stolen pass to the members', async () => {
+  it('does not notify members when someone tries to join with another peer’s pass', async () => {
     const victim = await RoomSocket.join('victim')
     await victim.welcomed()
     const offered = joinSubprotocols(joinOf(victim.peer), await passFor(newPeer()))
@@ -78,7 +78,7 @@ describe('admission to a room', () => {
     await (await enters(join, await offerOf(join, { expiresAtMs: Date.now() + 60_000 }))).welcomed()
   })
 
-  it('refuses a pass that was changed, or issued with another secret', async () => {
+  it('refuses a pass that was tampered with, or issued with another secret', async () => {
     await expectRefused(await offerOf(joinOf(), { secret: SECRETS[0] }), 'pass-forged')
     const join = joinOf()
     const pass = await passFor(join.peer)
@@ -131,7 +131,7 @@ describe('rotation of PASS_SECRET', () => {
     await deployedWith({ PASS_SECRET: third, PASS_SECRET_PREVIOUS: second }, () =>
       expectRefused(offered, 'pass-forged'),
     )
-    // After a leak, the previous secret is removed at once.
+    // If a secret has leaked, the operator replaces it without keeping it as PASS_SECRET_PREVIOUS.
     await deployedWith({ PASS_SECRET: second }, () => expectRefused(offered, 'pass-forged'))
   })
 
@@ -145,7 +145,7 @@ describe('rotation of PASS_SECRET', () => {
 })
 
 describe('a renewed pass', () => {
-  it('keeps its subject and network, and lasts a full lifetime', async () => {
+  it('has the same subject and network as the old pass, and a full lifetime', async () => {
     const join = joinOf()
     const expiresAtMs = Date.now() + 60_000
     const path = '/v1/rooms/renewal?network=other'

@@ -1,5 +1,4 @@
-// Tests that the difficulty of the proof of work follows the load, and that the replay cache remembers spent
-// challenges.
+// Tests that the proof-of-work difficulty rises with the load, and that the replay cache remembers which challenges have been used.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -21,7 +20,9 @@ describe('the proof-of-work difficulty', () => {
     [1_024, 20],
     [4_096, 22],
     [1e9, 22],
-  ])('for %i passes per second is %i bits', (perSecond, bits) => expect(difficulty(perSecond)).toBe(bits))
+  ])('at a load of %i passes per second is %i bits', (perSecond, bits) =>
+    expect(difficulty(perSecond)).toBe(bits),
+  )
 
   it('never falls as the load rises, and stays within its bounds', () => {
     fc.assert(
@@ -39,7 +40,7 @@ describe('the proof-of-work difficulty', () => {
 })
 
 describe('the load estimate', () => {
-  it('follows the rate of issued passes, and decays when they stop', () => {
+  it('tracks the rate at which passes are issued, and decays when no more are issued', () => {
     const load = new PassLoad()
     for (let ms = 0; ms < 120_000; ms += 10) load.note(ms)
     expect(load.perSecond(120_000)).toBeGreaterThan(95)
@@ -59,7 +60,7 @@ describe('the load estimate', () => {
 describe('the replay cache', () => {
   const challenge = (i: number) => Uint8Array.from({ length: 32 }, (_, at) => (i >> (8 * (at & 3))) & 255)
 
-  it('remembers a spent challenge for its lifetime', () => {
+  it('remembers a spent challenge until the challenge expires', () => {
     const spent = new ReplayCache()
     for (let i = 0; i < CHALLENGE_TRIES_MAX; i++) {
       expect(spent.isSpent(challenge(1))).toBe(false)
@@ -72,7 +73,7 @@ describe('the replay cache', () => {
     expect(spent.isSpent(challenge(2))).toBe(false)
   })
 
-  it('forgets a challenge after two lifetimes, or when it is full', () => {
+  it('evicts a challenge after twice the challenge lifetime, or when the cache is full', () => {
     const late = new ReplayCache()
     const full = new ReplayCache()
     for (let i = 0; i < CHALLENGE_TRIES_MAX; i++)

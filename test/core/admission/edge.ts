@@ -49,7 +49,7 @@ export interface Asked {
   readonly key: SigningKey
   readonly nowMs?: number
   readonly bits?: number
-  /** The origin and the network that the request is for. They default to those of the edge. */
+  /** The origin and the network that the request is signed for. They default to ORIGIN and NETWORK. */
   readonly origin?: string
   readonly network?: string
 }

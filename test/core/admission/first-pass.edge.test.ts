@@ -114,7 +114,7 @@ describe('a first-time visitor', () => {
     }
   })
 
-  it('must do a proof of work if its address has used up its free passes', async () => {
+  it('must do a proof of work if its IP address has used up its free passes', async () => {
     await deployedWith({ FREE_PASSES_PER_HOUR: '2', PROOF_OF_WORK_BITS: '3' }, async () => {
       const address = '192.0.2.77'
       for (let visit = 0; visit < 2; visit++) {
@@ -179,7 +179,7 @@ describe('a signed pass request', () => {
   })
 })
 
-it('has its signature checked only while the address has free passes', async () => {
+it('the edge verifies signed pass requests only while the client’s IP address has free passes left', async () => {
   await deployedWith({ FREE_PASSES_PER_HOUR: '3' }, async () => {
     const { join, request } = await newVisitor()
     const codes: string[] = []

@@ -1,5 +1,5 @@
-// Checks the golden bytes of admission against an independent computation with Node’s crypto, based on the layouts in
-// README.md.
+// Checks the test vectors for admission against an independent implementation, which uses Node’s crypto module and follows the byte layouts
+// in README.md.
 
 import { createHash, createHmac } from 'node:crypto'
 import { expect, it } from 'vitest'
@@ -28,7 +28,7 @@ const u32 = (value: number) => {
   bytes.writeUInt32BE(value)
   return bytes
 }
-/** One block of HKDF-Expand. */
+/** Computes the first output block of HKDF-Expand. */
 const expand = (key: Uint8Array, info: string | Uint8Array) => hmac(key, info, Uint8Array.of(1))
 
 const SECRET = counting(32)

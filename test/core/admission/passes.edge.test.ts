@@ -55,12 +55,12 @@ const expectRefusal = async (answer: ReturnType<typeof post>, status: number, co
   expect(body.error.message).toMatch(/\w+ \w+/)
 }
 
-/** Sets a low difficulty, because the tests are about the responses. */
+/** Runs `run` with a low proof-of-work difficulty, because these tests check only the responses. */
 const easily = <T>(run: () => Promise<T>, settings = {}) =>
   deployedWith({ FREE_PASSES_PER_HOUR: '0', PROOF_OF_WORK_BITS: '3', ...settings }, run)
 
 describe('POST /v1/passes', () => {
-  it('needs no proof of work while the address has free passes', async () => {
+  it('needs no proof of work while the IP address has free passes left', async () => {
     const challenge = await challengeOf()
     expect(readChallenge(challenge)?.bits).toBe(0)
     expect((await post(await requestOn(challenge))).status).toBe(200)
@@ -84,7 +84,7 @@ describe('POST /v1/passes', () => {
       expect(body.expiresAt - Date.now()).toBeLessThanOrEqual(3_600_000)
     }))
 
-  it('reissues a pass to the same peer a limited number of times', () =>
+  it('accepts the same request only a limited number of times', () =>
     easily(async () => {
       const body = await requestOn(await challengeOf())
       for (let i = 0; i < CHALLENGE_TRIES_MAX; i++) {
@@ -94,7 +94,7 @@ describe('POST /v1/passes', () => {
       await expectRefusal(post(body), 409, 'spent')
     }))
 
-  it('refuses a challenge of another network or origin', () =>
+  it('refuses a challenge that was issued for another network or origin', () =>
     easily(async () => {
       const body = await requestOn(await challengeOf())
       await expectRefusal(post(body, 'other'), 403, 'foreign')
@@ -107,7 +107,7 @@ describe('POST /v1/passes', () => {
       )
     }))
 
-  it('refuses an expired, forged or changed request', () =>
+  it('refuses an expired, forged or modified request', () =>
     easily(async () => {
       const keys = await edgeKeys(
         hash,
@@ -130,7 +130,7 @@ describe('POST /v1/passes', () => {
       await expectRefusal(post(body), 403, 'wrong-proof-of-work')
     }))
 
-  it('refuses any other length or content type', async () => {
+  it('refuses a body with the wrong length or content type', async () => {
     const body = new Uint8Array(PASS_REQUEST_BYTES)
     await expectRefusal(post(null), 400, 'malformed')
     await expectRefusal(post(body.subarray(1)), 400, 'malformed')
@@ -219,7 +219,7 @@ describe('PASS_SECRET', () => {
 })
 
 describe('the cost of issuing a pass', () => {
-  it('is less than 10 ms of CPU time to verify the request', async () => {
+  it('is less than 10 ms of CPU time for verifying the proof of work and the signature', async () => {
     const challenge = readChallenge(await challengeOf())
     if (challenge === undefined) throw new Error('no challenge')
     const { binding, audience } = await bidForPass(hash, ORIGIN, 'demo', key.publicKey)
@@ -243,7 +243,7 @@ describe('the cost of issuing a pass', () => {
       times.proofOfWork += (between - began) / 20
       times.signature += (performance.now() - between) / 20
     }
-    // The free plan allows 10 ms of CPU time per request. Measured on two busy cores: 0.3 ms for the proof of work, 0.15 ms for the
+    // The free plan allows 10 ms of CPU time per request. On two busy cores we measured 0.3 ms for the proof of work and 0.15 ms for the
     // signature.
     expect(times.proofOfWork + times.signature).toBeLessThan(10)
   })

@@ -1,5 +1,5 @@
-// Proof of work in real Chromium. It runs in a Worker while the page keeps painting, or in the page
-// if Workers are forbidden. It stops at once when it is aborted.
+// Tests proof of work in real Chromium. The solver runs in a Web Worker, or on the main thread if Web Workers are forbidden. In both cases
+// the page must keep painting, and aborting must stop the solver immediately.
 
 // @module-tag slow
 
@@ -133,7 +133,7 @@ describe('an aborted proof of work', () => {
       running++
       worker.once('close', () => running--)
     })
-    // This difficulty would take minutes.
+    // Solving a challenge of this difficulty would take minutes.
     const answer = await page.evaluate(
       async ({ challenge, binding }) => {
         const hard = proofs.readChallenge(Uint8Array.from(challenge))

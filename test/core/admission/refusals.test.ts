@@ -47,15 +47,15 @@ describe('a challenge', () => {
       expect(await check(bytes, NOW_MS + laterMs)).toBe('expired')
   })
 
-  it('stays valid after midnight, when the daily key changes', async () => {
+  it('stays valid across midnight, when the daily challenge key changes', async () => {
     const midnight = Date.UTC(2026, 10, 22)
     const bytes = await challengeAt(midnight - 1_000)
     expect(await check(bytes, midnight + 300_000)).toMatchObject({ timeMs: midnight - 1_000 })
-    // A challenge issued by a machine whose clock is already past midnight is also valid on a machine whose clock is not.
+    // A challenge that one server issued just after midnight is also valid on a server whose clock has not reached midnight yet.
     expect(await check(await challengeAt(midnight), midnight - 5_000)).toMatchObject({ timeMs: midnight })
   })
 
-  it('is refused as foreign for another purpose, origin or network', async () => {
+  it('is refused as `foreign` if it is used for another purpose, origin or network', async () => {
     const bytes = await challengeAt(NOW_MS)
     expect(
       await checkChallenge(hash, { current: keys }, bytes, { ...terms, scope: SCOPE.mail }, NOW_MS),
@@ -72,7 +72,7 @@ describe('a challenge', () => {
     }
   })
 
-  it('is refused as forged under another secret, but accepted under the previous one', async () => {
+  it('is refused as `forged` if the secret was replaced, unless the old secret is kept as the previous one', async () => {
     const bytes = await challengeAt(NOW_MS)
     const others = await keysOf(2)
     expect(await check(bytes, NOW_MS, { current: others })).toBe('forged')
@@ -81,7 +81,7 @@ describe('a challenge', () => {
     ).toMatchObject({ bits: 4 })
   })
 
-  it('is refused if any bit changed', async () => {
+  it('is refused if any of its bits is flipped', async () => {
     const bytes = await challengeAt(NOW_MS)
     const refusals = new Set<unknown>()
     for (let bit = 0; bit < 256; bit++) {
@@ -92,7 +92,7 @@ describe('a challenge', () => {
     expect(refusals).toEqual(new Set(['malformed', 'foreign', 'expired', 'forged']))
   })
 
-  it('is malformed if it has the wrong length, count or difficulty', async () => {
+  it('is malformed if it has the wrong length, number of puzzles or difficulty', async () => {
     const bytes = await challengeAt(NOW_MS)
     for (const wrong of [new Uint8Array(), bytes.subarray(1), Uint8Array.of(...bytes, 0)])
       expect(await check(wrong)).toBe('malformed')
@@ -201,14 +201,14 @@ describe('a pass request', () => {
   it('is refused if it was made for another origin or network', async () => {
     await refusal(await requestOf({ keys, key, origin: 'https://evil.example' }), 'wrong-proof-of-work')
     await refusal(await requestOf({ keys, key, network: 'other' }), 'wrong-proof-of-work')
-    // At 0 bits any proof of work is valid, so it is the signature that fails.
+    // At a difficulty of 0 bits every proof of work is valid, so the request fails the signature check instead.
     await refusal(await requestOf({ keys, key, bits: 0, origin: 'https://evil.example' }), 'wrong-signature')
     const body = await requestOf({ keys, key })
     expect(await decide(await deskWith(keys), body, NOW_MS, 'https://evil.example')).toBe('foreign')
     expect(await decide(await deskWith(keys), body, NOW_MS, ORIGIN, 'other')).toBe('foreign')
   })
 
-  it('is refused with the public key of another peer, even at 0 bits', async () => {
+  it('is refused if its public key is swapped for another peer’s, even when no proof of work is required', async () => {
     const other = await signatures.signingKey(counting(32, 50))
     const mine = await requestOf({ keys, key, bits: 0 })
     const stolen = Uint8Array.from(mine)

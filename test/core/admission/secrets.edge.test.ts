@@ -1,5 +1,4 @@
-// The edge never reveals a secret in a response, a log line or a refusal, for any request or
-// failure.
+// Tests that the edge never reveals a secret in a response, a log line or a refusal, whether the request succeeds or fails.
 
 import { exports } from 'cloudflare:workers'
 import { afterEach, expect, it, vi } from 'vitest'
@@ -37,7 +36,7 @@ it('responses and log lines never contain a secret, a token or a pass', () =>
             body,
           } as never)
           said.push(JSON.stringify([...response.headers]))
-          // An event stream never ends.
+          // An event stream never ends, so its body is cancelled instead of read.
           if (response.headers.get('Content-Type')?.startsWith('text/event-stream'))
             await response.body?.cancel()
           else said.push(await response.text())
@@ -49,12 +48,12 @@ it('responses and log lines never contain a secret, a token or a pass', () =>
       }
       expect(said.length).toBeGreaterThan(PATHS.length * shown.length)
       for (const secret of shown)
-        for (const words of said) expect(words.includes(secret), `${words} has ${secret}`).toBe(false)
+        for (const words of said) expect(words.includes(secret), `${words} contains ${secret}`).toBe(false)
     },
     { PASS_SECRET_PREVIOUS: PREVIOUS },
   ))
 
-/** Every route of the edge, with a peer id for each parameter. */
+/** Every route of the edge, with a peer id substituted for each path parameter. */
 const PATHS: readonly (readonly [method: string, path: string])[] = [
   ...withCore(features).flatMap(({ routes = {} }) =>
     Object.keys(routes).map((route) => {

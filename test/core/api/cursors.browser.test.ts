@@ -1,4 +1,4 @@
-// Live cursors between two directly connected Chromium pages.
+// Tests live cursors between two directly connected Chromium pages.
 
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, expect, it } from 'vitest'

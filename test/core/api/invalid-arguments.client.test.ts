@@ -1,4 +1,4 @@
-// Invalid arguments throw a TypeError or RangeError that names them, even without an edge.
+// Tests that an invalid argument causes a TypeError or RangeError that names the argument, even if no edge is reachable.
 
 import { runInNewContext } from 'node:vm'
 import { describe, expect, it } from 'vitest'
@@ -12,39 +12,33 @@ const EDGE = 'http://127.0.0.1:9'
 
 describe('connect', () => {
   it.each<[string, unknown, unknown, new () => Error, RegExp]>([
-    ['a URL that is none', 'not a url', {}, TypeError, /connect: the edge must be a URL/],
-    ['another scheme', 'ftp://x', {}, TypeError, /connect: the edge must be an https: or http: URL/],
-    ['nothing', undefined, {}, TypeError, /connect: the edge/],
-    ['a password in the URL', 'https://me:secret@x', {}, TypeError, /user name or password/],
-    ['null for options', EDGE, null, TypeError, /connect: options/],
-    ['a misspelt option', EDGE, { relayonly: true }, TypeError, /connect: unknown option 'relayonly'/],
-    ['a network that is no text', EDGE, { network: 7 }, TypeError, /connect: network/],
-    ['a network that is no name', EDGE, { network: 'a/b' }, RangeError, /connect: network/],
-    ['relayOnly as text', EDGE, { relayOnly: 'yes' }, TypeError, /connect: relayOnly/],
+    ['an invalid URL', 'not a url', {}, TypeError, /connect: the edge must be a URL/],
     [
-      'iceServers that are none',
-      EDGE,
-      { iceServers: [{ urls: 'http://x' }] },
+      'a URL with an unsupported scheme',
+      'ftp://x',
+      {},
       TypeError,
-      /connect: iceServers/,
+      /connect: the edge must be an https: or http: URL/,
     ],
-    ['a timeout of text', EDGE, { timeoutMs: '5' }, TypeError, /connect: timeoutMs/],
-    ['a timeout of nothing', EDGE, { timeoutMs: 0 }, RangeError, /connect: timeoutMs/],
-    ['an endless timeout', EDGE, { timeoutMs: Number.POSITIVE_INFINITY }, RangeError, /connect: timeoutMs/],
-    ['a signal that is none', EDGE, { signal: {} }, TypeError, /connect: signal/],
-    ['an identity that is no choice', EDGE, { identity: 7 }, TypeError, /connect: identity must be a name/],
-    ['null for an identity', EDGE, { identity: null }, TypeError, /connect: identity must be a name/],
+    ['a missing URL', undefined, {}, TypeError, /connect: the edge/],
+    ['a password in the URL', 'https://me:secret@x', {}, TypeError, /user name or password/],
+    ['null as the options', EDGE, null, TypeError, /connect: options/],
+    ['a misspelt option', EDGE, { relayonly: true }, TypeError, /connect: unknown option 'relayonly'/],
+    ['a network that is not a string', EDGE, { network: 7 }, TypeError, /connect: network/],
+    ['an invalid network name', EDGE, { network: 'a/b' }, RangeError, /connect: network/],
+    ['a string for relayOnly', EDGE, { relayOnly: 'yes' }, TypeError, /connect: relayOnly/],
+    ['invalid iceServers', EDGE, { iceServers: [{ urls: 'http://x' }] }, TypeError, /connect: iceServers/],
+    ['a string as the timeout', EDGE, { timeoutMs: '5' }, TypeError, /connect: timeoutMs/],
+    ['a timeout of zero', EDGE, { timeoutMs: 0 }, RangeError, /connect: timeoutMs/],
+    ['an infinite timeout', EDGE, { timeoutMs: Number.POSITIVE_INFINITY }, RangeError, /connect: timeoutMs/],
+    ['a signal that is not an AbortSignal', EDGE, { signal: {} }, TypeError, /connect: signal/],
+    ['a number as the identity', EDGE, { identity: 7 }, TypeError, /connect: identity must be a name/],
+    ['null as the identity', EDGE, { identity: null }, TypeError, /connect: identity must be a name/],
     ['an identity without a name', EDGE, { identity: {} }, TypeError, /connect: identity: name/],
+    ['an invalid identity name', EDGE, { identity: '../alice' }, RangeError, /connect: identity is not/],
+    ['an overlong identity name', EDGE, { identity: 'a'.repeat(65) }, RangeError, /connect: identity is not/],
     [
-      'an identity whose name is none',
-      EDGE,
-      { identity: '../alice' },
-      RangeError,
-      /connect: identity is not/,
-    ],
-    ['a name that is too long', EDGE, { identity: 'a'.repeat(65) }, RangeError, /connect: identity is not/],
-    [
-      'a misspelt option of an identity',
+      'a misspelt identity option',
       EDGE,
       { identity: { name: 'alice', passPhrase: 'x' } },
       TypeError,
@@ -58,7 +52,7 @@ describe('connect', () => {
       /connect: identity: passphrase must not be empty/,
     ],
     [
-      'a directory that is none',
+      'a directory that is not a string',
       EDGE,
       { identity: { name: 'alice', directory: 7 } },
       TypeError,
@@ -77,7 +71,7 @@ describe('the methods of identitiesIn()', () => {
 
   it.each<[string, () => Promise<unknown>, new () => Error, RegExp]>([
     ['an empty name', () => kept.forget(''), RangeError, /forget: name/],
-    ['a name that is no text', () => kept.forget(loosely(7)), TypeError, /forget: name/],
+    ['a name that is not a string', () => kept.forget(loosely(7)), TypeError, /forget: name/],
     ['a name that is a path', () => kept.forget('a/b'), RangeError, /forget: name/],
     ['a passphrase as the options', () => kept.export('a', 'p', loosely('p')), TypeError, /export: options/],
     [
@@ -88,11 +82,11 @@ describe('the methods of identitiesIn()', () => {
     ],
     ['no passphrase', () => kept.export('a', loosely(undefined)), TypeError, /export: passphrase/],
     ['an empty passphrase', () => kept.export('a', ''), RangeError, /export: passphrase must not be empty/],
-    ['an endless passphrase', () => kept.export('a', 'x'.repeat(1_025)), RangeError, /at most 1024/],
-    ['a backup that is no text', () => kept.import('a', loosely(7), 'p'), TypeError, /import: backup/],
+    ['an overlong passphrase', () => kept.export('a', 'x'.repeat(1_025)), RangeError, /at most 1024/],
+    ['a backup that is not a string', () => kept.import('a', loosely(7), 'p'), TypeError, /import: backup/],
     ['an empty lock', () => kept.import('a', 'b', 'p', { lock: '' }), RangeError, /import: lock/],
-    ['a directory that is no text', () => identitiesIn(loosely(7)).list(), TypeError, /the directory/],
-    ['a directory of nothing', () => identitiesIn('').list(), RangeError, /the directory/],
+    ['a non-string directory', () => identitiesIn(loosely(7)).list(), TypeError, /the directory/],
+    ['an empty directory path', () => identitiesIn('').list(), RangeError, /the directory/],
   ])('refuse %s', async (_, call, kind, message) => {
     const failing = call()
     await expect(failing).rejects.toThrow(kind)

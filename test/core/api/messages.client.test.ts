@@ -1,5 +1,4 @@
-// Messages on channels between Node clients, through a real edge: order, limits and failed
-// deliveries.
+// Tests ordering, limits and failed deliveries of channel messages, with Node clients and a real edge.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -59,7 +58,7 @@ describe('a message', () => {
     expect(await codeOf(large)).toBe('too-large')
   })
 
-  it('reaches exactly the tab that `to` names when sent as a request on a client channel', async () => {
+  it('reaches only the tab given in `to` when it is sent as a request on a client-level channel', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'waypost-tabs-'))
     const name = newRoom()
     const ada = await openClient(edge.url)
@@ -74,7 +73,7 @@ describe('a message', () => {
     rmSync(directory, { recursive: true, force: true })
   })
 
-  it('throws if `to` is undefined, instead of going to all peers', async () => {
+  it('is rejected if `to` is undefined, instead of being sent to all peers', async () => {
     const { ada } = await pair()
     const to = ada.peers.find(({ presence }) => presence.name === 'Zoe')
     const chat = ada.channel('chat')
@@ -88,7 +87,7 @@ describe('a message', () => {
     await expect(chat.open(undefined as never)).rejects.toThrow('`to` is missing')
   })
 
-  it('throws an error that names the mistake when the API is misused', async () => {
+  it('is rejected with an error that explains the mistake when the API is misused', async () => {
     const { ada } = await pair()
     const chat = ada.channel('chat')
     await expect(chat.send({ onClick: () => 1 })).rejects.toThrow('message.onClick is a function')
@@ -105,7 +104,7 @@ describe('a message', () => {
     expect(() => ada.channel('waypost/presence-key')).toThrow(/reserved/)
   })
 
-  it('rejects with the reason if it cannot be sent', async () => {
+  it('is rejected with a specific error code if it cannot be sent', async () => {
     const { ada, bob, clients } = await pair()
     const chat = ada.channel('chat')
     expect(await codeOf(chat.send('x', { to: STRANGER }))).toBe('peer-unreachable')
@@ -117,7 +116,7 @@ describe('a message', () => {
     expect(await codeOf(chat.send('to nobody'))).toBe('none')
   })
 
-  it('can be aborted without affecting the next one', async () => {
+  it('can be aborted without affecting the next message', async () => {
     const { ada } = await pair()
     const chat = ada.channel('chat')
     const abort = new AbortController()
@@ -127,7 +126,7 @@ describe('a message', () => {
     expect([await large, await after]).toEqual(['aborted', 'none'])
   })
 
-  it('is refused when the send queue is full, and the queued ones settle when the client closes', {
+  it('is refused when the send queue is full, and all queued sends settle when the client closes', {
     tags: ['slow'],
     timeout: 30_000,
   }, async () => {
@@ -182,7 +181,7 @@ describe('a message', () => {
 })
 
 describe('messages that wait for a listener', () => {
-  it('keep their order if an asynchronous schema is added in between', async () => {
+  it('stay in order if an asynchronous schema is added to the channel while they wait', async () => {
     const { ada, bob } = await pair()
     const heard: unknown[] = []
     for (const number of [1, 2]) await ada.channel('late').send(number)
@@ -203,7 +202,7 @@ describe('messages that wait for a listener', () => {
     const sending = ['first', new Uint8Array(1e6), new Uint8Array(1e6)].map((value) =>
       ada.channel('once').send(value),
     )
-    await setTimeout(200) // This makes the later messages usually pass validation before the first.
+    await setTimeout(200) // Gives the later messages time to be validated before the first.
     gate.resolve()
     await Promise.all([...sending, ada.channel('other').send(new Uint8Array(1e6))])
   })
@@ -222,14 +221,14 @@ describe('messages that wait for a listener', () => {
 })
 
 describe('a request', () => {
-  it('is answered even while the listener that sent it is holding up the link’s whole receive window', async () => {
+  it('gets its response even if the listener that sent it is blocking the link’s entire receive window', async () => {
     const { ada, bob } = await pair()
     ada.channel('question').on('message', () => 'answer')
     bob.channel('large').on('message', (_, { from }) => bob.channel('question').request('', { to: from }))
     expect(await ada.channel('large').request(new Uint8Array(3e6), { to: ada.peers[0]! })).toBe('answer')
   })
 
-  it('rejects as `declined` if the listener of the peer throws', async () => {
+  it('rejects with `declined` if the receiving peer’s listener throws', async () => {
     const { ada, bob } = await pair()
     const errors: unknown[] = []
     const report = (error: Error) => errors.push(error.message)
@@ -299,7 +298,7 @@ describe('closing', () => {
     expect(await codeOf(clients[0].join('x'))).toBe('closed')
   })
 
-  it('happens at the end of the block for a client or room declared with `await using`', async () => {
+  it('happens automatically at the end of the block if a client or room is declared with `await using`', async () => {
     const { bob, name } = await pair()
     {
       await using guest = await openClient(edge.url)

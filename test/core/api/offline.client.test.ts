@@ -83,7 +83,7 @@ describe('a client that connects while the edge is unreachable', () => {
     expect(await readMail('bob', alice)).toEqual(['from the train', 'the last'])
   })
 
-  it('stores its messages when it closes, and a later client sends them once and in order', {
+  it('stores unsent mail when it closes, and the next client with that identity sends it once and in order', {
     tags: ['slow'],
   }, async () => {
     const bob = await createIdentity('bob')
@@ -102,7 +102,7 @@ describe('a client that connects while the edge is unreachable', () => {
     expect(await readMail('bob', alice)).toEqual(['one', 'two', 'the last'])
   })
 
-  it('rejects connect() if its signal is aborted', async () => {
+  it('makes connect() reject if the signal is aborted', async () => {
     expect(await codeOf(openClient(edge.url, { ...as('alice'), signal: AbortSignal.abort() }))).toBe(
       'aborted',
     )

@@ -1,4 +1,5 @@
-// Tests room passwords, and peers that share no room with the application, with Node clients and a real edge.
+// Tests room passwords with Node clients and a real edge. Also tests messages from peers that are linked to the client but are not in any
+// room that the application has joined.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { clientOf } from '../../../client/core/client.ts'
@@ -61,7 +62,7 @@ async function nextSignal(member: NodeMember, kind: keyof typeof PASSWORD_SIGNAL
 }
 
 describe('room passwords', { timeout: 90_000 }, () => {
-  it('refuse a peer with a wrong password or none, and then admit it with the right one', async () => {
+  it('refuse a peer with a wrong or missing password, and admit it when it retries with the right one', async () => {
     const name = newRoom()
     const ada = await enter(name, 'Ada')
     const inbox = inboxOf(ada.room)
@@ -87,7 +88,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     expect(await codeOf(bob.join(name))).toBe('none')
   })
 
-  it('settle on one password when peers join at the same time with different ones', async () => {
+  it('let only one password win when peers join an empty room simultaneously with different passwords', async () => {
     const name = newRoom()
     const clients = await Promise.all([0, 1, 2, 3].map(() => openClient(edge.url)))
     const codes = await Promise.all(
@@ -130,7 +131,9 @@ describe('room passwords', { timeout: 90_000 }, () => {
     },
   )
 
-  it('make join() time out after timeoutMs if a member stays silent', { tags: ['slow'] }, async () => {
+  it('make join() time out if an existing member never answers the password challenge', {
+    tags: ['slow'],
+  }, async () => {
     const name = newRoom()
     await attack(name)
     const waypost = await openClient(edge.url)
@@ -138,14 +141,14 @@ describe('room passwords', { timeout: 90_000 }, () => {
     expect(await codeOf(waypost.join(name, { password, timeoutMs: 4_000 }))).toBe('timeout')
   })
 
-  it('keep a protected room’s messages off a link that goes through another room', {
+  it('prevent a peer that is linked through another room from sending or receiving the protected room’s messages', {
     tags: ['slow'],
   }, async () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}])
     const [ada, eve] = clients as [Waypost, Waypost]
     const name = newRoom()
     const room = await ada.join(name, { password, presence: { name: 'Ada' } })
-    // A member that does not advertise a password makes Eve's client stay in the room.
+    // Eve's client stays in the room only if it sees a member that does not advertise a password.
     attackers.push(await NodeMember.join(edge.url, name))
     await attackers.at(-1)!.next('roster')
     const evesRoom = await eve.join(name, { presence: { name: 'Eve' } })
@@ -171,7 +174,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     await drops(ada, 'wrong-peer').toBe(1)
   })
 
-  it('are not required for hiding a member whose session the edge has assigned to another peer', async () => {
+  it('are not needed to detect and hide a member whose session the edge has also assigned to another peer', async () => {
     const { clients, name: lobby } = await openRoom(edge.url, [{}, {}])
     const other = await openRoom(edge.url, [{}])
     const { session, connectionId } = clientOf(other.clients[0]!).parts.identity
@@ -194,7 +197,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     expect(await codeOf((await openClient(edge.url)).join(name))).toBe('wrong-password')
   })
 
-  it('keep members together across a restart of the edge', async () => {
+  it('keep working after the edge restarts', async () => {
     const name = newRoom()
     const [ada, bob] = [await enter(name, 'Ada'), await enter(name, 'Bob')]
     await sees(ada.room, ['Bob'])
@@ -240,7 +243,7 @@ it('a message that arrives just before its sender appears in a room is delivered
   await expect.poll(() => inbox).toEqual(['early', 'later'])
 })
 
-it('a relay peer that lies about the owner of a session cannot hide a room’s member', async () => {
+it('a relay peer cannot hide a room member by claiming that the member’s session belongs to someone else', async () => {
   const { clients, name } = await openRoom(edge.url, [{}])
   const bob = clients[0]!
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]

@@ -83,7 +83,7 @@ describe('a process that uses the client', () => {
     expect(['peer-unreachable', 'closed']).toContain(lines[0])
   }, 20_000)
 
-  it('closes its client at once and exits, even if the edge does not answer', {
+  it('can close its client immediately and exit, even if the edge does not respond', {
     tags: ['slow'],
   }, async () => {
     const proxy = await FlakyProxy.before(edge.port)
@@ -103,7 +103,7 @@ describe('a process that uses the client', () => {
     expect([await ended, lines]).toEqual([0, ['joined', 'closed at once']])
   })
 
-  it('gets errors from its listeners as uncaught exceptions, and can continue', async () => {
+  it('receives errors thrown by its listeners as uncaught exceptions, and the client keeps working', async () => {
     const { lines, ended } = program(
       `process.on('uncaughtException', (error) => say('uncaught ' + error.message))
       const [alice, bob] = [await connect(url), await connect(url)]
@@ -133,7 +133,7 @@ describe('a process that uses the client', () => {
 })
 
 describe('an unmodified partysocket', () => {
-  it('joins a room, stays alive, is seen by clients, and returns as the same member', {
+  it('can join a room as a visible member, exchange keep-alive pings, and reconnect as the same member', {
     tags: ['slow'],
     timeout: 20_000,
   }, async () => {

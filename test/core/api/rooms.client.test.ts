@@ -1,4 +1,4 @@
-// Rooms and channels of the public API, between Node clients and a real edge.
+// Tests the public API for rooms and channels, with Node clients and a real edge.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -59,7 +59,7 @@ describe('presence', () => {
     expect(room.peers).toEqual([])
   })
 
-  it('merges changes, and always delivers the last one', async () => {
+  it('merges rapid updates, and always delivers the latest state', async () => {
     const { ada, bob } = await pair()
     const seen: Peer<Person>[] = []
     ada.on('update', (peer) => seen.push(peer))
@@ -70,7 +70,7 @@ describe('presence', () => {
     }
     expect(bob.presence).toEqual({ name: 'Bob', cursor: { x: 200, y: 0 } })
     await expect.poll(() => ada.peers[0]?.presence).toEqual(bob.presence)
-    expect(seen.length).toBeGreaterThan(5) // Updates arrive live.
+    expect(seen.length).toBeGreaterThan(5) // Intermediate updates arrive too, not just the last one.
     expect(seen.length).toBeLessThan((performance.now() - beganAtMs) / 10) // at most 60 updates per second
     const xs = seen.map(({ presence }) => presence.cursor?.x ?? 0)
     expect(xs).toEqual([...xs].sort((a, b) => a - b))
@@ -169,7 +169,7 @@ describe('a blocked peer', () => {
     await expect(waypost.block('bob')).rejects.toThrow(RangeError)
   })
 
-  it('stays blocked when the identity is used again', async () => {
+  it('stays blocked when a new client is opened with the same identity', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'waypost-blocked-'))
     const ada = { identity: 'ada', directory }
     const bob = await openClient(edge.url)
@@ -186,7 +186,7 @@ describe('a blocked peer', () => {
 })
 
 describe('two tabs of one identity', () => {
-  it('are two peers, each of which receives its own messages', async () => {
+  it('appear as two peers that can be messaged together or individually', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'waypost-tabs-'))
     const ada = { identity: 'ada', directory }
     const tabs = [await openClient(edge.url, ada), await openClient(edge.url, ada)]
@@ -217,10 +217,11 @@ describe('two tabs of one identity', () => {
 })
 
 describe('a large room', () => {
-  it('shows all members to a new member, although it has a link to only one of them', async () => {
+  it('shows a new member the presence of all others, although the new member has a link to only one of them', async () => {
     const people = Array.from({ length: 14 }, (_, i) => ({ name: `Person ${i}` }))
     const { name, rooms, clients } = await openRoom<Person>(edge.url, people)
-    // Slow members create several presence keys before they converge on one, and a new member would need a link to fetch each key.
+    // On a slow machine, members create several presence keys before they agree on one. We wait for that agreement, because a new member
+    // would otherwise need a link to fetch each key.
     const members = () => clients.flatMap((client) => clientOf(client).rooms.get(name)?.members ?? [])
     const keyIds = () => [...new Set(members().map(({ metadata }) => metadata.subarray(0, 8).join()))]
     await expect.poll(keyIds).toEqual([expect.stringContaining(',')])
@@ -229,7 +230,7 @@ describe('a large room', () => {
     const room = await waypost.join<Person>(name, { presence: { name: 'Ada' } })
     await expect.poll(() => namesOf(room)).toEqual(people.map(({ name }) => name).sort())
     for (const other of rooms) await expect.poll(() => namesOf(other)).toContain('Ada')
-    // Only a link that was used has a round-trip time.
+    // A link reports a round-trip time only after it has been used.
     expect(waypost.status().links.filter(({ roundTripMs }) => roundTripMs !== undefined).length).toBe(1)
 
     rooms[0]?.updatePresence({ cursor: { x: 1, y: 2 } })

@@ -35,7 +35,7 @@ class Member {
   readonly presence: RosterPresence
   readonly seen = new Map<string, string>()
   readonly asked: string[] = []
-  /** Returns this member’s answer to a request for a key. */
+  /** Returns this member’s response when another member requests a presence key. */
   answer = (id: string): unknown => this.presence.keyOf(id)
 
   constructor(name: string, edge: Edge) {
@@ -56,7 +56,7 @@ class Member {
 }
 
 describe('roster presence', () => {
-  it('can be read by a new member with one key, but not by the edge', async () => {
+  it('can be read by a new member after fetching a single key, but cannot be read by the edge', async () => {
     const edge = new Edge()
     for (const name of ['ada', 'bob', 'cleo']) await edge.joins(name)
     await expect.poll(() => edge.roster.size).toBe(3)
@@ -68,7 +68,7 @@ describe('roster presence', () => {
     for (const sealed of edge.roster.values()) expect(text(sealed)).not.toContain('I am')
   })
 
-  it('cannot be attributed to another member', async () => {
+  it('cannot be attributed to another member by a malicious edge', async () => {
     const edge = new Edge()
     for (const name of ['ada', 'bob', 'cleo']) await edge.joins(name)
     await expect.poll(() => edge.roster.size).toBe(3)
@@ -90,7 +90,7 @@ describe('roster presence', () => {
     }
   })
 
-  it('converges on one key when members have different ones', async () => {
+  it('converges on one key when members start with different keys', async () => {
     const [one, other] = [new Edge(), new Edge()]
     await one.joins('ada')
     await other.joins('bob')

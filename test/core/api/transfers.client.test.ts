@@ -1,4 +1,4 @@
-// Files and streams on channels, between Node clients and a real edge. transfers.test.ts covers timeouts and hostile senders.
+// Tests files and streams on channels, with Node clients and a real edge. transfers.test.ts covers timeouts and hostile senders.
 
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import type { ByteStream, FileFailure, Room, Waypost, WaypostError } from '../../../client/index.ts'
@@ -55,7 +55,7 @@ describe('a file', () => {
     expect(await codeOf(ada.channel('files').sendFile(new Blob(['x']), { to }))).toBe('declined')
   })
 
-  it('waits for the first listener', async () => {
+  it('is offered to the receiver as soon as the receiver adds its first listener', async () => {
     const [ada, bob, cleo] = await trio()
     const sending = ada.channel('files').sendFile(new Blob([]))
     await new Promise((resolve) => setTimeout(resolve, 300))
@@ -91,7 +91,7 @@ describe('a file or stream transfer', () => {
   const sendText = async (room: Room, to: string, text: string) =>
     new Blob([text]).stream().pipeTo((await room.channel('bytes').open({ to })).writable)
 
-  it('fails if too many streams are already waiting for a listener, and the waiting ones survive the sender closing', async () => {
+  it('fails if too many streams are waiting for a listener, and the waiting streams stay readable after the sender closes', async () => {
     const { ada, bob, to, clients } = await pair()
     const texts = Array.from({ length: 16 }, (_, i) => `stream ${i}`)
     for (const text of texts) await sendText(ada, to, text)
@@ -164,7 +164,7 @@ describe('a file or stream transfer', () => {
     expect(await errors).toEqual(['reset', 'closed'])
   })
 
-  it('to an offline peer fails without suggesting mail', async () => {
+  it('to an offline peer fails with an error that does not suggest using mail', async () => {
     const [ada, bob] = [await openClient(edge.url), await openClient(edge.url)]
     const sending = ada.channel('files').sendFile(new Blob([]), { to: bob.id })
     await expect(sending).rejects.toMatchObject({

@@ -1,4 +1,5 @@
-// The timeouts of files and streams, and hostile senders. Two real stream hosts talk over a simulated link, in virtual time.
+// Tests the timeouts of files and streams, and how a receiver handles hostile senders. Two real `LinkStreams` instances communicate over a
+// simulated link, in virtual time.
 
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Endpoint } from '../../../client/core/base/types.ts'
@@ -21,7 +22,7 @@ const BOB = { id: 'bob', connectionId: 'bob' } as Endpoint
 const pass = (ms: number) => vi.advanceTimersByTimeAsync(ms)
 const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 
-/** Ada sends to Bob over a link that delivers in order, at a given rate, unless it is down. */
+/** A simulated link from Ada to Bob. While it is up, it delivers messages in order at a configurable rate. */
 class Pair {
   /** In the state `silent`, nothing arrives but the link has not noticed the failure. */
   state: 'up' | 'silent' | 'reconnecting' = 'up'
@@ -128,7 +129,7 @@ describe('a file', () => {
     await expect(offer.accept()).rejects.toMatchObject({ code: 'timeout' })
   })
 
-  it('waits for a person to accept for as long as timeoutMs allows', async () => {
+  it('can be accepted at any time until the sender’s timeoutMs has elapsed', async () => {
     const pair = new Pair()
     const sending = pair.send(10, { timeoutMs: 300_000 })
     const offer = await pair.offer()
@@ -162,7 +163,7 @@ describe('a file', () => {
     expect([sending.is, receiving.is]).toEqual(['resolved', 'resolved'])
   })
 
-  it('does not time out while a slow reader keeps reading, even after the window has grown', async () => {
+  it('does not time out while a slow receiver keeps reading, even after the flow-control window has grown', async () => {
     const pair = new Pair()
     const sending = pair.send(6_000_000)
     const receiving = drain((await pair.offer()).stream(), 10_000)
@@ -214,7 +215,7 @@ describe('a stream', () => {
     expect(opening.is).toBe('timeout')
   })
 
-  it('stays open while it is idle, and holds no timer', async () => {
+  it('stays open while it is idle, without keeping a timer running', async () => {
     const [ours, theirs] = await new Pair().opened({ timeoutMs: 1_000 })
     const receiving = drain(theirs.readable)
     await pass(3_600_000)
@@ -224,7 +225,7 @@ describe('a stream', () => {
     expect([sending.is, receiving.is]).toEqual(['resolved', 'resolved'])
   })
 
-  it('times out when its reader has stopped, but still delivers the direction that was already confirmed', async () => {
+  it('times out in one direction when the reader stops reading, but data confirmed in the other direction stays readable', async () => {
     const [ours, theirs] = await new Pair().opened()
     const request = outcomeOf(streamOf(new Uint8Array(5)).pipeTo(ours.writable))
     theirs.timeoutMs = 60_000
@@ -237,7 +238,7 @@ describe('a stream', () => {
     expect((await theirs.readable.getReader().read()).value).toHaveLength(5)
   })
 
-  it('fails to close if the peer reset it while the last bytes were in flight', async () => {
+  it('makes close() reject if the peer resets the stream while the last bytes are in flight', async () => {
     const [ours, theirs] = await new Pair().opened()
     const writer = ours.writable.getWriter()
     await writer.write(new Uint8Array(5))
@@ -281,11 +282,11 @@ describe('a hostile sender', () => {
 
   it.each([
     ['no header', Uint8Array.of(0)],
-    ['a header without end', new Uint8Array(5_000).fill(255)],
-    ['a header that is no CBOR', Uint8Array.of(0, 2, 255, 255)],
+    ['an oversized header', new Uint8Array(5_000).fill(255)],
+    ['a header that is not valid CBOR', Uint8Array.of(0, 2, 255, 255)],
     ['a file without a size', header('room', 'files', { name: 'a', type: '' })],
-    ['a file of a negative size', header('room', 'files', { name: 'a', type: '', size: -1 })],
-    ['a room that is no text', header(1, 'files')],
+    ['a negative file size', header('room', 'files', { name: 'a', type: '', size: -1 })],
+    ['a room name that is not a string', header(1, 'files')],
   ])('is refused if its stream has %s, although the link acknowledges all bytes', async (_, bytes) => {
     const pair = new Pair()
     const sending = outcomeOf(streamOf(bytes).pipeTo(pair.ada.open('channel').writable))

@@ -1,4 +1,4 @@
-// The types as applications use them: what compiles, and what does not.
+// Checks that the public types accept typical application code and reject common mistakes.
 
 import { expect, expectTypeOf, it } from 'vitest'
 import type { MessageInfo, Peer, Room, Waypost } from '../../../client/index.ts'

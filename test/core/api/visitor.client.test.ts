@@ -12,8 +12,8 @@ beforeAll(async () => {
 afterAll(() => edge.stop())
 
 it.for([
-  ['emits missed without a peer if a visitor came and went', true],
-  ['does not emit missed if nobody came', false],
+  ['emits `missed` without a peer if another member joined and left in the meantime', true],
+  ['does not emit `missed` if nobody joined in the meantime', false],
 ] as const)('a room that reconnects %s', async ([, hasVisitor]) => {
   const proxy = await FlakyProxy.before(Number(new URL(edge.url).port))
   onTestFinished(() => proxy.close())

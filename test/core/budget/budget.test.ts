@@ -1,4 +1,4 @@
-// The ledger of the storage budgets, and the allowances that isolates draw from it.
+// Tests the ledger that tracks storage budgets, and the allowances that isolates draw from it.
 
 import { describe, expect, it } from 'vitest'
 import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
@@ -13,7 +13,7 @@ import { quotaError, quotaProblemOf } from '../../../protocol/core/edge/budget/q
 const DAY_MS = 86_400_000
 const WRITE: Cost = { rows: 2, bytes: 1_000, retentionDays: 30 }
 
-/** Draws until the ledger refuses. Returns the number of grants, and the refusal. */
+/** Draws from the ledger until it refuses. Returns the number of granted draws and the reason for the refusal. */
 function drain(ledger: Ledger, payer: number, cost: Cost, nowMs: number) {
   for (let grants = 0; ; grants++) {
     const draw = ledger.draw(payer, cost, NOTHING, nowMs)
@@ -22,7 +22,7 @@ function drain(ledger: Ledger, payer: number, cost: Cost, nowMs: number) {
 }
 
 describe('the ledger', () => {
-  it('refuses a payer that reaches its daily budget, including its own ledger row, and still serves other payers', () => {
+  it('refuses a payer that has used up its daily budget, and still serves other payers', () => {
     const ledger = new Ledger(1)
     expect(drain(ledger, 1, WRITE, DAY_MS)).toEqual({
       grants: PAYER_BUDGET.rows / 3,
@@ -42,19 +42,19 @@ describe('the ledger', () => {
     expect(restarted.exhausted(2 * DAY_MS)).toBeUndefined()
   })
 
-  it('limits total storage, and still has capacity on every day of a year in which ten addresses store as much as they can', () => {
+  it('stays within the storage limit and has capacity left every day, even if ten addresses store all they can for a year', () => {
     const ledger = new Ledger(1)
     const large = { rows: 2, bytes: 500_000, retentionDays: 180 }
     for (let day = 1; day <= 365; day++) {
       expect(ledger.exhausted(day * DAY_MS), `day ${day}`).toBeUndefined()
       expect(drain(ledger, 0, large, day * DAY_MS).grants).toBeGreaterThan(0)
-      expect(ledger.exhausted(day * DAY_MS), 'after one address').toBeUndefined()
+      expect(ledger.exhausted(day * DAY_MS), 'after one address has used up its budget').toBeUndefined()
       for (let payer = 1; payer < 10; payer++) drain(ledger, payer, large, day * DAY_MS)
       expect(ledger.storedBytes).toBeLessThanOrEqual(STORED_BYTES_MAX)
     }
   })
 
-  it('names stored data as the cause of a reduced budget, and restores the full budget when data is released', () => {
+  it('reports that storage is nearly full when that reduces the budget, and restores the full budget when data is released', () => {
     const ledger = new Ledger(1)
     const large = { rows: 2, bytes: 100_000, retentionDays: 180 }
     for (let day = 1; day <= 20; day++)
@@ -67,7 +67,7 @@ describe('the ledger', () => {
 
 describe('allowances', () => {
   let nowMs = 0
-  /** Starts on a new day, on which the isolate has no allowances. */
+  /** Advances the clock to a new day, so that the isolate starts without any allowances. */
   function start() {
     nowMs += DAY_MS
     const [ledger, calls] = [new Ledger(1), { count: 0 }]
@@ -81,7 +81,7 @@ describe('allowances', () => {
     }
   }
 
-  it('let a payer use at least 98% of its budget but never exceed it, with few ledger calls, even under concurrent requests', async () => {
+  it('let concurrent requests use 98% to 100% of a payer’s budget with only a few ledger calls', async () => {
     const { calls, newBudget } = start()
     const objects = [newBudget(), newBudget(), newBudget()]
     const results = await Promise.allSettled(
@@ -94,7 +94,7 @@ describe('allowances', () => {
     expect(quotaProblemOf((results.at(-1) as PromiseRejectedResult).reason)).toContain('this address')
   })
 
-  it('reuse a refund without calling the ledger again, and charge nothing to a client without an address', async () => {
+  it('reuse a refunded amount without another ledger call, and do not charge a client whose IP address is unknown', async () => {
     const { calls, newBudget } = start()
     const budget = newBudget()
     await budget.pay(1, WRITE)

@@ -1,4 +1,4 @@
-// Tests how the circuit breaker of a class interacts with the breakers of its individual objects.
+// Tests how the circuit breaker of a Durable Object class interacts with the breakers of its individual objects.
 
 import { describe, expect, it } from 'vitest'
 import { BreakerTable, type ObjectCall } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
@@ -46,7 +46,7 @@ describe('the breaker table', () => {
     expect([one.refusedBy('bad'), one.table.state]).toEqual(['object', 'closed'])
   })
 
-  it('names the refusing breaker and gives a jittered retry time', () => {
+  it('reports which breaker refused a call, and a retry delay with jitter', () => {
     const table = new BreakerTable(() => 0)
     const fails = (name: string) => {
       const verdict = table.tryCall(name, START)
@@ -84,7 +84,7 @@ describe('the breaker table', () => {
     expect(one.table.objects().closed).toBe(0)
   })
 
-  it('refuses all calls when all objects fail, and recovers', () => {
+  it('refuses all calls when every object is failing, and allows them again after successful probes', () => {
     const one = scene()
     let passed = 0
     for (let i = 0; i < 100; i++) if (one.call(`object ${i}`, 'failed')) passed++

@@ -16,7 +16,7 @@ async function joinRefusal(room: string) {
 }
 
 describe('the circuit breaker of an object class', () => {
-  it('refuses joins while the class is failing, but lets the health route call it', async () => {
+  it('refuses joins while the class is failing, but still allows calls from the health route', async () => {
     const failing = vi.spyOn(SignalingRoom.prototype, 'fetch').mockImplementation(() => {
       throw new Error('no room')
     })

@@ -1,5 +1,4 @@
-// The circuit breaker: when it opens, which calls it allows meanwhile, and when it closes. The
-// tests set the time.
+// Tests when the circuit breaker opens, which calls it allows while it is open, and when it closes again. The tests control the clock.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -11,7 +10,7 @@ import {
   CircuitBreaker,
 } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 
-/** A realistic timestamp. A breaker that iterated over the time since 1970 would never finish. */
+/** A realistic timestamp, which makes the tests hang if a breaker iterates over every time bucket since 1970. */
 const START = 1_700_000_000_000
 
 function scene(callsMin?: number) {
@@ -31,7 +30,7 @@ function scene(callsMin?: number) {
         breaker.record(call, outcome, scene.nowMs)
       }
     },
-    /** Records calls that overlapped and have all just ended, so that none of them has left the window. */
+    /** Records several concurrent calls that all end now, so that they all fall within the breaker's sliding window. */
     ended(outcome: CallOutcome, times = 1, tookMs = 10): void {
       for (let i = 0; i < times; i++) breaker.recordUntracked(scene.nowMs - tookMs, outcome, scene.nowMs)
     },
@@ -70,7 +69,7 @@ describe('a closed breaker', () => {
     expect(one.refusal()).toBe(600)
   })
 
-  it('opens for calls that succeed too slowly', () => {
+  it('opens if calls succeed but take too long', () => {
     const one = scene()
     one.ended('succeeded', 4, BREAKER.slowMs)
     expect(one.breaker.state).toBe('closed')
@@ -81,7 +80,7 @@ describe('a closed breaker', () => {
     expect(fast.breaker.state).toBe('closed')
   })
 
-  it('ignores calls from before its window', () => {
+  it('ignores calls that are older than its sliding window', () => {
     const one = scene()
     one.calls('failed', 4)
     one.nowMs += BREAKER.windowMs
@@ -99,7 +98,7 @@ describe('a closed breaker', () => {
     expect(one.breaker.state).toBe('open')
   })
 
-  it('expires old calls gradually, and subtracts each call only once', () => {
+  it('removes old calls from its counts gradually, and removes each call only once', () => {
     const one = scene()
     const counts = () => one.breaker.counts(one.nowMs)
     one.calls('failed', 2, 0)
@@ -255,7 +254,7 @@ describe('a breaker’s health', () => {
   })
 })
 
-it('recovers after any sequence of calls, with one probe at a time and no calls while the breaker is open', () => {
+it('a breaker recovers after any sequence of calls, allows one probe at a time, and allows no calls while it is open', () => {
   const step = fc.record({
     afterMs: fc.nat(5_000),
     outcome: fc.constantFrom<CallOutcome>('succeeded', 'failed', 'inconclusive'),

@@ -110,7 +110,7 @@ describe('a client of a real edge', () => {
 })
 
 describe('the pass of a first-time visitor', () => {
-  it('starts as a request that is signed for a room’s socket, without contacting the edge', async () => {
+  it('is initially a signed pass request, which the client creates without contacting the edge', async () => {
     const edge = edgeAt('http://127.0.0.1:9')
     vi.useFakeTimers({ toFake: ['Date'] })
     const request = await edge.pass({ room: 'lobby' })
@@ -119,7 +119,7 @@ describe('the pass of a first-time visitor', () => {
     expect(await edge.pass({ room: 'lobby' })).not.toBe(request)
   })
 
-  it('is requested with the challenge from a refusal only once', async () => {
+  it('is requested with the challenge from the edge’s refusal, and that challenge is used only once', async () => {
     const edge = edgeAt('http://127.0.0.1:9')
     const server = new FalseEdge()
     const challenge = await server.challenge()
@@ -175,7 +175,7 @@ describe('a pass request over HTTP', () => {
     expect(server.asked).toEqual({ challenges: 1, passes: 3 })
   })
 
-  it('fails temporarily if the edge refuses all its own challenges', async () => {
+  it('fails with a temporary error if the edge keeps refusing the challenges that it issued', async () => {
     const server = await falseEdge()
     server.refusals = ['expired', 'spent', 'forged'].map((code) => ({ status: 409, code }))
     await expect(edgeAt(server.url).pass()).rejects.toMatchObject({ code: 'edge-unreachable' })
@@ -202,7 +202,7 @@ describe('a pass request over HTTP', () => {
     await expect(edgeAt(server.url).pass()).rejects.toMatchObject({ code: 'not-allowed' })
   })
 
-  it('rejects if the edge does not answer, or if its signal fires', async () => {
+  it('rejects if the edge does not respond, or if the signal is aborted', async () => {
     const server = await falseEdge()
     server.stop()
     const edge = edgeAt(server.url)

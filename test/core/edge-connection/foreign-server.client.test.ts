@@ -1,4 +1,5 @@
-// Servers that are not an edge, or are a broken edge. `join()` must reject in time, with an error that explains the problem.
+// Tests clients against broken edges and against servers that are not an edge at all. `join()` must reject in time, with an error that
+// explains the problem.
 
 import { createHash } from 'node:crypto'
 import { createServer, type IncomingMessage, type RequestListener, type Server } from 'node:http'
@@ -82,12 +83,12 @@ async function joinErrorAt(url: string, options: JoinOptions<object> = {}): Prom
 
 describe('join', () => {
   it.each<[string, number, string]>([
-    ['a page', 200, '<html>'],
-    ['JSON of something else', 200, '{"hello":"world"}'],
-    ['nothing', 200, ''],
+    ['an HTML page', 200, '<html>'],
+    ['unrelated JSON', 200, '{"hello":"world"}'],
+    ['an empty body', 200, ''],
     ['null', 200, 'null'],
-    ['not found', 404, '<html>'],
-    ['forbidden', 403, '{"error":{"message":"no"}}'],
+    ['status 404', 404, '<html>'],
+    ['status 403', 403, '{"error":{"message":"no"}}'],
   ])('rejects as not-allowed if the server answers with %s', async (_, status, body) => {
     const url = await answers(status, body)
     expect(await joinErrorAt(url)).toMatchObject({
@@ -104,10 +105,10 @@ describe('join', () => {
   })
 
   it.each([
-    ['nobody answers', async () => 'http://127.0.0.1:9', 'no answer from'],
-    ['the edge fails all the time', () => answers(503, ''), 'answers with status 503'],
+    ['no server is listening', async () => 'http://127.0.0.1:9', 'no answer from'],
+    ['the edge keeps returning errors', () => answers(503, ''), 'answers with status 503'],
     [
-      'the answer never ends',
+      'the response never ends',
       () => serves((_, response) => response.writeHead(200).write('{')),
       'could not connect to',
     ],
@@ -119,7 +120,7 @@ describe('join', () => {
     })
   })
 
-  it('rejects as aborted, with the reason of its signal', async () => {
+  it('rejects with `aborted`, and uses the signal’s reason as the cause', async () => {
     const abort = new AbortController()
     setImmediate(() => abort.abort(new Error('enough')))
     const error = await joinErrorAt('http://127.0.0.1:9', { signal: abort.signal })
@@ -140,7 +141,7 @@ describe('join', () => {
     ['pass-foreign', 1],
     ['pass-malformed', 1],
   ] as const)(
-    'rejects as not-allowed after the refusal %s, having tried %i passes',
+    'rejects with not-allowed if the edge keeps refusing with %s, after trying %i passes',
     async (refusal, shown) => {
       const passes: unknown[] = []
       const url = await withoutRooms((request, socket) => {
@@ -173,7 +174,7 @@ describe('join', () => {
     expect(await waiting).toBe('edge-unreachable')
   })
 
-  it('leaves the room when all its calls are aborted', async () => {
+  it('leaves the room when all pending join() calls for it are aborted', async () => {
     const waypost = await openClient(await withoutRooms())
     const aborts = [new AbortController(), new AbortController()]
     const waiting = aborts.map(({ signal }) => codeOf(waypost.join('lobby', { signal })))

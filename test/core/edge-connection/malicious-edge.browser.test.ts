@@ -1,5 +1,5 @@
-// A malicious edge. It diverts WebRTC, repeats, reorders and misdelivers messages, and lies about
-// the members of a room. Links are encrypted end to end, so it cannot read or change a message.
+// Tests clients against a malicious edge that diverts WebRTC connections, repeats, reorders and misdelivers messages, and lies about the
+// members of a room. Links are encrypted end to end, so the edge cannot read or change a message.
 
 // @module-tag slow
 
@@ -92,7 +92,7 @@ async function heardOnce(peer: PageClient, said: number): Promise<void> {
   expect(await numbersReceived(peer)).toEqual(Array.from({ length: said }, (_, n) => n))
 }
 
-/** Expects each unreliable message at most once, and returns their count. */
+/** Asserts that no unreliable message arrived twice, and returns how many arrived. */
 async function unreliableHeard(peer: PageClient): Promise<number> {
   const messages = (await peer.messages()).filter((text) => String(text).startsWith('unreliable'))
   expect(new Set(messages).size).toBe(messages.length)
@@ -126,7 +126,7 @@ describe('a malicious edge', () => {
     const [alice, bob] = await pair(room)
     await Promise.all([alice.sends('met', { to: bob }), bob.sends('met', { to: alice })])
     await Promise.all([talks(alice, bob), talks(bob, alice)])
-    // Waits for two attempts, because clients try again.
+    // Clients retry a failed connection, so we wait until each has made two attempts.
     const opened = async (peer: PageClient) => (await overheardBy(mallory)).opened[peer.id] ?? 0
     const fellForIt = async () =>
       (await vias(alice)).includes('direct') || (await vias(bob)).includes('direct')
@@ -192,7 +192,7 @@ describe('a malicious relay', () => {
   })
 
   it.each(['alice', 'bob'] as const)(
-    'causes no loss of acknowledged messages by telling %s that the other peer has a new tab',
+    'cannot cause acknowledged messages to be lost by falsely announcing to %s that the other peer has a new tab',
     async (who) => {
       const room = newRoom()
       const [alice, bob] = await pair(room, relayOnly)
@@ -200,7 +200,7 @@ describe('a malicious relay', () => {
       await Promise.all([receivesNumber(alice, 10), receivesNumber(bob, 10)])
       const [recipient, other] = who === 'alice' ? [alice, bob] : [bob, alice]
       await order(edge, room, { do: 'restart', who: other.id, recipient: recipient.id })
-      // The handshake with that tab fails, because its session is wrong.
+      // The handshake with the fake tab fails, because the real peer has a different session.
       await expect.poll(async () => (await dropsOf(recipient)).unopened ?? 0).toBeGreaterThan(1)
       await order(edge, room, { do: 'nothing' })
       const said = await other.page.evaluate(() => (globalThis as unknown as { talk: Talk }).talk.said)
@@ -221,7 +221,8 @@ describe('a malicious relay', () => {
   it('cannot get a message delivered by announcing a member under another peer’s id', async () => {
     const room = newRoom()
     const [alice, bob, carol] = await Promise.all([1, 2, 3].map(() => PageClient.open(browser)))
-    if (alice === undefined || bob === undefined || carol === undefined) throw new Error('three were opened')
+    if (alice === undefined || bob === undefined || carol === undefined)
+      throw new Error('three pages should have been opened')
     // Bob is in another room.
     await bob.joins(edge.url, newRoom(), { relayOnly })
     await carol.joins(edge.url, room, { relayOnly })

@@ -24,7 +24,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/** Returns two clients in the same room, one behind the proxy and one connected directly. */
+/** Returns two clients in the same room. One is behind the proxy, and the other reaches the edge directly. */
 async function openInsideAndOutside() {
   const name = newRoom()
   const [inside, outside] = [await openClient(proxy.url), await openClient(edge.url)]
@@ -33,7 +33,7 @@ async function openInsideAndOutside() {
   return { name, inside, outside, rooms }
 }
 
-it('two pages behind a proxy chat through the tunnel, connect directly, and notice a crashed page', {
+it('two pages behind a proxy can chat through the tunnel and connect directly, and one notices when the other crashes', {
   tags: ['slow'],
 }, async () => {
   const [alice, bob] = await openPair(browser, proxy.url)
@@ -61,7 +61,7 @@ it('a page that uses the tunnel leaves its room at once when it navigates away',
   await browser.closePages()
 })
 
-it('the tunnel carries large messages both ways, and loses none if the proxy breaks it', {
+it('the tunnel carries large messages in both directions, and loses none if the proxy cuts the connection', {
   tags: ['slow'],
 }, async () => {
   const { inside, outside, rooms } = await openInsideAndOutside()
@@ -85,7 +85,7 @@ it('a room’s refusal reaches the application through the tunnel', async () => 
   expect(await codeOf((await openClient(proxy.url)).join(name))).toBe('room-full')
 })
 
-it('the client returns from the tunnel to WebSockets in a network that allows them', async () => {
+it('the client switches from the tunnel back to WebSockets once the network allows them', async () => {
   const { inside, rooms } = await openInsideAndOutside()
   proxy.upgrades = 'allows'
   proxy.cut()
@@ -93,7 +93,7 @@ it('the client returns from the tunnel to WebSockets in a network that allows th
   expect(inside.status()).toMatchObject({ online: true, transport: 'websocket' })
 })
 
-it('the client uses the tunnel if the proxy never answers upgrades, and stays with its first edge', {
+it('the client uses the tunnel instead of failing over to another edge if the proxy never answers WebSocket upgrades', {
   tags: ['slow'],
 }, async () => {
   proxy.upgrades = 'ignores'

@@ -1,5 +1,5 @@
-// Runs clients that know two edges, in rooms of four and of twelve. They keep sending to their rooms and count what
-// arrives.
+// Runs clients that are configured with two edges, in rooms of four and twelve members. The clients keep sending messages to their rooms
+// and count the messages that they receive.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Room, Waypost } from '../../../client/index.ts'
@@ -73,7 +73,9 @@ export class Crowd {
     await Promise.all(this.#sending)
   }
 
-  /** Returns how long it took for the first and the last client to choose this edge, and for all clients to rejoin their rooms on it. */
+  /**
+   * Measures how long it takes until the first client uses this edge, until all clients use it, and until all have rejoined their rooms.
+   */
   async timeToUse(edge: LocalEdge) {
     const beganMs = performance.now()
     const until = async (isDone: () => boolean) => {
@@ -101,7 +103,7 @@ export class Crowd {
     const count = (of: (heard: number[]) => number) =>
       this.#members.reduce((sum, { heard }) => sum + of(heard), 0)
     const countLost = () => this.#expected - count((heard) => new Set(heard).size)
-    // `send` resolves when the first member has the message.
+    // `send` resolves as soon as one member has the message, so delivery to the others may still be in progress.
     for (let waitedMs = 0; countLost() > 0 && waitedMs < ARRIVAL_MAX_MS; waitedMs += 100) await sleep(100)
     const lost = countLost()
     const twice = count((heard) => heard.length - new Set(heard).size)
@@ -121,4 +123,4 @@ export class Crowd {
 }
 
 export const timesText = ({ firstMs, lastMs, joinedMs }: Awaited<ReturnType<Crowd['timeToUse']>>) =>
-  `first ${firstMs} ms, last ${lastMs} ms, all in their rooms ${joinedMs} ms`
+  `first ${firstMs} ms, last ${lastMs} ms, all rejoined after ${joinedMs} ms`

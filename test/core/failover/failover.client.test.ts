@@ -1,4 +1,4 @@
-// Clients with two edges. While the first edge is down, rooms and mail use the second.
+// Tests clients that are configured with two edges. While the first edge is down, rooms and mail use the second.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -65,7 +65,7 @@ describe('two edges', () => {
     await expect.poll(() => one.peers[0]?.id).toBe(other.id)
   })
 
-  it('make join() reject if neither works, and connect() rejects an invalid list', async () => {
+  it('make join() reject if neither works, and must be passed to connect() as a valid list', async () => {
     const gone = async () => `http://127.0.0.1:${await freePort()}`
     const edges = [await gone(), await gone()]
     const lost = await openClient(edges)
@@ -111,7 +111,7 @@ describe('two edges', () => {
     expect(reportOf(alice).drops['pass-foreign']).toBe(undefined)
   })
 
-  it('deliver mail once, even if it was sent through both', {
+  it('deliver each mail message once, even if some were sent through each edge', {
     tags: ['slow'],
     timeout: 150_000,
   }, async () => {
@@ -143,8 +143,8 @@ describe('two edges', () => {
   })
 })
 
-describe('learned edges', () => {
-  it('are used by a persistent identity when its own edges do not answer, but not with relayOnly', {
+describe('discovered edges', () => {
+  it('are used by a persistent identity when its configured edges do not respond, unless relayOnly is set', {
     tags: ['slow'],
   }, async () => {
     const relays = JSON.stringify([{ url: first.url }, { url: second.url }])
@@ -153,7 +153,7 @@ describe('learned edges', () => {
     const alice = await openClient(first.url, as('alice'))
     await isOpen(alice)
     expect(reportOf(alice).edges).toBe(undefined)
-    // After it connects, a client with a persistent identity asks the edge for other edges. `refreshInfo` resolves after the answer is
+    // After connecting, a client with a persistent identity fetches the list of other edges. `refreshInfo` resolves once that list is
     // stored.
     await vi.waitFor(() => expect(asked).toHaveResolved(), 20_000)
     asked.mockRestore()

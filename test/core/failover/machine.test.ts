@@ -1,4 +1,4 @@
-// Tests the failover machine in virtual time, as edges fail, are tested, and come back into use.
+// Tests the failover machine in virtual time, while edges fail, get health checks and recover.
 
 import { describe, expect, it } from 'vitest'
 import { NEVER } from '../../../protocol/core/base/units.ts'
@@ -18,7 +18,7 @@ class Scene {
   readonly uses: { readonly edge: number; readonly atMs: number }[] = []
   readonly looks: { readonly edge: number; readonly atMs: number }[] = []
   nowMs = 1_000_000
-  /** Time until an edge answers a test, or until the test counts as failed. */
+  /** Delay before the result of a health check is reported to the machine. */
   answerMs = 50
   #answers: { readonly edge: number; readonly atMs: number }[] = []
 
@@ -73,7 +73,7 @@ describe('the failover machine', () => {
     expect([scene.looks, scene.uses, scene.states]).toEqual([[], [], ['healthy', 'untried']])
   })
 
-  it('tests an edge when its socket breaks, and stays with it if it answers', () => {
+  it('checks an edge’s health when a socket breaks, and keeps using the edge if it responds', () => {
     const scene = two()
     scene.give({ kind: 'lost', edge: 0 })
     scene.pass(60_000)
@@ -81,7 +81,7 @@ describe('the failover machine', () => {
     expect(scene.looks.map(({ edge }) => edge)).toEqual([0, 1])
   })
 
-  it('switches to the next edge within seconds, after three failures', () => {
+  it('switches to the next edge within seconds, after three failed health checks', () => {
     const scene = two()
     scene.there[0] = false
     scene.give({ kind: 'lost', edge: 0 })
@@ -95,7 +95,7 @@ describe('the failover machine', () => {
   it('leaves an edge that refuses sockets, even if it answers health checks', () => {
     const scene = two()
     for (let i = 0; i < 3; i++) {
-      // Simultaneous refusals of ten rooms count as one.
+      // When ten rooms are refused at the same time, that counts as a single failure.
       for (let room = 0; room < 10; room++) scene.give({ kind: 'refused', edge: 0 })
       expect(scene.uses.length).toBe(i === 2 ? 1 : 0)
       scene.pass(1_000)
@@ -103,7 +103,7 @@ describe('the failover machine', () => {
     expect(scene.machine.current).toBe(1)
   })
 
-  it('returns to a recovered edge once it has been stable, at the end of a period', () => {
+  it('returns to a recovered edge once it has been stable, at the next scheduled return time', () => {
     for (let seed = 1; seed <= 50; seed++) {
       const scene = two(seed, 7_000)
       scene.there[0] = false
@@ -120,7 +120,7 @@ describe('the failover machine', () => {
     }
   })
 
-  it('waits longer before returning to an edge each time it fails again', () => {
+  it('waits longer before returning to an edge each time that edge fails again', () => {
     const scene = two()
     const returns: number[] = []
     for (let round = 0; round < 3; round++) {
@@ -138,7 +138,7 @@ describe('the failover machine', () => {
     expect(returns[2]).toBeGreaterThan(80_000)
   })
 
-  it('rarely tests an edge that has been down for a long time', () => {
+  it('sends few health checks to an edge that has been down for a long time', () => {
     const scene = two()
     scene.there[0] = false
     scene.give({ kind: 'lost', edge: 0 })
@@ -148,7 +148,7 @@ describe('the failover machine', () => {
     expect(looks).toBeGreaterThan(3_600_000 / (EDGE_PAUSE_MAX_MS * 1.2))
   })
 
-  it('uses any edge that answers if no other works', () => {
+  it('uses the first edge that recovers after all edges have failed', () => {
     const scene = two()
     scene.there.fill(false)
     scene.give({ kind: 'lost', edge: 0 })
@@ -162,7 +162,7 @@ describe('the failover machine', () => {
     expect(scene.machine.current).toBe(0)
   })
 
-  it('tests the edges immediately when the network changes', () => {
+  it('checks the health of the edges immediately when the network changes', () => {
     const scene = two()
     scene.there.fill(false)
     scene.give({ kind: 'lost', edge: 0 })
@@ -173,7 +173,7 @@ describe('the failover machine', () => {
     expect(scene.states.includes('healthy')).toBe(true)
   })
 
-  it('tries learned edges in order of rank, until their last recommendation expires', () => {
+  it('tries discovered edges in order of rank, and skips those that are no longer recommended', () => {
     const scene = new Scene([false]).start()
     const learns = (edge: number, rank: number, isNew = true, isThere = true) => {
       scene.there[edge] = isThere
@@ -193,7 +193,7 @@ describe('the failover machine', () => {
     scene.give({ kind: 'lost', edge: 2 })
     scene.pass(5_000)
     expect(scene.uses.map(({ edge }) => edge)).toEqual([2, 1])
-    // A new edge replaces an expired one while no edge works. It is tested at once.
+    // While no edge works, a newly discovered edge replaces the expired one and gets a health check immediately.
     scene.there[1] = false
     scene.give({ kind: 'lost', edge: 1 })
     scene.pass(5_000)
@@ -207,7 +207,7 @@ describe('the failover machine', () => {
     expect(() => learns(9, 1)).toThrow(RangeError)
   })
 
-  it('contacts learned edges only after the configured edge has failed, not after one broken socket', () => {
+  it('contacts discovered edges only after the configured edge has failed, not after one broken socket', () => {
     const scene = new Scene([false, true]).start()
     const contacts = () => scene.looks.filter(({ edge }) => edge === 1).length
     const breaks = (isThere: boolean) => {
@@ -221,7 +221,7 @@ describe('the failover machine', () => {
     expect([contacts(), scene.machine.current]).toEqual([1, 1])
   })
 
-  it('uses learned edges only while no configured edge works', () => {
+  it('uses discovered edges only while no configured edge works', () => {
     const scene = new Scene([false, false, true]).start()
     scene.there[0] = false
     scene.there[1] = false

@@ -10,7 +10,7 @@ const OUTAGES = [
   { name: 'frozen, idle', signal: 'SIGSTOP', isTalking: false, goalMs: 20_000 },
 ] as const
 
-/** Clients open their features some seconds after their first join. */
+/** Time to wait before the outage, because clients start their features a few seconds after their first join. */
 const SETTLE_MS = 15_000
 
 export async function playOutages(clients: number, print: (line: string) => void): Promise<LongRunResult> {
@@ -25,7 +25,8 @@ export async function playOutages(clients: number, print: (line: string) => void
     await sleep(3_000)
     const result = await crowd.finish()
     print(`${name}: ${timesText(times)}. ${JSON.stringify(result.counts)}`)
-    if (times.lastMs > goalMs) faults.push(`${name}: the last client left after more than ${goalMs} ms`)
+    if (times.lastMs > goalMs)
+      faults.push(`${name}: the last client failed over after more than ${goalMs} ms`)
     faults.push(...result.faults.map((fault) => `${name}: ${fault}`))
   }
   return { faults, counts: {} }

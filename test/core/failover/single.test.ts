@@ -1,4 +1,4 @@
-// Tests the failover machine one input at a time, to check what it remembers about each edge and when it forgets.
+// Tests the failover machine one input at a time, to check how the state of each edge changes.
 
 import { describe, expect, it } from 'vitest'
 import { NEVER } from '../../../protocol/core/base/units.ts'
@@ -11,7 +11,7 @@ import {
   SUSPECT_CHECK_MS,
 } from '../../../protocol/core/failover/machine.ts'
 
-/** Several edges, of which the first is in use. The clock moves only when a test moves it. */
+/** A failover machine with several edges, of which the first is in use. The clock advances only when a test advances it. */
 class Alone {
   readonly machine: FailoverMachine
   nowMs = 1_000_000
@@ -21,7 +21,7 @@ class Alone {
     this.give({ kind: 'accepted', edge: 0 })
   }
 
-  /** Returns the effects of the input: the edges to test, and the edge to use. */
+  /** Passes an input to the machine, and returns the effects as strings such as 'test 0' or 'use 1'. */
   give(input: FailoverInput): string[] {
     return this.machine.receive(input, this.nowMs).map(({ kind, edge }) => `${kind} ${edge}`)
   }
@@ -49,7 +49,7 @@ class Alone {
 }
 
 describe('at startup', () => {
-  it('no edge is tested while the first accepts sockets', () => {
+  it('no health checks run while the first edge accepts sockets', () => {
     expect(new Alone([false, false]).machine.wakeAtMs).toBe(undefined)
   })
 
@@ -77,14 +77,14 @@ describe('an edge', () => {
     expect(one.give({ kind: 'lost', edge: 1 })).toEqual([])
     expect(one.give({ kind: 'tested', edge: 1, answered: true })).toEqual([])
     expect(one.states).toEqual(['healthy', 'healthy', 'untried'])
-    // The next edge is known to be healthy, so it is not tested.
+    // The next edge is already known to be healthy, so it gets no health check.
     expect(one.give({ kind: 'lost', edge: 0 })).toEqual(['test 0'])
     expect(one.states).toEqual(['suspect', 'healthy', 'untried'])
     expect(one.give({ kind: 'accepted', edge: 0 })).toEqual([])
     expect(one.states[0]).toBe('healthy')
   })
 
-  it('fails after EDGE_FAILURES_MAX unanswered tests in a row, and any answer resets the count', () => {
+  it('is marked as failed after EDGE_FAILURES_MAX unanswered health checks in a row, and any response resets the count', () => {
     for (const kind of ['tested', 'accepted'] as const) {
       const one = new Alone([false, false])
       one.give({ kind: 'lost', edge: 0 })
@@ -96,7 +96,7 @@ describe('an edge', () => {
     }
   })
 
-  it('fails after several refused sockets, and an accepted socket resets the count', () => {
+  it('is marked as failed after it refuses several sockets, and an accepted socket resets the count', () => {
     const one = new Alone([false, false])
     const shut = () => {
       one.nowMs += SUSPECT_CHECK_MS
@@ -104,7 +104,7 @@ describe('an edge', () => {
     }
     expect(shut()).toEqual(['test 0', 'test 1'])
     expect(one.states[0]).toBe('suspect')
-    // The edge stays suspect even though it answers a test.
+    // The edge stays suspect even though it responds to a health check.
     one.give({ kind: 'tested', edge: 0, answered: true })
     expect(one.states[0]).toBe('suspect')
     shut()
@@ -133,7 +133,7 @@ describe('an edge', () => {
 })
 
 describe('a failed edge', () => {
-  it('is used again after several answers in a row, and a failed test resets the count', () => {
+  it('is used again after several successful health checks in a row, and a failed check resets the count', () => {
     const one = new Alone([false, false])
     one.give({ kind: 'lost', edge: 0 })
     one.give({ kind: 'tested', edge: 1, answered: true })
@@ -150,7 +150,7 @@ describe('a failed edge', () => {
 })
 
 describe('when no edge works', () => {
-  it('all listed edges are tested, and the first that answers is used', () => {
+  it('all configured edges get health checks, and the first to respond is used', () => {
     const one = new Alone([false, false])
     one.give({ kind: 'discovered', edge: 2, rank: NEVER, isNew: true })
     one.give({ kind: 'lost', edge: 0 })
@@ -167,7 +167,7 @@ describe('when no edge works', () => {
     expect([one.machine.current, one.states[1]]).toEqual([1, 'healthy'])
   })
 
-  it('learned edges are used after the edges that the application named', () => {
+  it('discovered edges are tried only after the configured edges', () => {
     const one = new Alone([false, true, false])
     one.give({ kind: 'lost', edge: 0 })
     expect(one.fails(0)).toContain('use 2')

@@ -1,5 +1,5 @@
-// Eight clients send to each other, while their networks fail at random and the edge restarts. All
-// acknowledged messages arrive once and in order. At the end all clients see each other.
+// Eight clients send messages to each other while their networks fail at random and the edge restarts. All acknowledged messages must
+// arrive once and in order, and at the end all clients must see each other.
 
 // @module-tag slow
 
@@ -12,8 +12,8 @@ import { seeded } from '../../support/seeded-random.ts'
 const CLIENTS = 8
 const CHAOS_MS = 15_000
 /**
- * The test lasts until this many messages are acknowledged. A busy machine takes longer, up to
- * CHAOS_MS_MAX.
+ * The test runs until more than this number of messages have been acknowledged. On a busy machine that can take longer than CHAOS_MS, but
+ * the test stops after CHAOS_MS_MAX.
  */
 const MESSAGES_LEAST = 500
 const CHAOS_MS_MAX = 150_000
@@ -99,7 +99,7 @@ it('despite random failures, acknowledged messages arrive once and in order, and
       await edge.up()
     }
   }
-  await sleep(7_000) // By then the last silence has ended.
+  await sleep(7_000) // Waits until every proxy is forwarding traffic again.
   going = false
   await Promise.all(talks)
   expect(roomErrors).toEqual([])

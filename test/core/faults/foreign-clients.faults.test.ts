@@ -66,8 +66,8 @@ describe('an unmodified partysocket', () => {
 
 describe('a WebSocket that validates handshakes like a browser', () => {
   it.each([
-    ['of another version', ['waypost.2'], { code: 4007, reason: 'version-mismatch' }],
-    ['without any protocol', [], { code: 4007, reason: 'version-mismatch' }],
+    ['with another version', ['waypost.2'], { code: 4007, reason: 'version-mismatch' }],
+    ['without any subprotocol', [], { code: 4007, reason: 'version-mismatch' }],
     ['without a hello', [SUBPROTOCOL], { code: 4010, reason: 'bad-request' }],
   ] as const)('receives the reason for its refusal (client %s)', async (_, protocols, close) => {
     const refused = member(new WebSocket(roomUrl(edge.url, 'refused'), [...protocols]))

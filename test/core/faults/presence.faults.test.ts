@@ -1,4 +1,4 @@
-// Peers whose network fails. A peer that does not return leaves its rooms, and all others stay.
+// Tests peers whose network fails. A peer that does not reconnect is removed from its rooms, while all other peers stay.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { Room, Waypost } from '../../../client/index.ts'
@@ -53,7 +53,7 @@ describe('a peer whose network goes silent', () => {
     return tookMs
   }
 
-  it('is noticed within 45 s, or sooner with a lower PRESENCE_TIMEOUT_MS, and then leaves', {
+  it('is shown as reconnecting within 45 s, or sooner with a lower PRESENCE_TIMEOUT_MS, and is later removed', {
     tags: ['slow'],
   }, async () => {
     const [byDefault, configured] = await Promise.all([measure(edges[0]), measure(edges[1])])
@@ -66,7 +66,7 @@ describe('a peer whose network goes silent', () => {
 })
 
 describe('a client whose network fails', () => {
-  it('returns as the same peer after a lost connection, and after a silent period', {
+  it('reconnects as the same peer, both after its connection is cut and after its network goes silent', {
     tags: ['slow'],
   }, async () => {
     const proxy = await FlakyProxy.before(edges[0].port)

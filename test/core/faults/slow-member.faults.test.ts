@@ -1,5 +1,6 @@
-// A member that stops reading from its socket to a real edge. The edge queues data for it only up to a limit, and then returns an error
-// to senders. The other members are not delayed. When the member reads again, it has missed only the refused messages.
+// Tests a member that stops reading from its socket to a real edge. The edge queues data for that member only up to a limit, and then
+// returns an error to senders. The other members are not delayed. When the slow member resumes reading, it has missed only the refused
+// messages.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -12,7 +13,7 @@ import { offerOf } from '../../support/passes.ts'
 import { RawSocket } from '../../support/raw-socket.ts'
 
 const CHUNK = 60_000
-const CHUNKS = 110 // 6.6 MB: 1.5 times the limit for unread bytes, and within the burst of a sender
+const CHUNKS = 110 // The total of 6.6 MB is 1.5 times the limit on unread bytes, but within a sender's burst allowance.
 
 let edge: LocalEdge
 const sockets: RawSocket[] = []
@@ -33,7 +34,7 @@ async function join(room: string): Promise<{ member: NodeMember; address: number
   return { member, address: (await member.next('welcome')).address }
 }
 
-it('a slow member delays no other member, and receives data only up to the limit', async () => {
+it('a slow member does not delay other members, and the edge queues only a limited amount of data for it', async () => {
   const slow = await RawSocket.open(roomUrl(edge.url, 'slow'), await offerOf(newJoin()))
   sockets.push(slow)
   const relayed = () => slow.messages.flatMap((message) => framesOf(message).map(decode))

@@ -1,4 +1,4 @@
-// Errors in background work have no caller to reject, so they are recorded in the client's status report.
+// An error in background work cannot be thrown to any caller, so it is recorded in the client's status report.
 
 import { expect, it } from 'vitest'
 import { hostOf } from '../../../client/core/host/feature-registry.ts'

@@ -1,6 +1,5 @@
-// A small flood of an edge. Honest clients stay connected and get answers, and the flood is refused
-// for the expected reasons. `npm run test:long -- core --flood` measures the same with 500 people
-// and 5,000 hostile connections.
+// Floods an edge on a small scale. Honest clients must stay connected and get responses, and the hostile requests must be refused for the
+// expected reasons. `npm run test:long -- core --flood` runs the same scenario with 500 honest users and 5,000 hostile connections.
 
 import { expect, it } from 'vitest'
 import { flood } from './flood.ts'
@@ -10,7 +9,7 @@ it('a flooded edge serves honest clients, and refuses the flood', { tags: ['slow
   const { before, during, after, hostile } = await flood(terms)
   for (const { asked, answeredShare, closed } of [before, during, after]) {
     expect(asked).toBeGreaterThan(0)
-    // The fraction of requests that must be answered within five seconds, even on a slow machine.
+    // Even on a slow machine, more than 90% of the requests must be answered within five seconds.
     expect(answeredShare).toBeGreaterThan(0.9)
     expect(closed).toBe(0)
   }

@@ -1,5 +1,5 @@
-// Floods an edge while honest users are on it, and measures their latency before, during and after the flood. The three processes share one
-// machine, so the flood takes CPU time from the edge, which real attackers would not.
+// Floods an edge while honest users are connected, and measures their latency before, during and after the flood. The edge, the users and
+// the attackers run on one machine, so the attackers take CPU time away from the edge, which real attackers would not.
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { cpuSeconds } from '../../../bench/process-cost.ts'
@@ -16,7 +16,7 @@ export interface FloodTerms {
   /** Whether to include the attacks that need a valid pass. Defaults to true. */
   readonly hasPasses?: boolean
   readonly vars?: EdgeVars
-  /** Runs from the start of the flood until the signal aborts. */
+  /** An optional task that runs during the flood. Its signal is aborted when the flood ends. */
   readonly meanwhile?: (edge: LocalEdge, signal: AbortSignal) => Promise<void>
   readonly print?: (line: string) => void
 }
@@ -55,7 +55,7 @@ class Child {
       const at = this.#heard.findIndex((message) => name in message)
       if (at >= 0) return this.#heard.splice(at, 1)[0] as Message
       if (this.#process.exitCode !== null)
-        throw new Error(`a process of the flood ended: ${this.#process.exitCode}`)
+        throw new Error(`a child process exited with code ${this.#process.exitCode}`)
       await new Promise<void>((resolve) => {
         this.#changed = resolve
         this.#process.once('exit', () => resolve())

@@ -28,11 +28,11 @@ import { type Tally, tallied } from './tally.ts'
 const ROOM_SIZE = 5
 const ASK_EVERY_MS = 1_000
 const NEWCOMER_EVERY_MS = 500
-/** A request without an answer in this time counts as failed. */
+/** A request counts as failed if it is not answered within this time. */
 const LATE_MS = 5_000
 /**
- * A visitor that has not joined in this time counts as failed. `connect()` uses the same timeout. Failed and unanswered joins are
- * repeated after `AGAIN_MS`.
+ * A visitor counts as failed if it has not joined within this time, which matches the timeout of `connect()`. Failed and unanswered joins
+ * are retried after `AGAIN_MS`.
  */
 const ARRIVE_LATE_MS = 30_000
 const AGAIN_MS = 1_000
@@ -151,7 +151,7 @@ async function arrive(port: number, person: number): Promise<void> {
   of.left++
 }
 
-/** Joins as a first-time visitor with a signed request. Sends a second request if the edge requires proof of work or its clock differs. */
+/** Joins as a first-time visitor with a signed pass request. If the edge responds with a challenge, retries with that challenge. */
 async function enter(port: number, person: number): Promise<Member> {
   const room = `visit-${person}`
   const join = { ...newJoin(), peer: await peerIdOf(suite.hash, key.publicKey) }

@@ -1,5 +1,5 @@
-// The attackers that flood an edge, as a separate process. Each connection repeats one kind of
-// attack, from one of a few addresses. Counts the attacks by kind and outcome.
+// A separate process that runs the attackers who flood an edge. Each connection repeats one kind of attack, from one of a few IP addresses.
+// The process counts the attacks by kind and outcome.
 
 import { randomBytes } from 'node:crypto'
 import { Agent, request } from 'node:http'
@@ -16,8 +16,8 @@ const KINDS = {
   forged: 39, // sockets with passes from another secret
   bootstrap: 25, // repeated requests for a challenge
   passes: 20, // random bodies of the right length
-  // Has a valid pass and sends far more frames than a member may. There is only one such attacker, because locally a single thread
-  // reads the frames of all rooms, whereas on Cloudflare each room has its own.
+  // This attacker has a valid pass and sends far more frames than a member is allowed to. Its share is small because a single thread reads
+  // the frames of all rooms locally, whereas on Cloudflare each room has its own thread.
   frames: 1,
   oversize: 10, // messages and bodies far above the size limit
   'slow-reader': 5, // joins the rooms of honest users and never reads
@@ -28,7 +28,7 @@ const ADDRESSES = 100
 /** All attackers run the same program, so their requests share one user agent. */
 const AGENT = 'flood/1.0'
 const FRAMES_AT_ONCE = 1_500
-// Created once, so that the attackers do not run out of CPU time.
+// The payloads are created only once, so that the attackers are not limited by CPU time.
 const FRAMES = Array<Uint8Array>(FRAMES_AT_ONCE).fill(
   encode({ kind: 'relay', address: 0x1_0000, payload: randomBytes(100) }),
 )
@@ -72,7 +72,7 @@ async function act(attacker: Attacker): Promise<void> {
   count(kind, 'sent')
 }
 
-/** Sends a message of any length. The benchmark’s socket supports only short ones. */
+/** Sends a message of any length. The socket class from the benchmarks can send only short messages by itself. */
 function sendLong(socket: Socket, message: Uint8Array): void {
   if (message.length < 65_536) return socket.send(message)
   const head = Buffer.alloc(10)
@@ -162,7 +162,7 @@ async function begin({ port, connections, perSecond, hasPasses }: Terms): Promis
     .flatMap(([kind, share]) => Array<Kind>(share).fill(kind as Kind))
   const attackers: Attacker[] = []
   for (let number = 0; number < connections; number++) {
-    // Mixes the kinds, so that each address makes attacks of all kinds.
+    // Interleaves the kinds of attack, so that they are spread over the IP addresses.
     const kind = kinds[(number * 37) % kinds.length] as Kind
     const secret = kind === 'forged' ? { secret: 'B'.repeat(44) } : {}
     const offered = (await offerOf(newJoin(), secret)).join(', ')

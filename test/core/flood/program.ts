@@ -1,15 +1,16 @@
-// The full flood for `npm run test:long -- core --flood`: 500 people and 5,000 hostile connections.
+// The full-size flood that `npm run test:long -- core --flood` runs, with 500 honest users and 5,000 hostile connections.
 
 import { flood } from './flood.ts'
 
 const TERMS = { people: 500, connections: 5_000, calmMs: 20_000, floodMs: 30_000 }
-/** Minimum fraction of requests that must be answered within five seconds, and of visitors that must manage to join. */
+/** Minimum success rate. It applies both to requests being answered within five seconds and to new visitors joining. */
 const SHARE_LEAST = 0.99
 
 export async function floodAsAProgram(perSecond: number, print: (line: string) => void) {
   const story = await flood({ ...TERMS, perSecond, print })
   const { hostile, edgeShare, before, during, after } = story
-  for (const [phase, share] of Object.entries(edgeShare)) print(`edge, of a core, ${phase}: ${share}`)
+  for (const [phase, share] of Object.entries(edgeShare))
+    print(`edge CPU usage (% of one core), ${phase}: ${share}`)
   const faults = Object.entries({ before, during, after }).flatMap(([phase, tally]) => [
     ...(tally.answeredShare < SHARE_LEAST ? [`${phase}: answered ${tally.answeredShare}`] : []),
     ...(tally.enteredShare < SHARE_LEAST ? [`${phase}: entered ${tally.enteredShare}`] : []),

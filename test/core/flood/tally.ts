@@ -1,4 +1,4 @@
-// What the honest users measured during one phase.
+// Summarises the measurements that the honest users made during one phase of a flood.
 
 export interface Counted {
   readonly waits: number[]

@@ -19,7 +19,7 @@ describe('rendezvous hashing', () => {
     }
   })
 
-  it('gives each server about the same number of keys', () => {
+  it('assigns about the same number of keys to each server', () => {
     const counts = new Map(ten.map((id) => [id, 0]))
     for (let i = 0; i < 10_000; i++) {
       const [first = ''] = rendezvousOrder(ten, `${i}`)
@@ -34,7 +34,7 @@ describe('rendezvous hashing', () => {
 })
 
 describe('the relay score', () => {
-  it('is 100 for the best possible relay, and 50 for an unknown one', () => {
+  it('is 100 for the best possible relay, and 50 for a relay about which nothing is known', () => {
     const best = { latencyMs: 0, bandwidthMbps: 1e9, region: 'weur', load: 0, reliability: 1 } as const
     expect(relayScore(best, 'weur')).toBeCloseTo(100, 3)
     expect(relayScore({}, undefined)).toBe(50)
@@ -43,7 +43,7 @@ describe('the relay score', () => {
     expect([-3, 3].map((load) => relayScore({ load }, undefined))).toEqual([55, 45])
   })
 
-  it('weights each metric with the expected number of points', () => {
+  it('gives each metric its expected weight', () => {
     const base = { latencyMs: 100, bandwidthMbps: 50, region: 'oc', load: 1, reliability: 0 } as const
     const gain = (better: RelayFacts) => relayScore({ ...base, ...better }, 'weur') - relayScore(base, 'weur')
     const gains = [

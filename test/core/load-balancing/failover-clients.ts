@@ -29,13 +29,15 @@ export interface FailoverOutcome {
     readonly returning: number
     readonly healthChecks: number
   }
-  /** Time between the first and the last client of a network returning, as the median and the maximum over all networks. */
+  /**
+   * Time between the first and the last client of one network returning to the first edge. Holds the median and maximum over all networks.
+   */
   readonly apartMs: { readonly p50: number; readonly max: number }
 }
 
-/** Clients return at fixed times of the clock, so the moment of the failure affects how their returns are spread. */
+/** Time at which the first edge fails. Clients return at fixed clock times, so this value affects how their returns are spread. */
 const FAILURE_MS = START_TIME_MS + 1_000_000
-/** Time until a client notices its broken socket, and until a test is answered or refused. */
+/** Mean delay until a client notices its broken socket (NOTICE_MS), and until a health check completes (ANSWER_MS). */
 const NOTICE_MS = 200
 const ANSWER_MS = 150
 

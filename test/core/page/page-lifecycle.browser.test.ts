@@ -1,4 +1,4 @@
-// Pages that are hidden or frozen, and sockets that a page closes.
+// Tests pages that are hidden, frozen or closed, and sockets that a page closes itself.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
@@ -25,7 +25,7 @@ afterAll(async () => {
 })
 
 describe('a page', () => {
-  it('shows as reconnecting while its laptop sleeps, and gets its messages when it wakes', {
+  it('is shown as reconnecting while the computer sleeps, and receives the missed messages after waking', {
     tags: ['slow'],
   }, async () => {
     const laptop = await TestBrowser.launch({ webrtcBlocked: true, ownProcess: true })
@@ -60,7 +60,7 @@ describe('a page', () => {
   it('stays in its room while it is hidden, although its timers do not run', { tags: ['slow'] }, async () => {
     const [alice, bob] = await openPair(browser, edge.url)
     await bob.page.evaluate(() => {
-      // The strictest limits that a browser puts on a tab that stays hidden.
+      // Simulates the strictest throttling that a browser applies to a tab that stays hidden.
       Object.defineProperty(document, 'hidden', { value: true })
       globalThis.setTimeout = (() => 0) as unknown as typeof setTimeout
       document.dispatchEvent(new Event('visibilitychange'))
@@ -75,7 +75,7 @@ describe('a page', () => {
     expect(await bob.sends('still here', { to: alice })).toBe('relay')
   })
 
-  it('gets a clean close at once for a socket that it closes', async () => {
+  it('gets a clean close event immediately after it closes a socket', async () => {
     const page = await browser.page()
     const join = {
       kind: 'join',

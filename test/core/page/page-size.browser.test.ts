@@ -8,9 +8,9 @@ import { LocalEdge } from '../../support/local-edge.ts'
 
 const FILES_MAX = 4
 /**
- * The budget is 48 kB, and the client misses it: it measures about 54 kB. That includes the ordering and repair of room messages, which
- * would delay every first message by a round trip if it loaded on demand, and about 1 kB for the shared codec and the complete error hints.
- * Until the client is smaller, this limit only stops further growth.
+ * The size budget is 48 kB, but the client currently measures about 54 kB. That includes the code that orders and repairs room messages,
+ * because loading it on demand would delay every first message by a round trip. It also includes about 1 kB for the shared codec and the
+ * complete error hints. Until the client is smaller, this limit only prevents further growth.
  */
 const GZIPPED_BYTES_MAX = 54_200
 

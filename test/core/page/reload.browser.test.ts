@@ -1,4 +1,4 @@
-// A page that is reloaded.
+// Tests what happens when a page is reloaded.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../../support/browser.ts'

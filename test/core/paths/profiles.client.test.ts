@@ -1,4 +1,4 @@
-// Tests how a client responds to the profile and the offer of a peer that cannot use UDP.
+// Tests how a client responds to the network profile and the WebRTC offer of a peer that cannot use UDP.
 
 import { expect, it } from 'vitest'
 import type { Edges } from '../../../client/core/edge/edges.ts'

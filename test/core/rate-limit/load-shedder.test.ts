@@ -1,4 +1,5 @@
-// Tests when an isolate counts as overloaded and which requests it still admits, and the extra proof of work for busy addresses.
+// Tests when an isolate counts as overloaded and which requests it still admits. Also tests the extra proof of work that is required from
+// IP addresses that send many requests.
 
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
@@ -13,7 +14,7 @@ import {
 
 const AT = 1_000_000
 
-it('an overload begins when the limit is exceeded within one second, and lasts for a few more seconds', () => {
+it('an isolate becomes overloaded when the requests in one second exceed the limit, and stays so for a few seconds', () => {
   const shedder = new LoadShedder()
   const asked = (nowMs: number) => shedder.countArrival(3, nowMs)
   expect([AT, AT, AT + 999, AT + 1_000, AT + 1_001, AT + 1_999].map(asked)).toEqual(Array(6).fill(false))
@@ -22,13 +23,13 @@ it('an overload begins when the limit is exceeded within one second, and lasts f
   expect(asked(AT + 1_999 + OVERLOAD_HOLD_MS)).toBe(false)
 })
 
-it('an overload lasts as long as the flood', () => {
+it('an isolate stays overloaded for as long as a flood continues', () => {
   const shedder = new LoadShedder()
   for (let ms = 0; ms < 60_000; ms += 100) shedder.countArrival(5, AT + ms)
   expect(shedder.countArrival(5, AT + 60_000 + OVERLOAD_HOLD_MS - 1_000)).toBe(true)
 })
 
-it('an overload never begins if the limit is disabled', () => {
+it('an isolate never counts as overloaded if the limit is disabled', () => {
   const shedder = new LoadShedder()
   for (let n = 0; n < 1_000; n++) expect(shedder.countArrival(0, AT)).toBe(false)
 })
@@ -51,7 +52,7 @@ it('an overloaded isolate limits each peer separately', () => {
   expect(shedder.peerWaitMs('peer 2', AT)).toBe(0)
 })
 
-it('the proof of work gets up to four bits harder as an address uses up more than a quarter of its burst allowance', () => {
+it('the proof of work gets up to four bits harder as a client uses up the rate limit of its IP address', () => {
   const shares = [0, 0.25, 0.26, 0.375, 0.38, 0.625, 0.75, 1]
   expect(shares.map(extraWorkBits)).toEqual([0, 0, 1, 1, 2, 3, 4, 4])
 })
@@ -76,7 +77,7 @@ describe('load shedding', () => {
     expect([shedder.inFlight('critical'), shedder.inFlight('high')]).toEqual([750, 250])
   })
 
-  it('limits a priority to its share only while the total load is above its threshold', () => {
+  it('limits a priority class to its share of the capacity only while the total load is above that class’s threshold', () => {
     const shedder = new LoadShedder()
     const enters = (priority: (typeof PRIORITIES)[number]) => shedder.enter(priority, false, 0, 100) === 0
     for (let i = 0; i < 42; i++) enters('critical')
@@ -85,7 +86,7 @@ describe('load shedding', () => {
     expect([enters('low'), enters('low')]).toEqual([true, false])
   })
 
-  it('forgets a request that has not ended after IN_FLIGHT_MS_MAX', () => {
+  it('stops counting a request as in flight after IN_FLIGHT_MS_MAX', () => {
     const shedder = new LoadShedder()
     const enters = (nowMs: number) => shedder.enter('low', false, nowMs, 1) === 0
     expect([enters(0), enters(IN_FLIGHT_MS_MAX), enters(IN_FLIGHT_MS_MAX + 1)]).toEqual([true, false, true])
@@ -98,7 +99,7 @@ describe('load shedding', () => {
     expect([1, 2].map(() => shedder.enter('low', true, 0, 1) === 0)).toEqual([true, false])
   })
 
-  it('limits each priority to its share while a dependency is slow', () => {
+  it('limits each priority class to its share of the capacity while a dependency is slow', () => {
     const shedder = new LoadShedder()
     const enters = (priority: (typeof PRIORITIES)[number]) => shedder.enter(priority, true, 0, 75) === 0
     for (const [priority, share] of [

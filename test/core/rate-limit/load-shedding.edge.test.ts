@@ -1,4 +1,4 @@
-// Load shedding in an overloaded isolate. The clock is frozen.
+// Tests load shedding in an overloaded isolate, with a frozen clock.
 
 import { exports } from 'cloudflare:workers'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
@@ -41,7 +41,7 @@ describe('an overloaded isolate', () => {
       expect(refused.headers.get('Access-Control-Expose-Headers')).toContain('Retry-After')
       expect(refused.headers.get('X-Request-Id')).toMatch(/^[0-9a-f-]{36}$/)
       expect((await ask('/v1/bootstrap', { from: newAddress() })).status).toBe(200)
-      // Requests without an address have no limit, as in local development.
+      // Requests without a client IP address, such as those in local development, are not limited.
       expect((await ask('/v1/bootstrap')).status).toBe(200)
     }))
 
@@ -74,7 +74,7 @@ describe('an overloaded isolate', () => {
       expect((await ask('/v1/turn', { from, method: 'OPTIONS' })).code).toBe('rate-limited')
     }))
 
-  it('gives peers with a valid pass a limit of their own', () =>
+  it('limits peers with a valid pass individually instead of by IP address', () =>
     deployedWith(PRESSED, async () => {
       const from = newAddress()
       for (let n = 0; n < OVERLOAD_ADDRESS_BURST + 4; n++) await ask('/v1/bootstrap', { from })
@@ -103,7 +103,7 @@ describe('an overloaded isolate', () => {
   it('refuses nothing if the limit is off', () =>
     deployedWith({ OVERLOAD_REQUESTS_PER_SECOND: 0 }, async () => {
       const from = newAddress()
-      // Stay below the limit of Cloudflare’s own rate limiter.
+      // The number of requests stays below the limit of Cloudflare’s own rate limiter.
       const asked = await codes(() => ask('/v1/bootstrap', { from }), OVERLOAD_ADDRESS_BURST * 2)
       expect(asked).not.toContain('rate-limited')
     }))

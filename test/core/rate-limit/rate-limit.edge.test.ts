@@ -1,5 +1,5 @@
-// The rate limits and request filters of the Worker, and the count of refusals. The clock is frozen, so token buckets do not refill on
-// a slow machine.
+// Tests the Worker's rate limits and request filters, and how refusals are counted. The clock is frozen, so that token buckets do not
+// refill on a slow machine.
 
 import { exports } from 'cloudflare:workers'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
@@ -24,8 +24,8 @@ beforeEach(() => {
 })
 afterEach(() => vi.restoreAllMocks())
 
-describe('an IP address', () => {
-  it('can spend half of its burst on reads, and all of it on critical requests', () =>
+describe('a client IP address', () => {
+  it('can use half of its burst allowance for reads, and all of it for critical requests', () =>
     deployedWith(ONE, async () => {
       const from = newAddress()
       const reads = () => ask('/v1/bootstrap', { from })
@@ -64,7 +64,7 @@ describe('an IP address', () => {
     ).toBe(counted)
   })
 
-  it('that is unknown is limited if RATE_LIMIT_LOCAL is on', () =>
+  it('that is local or missing is rate-limited if RATE_LIMIT_LOCAL is on', () =>
     deployedWith({ ...ONE, RATE_LIMIT_LOCAL: 'on' }, async () => {
       expect((await codes(() => ask('/v1/bootstrap'), 6)).at(-1)).toBe('rate-limited')
     }))
@@ -75,7 +75,7 @@ describe('an IP address', () => {
       expect(await codes(() => ask('/v1/bootstrap', { from }), 20)).toEqual(Array(20).fill(undefined))
     }))
 
-  it('must do a harder proof of work after many requests', () =>
+  it('gets harder proof-of-work challenges after many requests from it', () =>
     deployedWith(
       { ...ONE, RATE_ADDRESS_PER_SECOND: 2, FREE_PASSES_PER_HOUR: 0, PROOF_OF_WORK_BITS: 10 },
       async () => {
@@ -91,17 +91,17 @@ describe('an IP address', () => {
       },
     ))
 
-  it('gets edge-busy and a retry delay when it exceeds SOCKETS_PER_ADDRESS_MAX', () =>
+  it('is refused with edge-busy and a retry delay when its sockets exceed SOCKETS_PER_ADDRESS_MAX', () =>
     deployedWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, async () => {
       const from = { 'CF-Connecting-IP': newAddress() }
-      for (let n = 0; n < 3; n++) await ask('/v1/bootstrap', { headers: from }) // The requests above open no sockets, so they do not count.
+      for (let n = 0; n < 3; n++) await ask('/v1/bootstrap', { headers: from }) // Plain requests do not count as sockets.
       for (let n = 0; n < 2; n++) await (await enters(`many-${n}`, from)).welcomed()
       const third = await enters('many-2', from)
       expect(await third.next('refusal')).toMatchObject({ code: 'edge-busy', retryAfterMs: 30_000 })
       expect((await third.closing()).reason).toBe('edge-busy')
     }))
 
-  it('can open any number of sockets if SOCKETS_PER_ADDRESS_MAX is 0', () =>
+  it('has no socket limit if SOCKETS_PER_ADDRESS_MAX is 0', () =>
     deployedWith({ SOCKETS_PER_ADDRESS_MAX: 0 }, async () => {
       const from = { 'CF-Connecting-IP': newAddress() }
       await (await enters('unlimited', from)).welcomed()
@@ -158,7 +158,7 @@ describe('per-network and per-peer limits', () => {
       },
     ))
 
-  it('a peer has its own limit, at any address', () =>
+  it('each peer has its own rate limit, regardless of its IP address', () =>
     deployedWith(
       { RATE_PEER_PER_SECOND: 1, RATE_ADDRESS_PER_SECOND: 0, RATE_LIMIT_LOCAL: 'on' },
       async () => {

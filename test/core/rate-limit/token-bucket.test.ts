@@ -1,4 +1,4 @@
-// The token bucket, compared with its textbook model: a level that refills up to the burst.
+// Compares the token bucket with the textbook model, in which a token count refills at a fixed rate up to the burst size.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -22,7 +22,7 @@ describe('the token bucket', () => {
         for (const { afterMs, cost } of taken) {
           nowMs += afterMs
           level = Math.min(rate.burst, level + (afterMs / 1_000) * rate.perSecond)
-          // A cost above the burst needs a full bucket, and leaves it in debt.
+          // A cost above the burst size is granted only if the bucket is full, and it makes the token count negative.
           const enough = level >= Math.min(cost, rate.burst) - 1e-6
           const result = take(paidUntilMs, rate, cost, nowMs)
           expect(result.ok, `${level} of ${rate.burst} for ${cost}`).toBe(enough)
@@ -57,14 +57,14 @@ describe('the token bucket', () => {
     )
   })
 
-  it('grants a cost above the burst size if it is full, and then goes into debt', () => {
+  it('grants a request that costs more than the burst size if the bucket is full, and then goes into debt', () => {
     const rate = { perSecond: 100, burst: 200 }
     const first = take(FULL, rate, 500, 10_000)
     expect(first).toEqual({ ok: true, paidUntilMs: 15_000 })
     expect(take(15_000, rate, 1, 10_000)).toEqual({ ok: false, retryAfterMs: 3_010 })
   })
 
-  it('grants a refused cost above the burst size once it has refilled completely', () => {
+  it('refuses a request that costs more than the burst size until the bucket has refilled completely', () => {
     const rate = { perSecond: 100, burst: 200 }
     expect(take(15_000, rate, 500, 10_000)).toEqual({ ok: false, retryAfterMs: 5_000 })
     expect(take(15_000, rate, 500, 15_000).ok).toBe(true)

@@ -1,5 +1,5 @@
-// Runs a machine that keeps a socket open against a simulated edge, in virtual time. The edge issues passes, opens and
-// closes sockets on request, and answers pings. Subclasses handle the other messages.
+// A test harness for machines that keep a socket open. It simulates an edge in virtual time, which issues passes, opens and closes sockets
+// on request, and answers pings. Subclasses handle all other messages.
 
 import type { Machine } from '../../../protocol/core/base/machine-interface.ts'
 import type {
@@ -29,7 +29,7 @@ export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, I
   /** All events so far, as short strings that tests can compare. */
   readonly told: string[] = []
   readonly texts: string[] = []
-  /** Messages that stand in for a ping, which a live edge echoes. */
+  /** Messages that the machine sent instead of a ping. The simulated edge echoes them unless the connection is dead. */
   protected readonly echoes: Uint8Array[] = []
   readonly opened: number[] = []
   readonly openedAtMs: number[] = []
@@ -69,10 +69,14 @@ export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, I
     for (let wakes = 0; ; wakes++) {
       for (const bytes of this.echoes.splice(0)) if (line === 'alive') this.sends(bytes)
       const { wakeAtMs } = this.machine
-      if (wakeAtMs !== undefined && !Number.isFinite(wakeAtMs)) throw new Error(`a wake at ${wakeAtMs}`)
+      if (wakeAtMs !== undefined && !Number.isFinite(wakeAtMs))
+        throw new Error(`the machine requested an invalid wake-up time: ${wakeAtMs}`)
       if (wakeAtMs === undefined || wakeAtMs > untilMs) break
       if (wakeAtMs > this.nowMs) wakes = 0
-      if (wakes > 4) throw new Error(`a spin at ${this.nowMs - START_MS} ms, ${this.machine.state}`)
+      if (wakes > 4)
+        throw new Error(
+          `the machine keeps waking at ${this.nowMs - START_MS} ms, in state ${this.machine.state}`,
+        )
       this.nowMs = Math.max(this.nowMs, wakeAtMs)
       const pings = this.texts.length
       this.give({ kind: 'wake' })

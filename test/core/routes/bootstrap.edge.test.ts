@@ -1,4 +1,4 @@
-// GET /v1/bootstrap lists the other edges, and names the region of the caller.
+// Tests that GET /v1/bootstrap returns the list of other edges and the caller's region.
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'

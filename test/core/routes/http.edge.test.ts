@@ -1,4 +1,4 @@
-// The HTTP interface of the edge: its routes, and the common format of its errors.
+// Tests the edge's HTTP routes and their common error format.
 
 import { describe, expect, it } from 'vitest'
 import { VERSION } from '../../../protocol/core/base/version.ts'
@@ -30,7 +30,7 @@ describe('GET /health', () => {
     })
   })
 
-  it('reaches an object of each class for an administrator', async () => {
+  it('probes one Durable Object of each class if the caller is an administrator', async () => {
     const { status, headers, body } = await administered(() => ask('/health', { headers: ADMIN }))
     expect(status).toBe(200)
     expect(body).toEqual({
@@ -74,7 +74,7 @@ describe('GET /v1/bootstrap', () => {
     expect(headers.get('Cache-Control')).toBe('no-store')
   })
 
-  it('names the requested network, and refuses invalid names', async () => {
+  it('echoes the requested network name, and refuses invalid names', async () => {
     expect((await ask('/v1/bootstrap?network=my-app')).body.network).toBe('my-app')
     for (const wrong of ['', 'a%2Fb', '-a', 'a'.repeat(129)]) {
       const { status, body } = await ask(`/v1/bootstrap?network=${wrong}`)
@@ -163,7 +163,7 @@ describe('response headers', () => {
     },
   )
 
-  it('every response has a request id, which is taken from the request if that has a valid one', async () => {
+  it('every response has a request id, which is copied from the request if the client sent a valid one', async () => {
     const first = (await ask('/health')).headers.get('X-Request-Id')
     const second = (await ask('/health')).headers.get('X-Request-Id')
     expect(first).toMatch(/^[\w-]{8,}$/)

@@ -50,7 +50,7 @@ describe('GET /metrics', () => {
     }
   })
 
-  it('counts requests by the pattern of their route, without ids', async () => {
+  it('counts requests by route pattern, so that ids do not appear in labels', async () => {
     const before = await Metrics.read()
     const count = (metrics: Metrics, labels: Record<string, string>) =>
       metrics.value('waypost_http_requests_total', labels)

@@ -1,4 +1,4 @@
-// GET /openapi.json, and the check that compares each response of the edge with it.
+// Tests GET /openapi.json, and the helper that checks the edge's responses against that document.
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
@@ -36,16 +36,16 @@ describe('checking responses against the OpenAPI document', () => {
   const refusal = (code: string) => ({ error: { code, message: 'no' } })
 
   it.each([
-    ['a field that is missing', answer({ ...health, version: undefined })],
-    ['a field nobody described', answer({ ...health, more: 1 })],
-    ['a field of another kind', answer({ ...health, uptimeMs: '1' })],
+    ['a missing field', answer({ ...health, version: undefined })],
+    ['an undocumented field', answer({ ...health, more: 1 })],
+    ['a field of the wrong type', answer({ ...health, uptimeMs: '1' })],
     [
-      'a field deep within',
+      'an invalid nested field',
       answer({ ...health, objects: { ...objects, SignalingRoom: { ok: false, latencyMs: 1 } } }),
     ],
-    ['a status nobody described', answer(health, 202)],
-    ['a type nobody described', answer(health, 200, 'text/html')],
-    ['a refusal that is none of this route’s', answer(refusal('spent'), 503)],
+    ['an undocumented status code', answer(health, 202)],
+    ['an undocumented content type', answer(health, 200, 'text/html')],
+    ['an error code that is not documented for the route', answer(refusal('spent'), 503)],
   ])('detects %s', (_, check) => {
     expect(check).toThrow('GET /health')
   })

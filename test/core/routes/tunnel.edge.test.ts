@@ -67,7 +67,7 @@ it('a tunnel event can be split across two requests', async () => {
   expect(await next((event) => 'message' in event && event.message === KEEP_ALIVE_PONG)).toBeDefined()
 })
 
-it('many pings in one request get one answer', async () => {
+it('a tunnel answers many pings in one request with a single pong', async () => {
   const { next, key } = await join('pings')
   const isPong = (event: TunnelEvent) => 'message' in event && event.message === KEEP_ALIVE_PONG
   await post(key, encodeEvent({ message: KEEP_ALIVE_PING }).repeat(1_000))
@@ -76,7 +76,7 @@ it('many pings in one request get one answer', async () => {
   expect(await next(isPong)).toBe(undefined)
 })
 
-it('a tunnel needs a pass like a WebSocket, and gets no key if it is refused', async () => {
+it('a tunnel goes through the same admission checks as a WebSocket, and gets no key if it is refused', async () => {
   const next = await open('refused', ['other'])
   expect(await next((event) => !('message' in event))).toMatchObject({ reason: 'version-mismatch' })
 })
@@ -105,7 +105,7 @@ it('a tunnel refuses a forged key', async () => {
   for (const each of forged) expect(await post(each, '\n')).toBe(410)
 })
 
-it('a tunnel closes after a malformed event, and after an endless one', async () => {
+it('a tunnel is closed after a malformed or oversized event', async () => {
   const [malformed, endless] = [await join('hostile'), await join('hostile')]
   await post(malformed.key, '{"bytes":"!"}\n')
   expect(await malformed.next(isClose)).toMatchObject({ code: 1006 })
@@ -115,7 +115,7 @@ it('a tunnel closes after a malformed event, and after an endless one', async ()
   expect(await endless.next(isClose)).toMatchObject({ code: 1006 })
 })
 
-it('a tunnel is closed if its client does not read, and stays open if it does', async () => {
+it('a tunnel is closed if its client stops reading, and stays open if the client keeps reading', async () => {
   const [slow, fast] = [new WebSocketPair(), new WebSocketPair()]
   for (const pair of [slow, fast]) pair[1].accept()
   new Tunnel(slow[0])

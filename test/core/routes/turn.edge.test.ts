@@ -1,6 +1,6 @@
-// GET /v1/turn in workerd: which peers get credentials, whether coturn would accept them, and the
-// errors for wrong settings. test/core/webrtc/turn-service.client.test.ts tests Cloudflare’s service, and
-// test/core/webrtc/turn.browser.test.ts a real coturn.
+// Tests GET /v1/turn in workerd: which peers get credentials, whether coturn would accept them, and how invalid settings are reported.
+// Cloudflare’s TURN service is covered by test/core/webrtc/turn-service.client.test.ts, and a real coturn server by
+// test/core/webrtc/turn.browser.test.ts.
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
@@ -20,7 +20,7 @@ const COTURN = {
 }
 
 let peers = 0
-/** Each test uses a new peer, because the requests of a peer are limited. */
+/** Returns a new peer id. Each test uses its own, because requests are rate-limited per peer. */
 const someone = () => new Uint8Array(32).fill(++peers)
 
 async function ask(subject = someone(), pass: TestPass = {}, path = '/v1/turn') {
@@ -37,7 +37,7 @@ const bootstrap = () => plainly('/v1/bootstrap')
 const health = () => plainly('/health')
 
 describe('GET /v1/turn', () => {
-  it('lists only the other ICE servers when TURN is not configured', async () => {
+  it('returns only STUN servers when TURN is not configured', async () => {
     const { status, headers, body } = await ask()
     expect([status, body]).toEqual([200, { iceServers: [STUN], expiresAtMs: null, lifetimeMs: null }])
     expect(headers.get('Cache-Control')).toBe('no-store')
@@ -86,7 +86,7 @@ describe('GET /v1/turn', () => {
     })
   })
 
-  it('requires a valid pass for this network that grants access to rooms', async () => {
+  it('requires a valid pass for the requested network', async () => {
     const bare = await exports.default.fetch('https://edge.example/v1/turn')
     expect([bare.status, (await bare.json<{ error: { code: string } }>()).error.code]).toEqual([
       401,
@@ -140,7 +140,7 @@ describe('GET /v1/turn', () => {
 
 describe('a TURN secret without its companion setting', () => {
   it.each<RawCoreSettings>([{ TURN_SECRET: 'hush-hush' }, { TURN_KEY_API_TOKEN: 'hush-hush' }])(
-    'TURN secret without its other setting: does not stop the edge (%j)',
+    'is ignored, and the edge keeps working (%j)',
     (settings) =>
       deployedWith(settings, async () => {
         expect((await health()).status).toBe(200)
@@ -151,7 +151,7 @@ describe('a TURN secret without its companion setting', () => {
 })
 
 describe('credentials from a shared secret', () => {
-  it('agree with RFC 2202 and with another implementation', async () => {
+  it('match the RFC 2202 test vector and an independent implementation', async () => {
     const hex = (bytes: Uint8Array) => [...bytes].map((byte) => byte.toString(16).padStart(2, '0')).join('')
     const text = new TextEncoder().encode('what do ya want for nothing?')
     expect(hex(await hmac('SHA-1', 'Jefe', text))).toBe('effcdf6ae5eb2fa2d27416d5f184df9c259a7c79')
@@ -176,7 +176,7 @@ describe('the TURN rate limit', () => {
     expect(take('a', 1_000 + waitMs - 1)).toBeGreaterThan(0)
     expect(take('a', 1_000 + waitMs)).toBe(0)
     expect(take('a', 1_000 + waitMs)).toBeGreaterThan(0)
-    // `b` made its request before `a`, so it is evicted first.
+    // The last request from `b` is older than the last one from `a`, so `b` is evicted first.
     expect(take('c', 1_000 + waitMs)).toBe(0)
     expect(take('a', 1_000 + waitMs)).toBeGreaterThan(0)
   })
@@ -191,7 +191,7 @@ describe('with several TURN servers', () => {
   const hostsFor = (id: string, among = urls) =>
     rankTurnServers(among, new Map(), { id, region: undefined }).map(({ host }) => host)
 
-  it('a peer starts with the two nearest servers, and learns the scores of all of them', async () => {
+  it('a peer gets the two nearest servers as its ICE servers, along with a ranked list of all servers', async () => {
     const TURN_REGIONS = 'a.example=weur, b.example=oc, C.example=apac, d.example=enam'
     await deployedWith({ ...COTURN, TURN_URLS: urls.join(), TURN_REGIONS }, async () => {
       const headers = { Authorization: `Bearer ${await passFor(someone())}` }
@@ -213,7 +213,7 @@ describe('with several TURN servers', () => {
     for (const { length } of shares) expect(Math.abs(length - 500)).toBeLessThan(80)
   })
 
-  it('a removed server does not change the order of the others', () => {
+  it('removing a server does not change the order of the others', () => {
     for (let i = 0; i < 50; i++)
       expect(hostsFor(`${i}`, urls.slice(2))).toEqual(hostsFor(`${i}`).filter((host) => host !== 'a.example'))
   })

@@ -1,9 +1,9 @@
-// The timers that a machine runner sets. On a busy page, timers cost more than the machines.
+// Tests that a machine runner sets as few timers as possible. On a busy page, setting timers costs more than running the machines.
 
 import { describe, expect, it } from 'vitest'
 import { MachineRunner } from '../../../client/core/base/machine-runner.ts'
 
-/** A machine that wants to wake some time after its last input. */
+/** A machine that requests a wake-up a fixed time after its last input. */
 class Patient {
   wakeAtMs: number | undefined
   wakes = 0

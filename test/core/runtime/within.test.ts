@@ -27,7 +27,7 @@ it('times out a call after 30 seconds by default', async () => {
   expect(await endOf({})).toEqual({ code: 'timeout', afterMs: DEFAULT_TIMEOUT_MS })
 })
 
-it('counts the default timeout of long work from its last progress', async () => {
+it('measures the default timeout from the last time that the work made progress', async () => {
   const stallsAtMs = nowMs() + 100_000
   const progressAtMs = () => Math.min(nowMs(), stallsAtMs)
   expect(await endOf({ progressAtMs })).toEqual({ code: 'timeout', afterMs: 100_000 + DEFAULT_TIMEOUT_MS })
@@ -43,7 +43,7 @@ it('honours timeoutMs, even while the work makes progress', async () => {
 it.each([
   ['signal', 'aborted'],
   ['closed', 'closed'],
-])('ends a call without a timeout when `%s` fires', async (name, code) => {
+])('ends a call that has no timeout when the `%s` signal is aborted', async (name, code) => {
   const controller = new AbortController()
   setTimeout(() => controller.abort({ code: 'closed' }), 500)
   expect(await endOf({ timeoutMs: Infinity, [name]: controller.signal })).toEqual({ code, afterMs: 500 })

@@ -1,5 +1,5 @@
-// Two links with real cryptography, and a relay between them that the test controls. The relay sees each message and decides what arrives
-// instead. Time moves only when the test moves it.
+// Two ends of a link with real cryptography, connected by a relay that the test controls. The relay sees each message and can drop, change
+// or duplicate it. Time advances only when the test advances it.
 
 import { expect } from 'vitest'
 // Imported before a test stops the clock.
@@ -92,7 +92,7 @@ export class Two {
     return party === this.a ? this.b : this.a
   }
 
-  /** Gives the party a new link. With another `identity`, an impostor takes its place. */
+  /** Replaces the party's link, as a page reload would. Passing a different `identity` turns the party into an impostor. */
   reloads(party: Party, identity = party.identity): void {
     party.link?.close()
     party.paths.clear()
@@ -123,8 +123,8 @@ export class Two {
   }
 
   /**
-   * Opens a relay path for both. `toA` and `toB` are the reports of the room, which are true by
-   * default.
+   * Opens a relay path for both parties. `toA` and `toB` are the addresses and sessions that the room reports to each party. By default the
+   * room reports them truthfully.
    */
   room(toA: Said = HONEST, toB: Said = HONEST): void {
     this.#relay(this.a, toA, 0)
@@ -211,7 +211,7 @@ export class Two {
     await this.settles()
   }
 
-  /** Sends a message each way. Returns true if both arrive once, over this path. */
+  /** Sends one message in each direction. Returns true if both arrive exactly once over the given path. */
   async talk(path: PathName = 'relay'): Promise<boolean> {
     const word = `~${this.carried.length}`
     this.a.says(path, 'control', `${word}a`)
@@ -236,7 +236,7 @@ export function identityOf(suite: Suite, seed: number): Promise<Identity> {
   return identityFromSeed(suite, new Uint8Array(32).fill(seed))
 }
 
-/** This cryptography uses only promises, so a test knows when it has finished. */
+/** Returns the pure JavaScript cipher suite. It does no work on other threads, so a test can tell when it has finished. */
 export function pureSuite(): Promise<Suite> {
   const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
   return chooseSuite({ subtle: undefined, random })

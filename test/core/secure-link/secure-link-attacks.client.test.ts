@@ -1,5 +1,5 @@
-// Attacks on a link by the room or by others on its path, with real cryptography. Rooms lie, and repeat, reorder or reflect messages.
-// Attackers intercept a direct connection, or use a false identity.
+// Tests attacks on a link with real cryptography. The room may lie about its members, or repeat, reorder or reflect messages. Other
+// attackers intercept a direct connection or use a false identity.
 
 import { afterEach, describe, expect, it } from 'vitest'
 import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
@@ -41,10 +41,14 @@ async function reloaded(): Promise<Two> {
 
 describe('a dishonest room', () => {
   it.each([
-    ['to one about its own address', { ...HONEST, addresses: [12, 22] as const }, HONEST],
-    ["to one about the other's address", HONEST, { ...HONEST, addresses: [12, 22] as const }],
-    ['to one about a life', HONEST, { ...HONEST, lives: [9, 2] as const }],
-    ['to both about lives', { ...HONEST, lives: [1, 9] as const }, { ...HONEST, lives: [9, 2] as const }],
+    ['to one peer about its own address', { ...HONEST, addresses: [12, 22] as const }, HONEST],
+    ["to one peer about the other's address", HONEST, { ...HONEST, addresses: [12, 22] as const }],
+    ['to one peer about a session', HONEST, { ...HONEST, lives: [9, 2] as const }],
+    [
+      'to both peers about their sessions',
+      { ...HONEST, lives: [1, 9] as const },
+      { ...HONEST, lives: [9, 2] as const },
+    ],
   ])('blocks the handshake by lying %s, but only until it stops lying', async (_, toA, toB) => {
     two = await Two.of(suite)
     two.room(toA, toB)
@@ -74,7 +78,7 @@ describe('an attacker on a direct connection', () => {
     expect(await two.talk('webrtc')).toBe(true)
   })
 
-  it('can only close that connection by swapping two ordered records', async () => {
+  it('achieves nothing more than closing that connection by swapping two ordered records', async () => {
     await connected()
     const kept: Carried[] = []
     two.carrier = (carried) => {
@@ -113,7 +117,7 @@ describe('an attacker on a direct connection', () => {
     two.a.says('webrtc', 'bulk', '~new')
     await two.settles()
     expect(two.b.heard.at(-1)).toBe('webrtc ~new')
-    // After that, another old record does end the connection.
+    // Once a record from the new session has arrived, another old record does end the connection.
     two.arrives(kept[0] as Carried)
     await two.settles()
     expect(two.b.givenUp).toBe(1)
@@ -138,7 +142,7 @@ describe('a room that replays or reorders messages', () => {
   it.each([
     ['a handshake', met],
     ['a second handshake', reloaded],
-  ])('causes no duplicate and no outage by repeating %s and its records', async (_, begin) => {
+  ])('cannot cause duplicates or an outage by replaying %s and its records', async (_, begin) => {
     await begin()
     const { length } = two.carried
     const heard = two.b.heard.length + two.a.heard.length
@@ -154,7 +158,7 @@ describe('a room that replays or reorders messages', () => {
     }
     expect([two.a, two.b].map(({ downs }) => downs)).toEqual(before)
     expect(two.a.heard.length + two.b.heard.length).toBe(heard + 6)
-    // Replayed first messages get an answer, but their handshakes never complete.
+    // Replayed M1 messages are answered, but those handshakes never complete.
     expect(two.of('m3').length).toBeLessThanOrEqual(1 + 12)
   })
 
@@ -185,7 +189,7 @@ describe('a room that replays or reorders messages', () => {
     expectUndisturbed(two.a, two.b)
   })
 
-  it('causes no loss and no duplicate by reordering messages', async () => {
+  it('cannot cause lost or duplicated messages by reordering them', async () => {
     await met()
     const kept: Carried[] = []
     two.carrier = (carried) => {
@@ -222,7 +226,7 @@ function changedAt(at: number): Uint8Array {
 }
 
 describe('a hello that is sent with the join', () => {
-  it('is answered at once, and no other first message is sent', async () => {
+  it('is answered immediately, so no separate M1 message is sent', async () => {
     two = await Two.of(suite)
     await greeted()
     expect(two.carried.slice(0, 3).map(({ kind }) => kind)).toEqual(['m2', 'm3', 'record'])
@@ -233,13 +237,13 @@ describe('a hello that is sent with the join', () => {
   })
 
   it.each([
-    ['is kept back', []],
-    ['has other suites', [changedAt(7)]],
-    ['has another key', [changedAt(100)]],
-    ['is an older one', [old.m1]],
-    ['is cut', [hello.m1.subarray(1)]],
-    ['comes with another', [hello.m1, old.m1]],
-  ])('only delays the handshake by a second if it %s', async (_, heard) => {
+    ['is withheld', []],
+    ['has a modified list of cipher suites', [changedAt(7)]],
+    ['has a modified key', [changedAt(100)]],
+    ['is replaced by an older hello', [old.m1]],
+    ['is truncated', [hello.m1.subarray(1)]],
+    ['is followed by an older hello', [hello.m1, old.m1]],
+  ])('delays the handshake by only a second if it %s', async (_, heard) => {
     two = await Two.of(suite)
     await greeted(heard)
     expect([two.a.up.size, two.b.up.size]).toEqual([0, 0])
@@ -260,7 +264,7 @@ describe('a hello that is sent with the join', () => {
     expectUndisturbed(two.a, two.b)
   })
 
-  it('does not reveal our identity to another peer', async () => {
+  it('does not reveal the initiator’s identity if the wrong peer answers it', async () => {
     two = await Two.of(suite)
     two.reloads(two.b, await identityOf(suite, 3))
     await greeted()

@@ -29,7 +29,7 @@ async function met(): Promise<Two> {
 }
 
 describe('a flood', () => {
-  it('of first messages gets only the allowed number of answers, and the link stays up', async () => {
+  it('of handshake initiations gets only the allowed number of responses, and the link stays up', async () => {
     await met()
     let left = 5
     two.b.admits = () => left-- > 0
@@ -65,7 +65,7 @@ describe('a flood', () => {
         ? [...Array.from({ length: 500 }, () => ({ ...carried, bytes: junk })), carried]
         : [carried]
     await two.meet()
-    // The held records were dropped when the keys were ready.
+    // The buffered junk records were dropped as soon as the keys were ready.
     expect(two.a.drops.filter((reason) => reason === 'stale').length).toBe(500 - most)
     expect(two.a.drops.length).toBe(500)
     expect(await two.talk()).toBe(true)
@@ -82,8 +82,8 @@ describe('a flood', () => {
 
 describe('a flipped bit', () => {
   /**
-   * Returns copies with one flipped bit each: in all header bytes, throughout the message, and at
-   * the end.
+   * Returns copies of a message that each have one flipped bit. The flipped bits cover every header byte, evenly spaced positions in the
+   * body, and the end of the message.
    */
   function flipped(bytes: Uint8Array): Uint8Array[] {
     const step = Math.max(1, Math.floor(bytes.length / 24))

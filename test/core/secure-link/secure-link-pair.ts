@@ -1,5 +1,4 @@
-// Both ends of an encrypted link. The test carries their messages, without a room and without a
-// link machine.
+// Creates both ends of an encrypted link. The test delivers their messages itself, without a room or a link machine.
 
 import { bothEnds, type Path } from '../../../client/core/base/path.ts'
 import { type Identity, newIdentity, openSuite } from '../../../client/core/identity/identity.ts'
@@ -11,7 +10,7 @@ export interface End {
   readonly frames: string[]
   readonly drops: string[]
   up: number
-  /** The path through the room that both are in. */
+  /** The relay path through the room that both ends have joined. */
   path: Path | undefined
   /** The opposite end, which receives this end's messages. */
   other: End

@@ -1,4 +1,4 @@
-// The encryption of a link, as a page uses it: floods, false peers, and the deletion of old keys.
+// Tests link encryption as a page uses it, including floods, impostors and the deletion of old keys.
 
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import type { Path } from '../../../client/core/base/path.ts'
@@ -52,7 +52,7 @@ describe('link encryption', () => {
     await expect.poll(() => bob.frames).toEqual(['after all'])
   })
 
-  it('updates its keys after the code for that has failed to load once', async () => {
+  it('retries a key update if the module for key updates failed to load the first time', async () => {
     const path = '../../../client/core/link/later-keys.ts'
     vi.useFakeTimers({ toFake: ['performance'] })
     const { alice } = await connected()
@@ -75,7 +75,7 @@ describe('link encryption', () => {
     await vi.advanceTimersByTimeAsync(STEP_MS)
     alice.link.transmit('relay', 'control', [frame('two')])
     await expect.poll(() => bob.frames.length).toBe(2)
-    // Alice erases her old keys at each step. Only Bob retains his old keys, for late records.
+    // Alice, the sender, erases her old keys as soon as she moves to new ones. Bob retains his for a while, to decrypt late records.
     const erased = vi.spyOn(EpochKeys.prototype, 'erase')
     await vi.advanceTimersByTimeAsync(OLD_EPOCH_MS - 2_000)
     expect(erased).not.toHaveBeenCalled()
@@ -83,7 +83,7 @@ describe('link encryption', () => {
     await expect.poll(() => erased.mock.calls.length).toBe(1)
   })
 
-  it('does not open if the room names the wrong peer', async () => {
+  it('does not establish a link if the room reports the wrong identity for the peer', async () => {
     const [alice] = await securePair()
     const [, stranger] = await securePair()
     open.push(alice, stranger)

@@ -28,7 +28,7 @@ it('every route refuses a network that is not listed, and names the configuratio
     })
 })
 
-it('NETWORKS serves `default`, the listed names, and names with a listed prefix', async () => {
+it('the edge serves the `default` network, the networks listed in NETWORKS, and those that match a listed prefix', async () => {
   const codeOf = async (network: string) =>
     (await errorOf({ NETWORKS: 'staging, team-*' }, `/v1/bootstrap?network=${network}`))?.code
   for (const network of ['default', 'staging', 'team-1']) expect(await codeOf(network)).toBeUndefined()
@@ -36,14 +36,14 @@ it('NETWORKS serves `default`, the listed names, and names with a listed prefix'
     expect(await codeOf(network)).toBe('network-denied')
 })
 
-it('NETWORKS checks each network of a request that names several', async () => {
+it('a request that names several networks is refused if any of them is missing from NETWORKS', async () => {
   const error = await errorOf({ NETWORKS: '' }, '/metrics?network=default&network=invented')
   expect(error?.code).toBe('network-denied')
 })
 
 it('FEATURES disables exactly the routes of the optional features that it does not list', async () => {
   for (const { feature, at, method, path } of routes) {
-    // The unlisted network stops the request before its handler.
+    // The request names an unlisted network, so it is refused before it reaches the route's handler.
     const ask = (FEATURES: string) => errorOf({ FEATURES, NETWORKS: '' }, `${path}?network=x`, method)
     const others = Object.keys(OPTIONAL_FEATURES).filter((name) => name !== feature)
     const error = await ask(others.join())
@@ -67,7 +67,7 @@ it('reports which configuration entries are missing for a feature that a custom 
   })
 })
 
-it('an open local edge shows its peers to local pages, but not to pages from the internet', async () => {
+it('a local edge with NETWORK_VIEW=open shows its metrics to local pages, but not to pages from the internet', async () => {
   const statusOf = async (edge: string, Origin: string) => {
     const settings = { NETWORK_VIEW: 'open', ADMIN_TOKEN: 'A'.repeat(43), EDGE_ORIGINS: 'https://edge.org' }
     return (await askWith(settings, `${edge}/metrics`, { headers: { Origin } })).status

@@ -39,7 +39,7 @@ describe('setting types', () => {
       )
   })
 
-  it('a text setting parses both its value and its default', () => {
+  it('a text setting applies its parser to both the configured value and the default', () => {
     const setting = text('pairs', '1,2', 'must be pairs', (given) =>
       given.includes(',') ? given.split(',') : undefined,
     )
@@ -70,12 +70,12 @@ describe('setting types', () => {
 })
 
 describe('lists', () => {
-  it('a list of names allows or denies, but cannot mix both', () => {
+  it('a filter list is either an allow-list or a deny-list, and cannot mix the two', () => {
     const only = parseAllowed('DE, FR', isCountry)
     const except = parseAllowed('!DE,!FR', isCountry)
     const any = parseAllowed(' ', isCountry)
     if (only === undefined || except === undefined || any === undefined)
-      throw new Error('all three are lists')
+      throw new Error('all three lists should have been parsed')
     const names = ['DE', 'US', undefined]
     expect(names.map((name) => isAllowed(only, name))).toEqual([true, false, false])
     expect(names.map((name) => isAllowed(except, name))).toEqual([false, true, true])

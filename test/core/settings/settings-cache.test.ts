@@ -1,4 +1,4 @@
-// The cache of parsed settings.
+// Tests the cache of parsed settings.
 
 import { expect, it } from 'vitest'
 import { memoized } from '../../../protocol/core/edge/settings/setting-types.ts'
@@ -22,7 +22,7 @@ it('the settings cache parses settings once, and again when one of them changes'
   ])
 })
 
-it('invalid settings throw each time, and never return the old value', () => {
+it('the settings cache throws on every read of invalid settings, instead of returning the last valid value', () => {
   const rules = memoized<Given, number>(['many'], ({ many = '5' }) => {
     if (Number.isNaN(Number(many))) throw new RangeError('many must be a number')
     return Number(many)

@@ -1,5 +1,4 @@
-// An edge with an invalid setting refuses each request, names the setting, and never shows a
-// secret.
+// Tests that an edge with an invalid setting refuses every request with an error that names the setting, and never reveals a secret.
 
 import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
@@ -38,7 +37,7 @@ describe('an edge with invalid settings', () => {
     Object.entries(SETTINGS)
       .filter(([, { isSecret }]) => !isSecret)
       .map(([name]) => name),
-  )('invalid setting %s: every response of the edge names it', async (name) => {
+  )('names the invalid setting %s in every response', async (name) => {
     const value = WRONG[name] ?? 'much'
     await deployedWith({ [name]: value }, async () => {
       for (const path of ['/health', '/v1/bootstrap', '/nothing', '/v1/turn']) {

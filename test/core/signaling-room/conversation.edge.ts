@@ -51,7 +51,7 @@ export class Conversation {
       if (socket === undefined) return false
       await this.#says(socket, step)
     }
-    // Waits for the acting member first. After that its effects have reached the other members.
+    // Waits for the acting member first, because by then the room has sent the step's effects to the other members.
     await this.#present[step.who]?.settled()
     await allSettled(this.#present.filter((member) => member !== undefined))
     return true

@@ -1,6 +1,6 @@
-// Sends thousands of hostile frames, the same in every run, to a room in which honest members exchange messages. `npm run test:long --
-// core --fuzz` sends many more. The room may refuse and remove hostile members, but every message from an honest member must arrive, in
-// order.
+// Sends thousands of hostile frames to a room in which honest members exchange messages. The frames are the same in every run, and `npm run
+// test:long -- core --fuzz` sends many more. The room may refuse and remove hostile members, but every message from an honest member must
+// arrive in order.
 
 import { runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -23,7 +23,7 @@ const ATTACKERS = 4
 const ROUND = 500
 /** Multiplies the number of frames that `npm test` sends. */
 const TIMES = Number((env as unknown as { FUZZ_TIMES?: string }).FUZZ_TIMES ?? 1)
-/** Multiplied by `TIMES`. */
+/** Timeout for each test, before it is multiplied by `TIMES`. */
 const TIMEOUT_MS = 180_000
 
 /** An honest member. It reads its frames, reports the bytes read as real clients do, and records the messages from honest members. */
@@ -101,8 +101,7 @@ interface Watch {
 }
 
 /**
- * Records the errors that the object throws while it handles messages. The platform only logs them.
- * Here they fail the test.
+ * Records the errors that the room object throws while it handles messages. The platform would only log them, but they must fail the test.
  */
 async function watched(room: string): Promise<Watch> {
   const watch: Watch = { thrown: [], handled: 0 }
@@ -124,7 +123,7 @@ async function watched(room: string): Promise<Watch> {
   return watch
 }
 
-/** Returns the room’s count of drops since its creation. A crash of the object would reset it. */
+/** Returns how many frames the room has dropped since it was created, by reason. A crash of the object would reset the counts. */
 function dropsOf(room: string): Promise<Attack['drops']> {
   return runInDurableObject(roomObject(room), (object) => (object as SignalingRoom).probe().drops)
 }
@@ -144,8 +143,8 @@ it(
 )
 
 /**
- * Time that passes in the room between two rounds, enough for a few tokens. It is fixed, so that
- * the speed of the machine does not matter.
+ * Simulated time between two rounds, which is enough to refill a few rate-limit tokens. It is fixed, so that the speed of the test machine
+ * does not matter.
  */
 const ROUND_MS = 100
 

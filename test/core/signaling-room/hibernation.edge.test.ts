@@ -86,7 +86,7 @@ describe('hibernation', () => {
       const [awake, asleep] = [await run('awake', SCRIPT, false), await run('asleep', SCRIPT, true)]
       expect(asleep.observed()).toEqual(awake.observed())
       const heard = awake.observed().flatMap((socket) => socket.heard.map((line) => line.split(' ')[0]))
-      // Checks that the script covers all these frames.
+      // Checks that the script produces every kind of frame listed here.
       for (const kind of [
         'welcome',
         'roster',
@@ -103,7 +103,7 @@ describe('hibernation', () => {
     })
   })
 
-  it('makes no difference in random conversations', {
+  it('does not change what members observe in random conversations', {
     tags: ['slow'],
     timeout: 180_000,
   }, async () => {
@@ -136,8 +136,8 @@ describe('hibernation', () => {
   })
 
   it('does not reset the rate limit', async () => {
-    // The burst is eight messages, as many as one round sends. So a refusal proves that the room
-    // remembers the earlier rounds.
+    // The burst allowance is eight messages, which is exactly what one round sends. A refusal therefore proves that the room remembers the
+    // earlier rounds.
     await deployedWith({ ROOM_TOKENS_PER_SECOND: 4 }, async () => {
       const alice = await RoomSocket.join('spender')
       await alice.welcomed()

@@ -21,11 +21,11 @@ export class Hostile {
   #welcomed = false
   #echoes = 0
   #changed: () => void = () => {}
-  /** The addresses that it sends to: those of honest members, plus two that do not exist. */
+  /** The addresses that this member sends frames to: those of the honest members, plus two that do not exist. */
   readonly targets: number[] = [0, 0xffff_ffff]
-  /** Number of its sockets that were refused or closed. */
+  /** Number of this member's sockets that were refused or closed. */
   closed = 0
-  /** Number of frames that it sent, valid or not. */
+  /** Number of frames that this member has sent, valid or not. */
   frames = 0
 
   constructor(room: string, random: Random) {
@@ -35,7 +35,7 @@ export class Hostile {
     this.#session = random.bytes(16)
   }
 
-  /** Sends this many messages, and waits until the room has processed them. */
+  /** Sends the given number of messages, and waits until the room has processed them. */
   async attacks(messages: number, comesBack: number): Promise<void> {
     if (this.#socket === undefined) await this.#connect()
     for (let i = 0; i < messages; i++) {
@@ -60,7 +60,7 @@ export class Hostile {
     const roll = random.below(100)
     if (roll < 1) return random.pick(['', 'ping ', 'PING', '\u0000', 'x'.repeat(random.below(5_000))])
     if (roll < 2) return random.bytes(random.below(300))
-    // Huge frames are rare, because they mainly test the copying of bytes.
+    // Oversized frames are generated rarely, because they mostly just exercise byte copying.
     if (roll < 3 && random.chance(0.1))
       return mutated(random, new Uint8Array(65_000 + random.below(2_000)).fill(random.pick(TYPES)))
     if (roll < 35) return this.#batch()

@@ -1,5 +1,4 @@
-// Membership over time: reconnecting, several connections of one peer, all ways to close a socket,
-// and members that stop pinging.
+// Tests how room membership changes when peers reconnect, open several connections, close their sockets or stop pinging.
 
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -8,7 +7,7 @@ import { allSettled, newPeer, RoomSocket, refusedFor } from '../../support/edge/
 import { deployedWith } from './rooms.edge.ts'
 
 describe('a reconnecting peer', () => {
-  it('keeps its address if it uses the same session, and the others notice nothing', async () => {
+  it('keeps its room address if it uses the same session, and the other members are not notified', async () => {
     const alice = await RoomSocket.join('resume')
     await alice.welcomed()
     const before = await RoomSocket.join('resume', newPeer(), { metadata: utf8('bob') })
@@ -23,7 +22,7 @@ describe('a reconnecting peer', () => {
     expect((await bob.next('relay')).payload).toEqual(utf8('hello again'))
   })
 
-  it('causes only a metadata update if its metadata has changed', async () => {
+  it('is announced to the other members only as a metadata update if its metadata has changed', async () => {
     const alice = await RoomSocket.join('resume changed')
     await alice.welcomed()
     const before = await RoomSocket.join('resume changed', newPeer(), { metadata: utf8('old') })
@@ -120,7 +119,7 @@ describe('a peer’s connection', () => {
     expect(bob.closed).toBeUndefined()
   })
 
-  it('cannot be taken over with a stolen pass and the data that members see', async () => {
+  it('cannot be taken over by an attacker who has a stolen pass and everything that other members can see', async () => {
     const [alice, bob] = [await RoomSocket.join('stolen'), await RoomSocket.join('stolen')]
     const { address } = await bob.welcomed()
     await alice.welcomed()
@@ -140,7 +139,7 @@ describe('a socket that a client closes', () => {
     [4999, 'my own reason', 4999, 'my own reason'],
     [4001, 'é'.repeat(61), 4001, 'é'.repeat(61)],
   ])(
-    'with code %s and reason %s is answered with a close at once, and its member is removed',
+    'with code %s and reason %s gets an immediate close response, and the member is removed',
     async (code, reason, seen, said) => {
       const room = `close ${code} ${reason?.length}`
       const alice = await RoomSocket.join(room)
@@ -155,7 +154,7 @@ describe('a socket that a client closes', () => {
 })
 
 describe('a member that stops pinging', () => {
-  // The shortest timeout that a deployment can set. The tests have to wait for it.
+  // This is the shortest timeout that a deployment can set. The tests wait for it in real time.
   const PRESENCE_TIMEOUT_MS = 1_000
 
   it('is removed at the first sweep after the timeout, while members that ping stay', async () => {
@@ -163,7 +162,7 @@ describe('a member that stops pinging', () => {
       const alice = await RoomSocket.join('vanish')
       const { keepAliveMs, presenceTimeoutMs } = await alice.next('welcome')
       expect({ keepAliveMs, presenceTimeoutMs }).toEqual({ keepAliveMs: 333, presenceTimeoutMs: 1_000 })
-      // Bob's last sign of life reaches the room between these two times.
+      // The room records Bob's last activity at some point between `beganAtMs` and `welcomedAtMs`.
       const beganAtMs = Date.now()
       const bob = await RoomSocket.join('vanish')
       const { address } = await bob.welcomed()

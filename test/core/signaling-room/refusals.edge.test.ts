@@ -21,7 +21,7 @@ import { offerOf } from '../../support/passes.ts'
 import { deployedWith } from './rooms.edge.ts'
 
 const hello = await offerOf(joinOf())
-/** A low limit, so that the speed of the machine does not matter. */
+/** A very low rate limit, which the tests exceed even on a slow machine. */
 const FEW_TOKENS = { ROOM_TOKENS_PER_SECOND: 1 }
 const fatal = (code: RefusalCode) => ({
   code,
@@ -39,36 +39,35 @@ async function pair(room: string): Promise<[RoomSocket, RoomSocket]> {
 describe('refused upgrades', () => {
   it.each([
     ['without any subprotocol', '/v1/rooms/r', undefined, 'version-mismatch'],
-    ['in another version', '/v1/rooms/r', ['waypost.2', 'waypost.join.AA'], 'version-mismatch'],
+    ['with another version', '/v1/rooms/r', ['waypost.2', 'waypost.join.AA'], 'version-mismatch'],
     ['without a hello', '/v1/rooms/r', [SUBPROTOCOL], 'bad-request'],
     ['with an empty hello', '/v1/rooms/r', [SUBPROTOCOL, JOIN_SUBPROTOCOL_PREFIX], 'bad-request'],
     [
-      'with a hello that is no base64url',
+      'with a hello that is not base64url',
       '/v1/rooms/r',
       [SUBPROTOCOL, `${JOIN_SUBPROTOCOL_PREFIX}A`],
       'bad-request',
     ],
     [
-      'with another frame as hello',
+      'with another frame type as the hello',
       '/v1/rooms/r',
       [SUBPROTOCOL, `${JOIN_SUBPROTOCOL_PREFIX}Fg`],
       'bad-request',
     ],
-    ['with a room’s name of two lines', '/v1/rooms/a%0Ab', hello, 'bad-request'],
+    ['with a line break in the room name', '/v1/rooms/a%0Ab', hello, 'bad-request'],
     [
-      'with a room’s name over the bound',
+      'with a room name that is too long',
       `/v1/rooms/${'n'.repeat(NAME_LENGTH_MAX + 1)}`,
       hello,
       'bad-request',
     ],
-    ['with a network’s name that is none', '/v1/rooms/r?network=a%2Fb', hello, 'bad-request'],
-    ['with an empty network’s name', '/v1/rooms/r?network=', hello, 'bad-request'],
+    ['with an invalid network name', '/v1/rooms/r?network=a%2Fb', hello, 'bad-request'],
+    ['with an empty network name', '/v1/rooms/r?network=', hello, 'bad-request'],
   ] as const)(
     'an upgrade %s is refused with a reason that a browser can read',
     async (_, path, offered, code) => {
       const response = await upgrade(path, offered)
-      // A browser fails a socket if the response names a subprotocol that it did not offer, or if the
-      // response names no subprotocol.
+      // A browser fails the connection if the response names no subprotocol, or names one that the browser did not offer.
       const answered = response.headers.get('Sec-WebSocket-Protocol')
       expect(answered).toBe(offered === undefined ? null : offered[0])
       expect(await refusedFor(RoomSocket.of(response))).toEqual(fatal(code))
@@ -108,7 +107,7 @@ describe('refused upgrades', () => {
     })
   })
 
-  it('an upgrade is refused if the settings of rooms are invalid', async () => {
+  it('an upgrade is refused if the room settings are invalid', async () => {
     await deployedWith({ ROOM_PEERS_MAX: 'many' }, async () => {
       expect(await refusedFor(await RoomSocket.join('nonsense'))).toEqual(fatal('misconfigured'))
     })
@@ -117,27 +116,30 @@ describe('refused upgrades', () => {
 
 describe('refused frames', () => {
   it.each([
-    ['when it is none', Uint8Array.of(0xee), { code: 'malformed', refusedType: 0xee }],
-    ['when it is cut', Uint8Array.of(FRAME.drained, 0), { code: 'malformed', refusedType: FRAME.drained }],
-    ['when it is empty', new Uint8Array(), { code: 'malformed', refusedType: 0 }],
-    ['when it is text', 'hello', { code: 'malformed', refusedType: 0 }],
+    ['unknown type', Uint8Array.of(0xee), { code: 'malformed', refusedType: 0xee }],
+    ['truncated', Uint8Array.of(FRAME.drained, 0), { code: 'malformed', refusedType: FRAME.drained }],
+    ['empty', new Uint8Array(), { code: 'malformed', refusedType: 0 }],
+    ['text instead of binary', 'hello', { code: 'malformed', refusedType: 0 }],
     [
-      'when it is for clients',
+      'a type that only the room may send',
       Uint8Array.of(FRAME.left, 0, 0, 0, 0, 1),
       { code: 'unexpected', refusedType: FRAME.left },
     ],
     [
-      'when it is over the bound',
+      'too large',
       new Uint8Array(MESSAGE_BYTES_MAX + 1).fill(FRAME.relay),
       { code: 'too-large', refusedType: FRAME.relay },
     ],
-  ] as const)('a frame is refused and the socket stays open (%s)', async (name, message, refusal) => {
-    const [alice, bob] = await pair(`frame ${name}`)
-    alice.sendBytes(message)
-    expect(await alice.next('refusal')).toEqual({ kind: 'refusal', retryAfterMs: 0, ...refusal })
-    alice.send({ kind: 'relay', address: bob.view.address!, payload: utf8('still here') })
-    expect((await bob.next('relay')).payload).toEqual(utf8('still here'))
-  })
+  ] as const)(
+    'an invalid frame is refused and the socket stays open (%s)',
+    async (name, message, refusal) => {
+      const [alice, bob] = await pair(`frame ${name}`)
+      alice.sendBytes(message)
+      expect(await alice.next('refusal')).toEqual({ kind: 'refusal', retryAfterMs: 0, ...refusal })
+      alice.send({ kind: 'relay', address: bob.view.address!, payload: utf8('still here') })
+      expect((await bob.next('relay')).payload).toEqual(utf8('still here'))
+    },
+  )
 
   it('metadata above the size limit is refused, and the other members do not receive it', async () => {
     const [alice, bob] = await pair('metadata')

@@ -1,5 +1,5 @@
-// The signaling room in workerd, with one, two, fifty and hundreds of members. `npm run test:long
-// -- core --crowd` runs it with a thousand.
+// Tests the signaling room in workerd, with one, two, fifty and hundreds of members. `npm run test:long -- core --crowd` runs the tests
+// with a thousand members.
 
 import { env } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
@@ -24,7 +24,7 @@ async function together(room: string, count: number): Promise<RoomSocket[]> {
 }
 
 describe('a room', () => {
-  it('gives its first member an empty roster', async () => {
+  it('sends an empty roster to its first member', async () => {
     const alice = await RoomSocket.join('one')
     expect(await alice.welcomed()).toMatchObject({ resumed: false, roster: [] })
   })
@@ -165,7 +165,7 @@ describe('a room with hundreds of members', () => {
  */
 class Listener {
   readonly #counts = new Map<number, number>()
-  /** Number of members in the rosters that it received. */
+  /** Number of members listed in the roster frames that this listener received. */
   shown = 0
   #heard: () => void = () => {}
 

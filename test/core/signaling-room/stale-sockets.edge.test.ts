@@ -1,5 +1,5 @@
-// Tests which changes make a room close the sockets that an earlier deployment admitted. test/project/stale-sockets.client.test.ts covers
-// the other classes.
+// Tests which configuration changes make a room close the sockets that an earlier deployment admitted.
+// test/project/stale-sockets.client.test.ts covers the other Durable Object classes.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -56,7 +56,7 @@ it('a room that wakes after an unrelated change keeps its sockets', async () => 
   })
 })
 
-it('sockets whose attachments have another version are closed', async () => {
+it('sockets are closed if their stored attachments have a different format version', async () => {
   const member = await enter('version')
   await runInDurableObject(roomObject('version'), (_, ctx) => {
     expect(new Sockets(ctx, env as object, { version: RECORD_VERSION + 1 }).all.size).toBe(0)
@@ -74,7 +74,7 @@ it('a room that is still awake closes its sockets when the Worker admits a new m
   expect(newcomer.closed).toBeUndefined()
 })
 
-// This test comes last, because an isolate never forgets that it has a hook.
+// This test must run last, because an authorize hook stays registered for the lifetime of the isolate.
 it('a room that wakes after an authorize hook was added closes its sockets', async () => {
   const expectClosed = await sleepingRoom('hook')
   createEdge([], () => ({}))

@@ -51,7 +51,7 @@ describe('traceparent', () => {
   })
 })
 
-it('an export encodes times as strings and kinds and statuses as numbers, and omits a missing parent', () => {
+it('an OTLP export encodes times as strings and enums as numbers, and omits the parent id of a root span', () => {
   const span = {
     traceId: TRACE,
     spanId: SPAN,

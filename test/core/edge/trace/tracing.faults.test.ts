@@ -1,5 +1,5 @@
-// The traces and the log of an edge, with real workerd and real HTTP. The test acts as the trace collector, and checks that neither contains
-// a pass, a token or a peer id.
+// Tests the traces and logs of an edge, with real workerd and real HTTP. The test acts as the trace collector. It also checks that no trace
+// or log line contains a pass, a token or a peer id.
 
 import { once } from 'node:events'
 import { createServer, type IncomingHttpHeaders, type Server } from 'node:http'
@@ -35,8 +35,8 @@ const SERVICE_KEY = 'service-key-0123456789abcdef'
 const COLLECTOR_KEY = 'collector-key-0123456789abcdef'
 
 /**
- * The collector answers 200 with an empty object, as the specification says, or with the status
- * that a test sets.
+ * The exports that the collector has received. The collector responds with an empty object and status 200, as the specification requires,
+ * unless a test sets another status.
  */
 const exports: Export[] = []
 let status = 200
@@ -76,7 +76,7 @@ afterAll(async () => {
   collector.close()
 })
 
-/** Parses the body of an export, and checks the layout of ExportTraceServiceRequest in OTLP’s JSON. */
+/** Parses the body of an export, and checks that it is an ExportTraceServiceRequest in OTLP’s JSON encoding. */
 function spansOf(text: string): readonly Span[] {
   const { resourceSpans, ...rest } = JSON.parse(text)
   expect(rest).toEqual({})
@@ -115,7 +115,7 @@ describe('a traced request', () => {
     const headers = { traceparent: `00-${traceId}-${PARENT}-01`, Authorization: `Bearer ${TOKEN}` }
     const { objects } = (await (await fetch(`${edge.url}/health`, { headers })).json()) as { objects: object }
     const classes = Object.keys(objects).sort()
-    // Besides the probes, the Bookkeeper is called for the budget and for the audit.
+    // In addition to probing each class, the route calls the Bookkeeper twice: once for the budget and once for the audit.
     const spans = await spansOfTrace(traceId, 5 + 2 * classes.length)
     for (const span of spans) expectSound(span)
     const [own, ...rest] = spans
@@ -146,7 +146,7 @@ describe('a traced request', () => {
     expect(exports.filter(({ text }) => text.includes(traceId))).toHaveLength(1)
   })
 
-  it('continues in the object that accepts a socket', async () => {
+  it('continues its trace in the Durable Object that accepts the socket', async () => {
     const [join, traceId] = [newJoin(), newTrace()]
     // Node's WebSocket accepts headers, unlike a browser's.
     const options = { protocols: await offerOf(join), headers: { traceparent: `00-${traceId}-${PARENT}-01` } }
@@ -168,7 +168,7 @@ describe('a traced request', () => {
     ])
   })
 
-  it('carries the application’s trace in requests and sockets, for as long as the application sets one', async () => {
+  it('belongs to the application’s trace for as long as the application provides a traceparent', async () => {
     const traceId = newTrace()
     let traceparent: string | undefined = `00-${traceId}-${PARENT}-01`
     const waypost = await connect(edge.url, {
@@ -184,7 +184,8 @@ describe('a traced request', () => {
       expect(spans.map(({ name }) => name)).toContain('SignalingRoom accepts a socket')
       traceparent = undefined
       await waypost.join('annex')
-      // The collector gets spans in order, so once this one has arrived, any spans of the second room would have arrived too.
+      // The collector receives spans in order. Once this marker request's span has arrived, any spans from the second join would have
+      // arrived too.
       const last = newTrace()
       await fetch(`${edge.url}/health`, { headers: { traceparent: `00-${last}-${PARENT}-01` } })
       await spansOfTrace(last, 1)
@@ -195,9 +196,9 @@ describe('a traced request', () => {
     }
   })
 
-  it('is exported at a limited rate, and a collector that refuses it does not slow down the edge', async () => {
+  it('is exported at a limited rate, and a failing collector does not cause requests to fail', async () => {
     /**
-     * Returns the number of exports that the collector refused, and that number plus the exports dropped because too many were in
+     * Counts the exports that the collector refused (`failed`). `all` also includes the exports that were dropped because too many were in
      * progress.
      */
     const countExports = async () => {
@@ -283,7 +284,7 @@ describe('a client that disconnects before the response', () => {
 })
 
 describe('secrets', () => {
-  it('appear in no trace and no log line, wherever a request contained them', async () => {
+  it('never appear in a trace or a log line, no matter which part of a request contained them', async () => {
     // Nothing listens on this port, so the request fails and the edge logs it.
     const service = {
       TURN_KEY_ID: 'key',
