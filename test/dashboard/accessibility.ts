@@ -1,4 +1,4 @@
-// Accessibility checks: names of controls in the accessibility tree, computed contrast, and the Tab order.
+// Checks a page's accessibility: the names of its controls, the contrast of its text, and its Tab order.
 
 import type { Page } from 'playwright-core'
 
@@ -45,9 +45,9 @@ export function faintTexts(page: Page, contrastMin: number): Promise<string[]> {
       for (let each: Element | null = element; each !== null; each = each.parentElement) {
         const ground = parse(getComputedStyle(each).backgroundColor)
         if (ground[3] === 1) return ground
-        if (ground[3] !== 0) throw new Error('a ground that is half transparent cannot be judged')
+        if (ground[3] !== 0) throw new Error('cannot compute the contrast against a translucent background')
       }
-      throw new Error('nothing is behind the text')
+      throw new Error('the text has no ancestor with an opaque background')
     }
     const contrast = (element: Element, color: string) => {
       const [high = 0, low = 0] = [luminance(parse(color)), luminance(groundOf(element))].sort(
@@ -74,7 +74,7 @@ export function faintTexts(page: Page, contrastMin: number): Promise<string[]> {
 }
 
 export interface TabOrder {
-  /** The controls in document order, and in the order in which the Tab key reaches them. */
+  /** The controls in document order (`present`), and in the order in which the Tab key reaches them (`reached`). */
   readonly present: readonly string[]
   readonly reached: readonly string[]
   /** Controls that Tab reached without a visible focus outline. */
@@ -89,7 +89,7 @@ export async function tabOrder(page: Page): Promise<TabOrder> {
     for (const [at, element] of all.entries()) {
       element.setAttribute('data-tab', `${at} ${element.id || element.textContent}`)
     }
-    // Tab continues from the element that had the focus last. Focus the body to begin at the top.
+    // Tab continues from the last focused element, so focus the body to start at the top.
     document.body.tabIndex = -1
     document.body.focus()
     document.body.removeAttribute('tabindex')

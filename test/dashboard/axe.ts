@@ -7,7 +7,7 @@ import type { Page } from 'playwright-core'
 
 const SOURCE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
 
-/** Returns the findings with serious or critical impact. Lesser ones do not fail a test. */
+/** Returns the findings with serious or critical impact. Findings with a lower impact do not fail a test. */
 export async function seriousFindings(page: Page): Promise<string[]> {
   await page.evaluate(SOURCE)
   const { violations } = (await page.evaluate(

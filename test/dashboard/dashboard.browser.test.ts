@@ -38,7 +38,7 @@ async function pair(): Promise<{ a: DashboardPage; b: DashboardPage }> {
   return { a, b }
 }
 
-/** A pair of tabs that several tests share, because opening a tab costs two seconds of CPU time. The last test may close one of them. */
+/** Opens two tabs for several tests to share, because opening a tab costs two seconds of CPU time. Only the last test may close a tab. */
 function sharedPair() {
   const tabs = {} as Awaited<ReturnType<typeof pair>>
   beforeAll(async () => void Object.assign(tabs, await pair()))
@@ -49,7 +49,7 @@ function sharedPair() {
 describe('dashboard: two tabs in one room', () => {
   const tabs = sharedPair()
 
-  it('the button for a second tab opens one in the same room, and the two find each other', async () => {
+  it('the button for a second tab opens that tab in the same room, and the two tabs find each other', async () => {
     const first = await open(`dashboard ${++rooms}`)
     await first.find('#people-empty').waitFor()
     const [page] = await Promise.all([
@@ -119,7 +119,7 @@ describe('dashboard: two tabs in one room', () => {
 })
 
 describe('dashboard: the room', () => {
-  it('a tab with "relay only" has no direct connection, and both sides see why', async () => {
+  it('a tab set to "relay only" has no direct connection, and both tabs show the reason', async () => {
     const { a, b } = await pair()
     await a.find('#relay-only').check()
     await a.joined()
@@ -140,7 +140,7 @@ describe('dashboard: the room', () => {
     expect(await b.find('.person').count()).toBe(0)
   })
 
-  it('a room with an invalid name is refused with a reason, and another one can be joined', async () => {
+  it('shows why an invalid room name was rejected, and can then join another room', async () => {
     const tab = await open(`dashboard ${++rooms}`)
     await tab.page.evaluate(() => {
       location.hash = `\u202e${'x'.repeat(200)}`
@@ -157,7 +157,7 @@ describe('dashboard: the room', () => {
     await tab.joined()
   })
 
-  it('while the edge is down, the page says so and direct messages still arrive, and afterwards it rejoins the room', async () => {
+  it('reports an edge outage, keeps delivering direct messages, and rejoins the room when the edge is back', async () => {
     const { a, b } = await pair()
     await Promise.all([a.reaches('Bob', 'direct'), b.reaches('Alice', 'direct')])
     await edge.kill()
@@ -220,7 +220,7 @@ describe('dashboard: the first page', () => {
     expect(moved.reduce((sum, value) => sum + value, 0)).toBeLessThan(0.01)
   })
 
-  it('names every control, and Tab reaches them in reading order with a visible focus', async () => {
+  it('has an accessible name for every control, and Tab reaches the controls in reading order with a visible focus outline', async () => {
     const { a } = tabs
     const controls = await controlsOf(a.page)
     expect(controls.length).toBeGreaterThan(12)
@@ -231,20 +231,23 @@ describe('dashboard: the first page', () => {
     expect(unmarked).toEqual([])
   })
 
-  it.each(['light', 'dark'] as const)('is legible in the %s scheme', async (colorScheme) => {
-    const { a, b } = tabs
-    await a.page.emulateMedia({ colorScheme })
-    await b.says(`from them, ${colorScheme}`)
-    await a.hears(`from them, ${colorScheme}`)
-    await a.says(`from me, ${colorScheme}`)
-    for (const tone of ['good', 'relay', 'bad', 'quiet']) {
-      await a.page.evaluate((tone) => {
-        for (const element of document.querySelectorAll<HTMLElement>('[data-tone]'))
-          element.dataset.tone = tone
-      }, tone)
-      expect(await faintTexts(a.page, 4.5), tone).toEqual([])
-    }
-  })
+  it.each(['light', 'dark'] as const)(
+    'has sufficient text contrast in the %s colour scheme',
+    async (colorScheme) => {
+      const { a, b } = tabs
+      await a.page.emulateMedia({ colorScheme })
+      await b.says(`from them, ${colorScheme}`)
+      await a.hears(`from them, ${colorScheme}`)
+      await a.says(`from me, ${colorScheme}`)
+      for (const tone of ['good', 'relay', 'bad', 'quiet']) {
+        await a.page.evaluate((tone) => {
+          for (const element of document.querySelectorAll<HTMLElement>('[data-tone]'))
+            element.dataset.tone = tone
+        }, tone)
+        expect(await faintTexts(a.page, 4.5), tone).toEqual([])
+      }
+    },
+  )
 
   it('announces arrivals and messages to screen readers', async () => {
     const { a, b } = tabs

@@ -1,5 +1,5 @@
-// Tests the doctor's page in a real browser against a real edge. Tests block UDP, WebRTC or WebSockets and read the findings. The STUN
-// servers are real, and answer as if the browser were behind the NAT that a test needs.
+// Tests the doctor page in a real browser against a real edge. The tests block UDP, WebRTC or WebSockets and read the findings. The STUN
+// servers are real, but report addresses that simulate the kind of NAT that each test needs.
 
 // @module-tag slow
 
@@ -49,7 +49,7 @@ interface Scenario {
   readonly before?: () => void
 }
 
-/** Opens the doctor's page, and waits for its findings. */
+/** Opens the doctor page, and waits for its findings. */
 async function examine({ servers = [], turn: withTurn = false, before }: Scenario): Promise<Page> {
   const page = await newPage(before)
   stun = await Promise.all(servers.map((mapping) => StunServer.start(mapping)))
@@ -95,7 +95,7 @@ describe('doctor', () => {
     const trouble: string[] = []
     for (const id of seen) {
       const { state, text } = await finding(page, id)
-      // The installed Chromium may lack some cryptography. Every other finding must be `ok`.
+      // The installed Chromium may lack some cryptographic algorithms. Every other finding must be `ok`.
       if (state !== 'ok' && id !== 'crypto') trouble.push(`${id} ${text}`)
     }
     expect(trouble).toEqual([])
@@ -183,7 +183,7 @@ describe('doctor', () => {
     const { state, text } = await finding(page, 'edge')
     expect([state, text]).toEqual(['bad', expect.stringContaining('did not respond.')])
     expect(await finding(page, 'pass')).toMatchObject({ state: 'bad' })
-    // The tests of UDP and TURN need the list of servers from the edge.
+    // The UDP and TURN checks cannot run without the list of servers from the edge.
     expect((await finding(page, 'udp')).text).toContain('Cannot be checked')
     expect(await ids(page)).not.toContain('turn')
   })
@@ -226,7 +226,7 @@ describe('doctor', () => {
     expect(await page.locator('body').textContent()).not.toContain(TURN_SECRET)
   })
 
-  it('reports refused TURN credentials', async () => {
+  it('reports an error if the edge cannot issue TURN credentials', async () => {
     const page = await newPage()
     await page.route('**/v1/bootstrap*', async (route) => {
       const response = await route.fetch()
@@ -242,12 +242,15 @@ describe('doctor', () => {
 })
 
 describe('doctor: accessibility', () => {
-  it.each(['light', 'dark'] as const)('is legible in the %s scheme', async (colorScheme) => {
-    const page = await examine({ servers: ['silent'] })
-    await page.emulateMedia({ colorScheme })
-    await page.locator('#report-details summary').click()
-    expect(await faintTexts(page, 4.5)).toEqual([])
-  })
+  it.each(['light', 'dark'] as const)(
+    'has sufficient text contrast in the %s colour scheme',
+    async (colorScheme) => {
+      const page = await examine({ servers: ['silent'] })
+      await page.emulateMedia({ colorScheme })
+      await page.locator('#report-details summary').click()
+      expect(await faintTexts(page, 4.5)).toEqual([])
+    },
+  )
 
   it('can be used with the keyboard, and has a name for every control', async () => {
     const page = await examine({})

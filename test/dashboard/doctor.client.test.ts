@@ -20,7 +20,7 @@ describe('doctor: STUN servers', () => {
 })
 
 describe('doctor: report', () => {
-  it('shortens every IP address in the report', () => {
+  it('redacts part of every IP address in the report', () => {
     expect(shortAddress('203.0.113.7')).toBe('203.0.x.x')
     expect(shortAddress('2001:db8:1:2::7')).toBe('2001:db8:…')
     expect(shortAddress('0c1b.local')).toBe('hidden')

@@ -43,7 +43,8 @@ export class LargeNetwork {
     const server = createServer()
     await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
     const address = server.address()
-    if (typeof address !== 'object' || address === null) throw new Error('no address')
+    if (typeof address !== 'object' || address === null)
+      throw new Error('the server is not listening on a TCP port')
     const network = new LargeNetwork(server, `http://127.0.0.1:${address.port}`, options)
     server.on('request', (request, response) => network.#answer(request.url ?? '/', response))
     return network

@@ -22,7 +22,7 @@ import { PICTURES, takePictures } from './screenshots.ts'
 const ADMIN_TOKEN = 'a-token-of-tests-and-of-nothing-else-0123456789a'
 /** This text runs a script if the page inserts it as HTML. */
 const MARKUP = '<img src=x onerror=alert(1)><script>alert(2)</script>'
-/** This size limit keeps the README quick to load on slow connections. */
+/** Size limit for each screenshot, so that the README loads quickly on slow connections. */
 const PICTURE_BYTES_MAX = 200_000
 const VARS = { NETWORK_VIEW: 'open', REPORT_EVERY_MS: 500, ADMIN_TOKEN }
 
@@ -87,7 +87,7 @@ describe('network page', () => {
     await tab.shows('.details', 'This peer has left')
   })
 
-  it('asks for the admin token if the edge shows only totals, and then shows the peers', async () => {
+  it('requires the admin token before it shows peers, if the edge makes only totals public', async () => {
     const closed = await startEdgeWithDashboard({ ...VARS, NETWORK_VIEW: 'admin' })
     onTestFinished(() => closed.stop())
     const tab = await open('#network', closed.url)
@@ -99,7 +99,7 @@ describe('network page', () => {
     await tab.shows('.graph-summary', /^\d+ peers? in/)
   })
 
-  it('refuses an invalid network name, and opens another network', async () => {
+  it('rejects an invalid network name, and can then open another network', async () => {
     const tab = await open(`#network/${encodeURIComponent(MARKUP)}`)
     await tab.shows('.problem', 'A name must start with')
     await tab.find('#network-network').fill('somewhere-else')
@@ -153,7 +153,7 @@ describe('network page', () => {
 })
 
 describe('network page: a thousand peers with six thousand links', () => {
-  it('a large graph settles soon, and moves and zooms smoothly', async () => {
+  it('lays out the graph quickly, and pans and zooms it smoothly', async () => {
     const tab = await open('about:blank', '')
     const drawn = await countDrawing(tab.page)
     await tab.page.goto(`${large.url}/#network`)
@@ -178,12 +178,12 @@ describe('network page: a thousand peers with six thousand links', () => {
     const pictures = after.pictures - before.pictures
     const strokes = (after.strokes - before.strokes) / pictures
     process.stdout.write(`${pictures} pictures of ${Math.round(strokes)} strokes in ${work.frames} frames\n`)
-    // The page must draw only once per frame, however many events arrive, and must batch many links into each stroke, because drawing them
-    // one by one is slow.
+    // The page must draw only once per frame, however many events arrive. It must also batch many links into each canvas stroke, because
+    // drawing links one by one is slow.
     expect(pictures).toBeGreaterThan(10)
     expect(pictures).toBeLessThanOrEqual(work.frames + 2)
     expect(strokes).toBeLessThan(6_000 / 16)
-    // The layout is computed in a worker, so the page's main thread has no other long tasks.
+    // The layout is computed in a worker, so no task on the main thread should take much longer than drawing a frame.
     expect(work.longestTaskMs).toBeLessThan(8 * work.perFrameMs)
   })
 })
@@ -197,7 +197,7 @@ async function listingOf(id: string): Promise<unknown> {
 }
 
 describe('administration', () => {
-  it('accepts the token, blacklists a peer, records that in the audit log, and lifts the ban again', async () => {
+  it('lets an administrator ban a peer and lift the ban, and records both actions in the audit log', async () => {
     const banned = await peerIn('administered', 'lobby')
     const tab = await open('#admin/administered')
     await tab.signIn('not-the-token-of-this-deployment-at-all')
@@ -229,7 +229,7 @@ describe('administration', () => {
     await expect.poll(() => listingOf(banned.id)).toBeUndefined()
   })
 
-  it('an administrator can blacklist the selected peer and lift the ban again, after confirming', async () => {
+  it('lets an administrator ban the selected peer and lift the ban, with a confirmation step for each action', async () => {
     const [good, banned] = [await peerIn('administered', 'square'), await peerIn('administered', 'square')]
     // The page requests a peer's details only once, so the edge must know both peers first.
     for (const { id } of [good, banned]) await expect.poll(() => listingOf(id)).toBeNull()
@@ -267,7 +267,7 @@ describe('administration', () => {
     expect(await listingOf(good.id)).toBeNull()
   })
 
-  it('keeps the token in the tab only if asked to, and never puts it in a URL', async () => {
+  it('stores the token in the tab only if the user opts in, and never puts it in a URL', async () => {
     const tab = await open('#admin')
     const addresses: string[] = []
     tab.page.on('request', (request) => addresses.push(request.url()))
@@ -328,7 +328,7 @@ async function expectAccessible({ page }: OperatorPage, address: string): Promis
   }
 }
 
-describe('README pictures', () => {
+describe('README screenshots', () => {
   it('are present and small, and can be regenerated', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'waypost-pictures-'))
     try {

@@ -1,5 +1,5 @@
-// Takes the README's pictures of the built dashboard in a real browser. The network and the time are always the same,
-// so a picture changes only if the page does. `npm run screenshots` writes them to docs/images.
+// Takes the README's screenshots of the built dashboard in a real browser. The network data and the clock are fixed, so a screenshot
+// changes only if the page does. `npm run screenshots` writes the files to docs/images.
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,7 +12,7 @@ export const PICTURES = ['network.png', 'history.png', 'administration.png'] as 
 const AT_MS = Date.UTC(2026, 10, 22, 9, 30)
 const SIZE = { width: 1_030, height: 840 }
 
-/** The steps that prepare the page for each picture. */
+/** The steps that prepare the page for each screenshot. */
 const STEPS: Readonly<Record<(typeof PICTURES)[number], (tab: OperatorPage, url: string) => Promise<void>>> =
   {
     'network.png': async (tab, url) => {
@@ -47,7 +47,7 @@ export async function takePictures(folder: string): Promise<void> {
       const tab = await OperatorPage.open(browser, '', 'about:blank')
       await freezeEnvironment(tab)
       await STEPS[name](tab, network.url)
-      // Removes the focus and the scroll position, so that every run takes the same picture.
+      // Clears the focus and scrolls to the top, so that every run takes the same screenshot.
       await tab.page.evaluate(() => {
         ;(document.activeElement as HTMLElement | null)?.blur()
         window.scrollTo(0, 0)

@@ -1,4 +1,4 @@
-// An attacker invents peers and regions in order to be recommended by the edge, while an honest peer also announces itself.
+// Tests an attacker who announces fake peers and false regions so that the edge recommends them alongside an honest peer.
 
 import { expect, it } from 'vitest'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
@@ -13,7 +13,7 @@ import { announces, cidText, newPeer, RECORD_TYPE, randomBytes } from './http.ed
 const WEUR = { continent: 'EU', longitude: '2' }
 const APAC = { continent: 'AS', longitude: '100' }
 
-/** The announcement claims the region `weur`. */
+/** Stores the peer's announcement, which always claims the region `weur`. */
 async function announce(network: string, peer: Identity, { as = peer, from = newAddress(), cf = WEUR } = {}) {
   const headers = {
     Authorization: `Bearer ${await passFor(as.id, { network })}`,
@@ -37,7 +37,7 @@ it('accepts an announcement only with the pass of the peer that signed it', asyn
   expect(await recommended('invented')).toEqual({ [peerIdText(honest.id)]: 'weur' })
 })
 
-it('charges announcements to the quota of their IP address, whichever pass they use', () =>
+it("charges an announcement to the quota of the sender's IP address, whichever pass the sender uses", () =>
   deployedWith({ DHT_ADDRESS_RECORDS: 1 }, async () => {
     // With 17 peers and 16 shards, at least two peers share a shard.
     const peers = await Promise.all(Array.from({ length: 17 }, newPeer))

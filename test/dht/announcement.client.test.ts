@@ -1,4 +1,4 @@
-// The client adds its node id and its edges to the application's announcement, if there is room for them.
+// Tests that the client adds its node id and its edge URLs to the application's announcement if they fit within the size limit.
 
 import { describe, expect, it } from 'vitest'
 import type { FeatureHost } from '../../client/core/index.ts'
@@ -22,7 +22,7 @@ function leaving(bytes: number) {
 }
 
 describe("the client's announcement", () => {
-  it('includes its node id and its edges if they fit', () => {
+  it("includes the client's node id and edge URLs if they fit within the size limit", () => {
     expect(tryDecodeAnnouncement(announcementOf(SAID, OURS))).toEqual({ ...SAID, ...OURS })
     for (const [room, parts] of [
       [200, ['edges', 'node']],

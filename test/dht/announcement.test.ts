@@ -1,4 +1,4 @@
-// A peer's announcement: its encoding, the limits of each field, and unknown fields.
+// Tests the encoding of a peer's announcement, the limits of each field, and the handling of unknown fields.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -69,52 +69,52 @@ describe('announcement', () => {
   const many = (count: number) => Array.from({ length: count }, (_, i) => `a${i}`)
   it.each<readonly [string, object]>([
     ['8 addresses', { addresses: many(8) }],
-    ['one of 256 letters', { addresses: [long(256)] }],
+    ['an address of 256 characters', { addresses: [long(256)] }],
     ['16 capabilities', { capabilities: many(16) }],
-    ['one of 32 letters', { capabilities: [long(32)] }],
+    ['a capability of 32 characters', { capabilities: [long(32)] }],
     ['16 rooms', { rooms: many(16) }],
-    ['one of 128 letters', { rooms: [long(128)] }],
-    ['a region of 16', { region: long(16) }],
+    ['a room name of 128 characters', { rooms: [long(128)] }],
+    ['a region of 16 characters', { region: long(16) }],
     ['four edges', { edges: ['a', 'b', 'c', 'd'] }],
-    ['the last era', { node: { era: 2 ** 32 - 1, proofOfWork: 'AAAAAA' } }],
+    ['the highest possible era', { node: { era: 2 ** 32 - 1, proofOfWork: 'AAAAAA' } }],
   ])('may have %s', (_, fields) => {
     expect(said({ ...PLAIN, ...fields })).toBeDefined()
   })
 
   it.each<readonly [string, object]>([
     ['9 addresses', { addresses: many(9) }],
-    ['one of 257 letters', { addresses: [long(257)] }],
-    ['an empty one', { addresses: [''] }],
-    ['one with a space', { addresses: ['a b'] }],
-    ['one beyond ASCII', { addresses: ['wss://münchen'] }],
-    ['addresses that are no list', { addresses: { length: 0 } }],
-    ['one that is no text', { addresses: [1] }],
+    ['an address of 257 characters', { addresses: [long(257)] }],
+    ['an empty address', { addresses: [''] }],
+    ['an address that contains a space', { addresses: ['a b'] }],
+    ['a non-ASCII address', { addresses: ['wss://münchen'] }],
+    ['an addresses field that is not an array', { addresses: { length: 0 } }],
+    ['an address that is not a string', { addresses: [1] }],
     ['17 capabilities', { capabilities: many(17) }],
-    ['one of 33 letters', { capabilities: [long(33)] }],
+    ['a capability of 33 characters', { capabilities: [long(33)] }],
     ['a capability in capitals', { capabilities: ['Relay'] }],
     ['17 rooms', { rooms: many(17) }],
-    ['a room of 129 letters', { rooms: [long(129)] }],
-    ['a room of two lines', { rooms: ['a\nb'] }],
-    ['a room of half a letter', { rooms: ['\ud800'] }],
-    ['a mailbox that is neither', { mailbox: 1 }],
-    ['a region of 17', { region: long(17) }],
-    ['a region of digits', { region: 'w3' }],
-    ['no region', { region: undefined }],
-    ['no mailbox', { mailbox: undefined }],
-    ['no addresses', { addresses: undefined }],
-    ['no rooms', { rooms: undefined }],
-    ['no capabilities', { capabilities: undefined }],
+    ['a room name of 129 characters', { rooms: [long(129)] }],
+    ['a room name with a line break', { rooms: ['a\nb'] }],
+    ['a room name with a lone surrogate', { rooms: ['\ud800'] }],
+    ['a mailbox field that is not a boolean', { mailbox: 1 }],
+    ['a region of 17 characters', { region: long(17) }],
+    ['a region that contains a digit', { region: 'w3' }],
+    ['a missing region field', { region: undefined }],
+    ['a missing mailbox field', { mailbox: undefined }],
+    ['a missing addresses field', { addresses: undefined }],
+    ['a missing rooms field', { rooms: undefined }],
+    ['a missing capabilities field', { capabilities: undefined }],
     ['five edges', { edges: ['a', 'b', 'c', 'd', 'e'] }],
-    ['an edge that is no address', { edges: ['a b'] }],
-    ['edges that are no list', { edges: 'https://a/' }],
-    ['a node that is nothing', { node: null }],
+    ['an edge that is not a valid address', { edges: ['a b'] }],
+    ['an edges field that is not an array', { edges: 'https://a/' }],
+    ['a null node', { node: null }],
     ['a node without a proof of work', { node: { era: 1 } }],
-    ['a node of no era', { node: { era: 1.5, proofOfWork: 'AAAAAA' } }],
-    ['a node before 1970', { node: { era: -1, proofOfWork: 'AAAAAA' } }],
-    ['a node too late', { node: { era: 2 ** 32, proofOfWork: 'AAAAAA' } }],
+    ['a node with a fractional era', { node: { era: 1.5, proofOfWork: 'AAAAAA' } }],
+    ['a node with a negative era', { node: { era: -1, proofOfWork: 'AAAAAA' } }],
+    ['a node whose era exceeds 32 bits', { node: { era: 2 ** 32, proofOfWork: 'AAAAAA' } }],
     ['a proof of work of 3 bytes', { node: { era: 1, proofOfWork: 'AAAA' } }],
     ['a proof of work of 5 bytes', { node: { era: 1, proofOfWork: 'AAAAAAA' } }],
-    ['a proof of work of two spellings', { node: { era: 1, proofOfWork: 'AAAAAB' } }],
+    ['a proof of work in non-canonical base64url', { node: { era: 1, proofOfWork: 'AAAAAB' } }],
   ])('may not have %s', (_, fields) => {
     expect(said({ ...PLAIN, ...fields })).toBeUndefined()
   })

@@ -58,7 +58,7 @@ describe('a malicious edge', () => {
     ['its signature', (bytes) => flipped(bytes.length - 9)(bytes), 'wrong-signature'],
     ['its owner', (bytes) => flipped(bytes.length - 4_000)(bytes), 'wrong-key'],
     ['its layout', (bytes) => bytes.subarray(0, 5_000), 'malformed'],
-  ])('cannot change a name: %s', async (_, change, why) => {
+  ])('cannot tamper with a name record by changing %s', async (_, change, why) => {
     const [alice, bob] = [await connects(), await connects()]
     await alice.dht.publish('name', 'what I say of myself, and nothing else')
     edgeLies(altered(change))
@@ -66,7 +66,7 @@ describe('a malicious edge', () => {
     expect(drops(bob)).toEqual({ [why]: 1 })
   })
 
-  it("cannot return another peer's name, or another name of the same peer", async () => {
+  it("cannot substitute another peer's name record, or the record of another name of the same peer", async () => {
     const [alice, mallory, bob] = [await connects(), await connects(), await connects()]
     await mallory.dht.publish('name', 'mine')
     await alice.dht.publish('other', 'mine too')
@@ -103,7 +103,7 @@ describe('a malicious edge', () => {
     expect((await bob.dht.resolve(alice.id, 'name')).value).toBe('before')
     globalThis.fetch = realFetch
     await alice.dht.publish('name', 'after')
-    // An isolate of the edge caches a name for some seconds.
+    // The edge's Worker isolate caches a name record for a few seconds.
     await expect
       .poll(async () => (await bob.dht.resolve(alice.id, 'name')).value, { timeout: 20_000 })
       .toBe('after')
@@ -112,7 +112,7 @@ describe('a malicious edge', () => {
     expect(drops(bob).stale).toBeGreaterThan(0)
   })
 
-  it('cannot invent providers, while honest entries in the same answer are still used', async () => {
+  it('cannot invent providers, and the genuine providers in the same response are still used', async () => {
     const [alice, carol, bob] = [await connects(), await connects(), await connects()]
     const cid = 'bafkreifzjut3te7nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e'
     const { expiresAt } = await alice.dht.provide(cid)
@@ -160,7 +160,7 @@ describe('a malicious edge', () => {
     ['answers with HTML', async () => new Response('<h1>Log in</h1>', { status: 404 }), 'edge-unreachable'],
     ['answers with too many bytes', async () => new Response(new Uint8Array(300_000)), 'edge-unreachable'],
     [
-      'refuses',
+      'refuses the request',
       async () => Response.json({ error: { code: 'over-quota', message: '' } }, { status: 429 }),
       'not-allowed',
     ],
@@ -172,7 +172,7 @@ describe('a malicious edge', () => {
     if (code === 'not-allowed') expect(error).toMatchObject({ cause: 'over-quota' })
   })
 
-  it('is retried after the delay that it asks for when it is busy', async () => {
+  it('is retried after the delay that it specifies in a `busy` response', async () => {
     const [alice, bob] = [await connects(), await connects()]
     await alice.dht.publish('name', 'patience')
     let asked = 0
@@ -196,8 +196,8 @@ describe('a malicious provider', () => {
   }
 
   it.each<[string, () => Uint8Array, string]>([
-    ['with other bytes', () => wrongBlock(), 'wrong-key'],
-    ['with a block too large', () => Uint8Array.of(2, 255, 0, 0, 0), 'too-large'],
+    ['with the wrong bytes', () => wrongBlock(), 'wrong-key'],
+    ['with an oversized block', () => Uint8Array.of(2, 255, 0, 0, 0), 'too-large'],
     ['with an undecodable frame', () => Uint8Array.of(9), 'malformed'],
     ['twice to each request', () => Uint8Array.of(3, 3), 'unexpected'],
   ])('is replaced by another provider if it answers %s', async (_, answer, why) => {

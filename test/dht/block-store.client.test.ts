@@ -44,7 +44,7 @@ describe('block store', () => {
     expect(await storage.list('')).toEqual([])
   })
 
-  it('stores a shared block once, and keeps it while any content refers to it', async () => {
+  it('stores a shared block once, and retains it while any content refers to it', async () => {
     const storage = memoryStorage()
     const kept = await BlockStore.open(storage, () => NOW_MS)
     const [one, two] = [await tree(1, 2, 3), await tree(2, 3, 4)]
@@ -67,7 +67,7 @@ describe('block store', () => {
     expect(kept.contents.map(({ untilMs }) => untilMs)).toEqual([LATER_MS + 5])
   })
 
-  it('refuses content that does not fit before writing it, and accepts it after other content is deleted', async () => {
+  it('rejects content that does not fit without writing any of it, and accepts it once space has been freed', async () => {
     const storage = memoryStorage()
     const kept = await BlockStore.open(storage, () => NOW_MS)
     const large = async (from: number, count: number): Promise<FileTree> => {
@@ -119,7 +119,7 @@ describe('two tabs of one identity', () => {
     expect(other.contents.map(({ root }) => root.cid.toString())).toEqual([first.root.cid.toString()])
   })
 
-  it('keep the highest sequence number that either has seen', async () => {
+  it('retain the highest sequence number that either tab has seen', async () => {
     const storage = memoryStorage()
     const [one, other] = [new SequenceStore(storage), new SequenceStore(storage)]
     const key = new Uint8Array(32)
@@ -141,7 +141,7 @@ describe('sequence store', () => {
     return bytes
   }
 
-  it('keeps the highest sequence number of each key across restarts, and stores our own separately', async () => {
+  it('persists the highest sequence number of each key, and tracks published and received numbers separately', async () => {
     const storage = memoryStorage()
     const seen = new SequenceStore(storage)
     await Promise.all([5n, 9n, 7n].map((sequence) => seen.note('seen', key(1), sequence)))

@@ -1,4 +1,4 @@
-// GET /v1/bootstrap returns a sample of the peers that announced themselves in the DHT.
+// Tests that GET /v1/bootstrap returns a sample of the peers that announced themselves in the DHT.
 
 import { describe, expect, it, vi } from 'vitest'
 import { DhtShard } from '../../durable-objects/dht/dht-shard.ts'
@@ -11,7 +11,7 @@ import { announces, newPeer, putRecord } from './http.edge.ts'
 const bootstrap = async (query = '') => (await fetchEdge(`/v1/bootstrap${query}`)).body
 
 describe('bootstrap', () => {
-  it('returns announced peers if the request asks for them', async () => {
+  it('returns announced peers only if the request has the `peers` parameter', async () => {
     expect('peers' in (await bootstrap())).toBe(false)
     const peer = await newPeer()
     const { key, bytes } = await announces(peer)

@@ -70,31 +70,31 @@ describe('record limits', () => {
 
   it.each<readonly [string, Partial<SignedTerms>]>([
     ['a salt of 65 bytes', { salt: filled(65, 0) }],
-    ['a value of 4,097', { value: filled(DHT_NAME_BYTES_MAX + 1, 0) }],
-    ['a sequence of 65 bits', { sequence: 2n ** 64n }],
-    ['one below zero', { sequence: -1n }],
-    ['a time between milliseconds', { createdMs: 0.5 }],
-    ['a TTL of no number', { ttlSeconds: Number.NaN }],
+    ['a value of 4,097 bytes', { value: filled(DHT_NAME_BYTES_MAX + 1, 0) }],
+    ['a 65-bit sequence number', { sequence: 2n ** 64n }],
+    ['a negative sequence number', { sequence: -1n }],
+    ['a fractional timestamp', { createdMs: 0.5 }],
+    ['a TTL of NaN', { ttlSeconds: Number.NaN }],
     ['a TTL of 33 bits', { ttlSeconds: 2 ** 32 }],
     ['an announcement with a salt', { kind: 'announcement' }],
   ])('make the encoder reject %s', (_, wrong) => {
     expect(() => signedOf({ kind: 'name', ...TERMS, ...wrong })).toThrow(RangeError)
   })
 
-  /** Offsets of the fields in a name without salt and value. */
+  /** Byte offsets of the fields in a name record whose salt and value are empty. */
   const AT = { magic: 1, kind: 5, flags: 6, suite: 7, created: 16, salt: 28, value: 29 } as const
   const bare = signedOf({ kind: 'name', ...TERMS, salt: filled(0, 0), value: filled(0, 0) })
   it.each<readonly [string, number, readonly number[]]>([
-    ['another magic', AT.magic, [0x77]],
-    ['no such kind', AT.kind, [3]],
+    ['a wrong magic number', AT.magic, [0x77]],
+    ['an unknown kind', AT.kind, [3]],
     ['the kind 0', AT.kind, [0]],
-    ['flags', AT.flags, [1]],
-    ['another suite', AT.suite, [2]],
-    ['a time no number holds', AT.created, [0, 0x20]],
-    ['a salt longer than there is', AT.salt, [64]],
-    ['a salt longer than may be', AT.salt, [65]],
-    ['a value longer than there is', AT.value, [0, 1]],
-    ['a value longer than may be', AT.value, [0xff, 0xff]],
+    ['unknown flags', AT.flags, [1]],
+    ['an unknown cipher suite', AT.suite, [2]],
+    ['a timestamp that is not a safe integer', AT.created, [0, 0x20]],
+    ['a salt length that overruns the record', AT.salt, [64]],
+    ['a salt length above the limit', AT.salt, [65]],
+    ['a value length that overruns the record', AT.value, [0, 1]],
+    ['a value length above the limit', AT.value, [0xff, 0xff]],
   ])('make the decoder reject %s', (_, at, patch) => {
     expect(readRecord(bare)?.kind).toBe('name')
     const bytes = bare.slice()
@@ -164,24 +164,24 @@ describe('limits of provider lists', () => {
   })
 
   it.each<readonly [string, Partial<typeof terms>]>([
-    ['no key', { count: 0 }],
+    ['no keys', { count: 0 }],
     ['1,025 keys', { count: 1_025 }],
     ['a region of 17 letters', { region: 'abcdefghijklmnopq' }],
-    ['a region of digits', { region: 'w3' }],
+    ['a region that contains a digit', { region: 'w3' }],
     ['a root of 31 bytes', { root: filled(31, 0) }],
-    ['a time before time', { createdMs: -1 }],
-    ['a TTL between seconds', { ttlSeconds: 1.5 }],
+    ['a negative timestamp', { createdMs: -1 }],
+    ['a fractional TTL', { ttlSeconds: 1.5 }],
   ])('make the encoder reject a head with %s', (_, wrong) => {
     expect(() => withTerms(wrong)).toThrow(RangeError)
   })
 
   it.each<readonly [string, number, readonly number[]]>([
-    ['another magic', 3, [0x32]],
-    ['flags', 4, [1]],
-    ['another suite', 5, [0]],
-    ['a time no number holds', 6, [1]],
-    ['a region longer than there is', 18, [16]],
-    ['no key', 19, [0, 0]],
+    ['a wrong magic number', 3, [0x32]],
+    ['unknown flags', 4, [1]],
+    ['an unknown cipher suite', 5, [0]],
+    ['a timestamp that is not a safe integer', 6, [1]],
+    ['a region length that overruns the head', 18, [16]],
+    ['no keys', 19, [0, 0]],
     ['1,025 keys', 19, [4, 1]],
   ])('make the decoder reject a head with %s', (_, at, patch) => {
     const bytes = withTerms({})
@@ -198,7 +198,7 @@ describe('limits of provider lists', () => {
     }
   })
 
-  it('require an index below the count, and a bounded path made of whole hashes', () => {
+  it("require a key's index to be below the key count, and its Merkle path to be a bounded number of whole hashes", () => {
     const one = (index: number, path: Uint8Array) =>
       readProvidedKey(Uint8Array.from([...withTerms({}), ...low, 0, index, ...path]))
     expect(one(1, filled(32, 0))).toBeDefined()

@@ -40,14 +40,14 @@ class Shelf {
     const block = async ({ block }: ContentAddress) => {
       this.asked++
       const bytes = this.blocks.get(blockText(block))
-      if (bytes === undefined) throw new Error('not there')
+      if (bytes === undefined) throw new Error("the requested block is not in the test's store")
       return bytes
     }
     return readDag(root, { block, readNode, progressed, received: () => {} }, signal)
   }
 }
 
-/** Returns the blocks and the CID that the IPFS implementation creates. */
+/** Returns the blocks and the CID that the IPFS importer creates for these bytes. */
 async function theirs(bytes: Uint8Array): Promise<{ cid: CID; blocks: Map<string, Uint8Array> }> {
   const blocks = new Map<string, Uint8Array>()
   const blockstore = {
@@ -91,7 +91,7 @@ describe('buildTree()', () => {
     expect(root.cid.toString()).toBe('bafkreihdwdcefgh4dqkjv67uzcmw7ojee6xedzdetojuzjevtenxquvyku')
   })
 
-  it('stops when the signal fires', async () => {
+  it('stops when the signal is aborted', async () => {
     const stop = new AbortController()
     const told: number[] = []
     const cutting = buildTree(
@@ -205,7 +205,7 @@ describe('readDag()', () => {
     expect(await failing(make)).toBe(code)
   })
 
-  it('reports progress, and stops when the signal fires', async () => {
+  it('reports progress, and stops when the signal is aborted', async () => {
     const bytes = noise(100 * K)
     const { root, blocks } = await ours(bytes)
     const shelf = new Shelf().put(blocks)

@@ -50,13 +50,13 @@ describe('DHT between two browsers', () => {
     expect(await gets(bob, cid)).toBe(digest)
     const events = await bob.events()
     expect(events.at(-1)).toBe(`${FILE_BYTES} of ${FILE_BYTES}`)
-    // The mesh's late answers count as `stale`, and resent messages as `duplicate`. Both are normal.
+    // Late answers from the mesh are counted as `stale` drops, and resent messages as `duplicate` drops. Both are normal.
     const { stale: _, duplicate: __, ...faults } = (await bob.report()).drops
     expect(faults).toEqual({})
     await expect.poll(() => streamsOf(alice)).toEqual([0])
   })
 
-  it('transfers 8 MB from a peer in another room, without either application seeing the other', async () => {
+  it("transfers 8 MB from a peer in another room, without the peers appearing in each other's rooms", async () => {
     const [alice, bob] = [await joins('library'), await joins('lobby')]
     const { cid, digest } = await puts(alice)
     await alice.page.evaluate(() => sdk.openDht(tab.waypost).announce({ rooms: ['library'] }))

@@ -39,7 +39,7 @@ const loosely = (value: unknown) => value as never
 
 const connects = () => openPeer(edge.url)
 
-it('lists a registered peer under its name for the lifetime that it chose', async () => {
+it('lists a peer under the name that it registered, with the TTL that it requested', async () => {
   const [ada, bob] = [await connects(), await connects()]
   const { expiresAt } = await ada.dht.register('game-hosts', { ttlMs: MINUTE })
   expect(expiresAt).toBeLessThanOrEqual(Date.now() + MINUTE)
@@ -105,7 +105,7 @@ describe('DHT', () => {
     expect((await bob.dht.resolve(alice.id, 'other')).value).toBe('apart')
   })
 
-  it('finds what a peer announced, and does not rewrite an unchanged announcement', async () => {
+  it("returns a peer's announcement, and does not rewrite an unchanged announcement", async () => {
     const alice = await connects()
     const about = {
       addresses: ['https://example.com/alice'],
@@ -160,7 +160,7 @@ describe('DHT with a persistent identity', () => {
     expect((await first.dht.publish('page', 'six')).sequence).toBe(6n)
   })
 
-  it('provides its stored content again in one request when it first uses the DHT', async () => {
+  it('re-advertises all its stored content in one request when it first uses the DHT after a restart', async () => {
     const before = await connectsAs('frank')
     for (const seed of [21, 22]) await before.dht.put(noise(80_000, seed))
     await before.waypost.close()
@@ -172,7 +172,7 @@ describe('DHT with a persistent identity', () => {
     watch.stop()
   })
 
-  it('rejects an older version of a name than it saw before a restart', async () => {
+  it('rejects a version of a name that is older than one it saw before a restart', async () => {
     const [alice, before] = [await connects(), await connectsAs('erin')]
     await alice.dht.publish('name', 'before')
     expect((await connects().then(({ dht }) => dht.resolve(alice.id, 'name'))).value).toBe('before')
@@ -196,7 +196,7 @@ describe('DHT with a persistent identity', () => {
     expect((await again.dht.resolve(alice.id, 'name')).value).toBe('after')
   })
 
-  it('serves stored content after a restart, until forget()', async () => {
+  it('serves stored content after a restart, until forget() is called', async () => {
     const room = newRoom()
     const bytes = noise(600_000)
     const before = await connectsAs('dora')
@@ -272,7 +272,12 @@ it('returns the same object from openDht() for the same client', async () => {
 
 describe('DHT argument errors', () => {
   it.each<[string, (peer: DhtPeer) => Promise<unknown>, new () => Error, RegExp]>([
-    ['no bytes', ({ dht }) => dht.put(loosely('text')), TypeError, /put: the content must be/],
+    [
+      'content that is not bytes',
+      ({ dht }) => dht.put(loosely('text')),
+      TypeError,
+      /put: the content must be/,
+    ],
     [
       'a misspelt option',
       ({ dht }) => dht.put(new Uint8Array(1), loosely({ ttl: 1 })),
@@ -280,52 +285,52 @@ describe('DHT argument errors', () => {
       /put: unknown option 'ttl'/,
     ],
     [
-      'a time too long',
+      'a TTL that is too long',
       ({ dht }) => dht.publish('a', 'b', { ttlMs: 49 * HOUR }),
       RangeError,
       /publish: ttlMs/,
     ],
     [
-      'a time too short',
+      'a TTL that is too short',
       ({ dht }) => dht.publish('a', 'b', { ttlMs: 1_000 }),
       RangeError,
       /publish: ttlMs must be at least/,
     ],
-    ['no name', ({ dht }) => dht.publish('', 'b'), RangeError, /publish: the name/],
+    ['an empty name', ({ dht }) => dht.publish('', 'b'), RangeError, /publish: the name/],
     ['a long name', ({ dht }) => dht.resolve('b', 'é'.repeat(33)), RangeError, /a peer id|resolve: the name/],
-    ['no value', ({ dht }) => dht.publish('a', loosely(7)), TypeError, /publish: the value/],
-    ['no CID', ({ dht }) => dht.get('nonsense'), RangeError, /get: not a CID/],
+    ['a value of the wrong type', ({ dht }) => dht.publish('a', loosely(7)), TypeError, /publish: the value/],
+    ['a malformed CID', ({ dht }) => dht.get('nonsense'), RangeError, /get: not a CID/],
     ['a number for a CID', ({ dht }) => dht.get(loosely(7)), TypeError, /get: a CID must be/],
     [
-      'a CID of another hash',
+      'a CID with an unsupported hash',
       ({ dht }) => dht.providers('bafkqaaa'),
       RangeError,
       /providers: the CID's hash/,
     ],
     [
-      'a CID of what is no file',
+      'a CID that does not refer to a file',
       ({ dht }) => dht.get('bafyreigdyrzt5sfp7udm7hu76uh7y26nf3efuylqabf3oclgtqy55fbzdi'),
       RangeError,
       /get: the CID must refer to/,
     ],
-    ['no CIDs', ({ dht }) => dht.provide([]), RangeError, /provide: expected 1 to/],
-    ['a limit of none', ({ dht }) => dht.providers(NOBODYS, { limit: 0 }), RangeError, /providers: limit/],
-    ['no peer', ({ dht }) => dht.findPeer('bob'), RangeError, /a peer id/],
+    ['an empty list of CIDs', ({ dht }) => dht.provide([]), RangeError, /provide: expected 1 to/],
+    ['a limit of zero', ({ dht }) => dht.providers(NOBODYS, { limit: 0 }), RangeError, /providers: limit/],
+    ['a malformed peer id', ({ dht }) => dht.findPeer('bob'), RangeError, /a peer id/],
     [
-      'a signal that is none',
+      'a signal that is not an AbortSignal',
       ({ id, dht }) => dht.findPeer(id, { signal: loosely({}) }),
       TypeError,
       /findPeer: signal/,
     ],
     [
-      'what is not announced',
+      'an unknown announcement field',
       ({ dht }) => dht.announce(loosely({ name: 'x' })),
       TypeError,
       /announce: unknown option 'name'/,
     ],
-    ['a room that is none', ({ dht }) => dht.announce({ rooms: [''] }), RangeError, /announcement/],
+    ['an empty room name', ({ dht }) => dht.announce({ rooms: [''] }), RangeError, /announcement/],
     [
-      'no function',
+      'a callback that is not a function',
       ({ dht, id }) => dht.get(loosely(id), { onProgress: loosely(1) }),
       TypeError,
       /get: onProgress/,
@@ -336,7 +341,7 @@ describe('DHT argument errors', () => {
     expect((error as Error).message).toMatch(message)
   })
 
-  it('have their own codes for oversized values, aborted signals and closed clients', async () => {
+  it('use specific error codes for oversized values, aborted signals and closed clients', async () => {
     const { id, waypost, dht } = await connects()
     expect(await codeOf(dht.publish('a', 'x'.repeat(4_096)))).toBe('too-large')
     expect(await codeOf(dht.put(new Uint8Array(64 * 2 ** 20 + 1)))).toBe('too-large')

@@ -1,5 +1,5 @@
-// Stores many values in the shards of a network while the shards split, and fetches all of them again. Reports the time
-// and every missing value. `npm run test:long -- dht --records 1000000`.
+// Stores many values in a network's shards while the shards split, and then reads every value back. Reports the time taken and any missing
+// values. Run it with `npm run test:long -- dht --records 1000000`.
 
 import { join } from 'node:path'
 import { ROOTS } from '../../protocol/dht/key-space.ts'
@@ -35,7 +35,8 @@ class Filling {
   async all(what: Order['do'], wanted: Outcome['kind'], from: number, to: number): Promise<void> {
     let left = Array.from({ length: to - from }, (_, at) => String(from + at))
     for (let turn = 0; left.length > 0; turn++) {
-      if (turn > TURNS_MAX) throw new Error(`${left.length} values are not to be had`)
+      if (turn > TURNS_MAX)
+        throw new Error(`${left.length} values did not get the expected outcome within the retry limit`)
       const calls: { readonly leaf: string; readonly seeds: string[] }[] = []
       for (const [leaf, seeds] of Map.groupBy(left, (seed) => this.leaves.leafOf(keyOf(seed))))
         for (let at = 0; at < seeds.length; at += TOGETHER)

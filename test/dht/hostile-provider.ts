@@ -12,7 +12,7 @@ export interface Liar extends DhtPeer {
   readonly asked: () => number
 }
 
-/** Joins the room and provides the CID. */
+/** Opens a peer that joins the room, advertises the CID, and answers block requests with `lie`. */
 export async function liar(url: string, room: string, cid: string, lie: Lie): Promise<Liar> {
   let asked = 0
   const peer = await openPeer(url)

@@ -1,4 +1,4 @@
-// The HTTP API of the DHT: storing and reading records, and refusing invalid ones.
+// Tests the DHT's HTTP API, which must store and return valid records and refuse invalid ones.
 
 import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
@@ -84,7 +84,7 @@ describe('DHT value over HTTP', () => {
     expect(await bytesOf(await ask(`/v1/dht/records/${cid}`))).toEqual(bytes)
   })
 
-  it('belongs to one network', async () => {
+  it('is not visible from another network', async () => {
     const [peer, bytes] = [await newPeer(), randomBytes(100)]
     await putValue(peer, bytes)
     const got = await ask(`/v1/dht/records/${await cidOf(bytes)}`, { network: 'another' })
@@ -122,7 +122,7 @@ describe('DHT name over HTTP', () => {
     expect(record).toMatchObject({ kind: 'name', sequence: 2n, peer: peer.id })
   })
 
-  it('is not resent to a client unless that client has an older version', async () => {
+  it('is answered with 304 if the client already has the latest version', async () => {
     const peer = await newPeer()
     const [first, second] = [await signs(peer), await signs(peer, { sequence: 2n })]
     const path = `/v1/dht/records/${peerIdText(first.key)}`
@@ -146,7 +146,7 @@ describe('DHT name over HTTP', () => {
     expect(await put((await signs(peer, { createdMs: Date.now() + 660_000 })).bytes)).toBe('expired')
   })
 
-  it('is found after its shard split', async () => {
+  it('is still found after its shard has split', async () => {
     const peer = await newPeer()
     const { key, bytes } = await signs(peer)
     expect((await putRecord(peer, key, bytes)).status).toBe(201)
@@ -187,7 +187,7 @@ describe('DHT peers over HTTP', () => {
 })
 
 describe('DHT providers over HTTP', () => {
-  it('can provide a thousand keys with one signature, and get a proof for each', async () => {
+  it('can advertise 1,024 keys with one signature, and each key is served with its Merkle proof', async () => {
     const peer = await newPeer()
     const keys = Array.from({ length: 1_024 }, () => randomBytes(32))
     expect((await provides(peer, keys)).status).toBe(201)
@@ -202,7 +202,7 @@ describe('DHT providers over HTTP', () => {
     }
   })
 
-  it('are listed with those from the nearest region first', async () => {
+  it('are listed with the providers in the requested region first', async () => {
     const key = randomBytes(32)
     const [here, there] = [await newPeer(), await newPeer()]
     await provides(here, [key], 'weur')

@@ -1,6 +1,6 @@
-// Writes and reads names while shards split and the edge is killed repeatedly. After every kill, each name must have at least its highest
-// acknowledged sequence number. `npm test` does a few kills (dht.faults.test.ts), and `npm run test:long -- dht --kills 100` does any
-// number.
+// Writes and reads names while shards split and the edge is killed repeatedly. After every kill, no name may have a lower sequence number
+// than the last one that was acknowledged. `npm test` kills the edge a few times (see dht.faults.test.ts), and `npm run test:long -- dht
+// --kills 100` kills it as often as you specify.
 
 import { join } from 'node:path'
 import { ShardTreeCache } from '../../protocol/dht/shard-tree.ts'
@@ -19,7 +19,7 @@ export interface ShardKillTerms {
 const NETWORK = 'killed'
 const WRITERS = 6
 const READERS = 2
-/** A shard splits at this number of rows. Half of the writes add a name, so shards split all the time. */
+/** A shard splits when it reaches this number of rows. Half of the writes add a name, so shards split frequently. */
 const SPLIT_RECORDS = '24'
 /** All names fall in one root shard, and some share a longer prefix. */
 const PREFIXES = ['0110', '0110', '011011']
@@ -74,7 +74,7 @@ class Shards {
       this.counts.moved++
       leaves.note(outcome)
     }
-    this.faults.push(`${order.seed} was moved for ever`)
+    this.faults.push(`${order.seed} was redirected too many times`)
     return undefined
   }
 
@@ -132,7 +132,7 @@ class Shards {
     let left = this.names.map((name) => ({ name, least: name.acknowledged })).filter(({ least }) => least > 0)
     this.counts.checked += left.length
     for (let turn = 0; left.length > 0; turn++) {
-      if (turn > MOVES_MAX) return void this.faults.push(`${left.length} names are not to be had`)
+      if (turn > MOVES_MAX) return void this.faults.push(`${left.length} names could not be read`)
       const byLeaf = Map.groupBy(left, ({ name }) => leaves.leafOf(keyOf(name.seed, name.prefix)))
       left = []
       for (const [leaf, all] of byLeaf)
@@ -166,7 +166,7 @@ class Shards {
 
   #compare({ seed, tried }: Name, outcome: Outcome, least: number): void {
     const found = outcome.kind === 'record' ? outcome.sequence : outcome.kind === 'nothing' ? 0 : undefined
-    if (found === undefined) this.faults.push(`${seed}: a read came to ${JSON.stringify(outcome)}`)
+    if (found === undefined) this.faults.push(`${seed}: a read returned ${JSON.stringify(outcome)}`)
     else if (found < least || found > tried) this.faults.push(`${seed}: ${found}, not ${least} to ${tried}`)
   }
 }

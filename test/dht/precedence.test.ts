@@ -1,4 +1,4 @@
-// Tests which of two records wins, and that the result does not depend on their order.
+// Tests which of two records for the same key takes precedence, and that the result does not depend on their order.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'

@@ -1,5 +1,5 @@
-// Tests downloading a file whose only provider closes. The test mostly waits, so it has its own file in order to run in
-// parallel with others.
+// Tests downloading a file whose only provider closes its tab. The test spends most of its time waiting, so it is in a separate file that
+// can run in parallel with other tests.
 
 // @module-tag slow
 

@@ -1,4 +1,4 @@
-// Tests how long the record cache keeps records, and how many.
+// Tests expiry, eviction and invalidation in the record cache.
 
 import { describe, expect, it } from 'vitest'
 import { cacheKeyOf, RecordCache } from '../../protocol/dht/record-cache.ts'
@@ -9,7 +9,7 @@ const record = (bytes: number, expiresAtMs: number, tag = VALUE_TAG) =>
   ({ kind: 'record', bytes: new Uint8Array(bytes).with(0, tag), expiresAtMs }) as const
 
 describe('record cache', () => {
-  it('keeps values until they expire, and signed records for a short time', () => {
+  it('caches values until they expire, but caches signed records only briefly', () => {
     const hot = new RecordCache(10_000, 10)
     hot.keep('value', record(1, 1_000), 0)
     hot.keep('name', record(1, 1_000, NAME), 0)
@@ -53,7 +53,7 @@ describe('record cache', () => {
     expect(names.filter((name) => hot.get(name, 1) !== undefined)).toEqual([])
   })
 
-  it('does not keep a record that is larger than the cache', () => {
+  it('does not store a record that is larger than the whole cache', () => {
     const hot = new RecordCache(500, 10)
     hot.keep('a', record(1_000, 100), 0)
     expect(hot.get('a', 1)).toBeUndefined()

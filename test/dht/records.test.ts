@@ -74,7 +74,7 @@ const exactly = (length: number) => fc.uint8Array({ minLength: length, maxLength
 const few = fc.uint8Array({ maxLength: 40 })
 const u32 = fc.integer({ min: 0, max: 0xffff_ffff })
 const time = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER })
-// Keys and signatures are opaque here. Random ones would only make the tests slow.
+// The encoders treat keys and signatures as opaque bytes, so generating random ones would only slow the tests down.
 const filling = (length: number) => fc.nat({ max: 255 }).map((byte) => filled(length, byte))
 
 const VALUES = fc.record({ code: fc.constantFrom(SHA2_256, BLAKE3), ttlSeconds: u32, value: few })
@@ -197,7 +197,7 @@ describe.each(Object.entries(FORMS))('%s', (_, { bytes, again }) => {
     )
   })
 
-  it('is either rejected or valid when random bytes follow a valid start', () => {
+  it('is either rejected or read as a valid record when random bytes follow a valid prefix', () => {
     fc.assert(
       fc.property(bytes, fc.nat({ max: 60 }), fc.uint8Array({ maxLength: 300 }), (whole, kept, noise) => {
         expectRefusedOrCanonical(Uint8Array.from([...whole.subarray(0, kept), ...noise]))

@@ -56,7 +56,7 @@ describe('requests to several regions', () => {
   const stale: ShardAnswer = { kind: 'refused', reason: 'stale', retryAfterMs: 0 }
   const busy: ShardAnswer = { kind: 'refused', reason: 'busy', retryAfterMs: 5 }
 
-  /** `says` holds each region's answer, or undefined if that region's shards are unreachable. */
+  /** Runs a request. `says` holds each region's answer, or undefined if that region's shards are unreachable. */
   function asked(request: ShardRequest, ...says: readonly (ShardAnswer | undefined)[]) {
     const inquiry = new RegionQuery(
       [new ShardTreeCache(), ...says.slice(1).map(() => new ShardTreeCache())],
@@ -94,7 +94,7 @@ describe('requests to several regions', () => {
     expect(asked(put, busy, busy)).toEqual({ answer: busy, sites: [0, 1], behind: [] })
   })
 
-  it('do not pass on a write that one region refuses as stale', () => {
+  it('do not forward a write to other regions once one region has refused it as stale', () => {
     expect(asked(put, stale, stored)).toEqual({ answer: stale, sites: [0], behind: [] })
     expect(asked(put, busy, stale)).toMatchObject({ answer: stale, behind: [] })
   })

@@ -117,7 +117,7 @@ describe('DHT in three regions', () => {
       await expect.poll(() => keptIn(site, network, first.key)).toEqual(first.bytes)
     expect((await put(network, second, peer, { through: without('enam') })).status).toBe(201)
     expect(await sequenceOf(await get(network, first.key, { near: 'enam' }))).toBe(1n)
-    // An old record that is sent to the outdated region does not replace newer ones in the others.
+    // Sending the old record to the lagging region does not replace the newer record in the other regions.
     expect((await put(network, first, peer, { near: 'enam' })).status).toBe(200)
     expect((await put(network, first, peer)).status).toBe(409)
     expect((await put(network, second, peer)).status).toBe(200)

@@ -1,5 +1,5 @@
-// Tests downloads from peers in other rooms, for which the client joins their announced rooms without the application
-// noticing. Also tests the region and node id in an announcement.
+// Tests downloads from peers in other rooms. The client temporarily joins the rooms that such a peer has announced, and hides those rooms
+// from the application. Also tests the region and node id in an announcement.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { PROVIDER_ROOM_LINGER_MS, PROVIDER_ROOMS_MAX } from '../../client/dht/rendezvous.ts'
@@ -26,13 +26,13 @@ afterAll(() => edge.stop())
 const peersIn = ({ waypost }: DhtPeer) => reportOf(waypost).rooms.map(({ peers }) => peers)
 
 describe('content of a peer that shares no room with the reader', () => {
-  it('is fetched through a hidden room that the provider announced, which the client then leaves', async () => {
+  it('is fetched by temporarily joining a room that the provider announced, which stays hidden from the application', async () => {
     const room = newRoom()
     const [alice, bob] = [await openPeer(edge.url), await openPeer(edge.url)]
     await alice.waypost.join(room)
     const bytes = noise(1_500_000, 21)
     const cid = await alice.dht.put(bytes)
-    // The first room belongs to the mesh, and the second is empty.
+    // The first room is reserved for the mesh and the second is empty, so the client must try the third.
     await alice.dht.announce({ rooms: ['waypost/mesh', newRoom(), room] })
     const got = bob.dht.get(cid)
     await expect.poll(() => peersIn(alice)).toEqual([1])
@@ -71,7 +71,7 @@ describe('content of a peer that shares no room with the reader', () => {
     const cid = await alice.dht.put(noise(300_000, 25))
     await alice.dht.announce({ rooms })
     const code = codeOf(bob.dht.get(cid))
-    // Alice is in the last room.
+    // Alice is only in the last room, which is beyond the limit.
     const visited = rooms.map(() => 1)
     await expect.poll(() => peersIn(host)).toEqual(visited)
     expect(await code).toBe('peer-unreachable')
@@ -102,7 +102,7 @@ describe('announcement', () => {
     // A region that the application specifies takes precedence.
     const rooms = Array.from({ length: 15 }, (_, i) => `${i}`.padStart(124, 'x'))
     await alice.dht.announce({ rooms, region: 'apac' })
-    // An isolate of the edge caches the record for some seconds.
+    // The edge's Worker isolate caches the record for a few seconds.
     await expect.poll(() => bob.dht.findPeer(alice.id)).toMatchObject({ rooms, region: 'apac' })
   })
 })
@@ -110,6 +110,6 @@ describe('announcement', () => {
 async function recordOf(url: string, peer: string) {
   const response = await fetch(`${url}/v1/dht/records/${peer}`)
   const signed = readSigned(new Uint8Array(await response.arrayBuffer()))
-  if (signed === undefined) throw new Error(`no record: ${response.status}`)
+  if (signed === undefined) throw new Error(`the edge returned no valid record (status ${response.status})`)
   return { signed }
 }

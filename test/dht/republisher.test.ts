@@ -10,7 +10,7 @@ describe('republisher', () => {
     vi.useRealTimers()
   })
 
-  it('renews in the last quarter of a lifetime, and retries after a minute', async () => {
+  it('renews a record in the last quarter of its lifetime, and retries a failed renewal after a minute', async () => {
     vi.useFakeTimers()
     const startMs = Date.now()
     const said: string[] = []

@@ -5,7 +5,9 @@ import { meterOf } from '../support/edge/row-meter.ts'
 import { headOf, keyOf, noise, peerOf, providedOf, signedOf, valueRecord } from './sample-records.ts'
 import { askShard, shardObject } from './shard-objects.edge.ts'
 
-/** A record writes its own row and its owner's quota row. A provider list writes one row per key, plus two per shard. */
+/**
+ * Storing a record writes the record's row and its owner's quota row. Storing a provider list writes one row per key, plus two per shard.
+ */
 const DHT_ROWS = { put: 2, providedToShard: 2 } as const
 
 const PREFIX = '0110'
@@ -16,7 +18,7 @@ const longLived = { ttlSeconds: 40_000, bytes: noise('first', 10) }
 const put = (record: ReturnType<typeof valueRecord>) =>
   askShard(NETWORK, PREFIX, { kind: 'put', record, owner: peer })
 
-it('writes two rows for a new record, and none for repeating or reading it', async () => {
+it('writes two rows for a new record, and none when the record is stored again or read', async () => {
   // The first record also creates the shard's tables and its alarm.
   await put(valueRecord(keyOf('first', PREFIX), { ...longLived, ttlSeconds: 3_600 }))
   const rows = await meterOf(shardObject(NETWORK, PREFIX))

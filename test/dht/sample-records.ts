@@ -1,5 +1,5 @@
-// DHT records as a shard receives them. Their layout and keys are valid. Their signatures are random, since only the
-// Worker verifies them.
+// Builds DHT records in the form in which a shard receives them. Their layout and keys are valid. Their signatures are random bytes,
+// because only the Worker verifies signatures.
 
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import type {
@@ -70,7 +70,7 @@ export interface SignedTerms {
   readonly ttlSeconds?: number
 }
 
-/** The layout is documented in protocol/dht/README.md. */
+/** Builds a signed record in the layout that protocol/dht/README.md documents. */
 export function signedOf(key: Key, terms: SignedTerms) {
   const {
     kind = 'name',

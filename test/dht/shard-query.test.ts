@@ -11,7 +11,7 @@ const key = (...bytes: readonly number[]): Key => Uint8Array.from({ length: 32 }
 const bitsOf = (at: Key) => firstBits(at, KEY_BITS)
 const anyKey = fc.uint8Array({ minLength: 32, maxLength: 32 })
 
-/** A model of the shards. A leaf responds with its own name, and a split shard responds with the leaves below it. */
+/** A model of the shard tree. A leaf shard responds with its name, and a shard that has split responds with the leaves below it. */
 class Trie {
   readonly splits = new Map<string, number>()
   readonly peers: Key[] = []
@@ -140,7 +140,7 @@ describe('shard query', () => {
     expect(inquiry.answers()).toEqual([{ kind: 'refused', reason: 'busy', retryAfterMs: 1_000 }])
   })
 
-  it('finds the nearest peers in other shards if the first one has too few', () => {
+  it('searches other shards for the nearest peers if the first shard has too few', () => {
     fc.assert(
       fc.property(
         anySplits,
@@ -161,7 +161,7 @@ describe('shard query', () => {
     )
   })
 
-  it('sends each provided key to its own shard', () => {
+  it('sends each key of a provider list to the shard that is responsible for it', () => {
     const trie = new Trie()
     grow(trie, [0, 0, 128])
     const keys = Array.from({ length: 256 }, (_, i) => ({ key: key(i), index: i, path: new Uint8Array() }))

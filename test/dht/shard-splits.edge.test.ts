@@ -31,12 +31,12 @@ class EdgeCaller {
       const leaf = this.leaves.leafOf(keyIn(request))
       this.asked.add(leaf)
       const [answer] = await askShard(this.#network, leaf, request)
-      if (answer === undefined) throw new Error('no answer')
+      if (answer === undefined) throw new Error('the shard returned no answer')
       if (answer.kind !== 'moved') return answer
       this.mostMoves = Math.max(this.mostMoves, moves + 1)
       this.leaves.note(answer)
     }
-    throw new Error('moved for ever')
+    throw new Error('the request was redirected too many times')
   }
 }
 
@@ -89,7 +89,7 @@ describe('shards that split under load', () => {
 
     const fresh = new EdgeCaller(network)
     for (const key of KEYS) expect(sequenceIn(await fresh.ask({ kind: 'get', key, of: 'signed' }))).toBe(2)
-    // Some shards split more than once, and the root knows all leaves.
+    // Some shards must have split more than once, and the root shard must know all its leaves.
     const leaves = fresh.leaves.below('0110')
     expect(leaves.length).toBeGreaterThan(8)
     expect(Math.max(...leaves.map(({ length }) => length))).toBeGreaterThan(6)
@@ -106,7 +106,9 @@ describe('shards that split under load', () => {
     expect(another.leaves.below('0110')).toEqual(leaves)
   })
 
-  it('keep the providers and announcements from before the split', { timeout: 60_000 }, async () => {
+  it('retain the providers and announcements that were stored before the split', {
+    timeout: 60_000,
+  }, async () => {
     const caller = new EdgeCaller('provided')
     const keys = Array.from({ length: 12 }, (_, at) => keyOf(at, '1111'))
     const head = headOf(peerOf(1), { createdMs: Date.now() })
@@ -131,7 +133,7 @@ describe('shards that split under load', () => {
     ).toMatchObject({ kind: 'stored', isNew: false, accepted: 1 })
   })
 
-  it("sets a shard's alarm for the time when its record expires", async () => {
+  it('set an alarm for the time at which a stored record expires', async () => {
     const prefix = '0001'
     await askShard('alarms', prefix, {
       kind: 'put',

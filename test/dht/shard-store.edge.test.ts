@@ -44,7 +44,7 @@ function rowsOf(storage: DurableObjectStorage, work: () => void): number {
 }
 
 describe('the shard store', () => {
-  it('writes two rows for a new record, one for a refresh, and none for an early refresh', async () => {
+  it('writes two rows for a new record, one for a renewal close to expiry, and none for an earlier renewal', async () => {
     await inStorage((storage) => {
       const machine = new ShardMachine<undefined, undefined>(
         '0000',

@@ -25,7 +25,7 @@ describe('shard', () => {
     expect(answers[4]).toMatchObject({ bytes: signed.bytes })
   })
 
-  it('lists providers, and includes a head that they share only once', async () => {
+  it('lists a provider together with the signed head of its provider list', async () => {
     const [a, b] = [keyOf(1, PREFIX), keyOf(2, PREFIX)]
     const head = headOf(peerOf(1), { createdMs: Date.now() })
     const [stored] = await askShard('providers', PREFIX, { kind: 'provide', head, keys: providedOf([a, b]) })

@@ -11,7 +11,7 @@ const cache = (caches as unknown as { readonly default: Cache }).default
 const bytesOf = async (response: Response) => new Uint8Array(await response.arrayBuffer())
 const cachedAt = (network: string, key: Uint8Array) => cache.match(cacheUrlOf(network, key))
 
-/** Stores a value in the cache, and in no shard. */
+/** Puts a value in the cache without storing it in any shard. */
 async function onlyCached(network: string, aheadMs = 600_000) {
   const value = randomBytes(300)
   const key = await suite.hash.sha256(value)
@@ -62,7 +62,7 @@ describe('value cache', () => {
   })
 })
 
-it('never stores signed records', async () => {
+it('the value cache never stores signed records', async () => {
   const peer = await newPeer()
   const name = await signs(peer)
   await putRecord(peer, name.key, name.bytes)
@@ -75,7 +75,7 @@ it('never stores signed records', async () => {
     { kind: 'record', bytes: name.bytes, expiresAtMs: Date.now() + 9e5 },
     Date.now(),
   )
-  // Cache writes happen in order. This value is written later, so once it is cached, any earlier write has finished too.
+  // Cache writes happen in order, so once this later value is cached, any write of the signed record would have finished too.
   const { key } = await onlyCached('default')
   expect(await cachedAt('default', key)).toBeDefined()
   expect(await cachedAt('default', name.key)).toBeUndefined()

@@ -36,7 +36,7 @@ async function reportFailure(i: number): Promise<void> {
   expect((await fetch(new URL('/v1/attempts', edge.url), { method: 'POST', headers, body })).status).toBe(204)
 }
 
-/** `chance` replaces the page's random numbers. Below 1/20, the page makes an attempt that it would otherwise skip. */
+/** Joins two pages to a room. `chance` fixes their random numbers: below 1/20, a page makes an attempt that it would otherwise skip. */
 async function meet(chance: number, reports: unknown[] = []): Promise<readonly [PageClient, PageClient]> {
   const room = newRoom()
   const peers = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
@@ -50,7 +50,7 @@ async function meet(chance: number, reports: unknown[] = []): Promise<readonly [
     await peer.page.evaluate((chance) => {
       const { random } = Math
       Math.random = () => chance + random() / 100
-      // ICE candidates are delayed, so that the peers' profiles arrive before the connection opens.
+      // Delay the ICE candidates, so that each peer learns the other's network details before the connection opens.
       const { addIceCandidate } = RTCPeerConnection.prototype
       RTCPeerConnection.prototype.addIceCandidate = async function (
         this: RTCPeerConnection,
@@ -67,7 +67,7 @@ async function meet(chance: number, reports: unknown[] = []): Promise<readonly [
   return peers
 }
 
-it('attempts: pages skip a kind of attempt that has rarely worked, but still try and report one in twenty', async () => {
+it('pages skip direct connection attempts that have rarely succeeded, but still make and report one in twenty', async () => {
   for (let i = 0; i < 24; i++) await reportFailure(i)
   await expect
     .poll(async () => (await attemptInfo('10.4.0.1')).rarelyWorking, { timeout: 10_000 })

@@ -1,4 +1,5 @@
-// Follows reports of direct attempts in workerd, from the route to the metrics service and back out in the bootstrap response.
+// Tests reports of direct connection attempts in workerd. A report goes from the route to the metrics service, and its effect appears in
+// the bootstrap response.
 
 import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it } from 'vitest'
@@ -42,8 +43,8 @@ let askers = 0
 const hopelessFor = async (asn: number) =>
   (await bootstrap(caller(asn, 250, ++askers))).attempts?.rarelyWorking
 
-describe('attempts', () => {
-  it('marks a pair as hopeless after failures from many networks (not just one), and clears the mark after successes', async () => {
+describe('direct connection attempts', () => {
+  it('marks a pair of providers as rarely working only after failures from many IP prefixes, until attempts succeed', async () => {
     for (let i = 0; i < 24; i++) await attempt(caller(3, 0, i), caller(2, i))
     for (let i = 0; i < 24; i++) await attempt(caller(1, i), caller(2, i))
     await expect.poll(() => hopelessFor(1)).toEqual(['cone 2 symmetric'])

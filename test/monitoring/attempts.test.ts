@@ -1,4 +1,5 @@
-// Tests the rules that mark direct connections between two providers as hopeless, and how much a dishonest client can influence the result.
+// Tests the rules that mark direct connections between two internet providers as rarely working, and how much a dishonest client can
+// influence the result.
 
 import { describe, expect, it } from 'vitest'
 import {
@@ -26,8 +27,8 @@ const votesOf = (attempts: readonly Attempt[]) =>
   attempts.reduce((votes, each) => withVote(votes, each, NOW_MS), [] as readonly Vote[])
 const isHopeless = (...attempts: Attempt[][]) => hopelessUntilMs(votesOf(attempts.flat()), NOW_MS) > 0
 
-describe('attempts', () => {
-  it('a pair is marked as hopeless if fewer than 5% of at least 20 attempts succeeded', () => {
+describe('direct connection attempts', () => {
+  it('marks a pair of providers as rarely working if fewer than 5% of at least 20 attempts succeeded', () => {
     expect([isHopeless(failures(19)), isHopeless(failures(20))]).toEqual([false, true])
     expect(isHopeless(failures(39), successes(2))).toBe(true)
     expect(isHopeless(failures(38), successes(2))).toBe(false)
@@ -38,23 +39,23 @@ describe('attempts', () => {
     expect(hopelessUntilMs(votesOf(failures(39)), NOW_MS + ATTEMPT_HALF_LIFE_MS)).toBe(0)
   })
 
-  it('gives each prefix one vote, whether it is the reporter or the reported peer', () => {
+  it('counts one vote per IP prefix, whether the prefix belongs to the reporter or to the reported peer', () => {
     expect(votesOf(many(500, (i) => attempt('liar', `b${i}`)))).toHaveLength(1)
     expect(votesOf(many(500, (i) => attempt(`a${i}`, 'liar')))).toHaveLength(1)
     expect(isHopeless(many(500, (i) => attempt(`liar${i % 19}`, `b${i}`)))).toBe(false)
   })
 
-  it('a failure does not replace a recent success', () => {
+  it('does not let a reported failure replace a recent success', () => {
     const lies = many(2, (i) => attempt(`liar${i}`, `d${i}`))
     expect(isHopeless(successes(2), failures(30), lies)).toBe(false)
   })
 
-  it('stores a limited number of votes per pair', () => {
+  it('stores a limited number of votes per pair of providers', () => {
     expect(votesOf(failures(300))).toHaveLength(ATTEMPT_VOTES_MAX)
   })
 })
 
-it('attempts: one prefix cannot erase the successes of others by reporting its own', () => {
+it('reports from one IP prefix cannot erase the successful attempts that other prefixes reported', () => {
   const lies = many(30, (i) => attempt('liar', `d${i}`, true))
   expect(isHopeless(failures(30), successes(30), lies)).toBe(false)
 })

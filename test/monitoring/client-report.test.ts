@@ -78,7 +78,7 @@ describe('client report', () => {
 })
 
 describe('a client with more links than fit in a report', () => {
-  it('makes both ends choose mostly the same links', () => {
+  it('selects mostly the same links as the peers at the other end of them', () => {
     const peers = Array.from({ length: 100 }, (_, number) => idOf(number))
     const chosen = peers.map((own, self) => {
       const others = peers.map((_, at) => at).filter((at) => at !== self)
@@ -87,7 +87,7 @@ describe('a client with more links than fit in a report', () => {
     })
     const pairs = chosen.flatMap((others, self) => [...others].map((other) => [self, other] as const))
     const agreed = pairs.filter(([self, other]) => chosen[other]?.has(self))
-    // With random choices, 24 of 99 would agree.
+    // If each end chose its links at random, both ends would select only 24 of every 99 reported links.
     expect(agreed.length / pairs.length).toBeGreaterThan(0.75)
   })
 })

@@ -29,13 +29,14 @@ async function ask(path: string): Promise<Shown> {
 const eventually = (look: () => Promise<void>) => vi.waitFor(look, { timeout: 30_000, interval: 300 })
 
 describe('clients that send reports', () => {
-  it('shows clients with their rooms, and one link for two shared rooms', {
+  it('appear in the topology with their rooms, and have one link even if they share two rooms', {
     tags: ['slow'],
   }, async () => {
     const network = 'reported'
     const one = await openClient(edge.url, { network })
     const other = await openClient(edge.url, { network })
-    // Join the rooms one at a time. Peers that meet in both at once start two handshakes, and the redundant one counts as dropped frames.
+    // Join the rooms one at a time. Peers that meet in both rooms at once start two handshakes, and the frames of the redundant handshake
+    // are counted as drops.
     for (const name of ['lobby', 'annex']) {
       const [room] = [await one.join(name), await other.join(name)]
       await expect.poll(() => room.peers.length).toBe(1)
@@ -62,7 +63,7 @@ describe('clients that send reports', () => {
     expect(reportOf(one).drops).toEqual({})
   })
 
-  it('omits clients that have left', { tags: ['slow'] }, async () => {
+  it('disappear from the topology when they leave', { tags: ['slow'] }, async () => {
     const network = 'left'
     const one = await openClient(edge.url, { network })
     const other = await openClient(edge.url, { network })
@@ -70,7 +71,7 @@ describe('clients that send reports', () => {
     await eventually(async () => expect((await ask(`topology?network=${network}`)).peers).toHaveLength(2))
     await Promise.all([one.close(), other.close()])
     await eventually(async () => expect((await ask(`topology?network=${network}`)).peers).toEqual([]))
-    // An empty network is healthy, not unknown.
+    // The status of an empty network is `healthy`, not `unknown`.
     expect((await ask(`health?network=${network}`)).status).toBe('healthy')
   })
 })

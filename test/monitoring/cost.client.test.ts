@@ -14,7 +14,7 @@ async function read(edge: TestEdge, path: string, init?: RequestInit) {
   return (await fetch(`${edge.url}/network/${path}`, init)).json()
 }
 
-/** Returns every route below /network/ that can be read, so that a new one cannot be forgotten. */
+/** Returns every GET route under /network/ from the OpenAPI document, so that new routes are tested automatically. */
 async function networkPaths(edge: TestEdge): Promise<string[]> {
   const { paths } = await (await fetch(`${edge.url}/openapi.json`)).json()
   await edge.advance(60_000)
@@ -38,14 +38,14 @@ async function costOf40(edge: TestEdge, path: string): Promise<number> {
 }
 
 describe('anonymous requests', { tags: ['slow'] }, () => {
-  it('40 requests to any route below /network/ cause at most 8 object requests', async () => {
+  it('cause at most 8 Durable Object requests per 40 requests to any route under /network/', async () => {
     await using edge = await startCloudEdge()
     const paths = await networkPaths(edge)
     expect(paths).toContain('/network/events')
     for (const path of paths) expect(await costOf40(edge, path), path).toBeLessThanOrEqual(8)
   })
 
-  it('cause no object request on a closed edge, where only an administrator sees the health', async () => {
+  it('cause no Durable Object requests on an edge that requires tokens, where only an administrator can read the health', async () => {
     await using edge = await startCloudEdge({ vars: { TOKEN_SECRET: 'T'.repeat(43) } })
     for (const path of await networkPaths(edge)) expect(await costOf40(edge, path), path).toBe(0)
     expect(await read(edge, 'health')).toMatchObject({ error: { code: 'admin-missing' } })
@@ -78,7 +78,7 @@ it('the peer count reflects each change within 60 s and survives hibernation, an
   expect(await edge.meters()).toMatchObject({ objectRequests: 0, rowsWritten: 0, awakeMs: 0 })
 })
 
-it('an isolate reports even a single request, and batches many requests into one report', async () => {
+it('a Worker isolate reports its metrics even after a single request, and batches many requests into one report', async () => {
   await using edge = await startCloudEdge({ cloud: { isolates: 1, requestsPerIsolate: 100 } })
   const reported = async (requests: number) => {
     await edge.resetMeters()

@@ -16,7 +16,7 @@ const STEP_MS = 30_000
 const STEPS = 20
 const HOURS = (STEPS * STEP_MS) / 3_600_000
 
-it("an administrator's tab on a changing network costs at most 500 object requests an hour, and keeps no object awake", {
+it("an administrator's dashboard tab causes at most 500 Durable Object requests an hour, and keeps no object awake", {
   tags: ['slow'],
 }, async () => {
   await using edge = await startCloudEdge({ vars: { FEATURES: '*' } })

@@ -19,7 +19,7 @@ function reported(times: number, report: object, metrics: Metrics = {}): Metrics
 }
 
 describe('metrics', () => {
-  it('includes the client’s counters in its report', () => {
+  it('preserves the client’s counters when its report is encoded and decoded', () => {
     const report = {
       ...REPORT,
       counts: { watchedMs: 60_000, timeout: 2 },
@@ -65,7 +65,7 @@ describe('metrics', () => {
     })
   })
 
-  it('counts links by pair of regions, and detects a partitioned room', () => {
+  it('groups links by the regions of their two ends, and detects a partitioned room', () => {
     const metrics = linkMetrics(
       summaryOf({
         members: [1, 2, 3, 4],
@@ -112,7 +112,7 @@ describe('alerts', () => {
     expect(alerts.wakeAtMs(200 * 60_000)).toBe(Number.POSITIVE_INFINITY)
   })
 
-  it('notifies separately for each subject, up to eight at a time', () => {
+  it('sends a separate notification for each subject of an alert, for up to eight subjects at a time', () => {
     const alerts = new Alerts()
     const sent = Array.from({ length: 10 }, (_, at) => {
       alerts.raise({ ...RAISED, subject: `${at}` }, 1 + at)

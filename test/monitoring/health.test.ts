@@ -18,7 +18,7 @@ describe('health of a network', () => {
     ['degraded', { medianRttMs: 301 }],
     ['degraded', { p95RttMs: 1_501 }],
     ['unhealthy', { delivered: 1, failed: 99, medianRttMs: 5_000 }],
-    ['healthy', { delivered: 0, failed: 19 }], // too few messages to evaluate
+    ['healthy', { delivered: 0, failed: 19 }], // These are too few messages to evaluate.
     ['unhealthy', { delivered: 0, failed: 20 }],
     ['healthy', { medianRttMs: null, p95RttMs: null }],
     ['unknown', { hasReports: false, delivered: 0, failed: 1_000 }],

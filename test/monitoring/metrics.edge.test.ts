@@ -12,7 +12,7 @@ import { service, tell } from './network.edge.ts'
 import { summaryOf } from './summaries.ts'
 
 describe('GET /metrics', () => {
-  it('reports unknown health for a class of objects that was never called', async () => {
+  it('reports unknown health for a Durable Object class that was never called', async () => {
     const health = { class: 'TunnelInbox', health: 'unknown' }
     expect((await Metrics.read()).value('waypost_dependency_health', health)).toBe(1)
   })

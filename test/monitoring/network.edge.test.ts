@@ -1,4 +1,4 @@
-// Follows the reports of room members through the room and the metrics service to the /network/ routes.
+// Tests that the reports of room members pass through the room and the metrics service, and appear in the /network/ routes.
 
 import { evictDurableObject } from 'cloudflare:test'
 import { exports } from 'cloudflare:workers'
@@ -27,7 +27,7 @@ import { summaryOf } from './summaries.ts'
 
 const eventually = (look: () => Promise<void>) => vi.waitFor(look, { timeout: 30_000, interval: 250 })
 
-/** Joins two members. `say` makes both report their direct link. */
+/** Joins two members to a room. The returned `say` function makes both members report their direct link. */
 async function pair(network: string, room = 'lobby') {
   const [one, other] = [newPeer(), newPeer()]
   const a = await RoomSocket.join(room, one, { network })
@@ -92,7 +92,7 @@ describe('a network with reports', () => {
     )
   })
 
-  it('shows a room from its first member to its last', async () => {
+  it('lists a room from when its first member joins until its last member leaves', async () => {
     await watched(async () => {
       const network = 'short'
       const member = await RoomSocket.join('lobby', newPeer(), { network })
@@ -135,7 +135,7 @@ describe('a network with reports', () => {
   })
 })
 
-describe('hibernation, with the default period', () => {
+describe('hibernation, with the default reporting interval', () => {
   const status = async (network: string) => (await service.status(network)).health
   function advance(ms: number): void {
     const now = Date.now.bind(Date)
@@ -168,12 +168,12 @@ describe('hibernation, with the default period', () => {
     report(a, { delivered: 30, links: [linkTo(second, true, 40)] })
     for (let sent = 0; sent < 3; sent++)
       a.send({ kind: 'relay', address: second, payload: new Uint8Array(9) })
-    // This is the fourth message.
+    // `settled()` sends one more message, which brings the total to four.
     await a.settled()
     await sleep()
     report(b, { failed: 10, links: [linkTo(first, true, 50)] })
     await expect.poll(() => status(network)).toMatchObject({ links: { direct: 1, oneSided: 0 } })
-    // The first member's socket holds the room's counts.
+    // The room stores its counts with the first member's socket, so they must survive when that member leaves.
     for (const member of [a, b]) {
       await sleep()
       member.close()
@@ -182,7 +182,7 @@ describe('hibernation, with the default period', () => {
     await expect.poll(() => status(network)).toMatchObject({ traffic: { messages: 4, successRate: 0.75 } })
   })
 
-  it('keeps listing a quiet room that still reports, and drops a room 21 minutes after its last report', async () => {
+  it('continues to list a room that reports, and removes a silent room 21 minutes after its last report', async () => {
     const network = 'crashed'
     const quiet = await RoomSocket.join('quiet', newPeer(), { network })
     await quiet.welcomed()
@@ -211,7 +211,7 @@ describe('hibernation, with the default period', () => {
   })
 })
 
-describe('a hostile member', () => {
+describe('a room with a hostile member', () => {
   it('drops and counts reports that are malformed or too frequent', async () => {
     await watched(async () => {
       const network = 'hurry'

@@ -1,4 +1,4 @@
-// An edge with a dashboard and an injected fault: its mailboxes fail when a sender requests their devices.
+// An edge with a dashboard and an injected fault, which makes every request for a mailbox's device list fail.
 
 import { RelayMailbox as Working } from '../../workers/index.ts'
 

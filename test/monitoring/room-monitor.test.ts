@@ -1,4 +1,4 @@
-// Tests what a room reports to the metrics service and when, and which reports of its members it accepts.
+// Tests what a room reports to the metrics service and when, and which reports the room accepts from its members.
 
 import { describe, expect, it } from 'vitest'
 import type { ReportedLink } from '../../protocol/monitoring/client-report.ts'
@@ -44,7 +44,7 @@ function room(count: number) {
 }
 
 describe('reports to the metrics service', () => {
-  it('reports once per period, and as soon as all members have reported', () => {
+  it('sends a report once per interval, and also as soon as all members have reported', () => {
     const { watch, members, says } = room(2)
     watch.report(members, EVERY_MS)
     says(0, [link(1, true)])
@@ -54,7 +54,7 @@ describe('reports to the metrics service', () => {
     expect([watch.takeDue(2, 2 * EVERY_MS + 2), watch.takeDue(0, 9 * EVERY_MS)]).toEqual([true, false])
   })
 
-  it('includes its counts once per period, and when the room becomes empty', () => {
+  it("includes the room's counts once per interval, and when the room becomes empty", () => {
     const { watch, members } = room(3)
     const countsAt = (nowMs: number, present = members) => {
       watch.receive(nowMs, 'weur', { ...SILENT, delivered: 1 }, nowMs)
@@ -74,7 +74,7 @@ describe('reports to the metrics service', () => {
 })
 
 describe('links', () => {
-  it('treats a link as direct if both ends say so, and uses the shorter round trip', () => {
+  it('treats a link as direct if both ends report it as direct, and uses the shorter round-trip time', () => {
     const { says, links } = room(2)
     says(0, [link(1, true, 900)])
     says(1, [link(0, true, 30)])
@@ -100,7 +100,7 @@ describe('links', () => {
     expect(links()).toEqual([])
   })
 
-  it('drops a link when one of its members leaves, or after three periods without a report', () => {
+  it('drops a link when one of its members leaves, or after three intervals without a report', () => {
     const { watch, says, links } = room(2)
     says(0, [link(1, true)])
     says(1, [link(0, true)])

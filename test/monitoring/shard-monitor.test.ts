@@ -32,7 +32,7 @@ describe('a shard', () => {
     expect(watch.takeDue(asItWas, READS_REPORTED_AFTER_MS)).toBe(true)
   })
 
-  it('counts the requests that it answered, and not those it passed to another shard', () => {
+  it('counts the requests that it answered, but not those that it redirected to another shard', () => {
     const watch = new ShardMonitor(EVERY_MS, { records: 0, isSplit: false }, 0)
     const providers: ShardRequest = { kind: 'providers', key, limit: 1, near: '' }
     const closest: ShardRequest = { kind: 'closest', target: key, limit: 1 }
@@ -59,7 +59,7 @@ describe('a shard', () => {
     const counts = { dhtGets: 5, dhtFound: 2, dhtPuts: 3, 'dhtRefused busy': 2, 'dhtRefused stale': 1 }
     const gauges = { records: 1, bytes: 100, isSplit: false }
     expect(watch.report(gauges, false)).toEqual({ gauges: { shards: 1, records: 1, bytes: 100 }, counts })
-    // A replica holds the same records, so only its bytes count.
+    // A replica holds the same records as the primary shard, so only its bytes are counted.
     expect(watch.report({ ...gauges, isSplit: true }, true)).toEqual({
       gauges: { splits: 1, records: 0, bytes: 100 },
     })

@@ -109,7 +109,7 @@ describe('a peer that keeps writing to a shard above its quota', () => {
       expect(await listingOf(spared, 'dht-nearly')).toBeUndefined()
     }))
 
-  it('is blacklisted, whereas the peer that signed the records is not', () =>
+  it("is blacklisted when it replays another peer's records, while the peer that signed them is not", () =>
     deployedWith({ DHT_PEER_RECORDS: 1 }, async () => {
       const [network, prefix] = ['dht-replayed', '0110']
       const [victim, attacker] = [peerOf('who signed'), peerOf('who puts what others signed')]

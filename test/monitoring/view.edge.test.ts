@@ -62,7 +62,7 @@ describe('without the admin token', () => {
   })
 })
 
-describe('a large network', () => {
+describe('the topology of a large network', () => {
   it('limits the response size, and responds within 10 s for 1,000 peers', async () => {
     await watched(async () => {
       const network = 'large'
@@ -106,7 +106,7 @@ describe('a large network', () => {
 })
 
 describe('cached responses', () => {
-  it('fails if the metrics service fails, and calls it only once for all callers', async () => {
+  it('fails for all concurrent callers if the metrics service fails, and calls the service only once', async () => {
     let asked = 0
     const broken = edgeWith(() => {
       asked++
@@ -150,7 +150,7 @@ class Events {
       if (block.includes(`event: ${name}\n`)) return JSON.parse(/^data: (.*)$/m.exec(block)?.[1] ?? '')
       if (end >= 0) continue
       const { value, done } = await this.#reader.read()
-      if (done) throw new Error(`ended before ${name} came`)
+      if (done) throw new Error(`the stream ended before a ${name} event arrived`)
       this.#text += this.#decoder.decode(value, { stream: true })
     }
   }
@@ -215,7 +215,7 @@ describe('GET /network/events', () => {
     )
   })
 
-  it('counts streams against both socket limits of their address', async () => {
+  it("counts streams towards an IP address's limits on both new and concurrent sockets", async () => {
     const open = (from: string) =>
       askWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, `${ORIGIN}/network/events`, {
         headers: { 'CF-Connecting-IP': from },

@@ -1,4 +1,4 @@
-// The entry point of an agent, which is a Node process that runs these functions for its parent. See agent.ts.
+// The entry point of an agent, which is a child Node process that runs these functions at its parent's request. See agent.ts.
 
 import { randomBytes } from 'node:crypto'
 import { createSocket } from 'node:dgram'
@@ -14,7 +14,7 @@ const CHUNK = new Uint8Array(65_536)
 
 let waypost: Waypost
 let bare: { readonly pc: PeerConnection; readonly channel: DataChannel }
-/** Milliseconds from the first byte to the last. */
+/** Resolves to the time between the first and the last received byte, in milliseconds. */
 let arrival = Promise.withResolvers<number>()
 
 function counter(bytes: number): (length: number) => void {
@@ -43,7 +43,7 @@ export const calls = {
   join: async (room: string) => void (await waypost.join(room)).channel('chat').on('message', () => {}),
   say: async (to: string, room?: string) =>
     (await (room ? await waypost.join(room) : waypost).channel('chat').send('hello', { to })).via,
-  /** Resolves to the transport of the link, as soon as it is direct. */
+  /** Resolves to the link's transport as soon as the link is direct, or to `relay` after the timeout. */
   async transport(timeoutMs: number) {
     const isDirect = await poll(() => waypost.status().links[0]?.via === 'direct', timeoutMs)
     return (isDirect && nodeStatus(waypost).connections[0]?.transport) || 'relay'

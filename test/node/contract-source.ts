@@ -16,7 +16,7 @@ export function contractSource(rpcUrl: string, contract: string, selector: strin
       const response = await fetch(rpcUrl, { method: 'POST', headers, body: JSON.stringify(call), signal })
       const { result, error } = await response.json()
       if (error) throw new Error(error.message)
-      // A string is returned as 32 bytes of offset, 32 bytes of length, and its text.
+      // The Ethereum ABI encodes a string as a 32-byte offset, a 32-byte length, and then the text.
       const bytes = Buffer.from(result.slice(2), 'hex')
       return bytes.toString('utf8', 64, 64 + bytes.readUInt32BE(60)).match(/\S+/g) ?? []
     },

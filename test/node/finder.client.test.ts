@@ -44,7 +44,7 @@ async function member(
 const sourcesOf = ({ finder }: Member) =>
   Object.fromEntries(finder.peers.map(({ id, source }) => [id, source]))
 
-it('finds a peer over mDNS without an edge, talks to it directly, and notices when it leaves', async () => {
+it('finds a peer over mDNS without an edge, exchanges messages with it directly, and notices when it leaves', async () => {
   const name = randomUUID()
   const [alice, bob] = await Promise.all([member(name, { mdns: true }), member(name, { mdns: true })])
   await member(randomUUID(), { mdns: true })
@@ -135,7 +135,7 @@ it('finds a peer through a custom source that queries a blockchain over JSON-RPC
   await expect.poll(() => sourcesOf(alice)).toEqual({ [bob.waypost.id]: 'contract' })
 })
 
-it('finds peers through the edge and through the DHT, with links that outlast the edge', {
+it('finds peers through the edge and through the DHT, and keeps its links after the edge goes down', {
   tags: ['slow'],
 }, async () => {
   const edge = await LocalEdge.start()
@@ -153,7 +153,8 @@ it('finds peers through the edge and through the DHT, with links that outlast th
     await member(other, { dht: true }, edge.url),
     await member(other, { dht: true }, edge.url),
   ]
-  // The DHT is their only source. If both dial at the same time, both report the source as `incoming`.
+  // Carol and Dave can find each other only through the DHT. Their sources are not checked, because both report `incoming` if they dial at
+  // the same time.
   const found = () => [...carol.finder.peers, ...dave.finder.peers].map(({ id }) => id)
   await expect.poll(found, { timeout: 60_000 }).toEqual([dave.waypost.id, carol.waypost.id])
   await edge.kill()
@@ -173,7 +174,7 @@ it('refuses a peer whose id differs from the one in its address, and ids that `a
   expect([alice, bob, carol].flatMap(({ finder }) => finder.peers)).toEqual([])
 })
 
-/** Mallory has overheard the group's tag and dials the victim, possibly claiming another peer's id. */
+/** Dials the victim as an attacker who has captured the group's tag. If `claimed` is given, the attacker claims that peer's id. */
 async function intrude(victim: Waypost, name: string, claimed?: Waypost) {
   const host = hostOf(await openNode(NO_EDGE, { webrtc: false }), 'node')
   const { bytes } = hostOf(claimed ?? victim, 'node').self
@@ -194,7 +195,7 @@ async function intrude(victim: Waypost, name: string, claimed?: Waypost) {
   return { host, tab, key }
 }
 
-it('does not report a peer that knows the tag but not the name, or that replays our own proof', async () => {
+it("does not report a peer that knows the group's tag but not its name, or that replays our membership proof", async () => {
   const name = randomUUID()
   const alice = await member(name)
   const { host, tab, key } = await intrude(alice.waypost, name)

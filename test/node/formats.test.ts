@@ -40,7 +40,7 @@ it('parses and formats addresses, and rejects invalid ones', () => {
     expect(parseAddress(text)).toBeUndefined()
 })
 
-it('takes a bounded number of addresses from an offer', () => {
+it('reads only a limited number of TCP addresses from an SDP offer', () => {
   const addresses = Array.from({ length: 50 }, (_, i) => ({ host: '10.0.0.1', port: 2_000 + i }))
   const own = { token: 'ab'.repeat(32), punch: { host: '203.0.113.1', port: 12_345 }, addresses }
   expect(tcpDescriptionIn(`v=0\r\n${tcpLine(own)}`)).toEqual({

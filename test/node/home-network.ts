@@ -44,7 +44,7 @@ upnp_nat_chain=in
 upnp_nat_postrouting_chain=out
 allow 1024-65535 192.168.0.0/16 1024-65535
 `
-/** Each rule makes the router ignore the protocols that would be tried before this one. */
+/** For each protocol, a firewall rule that makes the router ignore the protocols that the client would try first. */
 const PROTOCOLS = { pcp: undefined, 'nat-pmp': 'udp dport 5351 @th,64,8 2 drop', upnp: 'udp dport 5351 drop' }
 
 const nft = (command: string) => natlab('exec', 'home-gw', 'nft', command)
@@ -71,7 +71,7 @@ async function mapping(print: Print): Promise<string[]> {
     const portMapping = protocol !== 'none'
     const id = await home('connect', edge, { port: PORT, portMapping })
     if (portMapping) await home('mapping', 0)
-    // The clock is moved forward to fire the renewal timer, and then back, because the edge would reject the wrong date.
+    // Move the clock forward to fire the renewal timer. Then move it back, because the edge would reject requests with the wrong date.
     await home('jump', LEASE_SECONDS * 500)
     const lease = portMapping ? await home('mapping', 1) : undefined
     await home('jump', -LEASE_SECONDS * 500)
@@ -91,8 +91,8 @@ async function mapping(print: Print): Promise<string[]> {
 }
 
 /**
- * Predicts each port from the difference between the previous two. The cone NAT preserves local ports, and serves as a control that shows
- * that a regular pattern would be detected.
+ * Measures how often a NAT's next public port can be predicted from its previous two. The cone NAT preserves local ports, so it serves as a
+ * control in which every prediction should succeed.
  */
 async function prediction(print: Print): Promise<string[]> {
   const hits: number[] = []

@@ -7,7 +7,7 @@ import { expect, it } from 'vitest'
 import { connect } from '../../client/node.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 
-it('keeps the same id in one directory, and gets a different id in another', async () => {
+it('a persistent identity has the same id in the same directory, and a different id in another directory', async () => {
   const edge = await LocalEdge.start()
   const folders = [1, 2].map(() => mkdtempSync(join(tmpdir(), 'waypost-node-')))
   const [first = '', second = ''] = folders

@@ -1,5 +1,5 @@
-// Connects every ordered pair of NAT types without TURN, both between Node peers and between Node and Chromium. Six pairs run
-// in parallel.
+// Connects peers behind every ordered pair of NAT types without TURN, both from Node to Node and between Node and Chromium. Six pairs are
+// tested in parallel.
 
 import type { Page } from 'playwright-core'
 import type { Transport } from '../../client/node.ts'
@@ -26,7 +26,10 @@ interface Matrix {
 const DIRECT_WITHIN_MS = 14_000
 const WATCHED_MS = 4_000
 
-/** The emulated cone NATs accept incoming TCP only from addresses that the host has sent to. */
+/**
+ * Returns the transport that two Node peers should use. The emulated cone NATs accept incoming TCP only from addresses to which the host
+ * has already sent packets.
+ */
 function betweenNodes(one: Type, other: Type): Transport {
   if (one === 'public' || other === 'public') return 'tcp'
   if (one !== 'symmetric' && other !== 'symmetric') return 'tcp-punched'
@@ -119,7 +122,7 @@ async function play(print: Print, { title, expected, meet }: Matrix): Promise<st
         `${first} ${second}`,
         transport === 'relay' ? `${talk}; relay` : `${talk}; ${transport} ${direct}`,
       )
-      // A simultaneous open can be faster than the dial to a public peer.
+      // A TCP simultaneous open can finish before the ordinary connection to a public peer does, so accept either transport.
       if (transport !== wanted && !(wanted === 'tcp' && transport === 'tcp-punched'))
         faults.push(`${room}: ${transport}, not ${wanted}`)
     })

@@ -1,4 +1,4 @@
-// A router that answers PCP or NAT-PMP on a loopback port. The long run `--mapping` uses miniupnpd instead.
+// A fake router that answers PCP or NAT-PMP on a loopback port. The long-running test in home-network.ts uses miniupnpd instead.
 
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'

@@ -1,5 +1,5 @@
-// Measures stream throughput from a Node process to another one and to Chromium, with plain node-datachannel as the baseline.
-// The receiver does the timing.
+// Measures stream throughput from a Node process to a second Node process and to Chromium, with plain node-datachannel as the baseline. The
+// receiver measures the time.
 
 import type { Page } from 'playwright-core'
 import type { NodeOptions } from '../../client/node.ts'

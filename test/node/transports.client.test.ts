@@ -1,4 +1,4 @@
-// Tests direct links between Node peers that meet in a room, over TCP, WebRTC and their fallbacks.
+// Tests direct links between Node peers in the same room, over TCP and WebRTC, and the fallback to the relay.
 
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -117,7 +117,7 @@ it('encrypts TCP traffic, loses nothing when the socket is reset, and reconnects
   await areDirect('tcp', alice, bob)
 })
 
-it('sends nothing to strangers on its TCP port, and still connects peers during a flood of idle sockets', async () => {
+it('sends nothing to unauthenticated sockets on its TCP port, and still connects to peers during a flood of idle sockets', async () => {
   const alice = await openNode(edge.url, { webrtc: false })
   const open = () => {
     const socket = connectTcp(nodeStatus(alice).port ?? 0, '127.0.0.1').on('error', () => {})

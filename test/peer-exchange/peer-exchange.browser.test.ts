@@ -37,7 +37,7 @@ it('learns of another edge over a direct link after its own edge fails', async (
     await PageClient.open(browser),
     await PageClient.open(browser),
   ]
-  // Alice and Bob connect before either knows of a second edge. Carol is in another room with Bob.
+  // Alice and Bob connect before either knows of a second edge. Carol then meets Bob in another room.
   await Promise.all([alice.joins(first.url, 'both'), bob.joins(first.url, 'both')])
   await alice.reaches(bob, 'direct')
   await bob.reaches(alice, 'direct')

@@ -1,5 +1,5 @@
-// Clients learn about edges and peers from each other, so a client that was configured with one edge can switch to another
-// when it fails.
+// Tests that clients learn about edges and peers from each other. A client that was configured with only one edge can therefore switch to a
+// second edge when the first fails.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -12,7 +12,7 @@ import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 
-/** The second edge is an independent deployment. */
+/** The second edge has its own pass secret, because it is an independent deployment. */
 const OTHER_SECRET = { PASS_SECRET: toBase64url(crypto.getRandomValues(new Uint8Array(32))) }
 
 let first: LocalEdge
@@ -64,7 +64,7 @@ describe('a client that is configured with one edge', () => {
       bob.channel('chat').on('message', (text) => heard.push(text))
       await again.channel('chat').send('by the other edge', { to: bob.id })
       expect(heard).toEqual(['by the other edge'])
-      // This client knows no other edge.
+      // A new client does not know about the second edge, so it cannot join.
       const stranger = await openClient(first.url)
       expect(await codeOf(stranger.join(room, { timeoutMs: 1_500 }))).toBe('edge-unreachable')
     } finally {
@@ -72,7 +72,7 @@ describe('a client that is configured with one edge', () => {
     }
   })
 
-  it('moves to a recommended edge when its own fails, and later returns', {
+  it('switches to a recommended edge when its configured edge fails, and switches back when that edge recovers', {
     tags: ['slow'],
     timeout: 180_000,
   }, async () => {
@@ -93,7 +93,7 @@ describe('a client that is configured with one edge', () => {
 })
 
 describe('peers()', () => {
-  it('returns announced peers that other peers or the edge know', async () => {
+  it('returns announced peers that are known to other peers or to the edge', async () => {
     const clients = [await openPeer(first.url), await openPeer(both()), await openPeer(first.url)]
     const [alice, bob, carol] = clients as [DhtPeer, DhtPeer, DhtPeer]
     const room = newRoom()

@@ -34,7 +34,7 @@ class Scene {
     return this
   }
 
-  /** Makes the peer deliver a block, by default the first one that was requested from it. */
+  /** Makes the peer deliver a block. The default is the first block that was requested from that peer. */
   brings(peer: string, block = this.of(peer)[0] as string): this {
     this.#settled(peer, block)
     return this.give({ kind: 'received', peer, block })
@@ -55,7 +55,7 @@ class Scene {
       const { wakeAtMs } = this.machine
       if (wakeAtMs === undefined || wakeAtMs > untilMs) break
       if (wakeAtMs > this.nowMs) wakes = 0
-      if (wakes > 4) throw new Error('a spin')
+      if (wakes > 4) throw new Error('the machine keeps waking up without time advancing')
       this.nowMs = Math.max(this.nowMs, wakeAtMs)
       this.give({ kind: 'wake' })
     }
@@ -72,9 +72,10 @@ class Scene {
           break
         case 'request':
           this.asked.get(effect.peer)?.push(effect.block)
-          if (this.of(effect.peer).length > EXCHANGE_WINDOW) throw new Error('more than a window')
+          if (this.of(effect.peer).length > EXCHANGE_WINDOW)
+            throw new Error('a peer has more outstanding requests than the window allows')
           if ([...this.asked.values()].filter((blocks) => blocks.includes(effect.block)).length > 2)
-            throw new Error('asked of three')
+            throw new Error('the same block was requested from more than two peers')
           break
         case 'close':
           this.closed.push(effect.peer)
@@ -102,7 +103,7 @@ class Scene {
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => `${i}`)
 
 describe('block scheduling', () => {
-  it('gives each peer a window of requests, round-robin', () => {
+  it('distributes requests round-robin until the request window of each peer is full', () => {
     const scene = new Scene('a', 'b').wants(...upTo(20))
     expect([scene.of('a').length, scene.of('b').length]).toEqual([EXCHANGE_WINDOW, EXCHANGE_WINDOW])
     expect(new Set([...scene.of('a'), ...scene.of('b')]).size).toBe(16)
@@ -114,7 +115,7 @@ describe('block scheduling', () => {
     expect(new Scene('a').after(60_000).opened).toEqual([])
   })
 
-  it('asks another peer for a block that the first one lacks', () => {
+  it('requests a block from another peer if the first peer does not have it', () => {
     const scene = new Scene('a', 'b').wants('x')
     scene.lacks('a')
     expect(scene.of('b')).toEqual(['x'])
@@ -162,7 +163,7 @@ describe('block scheduling', () => {
     ])
   })
 
-  it('asks another peer at once if one leaves', () => {
+  it('immediately reassigns the requests of a peer that leaves', () => {
     const scene = new Scene('a', 'b').wants(...upTo(6))
     const lost = scene.of('a')
     scene.asked.delete('a')
@@ -178,7 +179,7 @@ describe('block scheduling', () => {
 })
 
 describe('block scheduling with misbehaving and slow providers', () => {
-  it('disconnects a peer that sends corrupt data, counts the drop, and never asks it again', () => {
+  it('disconnects a peer that sends corrupt data, and never requests a block from it again', () => {
     const scene = new Scene('a', 'b').wants(...upTo(30))
     scene.give({ kind: 'misbehaved', peer: 'a', reason: 'wrong-key' })
     expect([scene.drops, scene.closed]).toEqual([['wrong-key'], ['a']])
@@ -186,7 +187,7 @@ describe('block scheduling with misbehaving and slow providers', () => {
     expect([scene.got.length, scene.opened]).toEqual([30, ['a', 'b']])
   })
 
-  it('closes the stream to a silent peer, and retries it a few times', () => {
+  it('closes the stream to an unresponsive peer, and reopens it a limited number of times', () => {
     const scene = new Scene('a').wants('x').after(EXCHANGE_STALL_MS - 1)
     expect(scene.closed).toEqual([])
     scene.after(1)

@@ -1,5 +1,5 @@
-// The Merkle tree over provided keys, compared with a second implementation that follows the text of RFC 6962 and uses
-// the platform's hash. Other tests try to prove keys that are not in the tree.
+// Compares the Merkle tree of a provider list with a reference implementation, which follows the text of RFC 6962 and uses Node's SHA-256.
+// Further tests try to forge proofs for keys that are not in the tree.
 
 import { createHash } from 'node:crypto'
 import fc from 'fast-check'
@@ -55,14 +55,14 @@ describe.each([1, 2, 3, 4, 5, 7, 8, 9, 1_023, 1_024])('Merkle tree of %i keys', 
       expect(hex(tree.path(index))).toBe(hex(Buffer.concat(pathBefore(keys, index).map((one) => one))))
   })
 
-  it('proves each key at its own index only', () => {
+  it("accepts the proof of each key only at that key's index", () => {
     for (const [index, key] of keys.entries()) expect(isInTree(head, key, index, tree.path(index))).toBe(true)
     for (const index of some)
       for (const other of [...some, index + 1, -1, count, 0.5].filter((other) => other !== index))
         expect(isInTree(head, keys[index] as Uint8Array, other, tree.path(index))).toBe(false)
   })
 
-  it('proves no other key, and refuses altered paths', () => {
+  it('rejects a proof whose key, root or path was altered', () => {
     for (const index of some) {
       const [key, path] = [keys[index] as Uint8Array, tree.path(index)]
       expect(isInTree(head, flipped(key, 255), index, path)).toBe(false)
@@ -102,7 +102,8 @@ describe('an attacker who forges Merkle proofs', () => {
   it('cannot pass off an inner node as a leaf', () => {
     const node = sha256(NODE, one, two)
     const beside = sha256(NODE, three, four)
-    // If leaves were hashed like nodes, or not at all, the level above them would pass as a tree of four keys.
+    // If leaves were hashed in the same way as inner nodes, or not hashed at all, the level above the leaves would be accepted as a tree of
+    // four keys.
     expect(isInTree({ root, count: 4 }, node, 0, Uint8Array.from([...beside, ...upper]))).toBe(false)
     expect(isInTree({ root, count: 8 }, one, 0, path(0))).toBe(false)
     expect(isInTree({ root, count: 1 }, root, 0, new Uint8Array())).toBe(false)

@@ -1,5 +1,5 @@
-// Tests signed provider lists, which the edge verifies whole and readers verify one key at a time. Each rejection test forges
-// a list that would be accepted if that check were missing.
+// Tests signed provider lists. The edge verifies a whole list, while readers verify one key at a time. Each rejection test forges a list
+// that would be accepted if the check under test were missing.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -53,7 +53,7 @@ const judged = async (bytes: Uint8Array, nowMs = NOW) => {
   return typeof list === 'string' ? list : 'provided'
 }
 
-/** Returns a list with a valid signature, even if its terms are invalid. */
+/** Returns a list with a valid signature, even if its fields are invalid. */
 async function forged(terms: object, list = keys.slice(0, 2), by = ann, context = SIGN_LIST) {
   const sorted = list.toSorted(compareBytes)
   const { root } = treeOf(sorted)
@@ -62,7 +62,7 @@ async function forged(terms: object, list = keys.slice(0, 2), by = ann, context 
 }
 
 describe.each([1, 2, 3, 5, 1_023, 1_024])('provider list of %i keys', (count) => {
-  it('covers all keys with one signature, and lets each be verified alone', async () => {
+  it('covers all keys with one signature, and lets each key be verified separately', async () => {
     const { head, keys: provided } = await verified(await signed(count))
     expect(head).toMatchObject({ peer: ann.id, createdMs: NOW, ttlSeconds: 86_400, region: 'weur', count })
     expect(hex(head.id)).toBe(hex(await suite.hash.sha256(head.bytes)))
@@ -133,7 +133,7 @@ describe('provider list', () => {
     expect(await judged(encodeList((await forged({})).slice(0, -64), unsorted))).toBe('malformed')
   })
 
-  it('is refused if it was signed in another context, and belongs to the peer that signed it', async () => {
+  it('is refused if it was signed with another signature context, and is attributed to the peer that signed it', async () => {
     for (const [what, context] of Object.entries({ ...CONTEXTS, SIGN_LIST, SIGN_RECORD })) {
       const reason = await judged(await forged({}, keys.slice(0, 2), ann, context))
       expect([what, reason]).toEqual([what, what === 'SIGN_LIST' ? 'provided' : 'wrong-signature'])
@@ -142,7 +142,7 @@ describe('provider list', () => {
     expect(hex(head.peer)).toBe(hex(bob.id))
   })
 
-  it('does not prove a key from another list', async () => {
+  it('cannot be used to verify a key from another list', async () => {
     const [mine, other] = [await verified(await signed(8)), await verified(await signed(9))]
     for (const one of mine.keys) expect(isProvided(other.head, one)).toBe(false)
     expect(isProvided(mine.head, mine.keys[0] ?? { key: mine.head.id, index: 0, path: mine.head.id })).toBe(
@@ -150,7 +150,7 @@ describe('provider list', () => {
     )
   })
 
-  it('has a head that readers check in the same way as the edge does', async () => {
+  it('has a head that readers validate by the same rules as the edge', async () => {
     const { head } = await verified(await signed(2))
     const of = (bytes: Uint8Array, nowMs = NOW) => verifyProvidedHead(suite, bytes, nowMs)
     expect(await of(head.bytes)).toEqual(head)
@@ -159,7 +159,7 @@ describe('provider list', () => {
     expect(await of(Uint8Array.from([...head.bytes, 0]))).toBe('malformed')
     expect(await of(new Uint8Array(6_000))).toBe('too-large')
     const [one] = (await verified(await signed(2))).keys
-    if (one === undefined) throw new Error('no key')
+    if (one === undefined) throw new Error('the verified list has no keys')
     expect(await verifyProvidedKey(suite, flipped(head.bytes, 8 * 25), one, NOW)).toBe('wrong-signature')
   })
 
@@ -170,7 +170,7 @@ describe('provider list', () => {
       expect([key.buffer.byteLength, path.buffer.byteLength]).toEqual([32, path.length])
   })
 
-  it('verifies with every crypto implementation, whichever one signed it', async () => {
+  it('can be verified by every crypto implementation, whichever implementation signed it', async () => {
     for (const one of BACKENDS) {
       const signing = await suiteOf(one)
       const bytes = await signProvided(await identityNo(signing, 1), keys.slice(0, 3), HOW)

@@ -1,5 +1,5 @@
-// Tests signing and verifying records with every crypto implementation. Each rejection test forges a record that would be
-// accepted if that check were missing.
+// Tests signing and verifying records with every crypto implementation. Each rejection test forges a record that would be accepted if the
+// check under test were missing.
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -72,14 +72,14 @@ const judged = async (bytes: Uint8Array, key: Uint8Array, nowMs = NOW) => {
   return typeof verdict === 'string' ? verdict : verdict.kind
 }
 
-/** Returns a record with a valid signature, even if its terms are invalid. */
+/** Returns a record with a valid signature, even if its fields are invalid. */
 async function forged(terms: Partial<SignedTerms>, context = SIGN_RECORD, by = ann): Promise<Uint8Array> {
   const covered = signedBytesOfRecord({ ...NAME, salt: SALT, ...terms }, by.key.publicKey)
   return encodeSigned(covered, await by.key.sign(context, covered))
 }
 
 describe('signed record', () => {
-  it('verifies, and yields the fields that were signed', async () => {
+  it('passes verification, which returns the fields that were signed', async () => {
     expect(await verifyRecord(suite, name.bytes, name.key, NOW)).toEqual(name)
     expect(await verifyRecord(suite, presence.bytes, presence.key, NOW)).toEqual(presence)
     expect(name).toMatchObject({
@@ -126,7 +126,7 @@ describe('signed record', () => {
     expect(await judged(await of(most + 1), key)).toBe('expired')
   })
 
-  it('is valid under its own key only', async () => {
+  it('is valid only under the DHT key that is derived from it', async () => {
     expect(await judged(name.bytes, flipped(name.key, 3))).toBe('wrong-key')
     expect(await judged(name.bytes, ann.id)).toBe('wrong-key')
     expect(await judged(presence.bytes, name.key)).toBe('wrong-key')
@@ -158,7 +158,7 @@ describe('signed record', () => {
     expect(await judged(name.bytes.subarray(0, -1), name.key)).toBe('malformed')
   })
 
-  it('is refused if it was signed in another context', async () => {
+  it('is refused if it was signed with another signature context', async () => {
     expect(await judged(await forged({}), name.key)).toBe('name')
     for (const [what, context] of Object.entries({ ...CONTEXTS, SIGN_LIST, SIGN_RECORD })) {
       const reason = await judged(await forged({}, context), name.key)
@@ -166,7 +166,7 @@ describe('signed record', () => {
     }
   })
 
-  it("is refused if another peer signed it, even under the owner's key", async () => {
+  it("is refused if another peer signed it, even if it contains the owner's public key", async () => {
     const covered = signedBytesOfRecord({ ...NAME, salt: SALT }, ann.key.publicKey)
     const bytes = encodeSigned(covered, await bob.key.sign(SIGN_RECORD, covered))
     expect(await judged(bytes, name.key)).toBe('wrong-signature')

@@ -125,7 +125,7 @@ describe('IPFS client', () => {
     }
   })
 
-  it('publishes and resolves a name, which an older record cannot replace', async () => {
+  it('publishes and resolves an IPNS name, and cannot replace the record with an older one', async () => {
     const key = await generateKeyPair('Ed25519')
     const name = key.publicKey.toCID()
     const made = async (value: string, sequence: bigint, lifetimeMs = 3_600_000) =>

@@ -1,4 +1,4 @@
-// IPNS records need no pass, so an attacker can publish many names.
+// Tests the quota for IPNS records. Publishing one requires no pass, so without a quota an attacker could publish unlimited names.
 
 import { generateKeyPair } from '@libp2p/crypto/keys'
 import { createIPNSRecord, marshalIPNSRecord } from 'ipns'
@@ -10,7 +10,7 @@ import { ask, newAddress } from '../../core/admission/gate-requests.edge.ts'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { cidText, randomBytes, suite } from '../http.edge.ts'
 
-/** Creates a name, always in the same shard, and returns a function that publishes it. */
+/** Creates an IPNS name that falls in shard 0000, and returns a function that publishes the name. */
 async function newName(): Promise<(from: string, sequence?: bigint) => Promise<number>> {
   const key = await generateKeyPair('Ed25519')
   const name = key.publicKey.toCID()

@@ -55,7 +55,7 @@ describe('a mesh with dishonest neighbours', () => {
     }
   })
 
-  it('looks on other paths for a record that a neighbour denies having', () => {
+  it('tries other paths when a neighbour denies having a record', () => {
     const net = new MeshNet()
     const looker = net.joins('looker', at('0'))
     const liars = Array.from({ length: 7 }, (_, i) =>
@@ -72,7 +72,7 @@ describe('a mesh with dishonest neighbours', () => {
     expect(asked()).toHaveLength(4)
     answers(net, first!, (token) => ({ kind: 'nodes', token, hops: 0, nodes: [] }))
     net.passes(2 * LINK_MS)
-    expect(asked()).toHaveLength(7) // one path replaces the finished one, and two are added
+    expect(asked()).toHaveLength(7) // One new path replaces the finished path, and two more are added.
     expect(net.result(looker)).toBeUndefined()
     for (const liar of asked().slice(0, -1)) {
       if (liar !== first) answers(net, liar, (token) => ({ kind: 'nodes', token, hops: 0, nodes: [] }))
@@ -93,7 +93,7 @@ describe('a mesh with dishonest neighbours', () => {
     expect(net.result(a)?.items).toHaveLength(1)
   })
 
-  it('limits the number of copies that one path can claim', () => {
+  it('limits the number of stored copies that a single answer can claim', () => {
     const net = new MeshNet()
     const node = net.joins('node', at('0'))
     const liar = net.joins('liar', at('1'), true)
@@ -102,7 +102,7 @@ describe('a mesh with dishonest neighbours', () => {
     net.passes(LINK_MS)
     answers(net, liar, (token) => ({ kind: 'stored', token, hops: 0, copies: 255 }))
     net.passes(LINK_MS)
-    expect(net.result(node)?.copies).toBe(6) // our own copy and five others
+    expect(net.result(node)?.copies).toBe(6) // This counts the local copy and five remote copies.
   })
 
   function storedBy(itemKind: 'record' | 'provided') {
@@ -114,8 +114,8 @@ describe('a mesh with dishonest neighbours', () => {
     const item = recordOf(KEY, 1, true, FOREVER_MS)
     net.gives(node, { kind: 'put', lookup: 1, itemKind, key: KEY, item })
     net.passes(2 * LINK_MS)
-    // Four nodes are asked at first, and one more after each of the first three answers. After the fourth answer, there
-    // are enough copies.
+    // The request first goes to four nodes, and to one more node after each of the first three answers. After the fourth answer, there are
+    // enough copies.
     for (const liar of liars.toReversed()) {
       answers(net, liar, (token) => ({ kind: 'stored', token, hops: 3, copies: 10 }))
       net.passes(2 * LINK_MS)
@@ -133,11 +133,11 @@ describe('a mesh with dishonest neighbours', () => {
       answers(net, asked, (token) => ({ kind: 'nodes', token, hops: 0, nodes: [] }))
       net.passes(10 * LINK_MS)
       expect(last.machine?.held).toBe(1)
-      expect(net.result(node)?.copies).toBe(11) // ten of the twenty copies are discounted, and one new copy is added
+      expect(net.result(node)?.copies).toBe(11) // Ten of the twenty claimed copies are disregarded, and one new copy is added.
     }
   })
 
-  it('discounts copies if the read-back returns a different record or no answer', () => {
+  it('disregards some claimed copies if reading the record back returns different bytes or times out', () => {
     for (const itemKind of ['record', 'provided'] as const) {
       const { net, asked, last } = storedBy(itemKind)
       const bytes = forgedRecord(KEY)
@@ -154,7 +154,7 @@ describe('a mesh with dishonest neighbours', () => {
     expect([last.machine?.held, net.result(node)?.copies]).toEqual([1, 11])
   })
 
-  it('counts copies if the read-back returns exactly the same bytes', () => {
+  it('counts the claimed copies if reading the record back returns exactly the same bytes', () => {
     for (const itemKind of ['record', 'provided'] as const) {
       const { net, node, asked, last, item } = storedBy(itemKind)
       const { bytes } = item
@@ -164,11 +164,11 @@ describe('a mesh with dishonest neighbours', () => {
           : { kind: 'providers', token, hops: 0, provided: [forgedRecord(KEY), bytes] },
       )
       net.passes(10 * LINK_MS)
-      expect([last.machine?.held, net.result(node)?.copies]).toEqual([0, 35]) // five copies from each of the seven neighbours
+      expect([last.machine?.held, net.result(node)?.copies]).toEqual([0, 35]) // Each of the seven neighbours is credited with five copies.
     }
   })
 
-  it('caps the number of copies that a forwarded answer claims at the number of remaining hops', () => {
+  it("caps the copy count in a forwarded answer according to the request's remaining hops", () => {
     const net = new MeshNet()
     const node = net.joins('node', at('0'))
     const [asker, liar] = ['01', '1'].map((bits) => net.joins(bits, at(bits), true)) as [Member, Member]

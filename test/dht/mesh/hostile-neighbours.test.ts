@@ -37,7 +37,7 @@ class Mob {
       if (effect.kind === 'send') {
         expect(this.linked.has(effect.neighbour)).toBe(true)
         const message = tryDecodeMesh(effect.bytes)
-        if (message === undefined) throw new Error('says what is no message')
+        if (message === undefined) throw new Error('the node sent a message that cannot be decoded')
         this.tokens.push({ neighbour: effect.neighbour, token: message.token })
       } else if (effect.kind === 'verify') this.tasks.push(effect)
       else if (effect.kind === 'done') {
@@ -56,7 +56,8 @@ class Mob {
       if (wakes > 10_000) throw new Error(`the node keeps waking at ${atMs}`)
       this.nowMs = Math.max(this.nowMs, atMs)
       this.gives({ kind: 'wake' })
-      if (this.node.wakeAtMs === atMs && wakes > 100) throw new Error(`a wake at ${atMs} moves nothing`)
+      if (this.node.wakeAtMs === atMs && wakes > 100)
+        throw new Error(`the node did not advance its timer after waking at ${atMs}`)
     }
     this.nowMs = untilMs
   }
@@ -170,7 +171,7 @@ describe('mesh node among hostile neighbours', () => {
       const mob = new Mob(seed)
       try {
         for (let step = 0; step < 400; step++) mob.does()
-        // The neighbours stop sending. All verifications finish, and then all lookups.
+        // The neighbours stop sending. Let all verifications finish, and then all lookups.
 
         while (mob.tasks.length > 0) mob.startVerification()
         mob.passes(MESH_LOOKUP_MS + 1)
@@ -178,7 +179,7 @@ describe('mesh node among hostile neighbours', () => {
         mob.passes(MESH_LOOKUP_MS + 1)
         expect(mob.done).toEqual(mob.begun)
         forwarded += mob.tokens.length
-        // The only timers that may be left are those that republish records and report wanted links.
+        // The only remaining timers should be those that republish records and request missing links.
         for (const neighbour of mob.linked) mob.gives({ kind: 'unlinked', neighbour })
         const atMs = mob.node.wakeAtMs
         mob.passes(120_000)

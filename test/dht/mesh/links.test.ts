@@ -1,5 +1,5 @@
-// Tests what happens as links open and close: which neighbours stay in a full bucket, which are pinged, and which links the
-// host is asked to make.
+// Tests how a mesh node reacts as links open and close: which neighbours stay in a full bucket, which are pinged, and which new links the
+// node requests from its host.
 
 import { beforeEach, describe, expect, it } from 'vitest'
 import { MESH_PONG_MS, MESH_REFRESH_MS } from '../../../protocol/dht/mesh/links.ts'
@@ -29,7 +29,7 @@ function pingIn(effects: readonly MeshEffect[]): { readonly neighbour: number; r
     if (effect.kind === 'send' && message?.kind === 'ping')
       return { neighbour: effect.neighbour, token: message.token }
   }
-  throw new Error('nobody was pinged')
+  throw new Error('the node did not ping any neighbour')
 }
 
 describe('a full bucket', () => {
@@ -43,7 +43,7 @@ describe('a full bucket', () => {
     expect(neighbour).toBe(4)
     const bytes = encodeMesh({ kind: 'pong', token })
     expect(gives({ kind: 'message', neighbour: 5, bytes }, 1_010)).toEqual([
-      { kind: 'drop', reason: 'stale', neighbour: 5 }, // answered on behalf of another neighbour
+      { kind: 'drop', reason: 'stale', neighbour: 5 }, // Neighbour 5 answered a ping that was sent to neighbour 4.
     ])
     expect(gives({ kind: 'message', neighbour, bytes }, 1_020)).toEqual([
       { kind: 'spare', neighbour: NEWCOMER },
@@ -51,7 +51,7 @@ describe('a full bucket', () => {
     expect(node.neighbours).toBe(MESH_BUCKET_MAX)
   })
 
-  it('replaces its least recently seen neighbour if it does not answer a ping', () => {
+  it('replaces its least recently seen neighbour if that neighbour does not answer a ping', () => {
     pingIn(links(NEWCOMER, 0, 1_000))
     expect(gives({ kind: 'wake' }, 999 + MESH_PONG_MS)).toEqual([])
     expect(gives({ kind: 'wake' }, 1_000 + MESH_PONG_MS)).toEqual([{ kind: 'spare', neighbour: 4 }])
@@ -71,7 +71,7 @@ describe('a full bucket', () => {
     expect(gives({ kind: 'wake' }, 10_000).filter(({ kind }) => kind === 'spare')).toEqual([])
   })
 
-  it('refuses a second new node, and changes nothing if the first one leaves', () => {
+  it('refuses a second new node while a ping is pending, and evicts no neighbour if the first new node leaves', () => {
     links(NEWCOMER, 0, 1_000)
     expect(links(NEWCOMER + 1, 0, 1_001)).toEqual([{ kind: 'spare', neighbour: NEWCOMER + 1 }])
     gives({ kind: 'unlinked', neighbour: NEWCOMER }, 1_500)

@@ -19,7 +19,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-/** The first use of the DHT opens the mesh. */
+/** Makes a DHT call, because the client joins the mesh when it first uses the DHT. */
 async function enters(peer: PageClient): Promise<void> {
   await peer.page.evaluate(
     (id) =>
@@ -68,7 +68,7 @@ it('lets browsers publish and resolve names without an edge', async () => {
   expect(await resolves(carol, alice)).toMatchObject({ value: 'the second', sequence: 2n })
 })
 
-it('makes browsers in different rooms neighbours, without exposing them to the application', async () => {
+it("lets browsers in different rooms become mesh neighbours without exposing them to each other's applications", async () => {
   await edge.up()
   const peers = await Promise.all([1, 2, 3].map(() => PageClient.open(browser)))
   const [alice, bob, carol] = peers as [PageClient, PageClient, PageClient]

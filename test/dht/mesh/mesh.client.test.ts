@@ -1,4 +1,4 @@
-// Tests the mesh between clients, whose peers answer DHT queries when the edge does not.
+// Tests the mesh with Node clients, in which peers answer DHT queries when the edge does not.
 
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { openSuite } from '../../../client/core/identity/identity.ts'
@@ -19,7 +19,7 @@ beforeAll(async () => {
 }, 90_000)
 afterAll(() => edge.stop())
 
-// These clients have no direct links, so the edge keeps relaying. Only its DHT is unreachable while `away` is true.
+// These clients have no direct links, so the edge must keep relaying. While `away` is true, only the edge's DHT routes are unreachable.
 beforeEach(() => {
   globalThis.fetch = (input, init) => {
     const url = String(input instanceof Request ? input.url : input)
@@ -36,7 +36,7 @@ const meshOf = ({ waypost }: DhtPeer) => reportOf(waypost).mesh
 /** Opens peers in one room, and resolves when each has all the others as mesh neighbours. */
 async function neighbours(count: number): Promise<DhtPeer[]> {
   const peers = await openPeers(edge.url, count)
-  // The first use of the DHT opens the mesh.
+  // A client joins the mesh when it first uses the DHT.
   for (const { id, dht } of peers) expect(await codeOf(dht.findPeer(id))).toBe('not-found')
   for (const peer of peers) await hasNeighbours(peer, count - 1)
   return peers
@@ -46,7 +46,7 @@ async function hasNeighbours(peer: DhtPeer, count: number): Promise<void> {
   await expect.poll(() => meshOf(peer)?.neighbours, { timeout: 60_000 }).toBe(count)
 }
 
-describe('mesh while the DHT of the edge is unreachable', () => {
+describe("mesh while the edge's DHT is unreachable", () => {
   it('resolves a previously published name, even for peers that never looked it up', async () => {
     const [alice, bob, carol] = (await neighbours(3)) as [DhtPeer, DhtPeer, DhtPeer]
     await alice.dht.publish('news', 'the first')
@@ -84,7 +84,7 @@ describe('mesh while the DHT of the edge is unreachable', () => {
     await expect.poll(providers).toEqual([alice.id, bob.id].sort())
   })
 
-  it('answers `not-found`, while a client without neighbours gets `edge-unreachable`', async () => {
+  it('rejects an unknown name with `not-found`, whereas a client without neighbours gets `edge-unreachable`', async () => {
     const [alice, bob] = (await neighbours(2)) as [DhtPeer, DhtPeer]
     const alone = await openPeer(edge.url)
     away = true
@@ -123,7 +123,7 @@ describe('DHT search without a result', () => {
     return asked
   }
 
-  it('is repeated thoroughly in the mesh, unless the edge confirms that there is nothing', async () => {
+  it('is repeated as a thorough mesh lookup, unless the edge confirms that the record does not exist', async () => {
     expect(await askMesh(undefined, nothing)).toEqual([false, true])
     expect(await askMesh({ kind: 'refused', reason: 'busy', retryAfterMs: 0 }, nothing)).toEqual([
       false,
@@ -133,7 +133,7 @@ describe('DHT search without a result', () => {
     expect(await askMesh(undefined, undefined)).toEqual([false])
   })
 
-  it('is thorough from the start if the application requests that', async () => {
+  it('uses a thorough mesh lookup from the start if the application requests one', async () => {
     expect(await askMesh(nothing, nothing, true)).toEqual([true])
   })
 })

@@ -1,5 +1,5 @@
-// Simulates a mesh of a thousand peers. Records must be found under churn, without an edge, and among malicious nodes. `npm run test:long
-// -- mesh` simulates 10,000 peers. ../sim/README.md has the results.
+// Simulates a mesh of a thousand peers. Records must be found under churn, without an edge, and among malicious nodes. To simulate 10,000
+// peers, run `npm run test:long -- mesh`. The results are in test/sim/README.md.
 
 import { describe, expect, it } from 'vitest'
 import { compareDistance, sharedBits } from '../../../protocol/dht/key-space.ts'
@@ -32,7 +32,7 @@ describe('mesh of a thousand peers', { timeout: 120_000 }, () => {
     expect(ours.successShare).toBeGreaterThanOrEqual(0.97)
   })
 
-  it('finds records over several paths when a fifth of the nodes lie, although a single path often fails', () => {
+  it('finds records over multiple paths when a fifth of the nodes lie, and does so more reliably than over one path', () => {
     const many = play(1, 'lies')
     expect(many.ours.successShare).toBeGreaterThanOrEqual(0.97)
     expect(many.drops.unverified).toBeGreaterThan(20)
@@ -40,7 +40,7 @@ describe('mesh of a thousand peers', { timeout: 120_000 }, () => {
     expect(one.ours.successShare).toBeLessThan(many.ours.successShare - 0.03)
   })
 
-  it('gives the same result for the same seed, and a different one for another', () => {
+  it('gives the same result for the same seed, and a different result for a different seed', () => {
     const tiny = { peers: 200, records: 10, lookups: 30, minutes: 2 }
     const [first, again, other] = [
       play('a', 'drops', tiny),
@@ -56,7 +56,7 @@ describe('simulated sessions', () => {
   const options = { arrivalsMs: 3_600_000, maliciousShare: 0.2, sybilsNear: [], sybilsOfEach: 0, churn: true }
   const lives = new Lives(new Random('lives'), { ...options, peers: 3_000 })
 
-  it('keep a constant population, in which a third last over an hour and a fifth are malicious', () => {
+  it('maintain a constant population in which a third of the peers stay for over an hour and a fifth are malicious', () => {
     const there = (ms: number) => lives.all.filter((_, peer) => lives.wasThere(peer, ms)).length
     for (const ms of [0, 600_000, 3_000_000]) expect(Math.abs(there(ms) - 3_000)).toBeLessThan(200)
     const stayed = lives.all.filter(({ fromMs, untilMs }) => fromMs === 0 && untilMs > 3_600_000).length
@@ -68,7 +68,7 @@ describe('simulated sessions', () => {
     expect(Math.abs(shorter - 0.5)).toBeLessThan(0.03)
   })
 
-  it('are searched by prefix and by distance with the same result as a full scan', () => {
+  it('can be searched by id prefix and by distance, with the same results as a full scan', () => {
     const random = new Random('places')
     for (let i = 0; i < 50; i++) {
       const place = random.bytes(32)

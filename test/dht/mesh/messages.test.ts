@@ -141,7 +141,7 @@ describe('mesh message', () => {
 })
 
 describe('mesh message types', () => {
-  it('have different numbers', () => {
+  it('have distinct type codes', () => {
     expect(new Set([MESH_HELLO, ...Object.values(MESH_FRAME)]).size).toBe(13)
   })
 })

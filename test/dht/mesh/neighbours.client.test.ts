@@ -82,14 +82,14 @@ describe('a peer that sends a mesh hello', () => {
   })
 })
 
-it('the mesh still answers after bursts of writes have exceeded its limit of concurrent lookups', async () => {
+it('the mesh still answers queries after a burst of writes has exceeded its limit on concurrent lookups', async () => {
   const { mesh, identity, linked, greets } = await neighbour()
   linked(true)
   await greets()
   const keys = Array.from({ length: 16 }, () => crypto.getRandomValues(new Uint8Array(32)))
   const terms = { ttlSeconds: 3_600, region: '', createdMs: Date.now() }
   const announcement = await signProvided({ id: identity.bytes, key: identity.key }, keys, terms)
-  // Each key needs a lookup, so this burst needs twice as many as the mesh allows.
+  // Each key needs a lookup, so this burst needs twice as many concurrent lookups as the mesh allows.
   const burst = new AbortController()
   const writes = Array.from({ length: 8 }, () => mesh.query({ kind: 'provide', announcement }, burst.signal))
   const failed = writes.map((write) => write.catch(() => {}))

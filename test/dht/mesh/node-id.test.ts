@@ -24,7 +24,7 @@ const NOW = 1_800_000_000_000
 const ERA = 2_976
 const ANN = Uint8Array.from({ length: 32 }, (_, i) => i)
 const BOB = ANN.toReversed()
-/** A lower difficulty than that of a real id, which takes a second to generate. */
+/** A reduced proof-of-work difficulty. At the real difficulty, generating an id takes a second. */
 const BITS = 10
 /** The first valid proof of work for ANN in ERA, at a difficulty of DHT_NODE_PROOF_OF_WORK_BITS. */
 const PROOF_OF_ANN = Uint8Array.of(0, 21, 90, 134)
@@ -83,8 +83,8 @@ describe('node id', () => {
     expect(await checkNode(suite.hash, ANN, await found(ANN), NOW)).toBeUndefined()
   })
 
-  it('is valid only for its own peer, era and proof of work', async () => {
-    // With ten bits, one wrong claim in a thousand would pass by chance. With sixteen bits, none of these claims passes.
+  it('is valid only with the peer, era and proof of work for which it was generated', async () => {
+    // At a difficulty of ten bits, one wrong claim in a thousand would pass by chance. At sixteen bits, none of these claims passes.
     const claim = await found(ANN, ERA, 16)
     const isPlaced = async (peer: Uint8Array, other: NodeClaim, nowMs = NOW) =>
       (await placed(peer, other, nowMs, 16)) !== undefined
@@ -112,7 +112,7 @@ describe('node id', () => {
     )
   })
 
-  it('is the same in every implementation', async () => {
+  it('is the same with every crypto implementation', async () => {
     const claim = await found(ANN)
     const pure = await suiteOf('pure')
     expect(await checkNode(pure.hash, ANN, claim, NOW, BITS)).toEqual(await placed(ANN, claim))

@@ -1,4 +1,4 @@
-// Unit tests for the parts of a mesh node: distance, routing table, record store,  timeouts and republishing.
+// Unit tests for the parts of a mesh node: distance, routing table, record store, timeouts and republishing.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -32,7 +32,7 @@ const distance = (a: Uint8Array, b: Uint8Array) =>
 
 const ORIGIN = new Uint8Array(32)
 const random = new Random('parts')
-/** Returns a node id that shares exactly `bits` leading bits with the origin. */
+/** Returns a node id that shares exactly `bits` leading bits with `ORIGIN`, the all-zero id. */
 function sharing(bits: number): Uint8Array {
   const node = random.bytes(32)
   for (let bit = 0; bit <= bits; bit++) {
@@ -78,7 +78,7 @@ describe('distance', () => {
 })
 
 describe('routing table', () => {
-  it('holds twenty entries per bucket, and reports the least recently seen when it is full', () => {
+  it('holds twenty entries per bucket, and returns the least recently seen entry when a bucket is full', () => {
     const table = new RoutingTable(ORIGIN)
     for (let i = 0; i < MESH_BUCKET_MAX; i++)
       expect(table.add(i, sharing(0), undefined, i === 7 ? 0 : 10).kind).toBe('added')
@@ -124,7 +124,7 @@ describe('routing table', () => {
     table.remove(1)
     expect(table.empty).toEqual([1, 2, 3, 4])
     table.remove(5)
-    expect(table.empty).toEqual([]) // with only four neighbours, no bucket is wanted yet
+    expect(table.empty).toEqual([]) // With only four neighbours, no bucket is reported as empty.
   })
 
   it("rate-limits each neighbour's messages and bytes, and allows more as time passes", () => {
@@ -136,13 +136,14 @@ describe('routing table', () => {
     expect(read).toBe(1_000)
     expect(table.admitMessage(entry, 100, 1_009)).toBe(false)
     expect(table.admitMessage(entry, 100, 1_011)).toBe(true)
-    expect(table.admitMessage(entry, 3 << 20, 600_000)).toBe(true) // exceeds the burst size, so it is accepted but overdraws the limit
+    // A message larger than the burst size is accepted, but overdraws the budget.
+    expect(table.admitMessage(entry, 3 << 20, 600_000)).toBe(true)
     expect(table.admitMessage(entry, 1, 600_010)).toBe(false)
   })
 })
 
 describe('record store', () => {
-  it('keeps the better of two records, in any order', () => {
+  it('stores the newer of two record versions, whichever arrives first', () => {
     fc.assert(
       fc.property(fc.bigInt(1n, 3n), fc.bigInt(1n, 3n), place, place, (one, other, a, b) => {
         const records = [item({ sequence: one, digest: a }), item({ sequence: other, digest: b })] as const
@@ -164,7 +165,7 @@ describe('record store', () => {
     expect(held.put('record', ORIGIN, item({ expiresAtMs: 100, sequence: 9n }), 0)).toBe(true)
     expect(held.record(ORIGIN, 99)?.sequence).toBe(9n)
     expect(held.record(ORIGIN, 100)).toBeUndefined()
-    expect(held.put('record', ORIGIN, item(), 100)).toBe(true) // has a lower sequence number than the expired record
+    expect(held.put('record', ORIGIN, item(), 100)).toBe(true) // This succeeds although the expired record had a higher sequence number.
     expect(held.record(ORIGIN, 100)?.sequence).toBe(1n)
   })
 
@@ -184,7 +185,7 @@ describe('record store', () => {
     expect(held.record(near, 0)).toBeDefined()
   })
 
-  it('deletes expired records before distant ones', () => {
+  it('evicts expired records before records whose keys are far from its node id', () => {
     const held = new RecordStore(ORIGIN, () => 0)
     const far = sharing(0)
     held.put('record', far, item(), 0)
@@ -199,7 +200,7 @@ describe('record store', () => {
     expect(held.records).toBe(MESH_HELD_RECORDS_MAX)
   })
 
-  it('stores each provider once, and accepts a new provider into a full list even if its lifetime is shorter', () => {
+  it('stores each provider once, and admits a new provider to a full list even if it expires sooner than the others', () => {
     const held = new RecordStore(ORIGIN, () => 0)
     const peers = Array.from({ length: MESH_PROVIDERS_MAX + 1 }, () => random.bytes(32))
     peers.forEach((peer, i) => {

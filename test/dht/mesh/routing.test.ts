@@ -33,7 +33,7 @@ describe('mesh value', () => {
     expect(node!.effects.slice(before).map(({ kind }) => kind)).toEqual(['found', 'done'])
   })
 
-  it('is soon reported as not found if it does not exist', () => {
+  it('is quickly reported as not found if it does not exist', () => {
     const net = new MeshNet()
     const [node] = chainOf(net, 6)
     net.finds(node!, KEY)
@@ -65,7 +65,7 @@ describe('mesh value', () => {
     expect(net.result(a!)).toBeUndefined()
     net.passes(1)
     expect(net.result(a!)).toMatchObject({ hops: 3, paths: 1 })
-    expect(b!.machine!.held).toBe(1) // with only two neighbours, b counts as near the key and stores the value it forwards
+    expect(b!.machine!.held).toBe(1) // Node b has only two neighbours, so it counts as near the key and stores the value.
   })
 })
 
@@ -110,8 +110,8 @@ describe('mesh name', () => {
 
 describe('mesh path', () => {
   /**
-   * Sets up a searching node with one neighbour, behind which are a silent node close to the key and a node that has the
-   * record.
+   * Sets up a node that performs lookups through its only neighbour. That neighbour is linked to an unresponsive node close to the key, and
+   * to a node that has the record.
    */
   function beforeSilence() {
     const net = new MeshNet()
@@ -150,7 +150,7 @@ describe('mesh path', () => {
     expect(found()).toBe(2)
   })
 
-  it('visits each node only once, although a node always returns a record that it holds', () => {
+  it('is refused by a node that has already served the same lookup, unless that node holds the record', () => {
     const net = new MeshNet()
     const [one, two] = ['one', 'two'].map((name, i) => net.joins(name, at(`0${i}`), true))
     const node = net.joins('node', at('1'))
@@ -187,7 +187,7 @@ describe('mesh path', () => {
     net.finds(nodes[0]!, KEY, 'nodes')
     net.passes(5_000)
     expect(net.result(nodes[0]!)).toMatchObject({ hops: 10 })
-    expect(net.result(nodes[0]!)?.nodes[0]).toEqual(at('1'.repeat(11))) // the last node also returns its own neighbour
+    expect(net.result(nodes[0]!)?.nodes[0]).toEqual(at('1'.repeat(11))) // The last node on the path also returns its neighbour.
   })
 })
 

@@ -123,7 +123,7 @@ export class MeshNet {
     if (!to.links.has(from.number)) return
     if (to.machine !== undefined) return this.#gives(to, { kind: 'message', neighbour: from.number, bytes })
     const message = tryDecodeMesh(bytes)
-    if (message === undefined) throw new Error(`${from.name} says what is no message`)
+    if (message === undefined) throw new Error(`${from.name} sent a message that cannot be decoded`)
     to.heard.push({ from, message })
   }
 
@@ -158,7 +158,7 @@ export class MeshNet {
 
 export const KEY = at('1111111111111111')
 
-/** Returns linked nodes, each nearer to the key than the one before. */
+/** Returns a chain of linked nodes, in which each node is nearer to `KEY` than the previous one. */
 export function chainOf(net: MeshNet, count: number): Member[] {
   const members = Array.from({ length: count }, (_, i) => net.joins(`node ${i}`, at('1'.repeat(i))))
   net.chain(...members)

@@ -4,7 +4,7 @@
 export interface Order {
   /** `keep` and `fetch` store and read values of 200 bytes. */
   readonly do: 'put' | 'get' | 'keep' | 'fetch'
-  /** Seeds the key, which starts with `prefix`. */
+  /** The seed from which the key is generated. The key starts with the bits in `prefix`. */
   readonly seed: string
   readonly prefix: string
   /** Used only by `put`. */

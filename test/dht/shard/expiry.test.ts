@@ -14,7 +14,7 @@ it('pauses the expiry sweep when the store fails, and retries later', () => {
     const store = disks(prefix)
     const sweep = store.sweep.bind(store)
     store.sweep = (...page) => {
-      if (broken) throw new Error('no disk')
+      if (broken) throw new Error('simulated storage failure')
       return sweep(...page)
     }
     return store

@@ -32,7 +32,7 @@ function shard(config: ConstructorParameters<typeof World>[0] = {}) {
 }
 
 describe('a shard with signed records', () => {
-  it('replaces a record with one that has a higher sequence number, or an equal one and a greater digest', () => {
+  it('replaces a record if the new one has a higher sequence number, or the same sequence number and a greater digest', () => {
     const { world, one } = shard()
     const at = { createdMs: world.nowMs }
     const [a, b] = ['a', 'b'].map((says) => signedOf(key, { ...at, sequence: 5, says }))
@@ -51,7 +51,7 @@ describe('a shard with signed records', () => {
     expect(one(put(signedOf(key, { ...at, sequence: 6 })))).toBe('stored')
   })
 
-  it('writes a re-signed record only in the last quarter of its lifetime', () => {
+  it('writes a re-signed record only when the stored record is in the last quarter of its lifetime', () => {
     const { world, ask } = shard()
     const again = () => ask(put(signedOf(key, { createdMs: world.nowMs, ttlSeconds: 3_600 })))[0]
     const first = again()
@@ -61,7 +61,7 @@ describe('a shard with signed records', () => {
     expect(again()).toEqual({ kind: 'stored', isNew: true, expiresAtMs: world.nowMs + HOUR_MS })
   })
 
-  it('keeps records of different kinds under one key', () => {
+  it('stores records of different kinds under the same key', () => {
     const { world, ask } = shard()
     const at = { createdMs: world.nowMs }
     const value = valueRecord(key)
@@ -83,7 +83,7 @@ describe('a shard with signed records', () => {
     expect(one(get())).toBe('nothing')
   })
 
-  it('accepts an IPNS record with the same sequence if it expires later', () => {
+  it('accepts an IPNS record with the same sequence number if it expires later', () => {
     const { world, one, ask } = shard()
     one(put(ipnsOf(key, 3, world.nowMs + HOUR_MS), undefined))
     world.nowMs += 50 * 60_000
@@ -109,7 +109,7 @@ describe("a shard's quota", () => {
     expect(one(put(large, peerOf(3)))).toBe('over-quota')
   })
 
-  it('is released when a record expires, or when another peer stores it', () => {
+  it('is released when a record expires, or when another peer renews the record', () => {
     const { world, one } = shard({ DHT_PEER_RECORDS: 1 })
     one(put(valueRecord(key, { ttlSeconds: 60 })))
     expect(one(put(valueRecord(keyOf(2, ROOT))))).toBe('over-quota')
@@ -144,7 +144,7 @@ describe("a shard's quota", () => {
     expect(provide(keys.slice(0, 2))).toBe('stored')
     expect(provide(keys.slice(2, 3))).toBe('stored')
     expect(provide(keys.slice(3))).toBe('over-quota')
-    // The key is already provided with a later expiry, so this head is not stored. If it were, it would exceed the byte limit.
+    // The stored entry for this key expires later, so the new head is not stored. Storing it would exceed the byte limit.
     expect(provide(keys.slice(0, 1), headOf(peerOf(1), { createdMs: world.nowMs + 1, ttlSeconds: 9 }))).toBe(
       'stored',
     )
@@ -162,7 +162,7 @@ describe('a shard with providers', () => {
   const peersIn = (answer: ShardAnswer | undefined) =>
     answer?.kind === 'providers' ? answer.providers.map(({ peer }) => peer.join()) : []
 
-  it('lists those from the requested region first', () => {
+  it('lists providers in the requested region first', () => {
     const { world, ask } = shard()
     for (const [peer, region] of ['weur', 'apac', 'weur', 'apac'].entries()) {
       world.nowMs += 1_000
@@ -175,7 +175,7 @@ describe('a shard with providers', () => {
     ).toEqual([3, 1].map((peer) => peerOf(peer).join()).sort())
   })
 
-  it('deletes a head once no key refers to it', () => {
+  it('deletes the head of a provider list once no key refers to it', () => {
     const { world, ask } = shard({ DHT_PEER_BYTES: 13_000 })
     for (let day = 0; day < 5; day++) {
       expect(provide(world, 1, { ttlSeconds: 3_600 })).toMatchObject({ isNew: true })
@@ -201,7 +201,7 @@ describe('an overloaded shard', () => {
     const { world } = shard({ DHT_SPLIT_PER_SECOND: 10 })
     for (let call = 0; call < 500; call++) world.ask(ROOT, get())
     expect(world.machine(ROOT).stats(world.nowMs).isLeaf).toBe(true)
-    // A clock that is set back causes no split either.
+    // Setting the clock back does not cause a split either.
     world.nowMs -= 3_600_000
     world.ask(ROOT, get())
     expect(world.machine(ROOT).stats(world.nowMs).isLeaf).toBe(true)
@@ -250,7 +250,7 @@ describe('a shard split', () => {
     expect(reasonOf(world.ask('00001', get('signed', keyOf('x', '00001')))[0])).toBe('nothing')
   })
 
-  it('must happen before the children serve requests, and until then they redirect callers to the parent', () => {
+  it('must happen before child shards serve requests, so until then they redirect callers to the parent', () => {
     const world = new World()
     const elsewhere = { kind: 'moved', prefix: ROOT, version: 0, leaves: [ROOT] }
     expect(world.ask('00000', put(valueRecord(key)))).toEqual([elsewhere])
@@ -290,11 +290,11 @@ describe('a shard split', () => {
     expect(reasonOf(world.ask('00000', put(older))[0])).toBe('expired')
   })
 
-  it('redirects a write that was still waiting for the parent', () => {
+  it('redirects a write that was waiting for the parent shard when the child shard split', () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
     fill(world, ROOT)
     const held = world.call('00000', [put(signedOf(key, { createdMs: world.nowMs, sequence: 9 }))])
-    // The write waits for shard 0000. Meanwhile, shard 00000 receives enough records to split.
+    // The write waits for the parent, shard 0000. Meanwhile, the child, shard 00000, receives enough records to split.
     const child = '00000'
     for (let each = 0; world.underWay < 20 && each < 12; each++)
       world.call(child, [put(valueRecord(keyOf(`more ${each}`, child)), peerOf(8))])
@@ -309,7 +309,7 @@ describe('a shard split', () => {
     expect(reasonOf(world.ask('000000', get())[0])).toBe('record')
   })
 
-  it('is complete once the parent has no records left, after which the child stops querying it', () => {
+  it('is complete once the parent has no records left, after which the child stops querying the parent', () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
     world.ask(ROOT, put(signedOf(key, { createdMs: world.nowMs, ttlSeconds: 60 })))
     fill(world, ROOT)
@@ -328,17 +328,17 @@ describe('a shard split', () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
     world.ask(ROOT, put(valueRecord(key, { ttlSeconds: 60 })))
     world.nowMs += 60_000 + SHARD_SWEEP_REST_MS
-    // The sweep reads its first page, which is empty. Then all records arrive. Then it reads the last page.
+    // The sweep reads its first page, which is empty. The records then arrive before the sweep reads its last page.
     world.machine(ROOT).receive({ kind: 'wake' }, world.nowMs)
     fill(world, ROOT)
     world.wake()
     const first = get('value', keyOf(`${ROOT} 0`, ROOT))
-    // Reads twice. The parent's answer also says whether it has more records, and the child uses that from the next
-    // read on.
+    // Read twice, because the parent's first answer also says whether it has any records left, and the child acts on that only from the
+    // second read.
     for (const _ of [1, 2]) expect(reasonOf(new Caller(world).ask(first))).toBe('record')
   })
 
-  it('is reported to the parent after a restart if the shard died before reporting it', () => {
+  it('is reported to the parent after a restart if the shard crashed before reporting it', () => {
     const disks = memoryDisks()
     const world = new World({ DHT_SPLIT_RECORDS: 3 }, disks)
     fill(world, ROOT)
@@ -354,7 +354,7 @@ describe('a shard split', () => {
 })
 
 describe('child shard whose parent does not answer', () => {
-  it('is busy only until its parent answers', () => {
+  it('answers `busy` only until its parent responds again', () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
     world.ask(ROOT, put(signedOf(key, { createdMs: world.nowMs })))
     fill(world, ROOT)
@@ -367,7 +367,7 @@ describe('child shard whose parent does not answer', () => {
     expect(reasonOf(world.ask('00000', get())[0])).toBe('record')
   })
 
-  it('holds a limited number of requests while it waits for its parent', () => {
+  it('queues a limited number of requests while it waits for its parent', () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
     fill(world, ROOT)
     const calls = Array.from({ length: SHARD_HELD_MAX + 5 }, () => world.call('00000', [get()]))

@@ -24,7 +24,7 @@ const NO_USAGE: ShardUsage = { records: 0, bytes: 0 }
 
 type Head = HeadRow & { readonly uses: number }
 
-/** The tables of a store. They survive a restart of the machine, like a disk. */
+/** The tables of a store. Like data on a disk, they survive a restart of the shard's state machine. */
 export class ShardTables {
   readonly records = new Table<RecordRow>()
   readonly providers = new Table<ProviderRow>()

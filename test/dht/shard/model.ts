@@ -1,5 +1,5 @@
-// A reference model that represents all shards of a network as a single map. It shares no code with the real shards that are
-// compared against it.
+// A reference model that represents all shards of a network as a single map. Tests compare the real shards with this model, so it shares no
+// code with them.
 
 import type {
   ClosestEntry,

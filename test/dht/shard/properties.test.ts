@@ -1,5 +1,5 @@
-// Compares shards with a single-map model while, in random order, records are written and expire, and shards split, restart,
-// sweep and learn of splits late.
+// Compares shards with a model that is a single map. Events happen in random order: records are written and expire, shards split, restart
+// and delete expired records, and reports of splits arrive late.
 
 import { describe, it } from 'vitest'
 import { agreesWithModel, losesNothing } from './properties.ts'

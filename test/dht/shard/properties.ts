@@ -1,4 +1,4 @@
-// Property tests of shards, for any store: memory in Node, SQLite at the edge.
+// Property tests for shards. They work with any store, and run with the in-memory store in Node and with SQLite at the edge.
 
 import fc from 'fast-check'
 import { expect } from 'vitest'
@@ -130,7 +130,7 @@ export function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): v
         }
         world.settle()
       }
-      // Writing stops, and time passes. Replaced and expired records must not return.
+      // Stop writing and advance the clock. Replaced and expired records must not reappear.
       for (const ms of [0, 61_000, 600_000, HOUR_MS, 2 * HOUR_MS, 24 * HOUR_MS]) {
         world.nowMs += ms
         world.wake()

@@ -1,8 +1,8 @@
-// Simulates a network's shards without Cloudflare. Calls between shards are queued until a test delivers them, in any order. A
-// shard that dies loses its memory but keeps its store.
+// Simulates a network's shards without Cloudflare. Calls between shards are queued until a test delivers them, in any order. A shard that
+// crashes loses its in-memory state but not its store.
 //
-// This does not use test/sim/simulator.ts, because calls have no arrival time here. The test chooses which call is delivered next, which
-// reaches orders that a queue sorted by time would rarely produce.
+// This file does not use test/sim/simulator.ts, because calls have no arrival time here. The test chooses which call is delivered next, and
+// so covers orderings that a time-ordered queue would rarely produce.
 
 import { readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { SHARD_SETTINGS, type ShardConfig } from '../../../protocol/dht/shard/config.ts'
@@ -13,7 +13,7 @@ import type { ShardAnswer, ShardRequest } from '../../../protocol/dht/types.ts'
 import { seeded } from '../../support/seeded-random.ts'
 import { MemoryShardStore, ShardTables } from './memory-store.ts'
 
-/** A call to a shard. `answers` is undefined until it ends. */
+/** A call to a shard. `answers` is undefined until the call completes. */
 export interface Call {
   readonly requests: readonly ShardRequest[]
   /** This is `lost` if the shard crashed before it answered. */
@@ -30,7 +30,7 @@ interface Life {
   isOver: boolean
 }
 
-/** Returns the store for a prefix. Repeated calls see the same rows. */
+/** Returns the store of the shard with this prefix. Stores that are returned for the same prefix share their rows. */
 export type Disks = (prefix: string) => ShardStore
 
 export function memoryDisks(): Disks {
@@ -47,7 +47,7 @@ export class World {
   readonly config: ShardConfig
   readonly #disks: Disks
   readonly #lives = new Map<string, Life>()
-  /** Calls between shards that are not delivered yet. */
+  /** Calls between shards that have not been delivered yet. */
   readonly #underWay: (() => void)[] = []
   readonly storeFailures: unknown[] = []
 
@@ -78,7 +78,7 @@ export class World {
 
   settle(): void {
     for (let steps = 0; this.#underWay.length > 0; steps++) {
-      if (steps > 10_000) throw new Error('shards ask each other for ever')
+      if (steps > 10_000) throw new Error('the shards are still calling each other after 10,000 steps')
       this.step(steps)
     }
   }
@@ -94,7 +94,8 @@ export class World {
   ask(prefix: string, ...requests: readonly ShardRequest[]): readonly ShardAnswer[] {
     const call = this.call(prefix, requests)
     this.settle()
-    if (call.answers === undefined || call.answers === 'lost') throw new Error('no answer')
+    if (call.answers === undefined || call.answers === 'lost')
+      throw new Error('the shard did not answer the call')
     return call.answers
   }
 
@@ -175,7 +176,7 @@ export function keyIn(request: ShardRequest): Uint8Array {
 export class Caller {
   readonly leaves = new ShardTreeCache()
   readonly #world: World
-  /** The highest number of `moved` answers to one request. */
+  /** The highest number of `moved` redirects that any single request has received. */
   mostMoves = 0
 
   constructor(world: World) {
@@ -187,10 +188,10 @@ export class Caller {
       this.mostMoves = Math.max(this.mostMoves, moves)
       const leaf = this.leaves.leafOf(keyIn(request))
       const [answer] = this.#world.ask(leaf, request)
-      if (answer === undefined) throw new Error('no answer')
+      if (answer === undefined) throw new Error('the shard returned no answer')
       if (answer.kind !== 'moved') return answer
       this.leaves.note(answer)
     }
-    throw new Error('moved for ever')
+    throw new Error('the request was redirected too many times')
   }
 }

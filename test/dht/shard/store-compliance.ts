@@ -1,4 +1,4 @@
-// The compliance suite for shard stores, which runs against memory in Node and against SQLite in a Durable Object. Each test
+// The compliance suite for shard stores. It runs against the in-memory store in Node, and against SQLite in a Durable Object. Each test
 // gets a new store and uses it synchronously.
 
 import { describe, expect, it } from 'vitest'
@@ -49,7 +49,7 @@ function provider(fields: Partial<ProviderRow> = {}): ProviderRow {
   }
 }
 
-/** Sweeps the store page by page, and returns the sums. */
+/** Sweeps the whole store page by page, and returns the totals of all pages. */
 function round(store: ShardStore, rows: number, nowMs: number) {
   let cursor: SweepCursor | undefined = { table: 'records', after: undefined }
   const all = { gone: 0, bytes: 0, heads: 0, left: 0, earliestEndMs: Number.POSITIVE_INFINITY, pages: 0 }
@@ -120,7 +120,7 @@ const TESTS: Tests = {
     expect(store.announced(twentieth, tenth, 'down', 3, NOW_MS)).toEqual(living.slice(16, 19).reverse())
   },
 
-  'keeps providers by key and peer': ({ store, again }) => {
+  'stores providers by key and peer': ({ store, again }) => {
     const rows = [provider(), provider({ peer: peerOf(2), region: '' }), provider({ key: keyOf(2) })]
     for (const row of rows) store.putProvider(row)
     const moved = provider({ head: noise('next', 32), index: 9, path: noise('p', 32), endsAtMs: NOW_MS + 9 })
@@ -155,7 +155,7 @@ const TESTS: Tests = {
     expect(again().usage(peerOf(1))).toEqual({ records: 0, bytes: 0 })
   },
 
-  'keeps state and splits': ({ store, again }) => {
+  "persists the shard's state and its splits": ({ store, again }) => {
     const state = { records: 12, isParentDrained: true, isDrained: false }
     store.setState({ records: 1, isParentDrained: false, isDrained: true })
     store.setState(state)

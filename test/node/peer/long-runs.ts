@@ -1,4 +1,4 @@
-// Long runs of an always-on peer. The size is in minutes for `real`, and in hours for `simulated`.
+// Long-running tests of an always-on peer. `size` is the duration, in minutes for `real` and in hours for `simulated`.
 
 import type { LongRuns } from '../../support/long-run.ts'
 import { soak } from './soak.ts'

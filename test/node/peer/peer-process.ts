@@ -12,7 +12,7 @@ export async function until<Value>(what: string, read: () => Value, timeoutMs = 
     const value = read()
     if (value) return value
   }
-  throw new Error(`${what} did not happen`)
+  throw new Error(`timed out waiting for ${what}`)
 }
 
 /** Disables V8's compilers, because optimized code and its data would grow the heap for days and hide a leak. */

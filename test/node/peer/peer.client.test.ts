@@ -30,7 +30,7 @@ afterAll(async () => {
   rmSync(directory, { recursive: true })
 })
 
-it('links to subscribers, remembers a request after being killed, and exits cleanly', {
+it('links to topic subscribers, resumes an accepted hosting request after being killed, and exits cleanly', {
   tags: ['slow'],
 }, async () => {
   using router = await TestRouter.start('pcp', 4_000)
@@ -64,7 +64,7 @@ it('reports an invalid option and exits with code 1', async () => {
   expect(peer.output).toContain('--disk-mb must be a number above 0, not "much"')
 })
 
-it('provides content after its owner has left, respects its disk limit, and obeys only admins', {
+it('serves content after its owner has left, respects its disk limit, and accepts requests only from admins', {
   tags: ['slow'],
 }, async () => {
   const [owner, stranger, room] = [await openNode(edge.url), await openNode(edge.url), newRoom()]

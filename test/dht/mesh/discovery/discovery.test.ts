@@ -1,5 +1,5 @@
-// Tests how mesh nodes find each other, in one room when there are few and in neighbourhoods when there are many. Each node
-// should link to its closest nodes and to one node per bucket, without exceeding a browser's link limit.
+// Tests how mesh nodes find each other. A small mesh shares one room, and a large mesh splits into several rooms, called neighbourhoods.
+// Each node should link to its closest nodes and to one node per bucket, without exceeding a browser's link limit.
 
 import { describe, expect, it } from 'vitest'
 import { RETRY_MS } from '../../../../protocol/connections/limits.ts'
@@ -39,7 +39,7 @@ describe('mesh rooms', () => {
     expect(['mesh', 'lobby', 'waypost'].some(isReservedName)).toBe(false)
   })
 
-  it('for a bucket are named after the prefix of our node id, with its last bit flipped', () => {
+  it('are named after a prefix of the local node id with its last bit flipped, when they are used to fill a bucket', () => {
     expect(bucketRoom(placed(0b1010_0000), 0, 1, () => 0)).toBe('0')
     expect(bucketRoom(placed(0b1010_0000), 2, 5, () => 0.9)).toBe('10011')
   })
@@ -58,7 +58,7 @@ describe('a few mesh nodes', () => {
     }
   })
 
-  it('try another node when a link fails, and avoid the first for a while', () => {
+  it('wait before they retry a node to which a link has failed', () => {
     const world = new MeetingWorld(2, 0)
     const [one] = Array.from({ length: 3 }, (_, i) => world.arrives(placed(i))) as [Node]
     const asked: string[] = []
@@ -98,7 +98,7 @@ describe('many mesh nodes', () => {
   world.runs(120_000)
   const nodes = [...world.nodes.values()]
 
-  it('each join the size-limited neighbourhood that matches their own prefix', () => {
+  it('each join a neighbourhood that matches the prefix of their node id and is within the size limit', () => {
     for (const { meeting, place } of nodes) {
       const { neighbourhood: home } = meeting
       expect(home).toBeDefined()
@@ -124,7 +124,7 @@ describe('many mesh nodes', () => {
       const near = nearestOf(node, world).slice(0, DISCOVERY_NEAREST)
       return near.filter((other) => node.linked.has(other)).length / DISCOVERY_NEAREST
     })
-    // One pair in five cannot connect.
+    // In this simulation, one in five pairs of nodes cannot connect.
     expect(shares.reduce((a, b) => a + b) / shares.length).toBeGreaterThan(0.7)
     const empty = nodes.map((node) => emptyOf(node).length)
     expect(empty.reduce((a, b) => a + b) / nodes.length).toBeLessThan(0.3)
@@ -135,7 +135,7 @@ describe('many mesh nodes', () => {
     expect(Math.max(...nodes.map(({ linksMost }) => linksMost))).toBeLessThanOrEqual(DEFAULTS.linksMax + 8)
     const links = nodes.map(({ linked }) => linked.size)
     expect(links.reduce((a, b) => a + b) / nodes.length).toBeLessThan(20)
-    // After a while, each node is only in its own room, apart from a few that are also markers of another.
+    // Eventually each node is only in its neighbourhood's room, except for a few nodes that are also markers in a split room.
     expect(nodes.filter(({ rooms }) => rooms.size > 2).length).toBeLessThan(PEERS / 20)
     const entries = nodes.map((node) => node.entries)
     expect(entries.reduce((a, b) => a + b) / nodes.length).toBeLessThan(20)
@@ -151,7 +151,7 @@ describe('many mesh nodes', () => {
 })
 
 describe('mesh links', () => {
-  it('are closed when the application needs the connections, and those to the closest nodes are closed last', () => {
+  it('are closed when the application needs the capacity, with links to the closest nodes closed last', () => {
     const world = new MeetingWorld(5, 0)
     const one = world.arrives()
     for (let i = 0; i < 12; i++) world.arrives()
@@ -182,7 +182,7 @@ describe('mesh links', () => {
 })
 
 describe('mesh rooms that refuse a node', () => {
-  it('are retried after a while, except that the node moves straight from a full room to its child room', () => {
+  it('are retried after a delay, unless the room is full, in which case the node immediately joins a child room', () => {
     const world = new MeetingWorld(7)
     const one = world.arrives(placed(0))
     world.gives(one, { kind: 'ended', room: '', isFull: true })

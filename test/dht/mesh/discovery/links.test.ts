@@ -22,7 +22,7 @@ describe('link discovery', () => {
     expect(one.fails('peer 0')).toEqual([last])
   })
 
-  it('connects to the four closest nodes on joining, and later to a new node that does not connect first', () => {
+  it('connects to the four closest nodes on joining, and connects to a later arrival only if that node does not connect first', () => {
     const one = new Alone(placed(0))
     const came = one.comesInto('', DISCOVERY_NEAREST + 1, 0, (i) => placed(0x80, 9 - i))
     expect(names(came)).toEqual(['peer 4', 'peer 3', 'peer 2', 'peer 1'])
@@ -45,7 +45,7 @@ describe('link discovery', () => {
       )
     }
     expect([3, DISCOVERY_MEMBERS_MAX - 1, DISCOVERY_MEMBERS_MAX].map(askedBehind)).toEqual([1, 1, 0])
-    // Updates from the members that it already tracks are still applied.
+    // Even at the limit, the machine still applies updates from members that it already tracks.
     const one = new Alone(placed(0))
     one.comesInto('', DISCOVERY_MARKERS, DISCOVERY_MARKERS)
     one.comesInto('0', DISCOVERY_MEMBERS_MAX, 0, (i) => (i > 0 ? placed(0x80, i) : placed(0, 0, 1)))

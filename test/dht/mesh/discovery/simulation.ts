@@ -1,5 +1,5 @@
-// Simulates rooms and links for many discovery machines and their pools, without an edge or a network. It records the rooms and links
-// of each node, and how often it entered a room.
+// Simulates rooms and links for many discovery machines and their connection managers, without an edge or a network. It records the rooms
+// and links of each node, and how often the node entered a room.
 
 import {
   ConnectionManager,
@@ -43,7 +43,7 @@ export class Node {
     this.name = name
     this.place = place
     this.pool = new ConnectionManager({
-      // Links never go silent in this simulation, so the pools' health checks are turned off.
+      // Links never go silent in this simulation, so the connection manager's health checks are turned off.
       settings: { ...DEFAULTS, suspectMs: 1e9, failMs: 1e9 },
       isServer: false,
       links: () =>
@@ -74,7 +74,7 @@ export class MeetingWorld {
   readonly #rooms = new Map<Bits, Set<Node>>()
   readonly #random: Random
 
-  /** How many out of every ten pairs of nodes cannot connect. */
+  /** Number of node pairs, out of every ten, that cannot connect. */
   readonly #unconnectable: number
   lastLink = 0
 

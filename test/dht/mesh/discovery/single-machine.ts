@@ -15,7 +15,7 @@ export const placed = (...first: readonly number[]) => {
   return place
 }
 
-/** A started machine with the given node id. Wherever it would choose at random, it picks the first item. */
+/** A discovery machine that has been started with the given node id. Its random choices pick the first item by default. */
 export class Alone {
   readonly meeting: DiscoveryMachine
   random = 0
@@ -57,7 +57,7 @@ export class Alone {
     return [...before.flat(), ...this.tell({ kind: 'entered', room })]
   }
 
-  /** Descends through split rooms until the machine reaches one with the given number of other members. */
+  /** Descends through split rooms to the room `home`, which has `others` other members. */
   livesIn(home: Bits, others: number): void {
     for (let bits = ''; bits.length < home.length; bits += '0')
       this.comesInto(bits, DISCOVERY_MARKERS, DISCOVERY_MARKERS)

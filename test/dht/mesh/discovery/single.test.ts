@@ -20,7 +20,7 @@ import {
 import { Alone, among, enter, leave, moved, names, placed, say } from './single-machine.ts'
 
 describe('a node choosing its neighbourhood', () => {
-  it('splits a full room and becomes its marker if it has one of the lowest ids', () => {
+  it('splits a full room, and stays in it as a marker if the node has one of the lowest ids', () => {
     expect(moved(among(0, DISCOVERY_RESIDENTS_MAX - 1).came)).toEqual([])
     expect(moved(among(0, DISCOVERY_RESIDENTS_MAX).came)).toEqual([say('', true), enter('0')])
     const between = (before: number) => moved(among([0x80, before - 1, 1], DISCOVERY_RESIDENTS_MAX).came)
@@ -57,7 +57,7 @@ describe('a node choosing its neighbourhood', () => {
     }
   })
 
-  it('is the marker of only one room, and becomes the marker of another only after being removed from the first', () => {
+  it('is a marker in only one room at a time', () => {
     const { one } = among(0, 1, 1)
     expect(moved(one.comesInto('0', 1, 1))).toEqual([leave('0'), enter('00')])
     one.tell({ kind: 'ended', room: '', isFull: false })
@@ -88,7 +88,7 @@ describe('a node choosing its neighbourhood', () => {
     expect(moved(one.onWake(1))).toEqual([leave(''), enter('0')])
   })
 
-  it('measures its isolation from the last time that it had enough neighbours', () => {
+  it('measures its isolation time from the last moment at which it had enough neighbours', () => {
     const one = new Alone(placed(0))
     one.livesIn('0', DISCOVERY_OTHERS_MIN)
     one.nowMs += DISCOVERY_LONELY_MS
@@ -101,7 +101,7 @@ describe('a node choosing its neighbourhood', () => {
     expect(moved(one.onWake(1))).toEqual([leave('0'), enter('')])
   })
 
-  it('stops being a marker when it moves back up into the room for which it was a marker', () => {
+  it('stops being a marker in a room when it moves back up into that room', () => {
     const { one: lonely } = among(0, 1, 1)
     lonely.comesInto('0')
     expect(moved(lonely.onWake(DISCOVERY_LONELY_MS))).toEqual([leave('0'), say('', false)])
@@ -123,7 +123,7 @@ describe('a node choosing its neighbourhood', () => {
 })
 
 describe('the discovery timer', () => {
-  it('is unset before the start, short while something is in progress, and long otherwise', () => {
+  it('is not set before the machine starts, is short while work is pending, and is long otherwise', () => {
     expect(
       new DiscoveryMachine({
         self: placed(0),
@@ -173,7 +173,7 @@ describe('an empty bucket', () => {
     return one
   }
 
-  it('is filled by briefly joining a room at our own depth, and then larger rooms one at a time', () => {
+  it("is filled by searching one room at a time, starting at the node's own depth and moving to shorter prefixes", () => {
     const one = settled('00000')
     expect(one.tell({ kind: 'wanted', buckets: [1] })).toEqual([enter('01000')])
     expect(one.tell(WANTED)).toEqual([])
@@ -189,7 +189,7 @@ describe('an empty bucket', () => {
     expect(names(one.tell({ kind: 'entered', room: '' }))).toEqual(['far'])
   })
 
-  it('is filled from our own room if it is at least as deep as our neighbourhood', () => {
+  it("is filled from the node's own room if the bucket lies within the node's neighbourhood", () => {
     const one = settled()
     expect(one.tell({ kind: 'wanted', buckets: [3] })).toEqual([])
     const late = { peer: 'late', node: placed(0x10), isMarker: false }
@@ -206,7 +206,7 @@ describe('an empty bucket', () => {
     expect(one.tell(WANTED)).toEqual([enter('100')])
   })
 
-  it('triggers no more searches once one of its nodes has been tried or linked', () => {
+  it('triggers no more searches once the node has linked to a candidate or has tried every candidate', () => {
     const one = settled()
     one.tell(WANTED)
     for (const peer of ['far', 'farther']) one.tell({ kind: 'seen', room: '100', member: OTHER(peer) })

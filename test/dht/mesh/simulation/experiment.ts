@@ -21,10 +21,10 @@ export interface ExperimentOptions {
   readonly sybilsOfEach?: number
   readonly paths?: number
   readonly pathsMax?: number
-  /** The edge goes down after this time, so no new links are made and no new peers arrive. */
+  /** The edge goes down after this time. From then on, no new links are made and no new peers arrive. */
   readonly edgeGoneAfterMinutes?: number
   readonly measured?: boolean
-  /** Looks up records that were never stored. */
+  /** If true, the experiment looks up records that were never stored. */
   readonly absent?: boolean
   readonly thorough?: boolean
   readonly baseline?: (world: World, lives: Lives, latency: Latency, malice: Malice) => Baseline
@@ -69,7 +69,7 @@ export interface Outcome {
   /** Median duration of the lookups for versioned records. */
   readonly settledP50Ms: number
   readonly baseline: LookupStats
-  /** Fraction of successful lookups in each fifth of the experiment. */
+  /** Fraction of lookups that succeeded, for each fifth of the experiment's duration. */
   readonly successByTime: readonly number[]
 }
 
@@ -264,7 +264,7 @@ class Experiment {
   }
 }
 
-/** Lookups that never finished because their peer left are not counted. Durations are measured for successful lookups only. */
+/** Summarizes the lookups, excluding those that never finished because their peer left. Durations cover successful lookups only. */
 function statsOf(samples: readonly Sample[]): LookupStats {
   const found = samples.filter(({ found }) => found)
   const times = found.map(({ ms }) => ms)

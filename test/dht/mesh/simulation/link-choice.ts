@@ -1,8 +1,8 @@
-// Models how a client chooses its links while the edge is available. It links to two peers in its application's room, and to
-// the four closest nodes in its neighbourhood, whose prefix is chosen to leave about 64 nodes. For each empty bucket, it
-// briefly visits a room in that bucket and leaves with one link.
+// Models how a client chooses its links while the edge is available. The client links to two peers in its application's room, and to the
+// four closest nodes in its neighbourhood, which is a group of about 64 nodes that share an id prefix. For each empty bucket, the client
+// briefly joins a room that belongs to that bucket and links to one member.
 //
-// One pair in five cannot connect directly, and has no alternative without an edge. A client has at most 24 links.
+// One in five pairs of peers cannot connect directly, and therefore cannot link without an edge. A client has at most 24 links.
 
 import { sharedBits } from '../../../../protocol/dht/key-space.ts'
 import { fnv1a, type Random } from '../../../sim/random.ts'
@@ -25,7 +25,7 @@ export class MeetingPlaces {
   readonly #lives: Lives
   readonly #linking: Linking
   readonly #random: Random
-  /** Number of bits in the name of a neighbourhood. */
+  /** Length of a neighbourhood's id prefix, in bits. */
   readonly depth: number
 
   constructor(lives: Lives, peers: number, linking: Linking, random: Random) {
@@ -78,7 +78,7 @@ export class MeetingPlaces {
       const other = from + this.#random.below(to - from)
       if (!met.includes(other) && this.#isOpen(peer, other)) return other
     }
-    // Random picks may keep failing if few of these peers are connectable, so try them all from a random starting point.
+    // Random picks may keep failing if few of these peers are connectable, so scan the peers in order from a random starting point.
     const first = this.#random.below(Math.max(1, to - from))
     for (let i = 0; i < Math.min(to - from, NEIGHBOURHOOD * 2); i++) {
       const other = from + ((first + i) % (to - from))

@@ -249,7 +249,7 @@ export class Crowd {
     this.#rearms(peer)
   }
 
-  /** An early alarm is harmless, so it is reset only if it would otherwise fire too late. */
+  /** Reschedules the peer's alarm only if it would otherwise fire too late, because an early alarm is harmless. */
   #rearms(peer: Peer): void {
     const atMs = peer.machine?.wakeAtMs
     if (atMs === undefined || (peer.alarm !== undefined && peer.alarm.atMs <= atMs)) return
@@ -275,7 +275,9 @@ export class Crowd {
     })
   }
 
-  /** All malicious nodes act alike: they deny having a record or return a forged one, and confirm copies that they did not store. */
+  /**
+   * Responds as a malicious node. A lying node denies having a record or returns a forged one, and confirms copies that it did not store.
+   */
   #cheats(liar: number, from: number, bytes: Uint8Array): void {
     const message = tryDecodeMesh(bytes)
     if (message === undefined) return

@@ -4,9 +4,9 @@
 import { equalBytes } from '../../../../protocol/core/base/bytes.ts'
 import type { VerifiedItem } from '../../../../protocol/dht/mesh/types.ts'
 
-/** Time to verify ML-DSA-65 in JavaScript on a laptop. */
+/** Time that a laptop takes to verify an ML-DSA-65 signature in JavaScript. */
 export const VERIFY_MS = 3
-/** Size of a signed name without its value. The records here are shorter, so this is added when traffic is counted. */
+/** Size of a real name record without its value. Simulated records are shorter, so this size is added when traffic is counted. */
 export const REAL_RECORD_BYTES = 5_400
 
 const TRUE = 0x74

@@ -1,4 +1,4 @@
-// The scenarios of the mesh simulator, and their results as text.
+// Defines the scenarios of the mesh simulator, and formats their results as text.
 
 import { type ExperimentOptions, experiment } from './experiment.ts'
 

@@ -1,4 +1,4 @@
-// The session times of all peers in a simulation. They are drawn in advance, so that different DHTs can be compared on the
+// Generates the session times of all peers in a simulation. The times are drawn in advance, so that different DHTs can be compared on the
 // same sessions.
 //
 // Session lengths follow a Weibull distribution (k = 0.5, λ = 12 min), with a mean of 24 minutes and a median of six. This
@@ -83,7 +83,7 @@ export class Lives {
     return (this.all[peer] as Life).node
   }
 
-  /** Returns the range of peers whose node ids begin with the same bits. Its end is exclusive. */
+  /** Returns the range of peers whose node ids share their first `bits` bits with `place`. The end of the range is exclusive. */
   range(place: Uint8Array, bits: number): readonly [number, number] {
     return [this.#firstNotBelow(place, bits, 0), this.#firstNotBelow(place, bits, 0xff)]
   }
@@ -116,11 +116,11 @@ function sessionMs(random: Random): number {
 }
 
 /**
- * Returns the remaining duration of a session that is already running at the start. Long sessions are overrepresented among these: the
+ * Returns the remaining duration of a session that is already running when the simulation starts. Such sessions tend to be long: the
  * fraction that lasts longer than t is (1 + u) e^-u, where u = √(t/λ).
  */
 function residualMs(random: Random): number {
-  // The sum of two exponential variables has exactly this distribution.
+  // The value u is distributed as the sum of two exponential variables.
   return SCALE_MS * (random.exponential(1) + random.exponential(1)) ** 2
 }
 
