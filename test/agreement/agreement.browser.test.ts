@@ -25,7 +25,7 @@ afterAll(async () => {
   await edge?.stop()
 })
 
-it('lets five pages ban a sixth, which the edge still refuses after a restart', {
+it('lets five pages ban a sixth, and the edge still enforces the ban after a restart', {
   tags: ['slow'],
   timeout: 180_000,
 }, async () => {

@@ -51,7 +51,7 @@ async function agree(count: number, optionsOf: (at: number) => AgreementOptions 
   }
 }
 
-it('lets a founder add members who then decide, and lets a new peer verify the history', async () => {
+it('lets the founder add members who can then make decisions, and lets a new peer verify the history', async () => {
   const { name, clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
   const founder = await openAgreement(rooms[0] as Room)
   const second = await openAgreement(rooms[1] as Room)
@@ -111,7 +111,7 @@ it('halts while over a third of the members are offline, and resumes when one re
   await expect.poll(() => agreement.state).toBe('ready')
 })
 
-it('gives advice in its errors for misuse, for a room without agreements enabled, and for a full log', async () => {
+it('explains how to fix invalid calls, a room that does not have agreements enabled, and a full log', async () => {
   const {
     clients: [waypost],
     rooms: [room],
@@ -133,7 +133,7 @@ it('gives advice in its errors for misuse, for a room without agreements enabled
   expect(problems.join()).toContain('AGREEMENT_BYTES_MAX')
 })
 
-it('lifts bans and makes members report a problem when an administrator deletes the agreement', async () => {
+it('lifts all bans and emits a problem event for members when an administrator deletes the agreement', async () => {
   const {
     name,
     clients: [ada, eve],
@@ -153,7 +153,7 @@ it('lifts bans and makes members report a problem when an administrator deletes 
   expect((await erase(ADMIN_TOKEN)).status).toBe(204)
   await expect.poll(() => problems, SLOWLY).toEqual(['unverified'])
 
-  // The edge no longer enforces the ban, but a peer that knows about it still does.
+  // The edge no longer enforces the ban, but a peer that knows about the ban still enforces it.
   const received: unknown[] = []
   rooms[0].channel('chat').on('message', (message) => void received.push(message))
   const again = await eve.join(name)

@@ -40,7 +40,7 @@ it('lets a read-only member follow decisions, but not propose or vote', async ()
   const [first, , third, readOnly] = agreements as [Agreement, Agreement, Agreement, Agreement]
   expect(await codeOf(readOnly.propose('colour', 'red'))).toBe('not-allowed')
 
-  // A modified client skips its own check.
+  // Simulate a modified client that skips the local permission check.
   vi.spyOn(Roster.prototype, 'requireRight').mockReturnValueOnce()
   const forbidden = codeOf(readOnly.propose('colour', 'red', { timeoutMs: 2_000 }))
   await first.propose('size', 1)

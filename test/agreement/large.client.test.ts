@@ -21,7 +21,7 @@ function failAtPrecommit(client: Waypost): void {
     message[PHASE_AT] === PRECOMMIT ? Promise.reject(new Error('crashed')) : sign(context, message)
 }
 
-it('decides with 66 members, although an approver crashes after its first vote and the edge is killed', {
+it('reaches a decision among 66 members, even if an approving member crashes after its first vote and the edge is killed', {
   tags: ['slow'],
   timeout: 300_000,
 }, async () => {
@@ -44,8 +44,8 @@ it('decides with 66 members, although an approver crashes after its first vote a
     )
     .toBe(true)
 
-  // Exactly a quorum approves. After the crash, the decision therefore needs a member that did not approve but
-  // has seen the stored lock.
+  // Exactly a quorum of members approves. After one of them crashes, the decision therefore needs the vote of a member that did not approve
+  // the proposal but has seen the stored lock.
   failAtPrecommit(clients[1] as Waypost)
   const crashed = new Promise((resolve) =>
     crashing.on('state', (state) => state === 'closed' && resolve(state)),

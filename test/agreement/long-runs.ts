@@ -5,7 +5,7 @@ import { Random } from '../sim/random.ts'
 import type { LongRun, LongRuns } from '../support/long-run.ts'
 import { attacked, type Counts, type Setup, undisturbed } from './simulation/scenarios.ts'
 
-/** Each entry is a number of members, a fifth of whom are hostile, and its share of all decisions. */
+/** Each entry holds a number of members and the fraction of all decisions to run at that size. A fifth of the members are hostile. */
 const SIZES = [
   [400, 0.01],
   [60, 0.0005],
@@ -17,7 +17,7 @@ const SLICES = 100
 
 const cpuSeconds = () => Math.round((process.cpuUsage().user + process.cpuUsage().system) / 1e6)
 
-/** Runs all sizes in slices, and prints the running totals after each slice. */
+/** Runs every agreement size in a series of slices, and prints the running totals after each slice. */
 const safety: LongRun = {
   size: 1_000_000,
   run(size, { seed, print }) {
@@ -44,14 +44,14 @@ const safety: LongRun = {
     }
     const counts = Object.entries(sums).map(([name, sum]) => [name, JSON.stringify(sum)])
     const doubles = total('forks') + total('twoPrecommitted')
-    const faults = doubles === 0 ? [] : [`${doubles} numbers have two certificates`]
+    const faults = doubles === 0 ? [] : [`${doubles} decisions have two conflicting certificates`]
     return { faults, counts: Object.fromEntries(counts) }
   },
 }
 
 /**
- * Runs attacks of 15 s each, with no other faults. `forks` says whether conflicting certificates must appear
- * or must not. If it is undefined, either is fine.
+ * Runs attacks of 15 s each, without any other faults. If `forks` is true, conflicting certificates must appear, and if it is false, they
+ * must not. If it is undefined, both outcomes pass.
  */
 function attacks(size: number, setup: Omit<Setup, 'decisions' | 'seed'>, forks?: boolean): LongRun {
   return {
@@ -67,7 +67,7 @@ function attacks(size: number, setup: Omit<Setup, 'decisions' | 'seed'>, forks?:
       })
       const isWrong = forks !== undefined && forks !== counts.forks > 0
       return {
-        faults: isWrong ? [`${counts.forks} numbers have two certificates`] : [],
+        faults: isWrong ? [`${counts.forks} decisions have two conflicting certificates`] : [],
         counts: { ...counts },
       }
     },
@@ -88,8 +88,8 @@ function speed(size: number, members: number): LongRun {
 }
 
 /**
- * Puts real signatures on simulated decisions. Each proof is checked with ten random bit flips, and the first
- * with a flip in every eighth byte.
+ * Adds real signatures to simulated decisions, and checks the resulting proofs. Each proof must be rejected after each of ten random bit
+ * flips. For the first proof, a bit is flipped in every eighth byte instead.
  */
 const verifiers: LongRun = {
   size: 200,

@@ -1,4 +1,4 @@
-// The log sends the largest certificate to more sockets than its memory could hold at once.
+// Tests that the agreement log can send the largest certificate to so many sockets that the copies would not all fit in memory at once.
 
 import { expect, it, onTestFinished } from 'vitest'
 import type { FeatureSocket } from '../../client/core/edge/feature-socket.ts'

@@ -31,7 +31,7 @@ async function fourMembers(options: AgreementOptions = {}) {
   return { network, open, first, ada, bob }
 }
 
-it("lets the edge choose the members of a network's agreement, who then decide", {
+it('lets the edge choose the members of a network-wide agreement, and lets those members make decisions', {
   tags: ['slow'],
   timeout: 120_000,
 }, async () => {
@@ -42,13 +42,13 @@ it("lets the edge choose the members of a network's agreement, who then decide",
   expect(await verdictOn(proof, bob.id)).toBe('valid')
   expect(await codeOf(ada.updateMembers(ada.members.slice(1)))).toBe('not-allowed')
   await expect.poll(() => ada.state).toBe('ready')
-  // A little later, members compare their decision numbers over links in their hidden room.
+  // Shortly afterwards, the members open links in their hidden room to compare their latest decision numbers.
   await expect
     .poll(() => hostOf(first, 'agreement').links.all.some(({ isReachable }) => isReachable), SLOWLY)
     .toBe(true)
 })
 
-it('gives a new peer a checkpoint with the newest decision for each key, after which it can vote and reload', {
+it('sends a new peer a checkpoint with the newest decision for each key, which is enough for the peer to vote and to reload', {
   tags: ['slow'],
   timeout: 120_000,
 }, async () => {
@@ -78,7 +78,7 @@ it('gives a new peer a checkpoint with the newest decision for each key, after w
   }
 })
 
-it("applies a network's decision on supernodes to the topologies of its clients", {
+it('applies the supernodes that a network has agreed on to the topology of each client', {
   timeout: 120_000,
 }, async () => {
   const { first, ada, bob } = await fourMembers({ approve: () => true })

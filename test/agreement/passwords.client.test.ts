@@ -1,4 +1,4 @@
-// Agreements in password-protected rooms, attacked by a stranger who does not know the password.
+// Tests agreements in password-protected rooms against an attacker who does not know the password.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openAgreement } from '../../client/agreement/index.ts'
@@ -40,7 +40,7 @@ it.each([
   },
 )
 
-it('shares one agreement among the users of a password, and hides a peer that they ban', {
+it('shares one agreement among all peers that know the password, and hides a banned peer from them', {
   tags: ['slow'],
 }, async () => {
   const name = newRoom()
@@ -53,7 +53,7 @@ it('shares one agreement among the users of a password, and hides a peer that th
   await expect.poll(() => [ada.peers.length, bob.peers.length]).toEqual([1, 1])
 })
 
-it('refuses a password in a room whose bans the edge enforces, and names the setting to change', async () => {
+it('refuses a password for a room in which the edge enforces bans, and names the setting to change', async () => {
   const ada = await openClient(edge.url)
   const joining = ada.join('lobby', { password })
   expect(await codeOf(joining)).toBe('not-allowed')

@@ -1,5 +1,4 @@
-// Proofs with real signatures. Both verifiers must accept the simulator's proofs, and reject modified or
-// forged ones.
+// Tests proofs that have real signatures. Both verifiers must accept the simulator's proofs, and reject modified or forged ones.
 
 import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
@@ -43,7 +42,7 @@ it.each([
   [5, 12],
   [110, 1],
 ])(
-  'accepts the proofs of %i simulated members in both verifiers, and rejects them with one bit flipped',
+  'both verifiers accept the proofs from %i simulated members, and reject them when one bit is flipped',
   async (members, decisions) => {
     const random = new Random(members)
     for (const { proof, id } of await simulatedProofs(members, decisions, 1)) {
@@ -53,7 +52,7 @@ it.each([
   },
 )
 
-it('rejects a proof with a flipped bit in the number, the phase, the round or a length', async () => {
+it('rejects a proof with a flipped bit in the decision number, the phase, the round or a length field', async () => {
   const proof = encodeProof(founding, [valid])
   const header = 2 + founding.bytes.length
   const bytes = [
@@ -108,7 +107,7 @@ it('accepts only the randomly selected signers when there are more than 100 memb
   )
 })
 
-it('accepts an encoded quorum of 267 precommits, but not 266, and not a quorum of the selected signers alone', {
+it('accepts a certificate with 267 precommits from 400 members, and rejects one with fewer', {
   tags: ['slow'],
 }, async () => {
   const large = await realFounding(Array.from({ length: 400 }, (_, at) => `peer ${at}`))
@@ -155,7 +154,7 @@ it('round-trips every kind of message, and never throws for truncated or modifie
   }
 })
 
-it("still requires approval in a room even if the edge claims the proposer's key as its own", async () => {
+it("still requires approval of a proposal in a room, even if the edge claims the proposer's key as its own", async () => {
   const ledger = new Ledger({ ...founding, value: [bob, ...epoch.members] })
   const given: unknown[] = []
   const member = { machine: { self: cy, ledger }, dispatch: (input: unknown) => given.push(input) }

@@ -1,4 +1,4 @@
-// The rules for proposals, the choice of a network's members, and how a member reacts to individual messages.
+// Tests the rules for proposals, the selection of a network's members, and how a member reacts to individual messages.
 
 import { expect, it } from 'vitest'
 import { Ledger } from '../../protocol/agreement/ledger.ts'
@@ -65,7 +65,7 @@ it('lets only the owner and moderators propose bans, roles and members once a ro
   expect(ledger.objection(vertexOf(eve, 'owner', eve, 2))).toBe('not-a-member')
 })
 
-it("replaces a member's oldest open proposal with its ninth, unless the oldest is already being voted on", () => {
+it("drops a member's oldest open proposal when the member makes a ninth, unless that proposal is already being voted on", () => {
   const ledger = newLedger()
   const vertices = Array.from({ length: 10 }, (_, at) => vertexOf(ada, `key ${at}`, at)) as [
     Vertex,
@@ -107,7 +107,7 @@ it('picks long-connected peers as network members, at most one per user and four
   expect(nextMembers(['a', 'b', 'c', 'h'], connected, 100)).toEqual(['a', 'b', 'c', 'h', 'd'])
 })
 
-it('matches rooms by the patterns in AGREEMENT_ROOMS, but never reserved rooms by wildcard', () => {
+it('matches room names against the patterns in AGREEMENT_ROOMS, and never matches a reserved room with a wildcard', () => {
   expect(
     ['vote-1', 'board', 'boards', NETWORK_ROOM, 'waypost/group/1'].map((room) =>
       matchesRoom(['vote-*', 'board', 'w*'], room),
@@ -155,7 +155,7 @@ it('prepares only one vertex per round even after a reload, and reports conflict
   expect(effects.filter(({ kind }) => kind === 'accuse')).toHaveLength(1)
 })
 
-it('honours a lock from before a reload, and refuses a different vertex from a later leader', () => {
+it('remembers a lock across a reload, and refuses a different vertex from a later leader', () => {
   const { world, peer, dispatch, votes, first, second } = isolatedMember()
   dispatch(certificateOf('prepare', 0, first))
   world.reload(peer)
@@ -175,17 +175,20 @@ it('honours a lock from before a reload, and refuses a different vertex from a l
   expect(votes()).toEqual([`commit ${first.id}`, `prepare ${first.id}`])
 })
 
-it.each([5, 70])('lets a later proposal overtake one that lacks approvals, with %i members', (members) => {
-  const world = new World({ members, hostile: 0 }, new Random(1))
-  const [proposer] = world.peers as [Peer]
-  world.approves = (peer, { key }) => key === 'popular' || world.peers.indexOf(peer) < members * 0.6
-  for (const key of ['unpopular', 'popular']) {
-    world.queue.runs(30_000)
-    world.dispatch(proposer, { kind: 'propose', vertex: world.vertex(proposer.id, 0, key, 1) })
-  }
-  world.queue.runs(1_500)
-  expect(world.decisions.map(({ vertex }) => vertex.key)).toEqual(['popular'])
-})
+it.each([5, 70])(
+  'decides a later proposal ahead of an earlier one that lacks approvals, in an agreement of %i members',
+  (members) => {
+    const world = new World({ members, hostile: 0 }, new Random(1))
+    const [proposer] = world.peers as [Peer]
+    world.approves = (peer, { key }) => key === 'popular' || world.peers.indexOf(peer) < members * 0.6
+    for (const key of ['unpopular', 'popular']) {
+      world.queue.runs(30_000)
+      world.dispatch(proposer, { kind: 'propose', vertex: world.vertex(proposer.id, 0, key, 1) })
+    }
+    world.queue.runs(1_500)
+    expect(world.decisions.map(({ vertex }) => vertex.key)).toEqual(['popular'])
+  },
+)
 
 it('precommits only one vertex per decision number in a large agreement, even after a reload', () => {
   const { world, peer, dispatch, votes, first, second } = isolatedMember(70)
@@ -261,7 +264,7 @@ it('accepts proposals only from the edge in a large agreement', () => {
   expect(peer.machine?.ledger.open.size).toBe(0)
 })
 
-it('offers each candidate of a large agreement in turn, even if the log restarts before every timeout', () => {
+it('offers each candidate proposal of a large agreement in turn, even if the log restarts before every timeout', () => {
   const members = Array.from({ length: 70 }, (_, at) => `${at}`)
   const ledger = new Ledger(vertexOf('0', 'founding', ['edge', ...members]))
   const vertices = ['0', '1', '2'].map((peer) => vertexOf(peer, `key ${peer}`, 1))

@@ -1,5 +1,5 @@
-// Short versions of the long runs. There must be no fork while fewer than a third of the members are hostile, and the attacker must succeed
-// when more are.
+// Runs short versions of the long runs. There must be no fork while fewer than a third of the members are hostile, and the attacker must be
+// able to cause one when more than a third are hostile.
 
 import { expect, it } from 'vitest'
 import { attacked, undisturbed } from './simulation/scenarios.ts'
@@ -8,7 +8,7 @@ it.each([
   [4, 1, 2_000],
   [10, 3, 300],
 ])(
-  'never certifies two values for one decision number with %i members, of which %i are hostile',
+  'never certifies two values for the same decision among %i members, of whom %i are hostile',
   (members, hostile, decisions) => {
     const counts = attacked({ members, hostile, decisions, seed: 1 })
     expect(counts).toMatchObject({ decided: decisions, forks: 0, undecided: 0 })
@@ -23,7 +23,7 @@ it.each([
   },
 )
 
-it('never certifies two values for one decision number with 400 members, of which a fifth are hostile', () => {
+it('never certifies two values for the same decision among 400 members, of whom a fifth are hostile', () => {
   expect(attacked({ members: 400, hostile: 80, hostileSigners: 45, decisions: 20, seed: 1 })).toMatchObject({
     decided: 20,
     forks: 0,
@@ -35,18 +35,21 @@ it('never certifies two values for one decision number with 400 members, of whic
 it.each([
   [7, 3, undefined],
   [400, 134, 40],
-])('forks under attack with %i members of which %i are hostile', (members, hostile, hostileSigners) => {
-  const setup = {
-    members,
-    hostile,
-    hostileSigners,
-    tactics: ['split'],
-    hasFaults: false,
-    attackMs: 15_000,
-  } as const
-  expect(attacked({ ...setup, decisions: 12, seed: 1 }).forks).toBeGreaterThan(0)
-})
+])(
+  'can be forked by an attacker when there are %i members and %i of them are hostile',
+  (members, hostile, hostileSigners) => {
+    const setup = {
+      members,
+      hostile,
+      hostileSigners,
+      tactics: ['split'],
+      hasFaults: false,
+      attackMs: 15_000,
+    } as const
+    expect(attacked({ ...setup, decisions: 12, seed: 1 }).forks).toBeGreaterThan(0)
+  },
+)
 
-it('decides within one simulated second with 400 members', () => {
+it('reaches a decision among 400 members within one simulated second', () => {
   expect(undisturbed({ members: 400, decisions: 1, seed: 1 }).p50).toBeLessThanOrEqual(1_000)
 })

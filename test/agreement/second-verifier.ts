@@ -1,4 +1,5 @@
-// A verifier of proofs that follows the layouts in protocol/agreement/README.md. It imports nothing, and uses the platform's ML-DSA.
+// An independent proof verifier, written from the formats in protocol/agreement/README.md. It imports nothing, and uses the platform's
+// ML-DSA implementation.
 
 export interface Verified {
   readonly number: number

@@ -20,7 +20,7 @@ const suite = await openSuite()
 const keys = new Map<string, SigningKey>()
 const ids = new Map<string, string>()
 
-/** Resolves to the PeerId of a real key for the name. */
+/** Derives a real key from the name, and resolves to its peer id. */
 export async function realId(name: string): Promise<string> {
   if (!ids.has(name)) {
     const { id, key } = await identityFromSeed(suite, await suite.hash.sha256(utf8(name)))
@@ -30,7 +30,7 @@ export async function realId(name: string): Promise<string> {
   return ids.get(name) as string
 }
 
-/** `proposer` and any list of members are given as names rather than peer ids. */
+/** Creates a vertex with a real signature. `proposer` and any list of members are given as names rather than peer ids. */
 export async function realVertex(
   agreement: string,
   vertex: Pick<Vertex, 'proposer' | 'key' | 'value' | 'seen'>,
@@ -69,8 +69,8 @@ export async function certify(
 }
 
 /**
- * Preserves the simulation's rounds and signers. With more than 100 members, the signers come from the real random selection instead, which
- * depends on real hashes.
+ * Returns a proof for each simulated decision, using the same rounds and signers as the simulation. With more than 100 members, the signers
+ * are selected again, because the real selection depends on real hashes.
  */
 async function proofsOf(world: World): Promise<{ id: string; proof: Uint8Array }[]> {
   const founding = await realFounding((world.founding.value as string[]).slice(1))

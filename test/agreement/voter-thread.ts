@@ -1,5 +1,5 @@
-// A worker thread that hosts some of real-edge.ts's clients. With hundreds of clients, a single event loop
-// would miss the edge's pongs.
+// A worker thread that hosts some of the clients for real-edge.ts. If hundreds of clients shared one event loop, they would process the
+// edge's pongs too late.
 
 import { on } from 'node:events'
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads'

@@ -1,4 +1,4 @@
-// Rounds of averaging between simulated peers, with the real machines and frames.
+// Tests rounds of averaging between simulated peers, using the real machines and frames.
 
 import { expect, it } from 'vitest'
 import { Random } from '../sim/random.ts'
@@ -19,7 +19,7 @@ it.each([1, 2, 3, 16, 17, 23, 64])('gives all %i peers the same exact mean', (si
   )
 })
 
-it('uses a ring topology to avoid relayed pairs, which is faster than using the butterfly topology', () => {
+it('uses the ring schedule when that avoids relayed links, and finishes sooner than a butterfly schedule with relayed links', () => {
   const run = (relayed: readonly string[]) => {
     const sim = new AveragingWorld(4, false)
     for (const pair of relayed) sim.relayed.add(pair)
@@ -41,7 +41,7 @@ it.each([
   ['int8', 0.26],
   ['top', 0.021],
 ] as const)(
-  'sends, with compress %s, at most %f of the bytes of a plain ring all-reduce',
+  'with compress set to %s, sends at most %f times as many bytes as a plain ring all-reduce',
   (compress, goal) => {
     const sim = new AveragingWorld(4, compress)
     const random = new Random(1)
@@ -52,7 +52,7 @@ it.each([
   },
 )
 
-it('delivers the values that `top` leaves out in later rounds', () => {
+it('sends the values that `top` compression omits in later rounds', () => {
   const sim = new AveragingWorld(6, 'top')
   const vectors = sim.all.map((_, i) => randomVector(new Random(i), 96))
   sim.round(() => filled(0, 96))
@@ -135,7 +135,7 @@ it("keeps the previous average for a silent owner's segment, after waiting about
   expect(outcomes[0]!.ms).toBeLessThan(1_800)
 })
 
-it('replaces a silent coordinator with the next closest peer after 2 s', () => {
+it('replaces a silent coordinator after 2 s with the peer whose id is next closest to the tag', () => {
   const sim = new AveragingWorld(4, 'int8')
   sim.round(() => filled(0))
   sim.kill(sim.all[0]!, 600_000)
@@ -160,14 +160,14 @@ it('lets peers form their own group if a coordinator keeps them waiting', () => 
   expect(outcomes[0]!.ms).toBeLessThan(15_000)
 })
 
-it('closes a group 2 s after half of its peers are ready, or after 10 s if fewer than half are ready', () => {
+it('starts a round 2 s after half of the peers are ready, or after 10 s if fewer than half are ready', () => {
   const sim = new AveragingWorld(6, 'int8')
   sim.round(() => filled(0))
   expect(sim.round(() => filled(1), sim.all.slice(0, 3))[0]!.ms).toBeCloseTo(2_400, -3)
   expect(sim.round(() => filled(1), sim.all.slice(0, 1))[0]!.ms).toBeCloseTo(10_000, -3)
 })
 
-it('trains to 99% accuracy despite two malicious peers out of eight, which would ruin a plain mean', () => {
+it('trains to 99% accuracy although two of eight peers are malicious, whereas a plain mean fails to', () => {
   expect(roundsToLearn('int8', 2, 1)).toBeLessThanOrEqual(30)
   expect(roundsToLearn(false, 2, 1, 15)).toBeUndefined()
 })

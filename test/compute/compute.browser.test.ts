@@ -1,5 +1,4 @@
-// Compute in Chromium, with real Web Workers and direct links. long-runs.ts runs the same scenarios with eight
-// pages.
+// Tests compute in Chromium, with real Web Workers and direct links. long-runs.ts runs the same scenarios with eight pages.
 
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'
@@ -39,7 +38,7 @@ it('keeps a page responsive while it trains alone', async () => {
   expect(hasRunTimer).toBe(true)
 })
 
-it("returns correct results although one page cheats, one is killed and the job's own page is reloaded", {
+it('returns correct results although one page cheats, another is killed, and the page that runs the job is reloaded', {
   tags: ['slow'],
 }, async () => {
   const result = await mapTogether(browser, joining(), 3, 80)
@@ -74,7 +73,7 @@ it("distributes tasks from a page without a worker, and frees the peer's worker 
     2,
   ])
 
-  // A page that is frozen tells the others that it is leaving, and announces itself again when its timers resume.
+  // When a page is frozen, it notifies the other peers that it is leaving. It announces itself again when its timers resume.
   const counts = owner.evaluate(
     () =>
       new Promise((resolve) => {

@@ -1,4 +1,4 @@
-// `waypost/compute` in Node against a real edge: arguments, exact means, checkpoints and malicious members.
+// Tests `waypost/compute` in Node against a real edge: arguments, exact means, checkpoints and malicious members.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { type Compute, openCompute } from '../../client/compute/index.ts'
@@ -24,7 +24,7 @@ async function group(size: number) {
   return { name, clients, rooms, all: all as [Compute, Compute, ...Compute[]] }
 }
 
-it('gives peers with vectors of the same length their exact mean, even if one closes immediately', {
+it('computes the exact mean among peers whose vectors have the same length, even if one peer closes right after its result', {
   tags: ['slow'],
 }, async () => {
   const { all } = await group(3)
@@ -38,7 +38,7 @@ it('gives peers with vectors of the same length their exact mean, even if one cl
   await expect.poll(() => all[1].peers.length).toBe(1)
 })
 
-it('returns our own vector when we are alone, and rejects once the room has closed', async () => {
+it("returns the caller's vector when it has no peers, and rejects once the room has closed", async () => {
   const { all, rooms } = await group(1)
   expect([...(await all[0].average([0.1, 1e6]))]).toEqual([Math.fround(0.1), 1e6])
   await rooms[0]!.close()
@@ -96,7 +96,7 @@ it('replicates a checkpoint to three other peers before save resolves', async ()
   expect(await openDht(clients[0]!).providers(cid)).toHaveLength(4)
 })
 
-it('deletes the oldest checkpoint when the device is full', { tags: ['slow'] }, async () => {
+it('deletes the oldest checkpoint when local storage is full', { tags: ['slow'] }, async () => {
   const [compute] = (await group(1)).all
   const cids: string[] = []
   for (let i = 0; i < 4; i++) cids.push(await compute.save(new Float32Array(4_000_000).fill(i)))

@@ -28,7 +28,7 @@ it('splits a vector into decoded values and a residual that add up to the origin
   fc.assert(property, { numRuns: 30 })
 })
 
-it('sends the largest values with `top`, however far apart they are', () => {
+it('keeps the largest values with `top` compression, however far apart their positions are', () => {
   const vector = new Float32Array(2_000).fill(0.001)
   for (const index of [0, 700, 1_999]) vector[index] = -127
   const decoded = decodeValues(encodeValues(vector, 'top', 700), 2_000, 'top')!
@@ -43,7 +43,7 @@ it('either rejects arbitrary bytes or decodes them to finite values', () => {
   )
 })
 
-it('discards the top and bottom quarter at each position of a robust mean', () => {
+it('discards the highest and lowest quarter of the values at each position when computing a robust mean', () => {
   // All vectors have the same norm, so clipping changes none of them.
   const values = [9, -7, 1, 2, 8, 3, -9, 6]
   const parts = values.map((value) => Float32Array.of(value, Math.sqrt(100 - value ** 2)))

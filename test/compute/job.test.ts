@@ -62,7 +62,7 @@ function run(
 const crowd = (count: number) =>
   Object.fromEntries(Array.from({ length: count }, (_, i) => [`peer ${i}`, honest]))
 
-it('finishes on eight peers in little more than an eighth of the time', () => {
+it('finishes a job on eight peers almost eight times as fast as on one', () => {
   const { ms, right } = run({ self: honest, ...crowd(7) }, { count: 1_000, copies: 1 })
   expect(right).toBe(1_000)
   expect(ms).toBeLessThan(1.02 * 6_250)
@@ -105,7 +105,7 @@ it('recomputes the results that two cheating peers agreed on as soon as either o
   expect(distrusted.toSorted()).toEqual(['one', 'two'])
 })
 
-it('lets a third peer settle a dispute if we have no worker ourselves', () => {
+it('lets a third peer settle conflicting results if the peer that runs the job has no worker', () => {
   expect(run({ liar, ...crowd(2) })).toMatchObject({ right: 100, distrusted: ['liar'] })
   expect(run({ liar, ...crowd(1) }).end).toMatchObject({ kind: 'reject', why: 'disputed' })
 })
@@ -130,13 +130,13 @@ it('fails the job if a task throws on two peers, or on the only peer available',
     expect(run(peers).end).toMatchObject({ kind: 'reject', why: 'threw', index: 7 })
 })
 
-it('does not let peers that throw or decline fail a job that our own worker can finish', () => {
+it('finishes a job on the local worker if all other peers throw or decline its tasks', () => {
   expect(run({ self: honest, one: () => 'threw', two: () => 'threw', three: () => 'declined' }).right).toBe(
     100,
   )
 })
 
-it('rejects after 10 s if there are fewer peers than copies', () => {
+it('rejects a job after 10 s if there are fewer peers than the requested number of copies', () => {
   const { end, ms } = run({ only: honest }, { count: 1 })
   expect(end).toMatchObject({ kind: 'reject', why: 'too-few-peers' })
   expect(ms).toBeCloseTo(10_000, -3)

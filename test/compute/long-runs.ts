@@ -1,4 +1,4 @@
-// Compute with eight pages, and simulations that would take too long for `npm test`.
+// Runs compute with eight pages, and runs simulations that would take too long for `npm test`.
 // protocol/compute/README.md has the results.
 
 import { behind } from '../nat/long-runs.ts'

@@ -10,7 +10,7 @@ const RATE = 0.1
 
 type Sample = readonly [x: number, y: number, label: number]
 
-/** `from` and `to`, between 0 and 1, select a section of both arcs. */
+/** Generates samples of the two-moons data set. `from` and `to` range from 0 to 1, and select the same section of both arcs. */
 function moons(random: Random, count: number, from: number, to: number): Sample[] {
   const noise = () => (random.unit() + random.unit() + random.unit() - 1.5) * 0.16
   return Array.from({ length: count }, (_, i) => {
@@ -73,7 +73,7 @@ export class Learner {
     this.#samples = [...moons(this.#random, count, 0, 1), ...moons(this.#random, count, from, from + 0.25)]
   }
 
-  /** Returns the weights after some steps on its own data. */
+  /** Trains for a fixed number of steps on this peer's data, and returns the new weights. */
   train(): Float32Array<ArrayBuffer> {
     for (let step = 0; step < STEPS; step++) learn(this.weights, this.#random.pick(this.#samples))
     return this.weights

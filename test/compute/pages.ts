@@ -64,7 +64,7 @@ export async function allDirect(pages: readonly Page[]): Promise<void> {
   for (const page of pages) await page.waitForFunction(isDirect, pages.length - 1, PATIENTLY)
 }
 
-/** Trains until the group has done `rounds` rounds. Returns the accuracy after each. */
+/** Trains until the group has completed `rounds` rounds. Returns the accuracy after each round, and the final weights. */
 function train(page: Page, number: number, rounds: number, isNoisy: boolean) {
   return page.evaluate(
     async ([number, rounds, isNoisy]) => {
@@ -81,7 +81,10 @@ function train(page: Page, number: number, rounds: number, isNoisy: boolean) {
   )
 }
 
-/** The second page is killed after round 3, and the last page opens compute after round 5. With `withNoise`, the third page sends noise. */
+/**
+ * Trains a model across several pages. The second page is killed after round 3, and the last page joins after round 5. If `withNoise` is
+ * true, the third page sends noise instead of its weights.
+ */
 export async function trainTogether(
   browser: TestBrowser,
   joining: Joining,
@@ -139,7 +142,10 @@ function squares(page: Page, count: number, taskMs: number) {
   )
 }
 
-/** The first page runs the job and is reloaded halfway through. The second is killed before that, and the third returns wrong results. */
+/**
+ * Runs a job across several pages. The first page starts the job and is reloaded halfway through. The second page is killed before that,
+ * and the third returns wrong results.
+ */
 export async function mapTogether(browser: TestBrowser, joining: Joining, count: number, tasks: number) {
   const pages: Page[] = []
   for (let i = 0; i < count; i++) pages.push(await browser.page())

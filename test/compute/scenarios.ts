@@ -46,8 +46,8 @@ export function roundsToLearn(
 }
 
 /**
- * Nodes call `average` at their own pace while frames are lost and nodes crash, go silent and join. The faults stop after every 50 rounds,
- * and a minute later all nodes must have identical bytes.
+ * Makes nodes call `average` at their own pace while frames are lost and nodes crash, go silent or join. After every 50 rounds the faults
+ * stop, and a minute later all nodes must hold exactly the same average.
  */
 export function withLosses(seed: number, rounds: number): { faults: string[]; killed: number; lost: number } {
   const result = { faults: [] as string[], killed: 0, lost: 0 }

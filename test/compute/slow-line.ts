@@ -1,5 +1,5 @@
-// Runs a chat and averaging over the same slow connection between two real Chromium instances. Ada's connection has 2 Mbit/s and a 500 ms
-// buffer.
+// Runs a chat and averaging over the same slow connection between two real Chromium instances. Ada's connection is limited to 2 Mbit/s and
+// has a 500 ms buffer.
 
 import type { ConnectionSettings } from '../../client/connections/index.ts'
 import { shapeAdasLine } from '../connections/slow-line.ts'
@@ -54,9 +54,11 @@ export async function chatBesideAverages(lab: Lab, print: (line: string) => void
     print(`${title}: ${JSON.stringify(result)}`)
     aloneMs ??= result.p95Ms
     const isDisturbed = result.p95Ms > aloneMs + ADDED_MS_MAX
-    if (settings.bulkYields === undefined && isDisturbed) faults.push('averages disturb the chat')
+    if (settings.bulkYields === undefined && isDisturbed) faults.push('averaging delays the chat')
     if (settings.bulkYields === 'never' && !isDisturbed)
-      faults.push('the line is not slow: averages that do not yield disturb nothing')
+      faults.push(
+        'the connection is not slow enough: averaging does not delay the chat even without yielding',
+      )
     for (const page of pages) await page.evaluate(() => computing.waypost.close())
   }
   return faults

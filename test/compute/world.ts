@@ -1,5 +1,5 @@
-// Averaging machines in the simulator. Frames are delayed by the latency model, and vector data also queues
-// for the sender's uplink. Computation takes no time.
+// Runs averaging machines in the simulator. Frames are delayed by the latency model, and vector data also waits in a queue for the sender's
+// uplink. Computation takes no time.
 
 import { hash } from 'node:crypto'
 import { MachineRunner } from '../../client/core/base/machine-runner.ts'
@@ -18,7 +18,7 @@ import { World } from '../sim/simulator.ts'
 
 const UPLINK_KBPS = 20_000
 const RELAY_KBPS = 2_500
-/** 'a' is the closest id to this tag, so the first node is the coordinator. */
+/** The coordinator is the node whose id is closest to this tag. The first node has the id 'a', so it is the coordinator. */
 export const TAG = 'a'
 
 export interface Outcome extends RoundReport {
@@ -106,7 +106,7 @@ export class AveragingWorld {
     })
   }
 
-  /** All nodes call `average` at once. Returns the outcomes of those that are alive at the end. */
+  /** Makes all nodes call `average` at once. Returns the outcomes of the nodes that are still alive at the end. */
   round(vectorOf: (node: Node, index: number) => ArrayLike<number>, nodes = this.all): Outcome[] {
     const outcomes = new Map<Node, Outcome | undefined>()
     for (const [i, node] of nodes.entries())

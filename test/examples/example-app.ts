@@ -42,7 +42,7 @@ export class ExampleApp {
     writeFileSync(join(this.folder, name), text)
   }
 
-  /** Resolves to the output. Rejects with the error output if the command fails. */
+  /** Runs a command-line tool and resolves to its output. Rejects with the error output if the command fails. */
   async run(tool: 'waypost' | 'vite' | 'wrangler', ...args: string[]): Promise<string> {
     const script = tool === 'waypost' ? CLI : join(root, 'node_modules', tool, 'bin', `${tool}.js`)
     return (await promisify(execFile)(process.execPath, [script, ...args], { cwd: this.folder, env })).stdout
@@ -78,7 +78,7 @@ export class ExampleApp {
         const url = /your app +(\S+)\/ /.exec(output)?.[1]
         if (url !== undefined) resolve({ url, stop })
       })
-      void ended.then(() => reject(new Error(`waypost dev ended:\n${output}`)))
+      void ended.then(() => reject(new Error(`waypost dev exited:\n${output}`)))
     })
   }
 

@@ -1,5 +1,5 @@
-// Runs each example in two Chromium tabs, served in the same way as by `npx waypost dev`. test/project/first-app.build.test.ts runs
-// own-worker, which needs the built package.
+// Runs each example in two Chromium tabs, and serves it in the same way as `npx waypost dev` does. The own-worker example needs the built
+// package, so test/project/first-app.build.test.ts runs it instead.
 
 // @module-tag slow
 
@@ -67,7 +67,7 @@ it.each(['chat', 'chat-react'])('the %s example delivers a message to the other 
   await shows(other, 'li', /^Guest \d+: hello$/)
 })
 
-it('the compute example lets another tab render tiles of our picture', async () => {
+it('the compute example lets one tab render image tiles for another', async () => {
   const [other, page] = [await open('compute/'), await open('compute/')]
   for (const each of [other, page]) each.setDefaultTimeout(90_000)
   for (const each of [other, page]) await shows(each, 'li', /tiles$/)
@@ -75,7 +75,7 @@ it('the compute example lets another tab render tiles of our picture', async () 
   await shows(page, 'li', /^Page \S+: \d+ tiles$/)
 })
 
-it('the cursors example shows our pointer in the other tab', async () => {
+it("the cursors example shows one tab's pointer in the other tab", async () => {
   const [one, other] = [await open('cursors/'), await open('cursors/')]
   await shows(one, 'p', '1 others are here')
   await one.mouse.move(200, 150)
@@ -114,7 +114,7 @@ it('the chat-history example shows the last 1,000 messages to a peer that joins 
   expect(await later.locator('li').first().textContent()).toBe('Ada number 1')
 })
 
-it('the video-call example shows our camera in the other tab', async () => {
+it("the video-call example shows one tab's camera in the other tab", async () => {
   const [one, other] = [await open('video-call/'), await open('video-call/')]
   await one.click('#call')
   await shows(one, '#call', 'Leave the call')

@@ -70,9 +70,12 @@ describe('waypost dev dist', () => {
     server = await app.dev('dist')
   })
 
-  it('routes a path to a matching file first, then to the functions, and then to the page', expectRoutes)
+  it(
+    'routes a request to a matching file first, then to the functions, and finally to index.html',
+    expectRoutes,
+  )
 
-  it('serves Chromium with Brotli, early hints and the correct cache rule for each kind of response', async () => {
+  it('serves responses to Chromium with Brotli, early hints and the correct Cache-Control header', async () => {
     const page = await browser.emptyPage()
     // The local runtime uses the first encoding that the browser lists, whereas Cloudflare picks the best one.
     await page.setExtraHTTPHeaders({ 'Accept-Encoding': 'br' })

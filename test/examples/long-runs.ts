@@ -26,7 +26,7 @@ async function deployAll(): Promise<LongRunResult> {
   return { faults, counts }
 }
 
-/** Measures the deployed Worker and an empty one alternately, and uses the best time of each. */
+/** Measures the cold starts of the deployed Worker and of an empty Worker alternately, and compares their best times. */
 async function compareColdStarts(rounds: number): Promise<LongRunResult> {
   const app = new ExampleApp('functions')
   await app.run('waypost', 'deploy', '--dry-run')

@@ -48,16 +48,16 @@ export const actions = {
     room.addMedia(await navigator.mediaDevices.getUserMedia({ audio: true, video: true }))
   },
   reportNetworkChange: () => window.dispatchEvent(new Event('online')),
-  /** The peer's ICE user name in our first call. An ICE restart changes it. */
+  /** Returns the remote ICE username fragment of the first call. An ICE restart changes it. */
   iceUser: () => withMedia()[0]?.currentRemoteDescription?.sdp.match(/a=ice-ufrag:\S+/)?.[0],
   leave: () => waypost.close(),
   send: (text: string) => room.channel('chat').send(text),
   takeMessages: () => messages.splice(0),
   vias: () => room.peers.map(({ via }) => via),
   calls: () => (waypost.status().report as { media?: CallStatus[] }).media ?? [],
-  /** Totals for each call. */
+  /** Returns the totals of received audio and video for each call. */
   received: () => Promise.all(withMedia().map(statsOf)),
-  /** For each connection, the algorithm of each fingerprint line in our description. */
+  /** Returns, for each connection, the algorithm of each fingerprint line in the local session description. */
   fingerprints: () =>
     open().map(({ localDescription }) => localDescription?.sdp.match(/(?<=a=fingerprint:)\S+/g)),
 }

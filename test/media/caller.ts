@@ -59,18 +59,18 @@ export async function videoAt(caller: Caller) {
   })
 }
 
-/** Sends a message each way. Both must arrive by `via`. */
+/** Sends a chat message in each direction, and checks that both take the path given by `via`. */
 export async function chatsBy(via: 'direct' | 'relay', pair: readonly Caller[]): Promise<void> {
   for (const caller of pair)
-    await eventually(`a link by ${via}`, async () => (await caller('vias')).join() === via)
+    await eventually(`a ${via} link`, async () => (await caller('vias')).join() === via)
   for (const caller of pair) await caller('send', 'hello')
   for (const caller of pair)
-    await eventually(`a message by ${via}`, async () =>
+    await eventually(`a message over the ${via} link`, async () =>
       (await caller('takeMessages')).includes(`hello by ${via}`),
     )
 }
 
 export const asksForTurn = (caller: Caller) =>
-  eventually('a status that asks for TURN', async () =>
+  eventually('a status that recommends TURN', async () =>
     /Set up a TURN server/.test((await caller('calls'))[0]?.problem ?? ''),
   )

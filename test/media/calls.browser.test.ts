@@ -1,4 +1,4 @@
-// Calls between pages in Chromium, with its fake camera and microphone. Audio and video are measured where they arrive.
+// Tests calls between pages in Chromium, using its fake camera and microphone. Audio and video are measured at the receiver.
 
 // @module-tag slow
 
@@ -45,7 +45,7 @@ async function join(name: string, room: string, relayOnly = false): Promise<Page
         const video = document.createElement('video')
         document.body.append(Object.assign(video, { srcObject: stream, autoplay: true }))
         const sound = audio.createAnalyser()
-        sound.fftSize = 32_768 // This covers two thirds of a second. The fake microphone beeps once per second.
+        sound.fftSize = 32_768 // The analyser holds two thirds of a second of audio. The fake microphone beeps once per second.
         audio.createMediaStreamSource(stream).connect(sound)
         const entry = { from: String(from.presence.name), video, sound, pictures: 0, hasEnded: false }
         received.push(entry)
@@ -101,7 +101,7 @@ const sees = (page: Page, names: readonly string[]) =>
 const reportOf = (page: Page) => page.evaluate(() => globalThis.call.waypost.status().report)
 
 describe('a call', () => {
-  it('carries audio and video both ways, also after a network change, until it ends', async () => {
+  it('carries audio and video in both directions until it ends, even after a network change', async () => {
     const room = newRoom()
     const [ada, bob] = [await join('Ada', room), await join('Bob', room)]
     await Promise.all([share(ada), share(bob)])
@@ -139,7 +139,7 @@ describe('a call', () => {
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [{ state: 'connected' }] })
   })
 
-  it('recommends a TURN server in its status after ten seconds without a path', async () => {
+  it('recommends a TURN server in its status if it has not connected after ten seconds', async () => {
     const room = newRoom()
     const [ada, bob] = [await join('Ada', room), await join('Bob', room, true)]
     await share(ada)

@@ -1,4 +1,4 @@
-// Calls behind NATs, in Firefox, and in growing groups. docs/guides/calls.md has the results.
+// Runs calls behind NATs, in Firefox, and in groups of increasing size. docs/guides/calls.md has the results.
 
 import { execFileSync } from 'node:child_process'
 import { availableParallelism, loadavg } from 'node:os'
@@ -11,7 +11,7 @@ import type { LongRun, LongRuns } from '../support/long-run.ts'
 import { asksForTurn, type Caller, callerIn, chatsBy, flowsTo, videoAt } from './caller.ts'
 import { callOnSlowLine, callWithoutTurn, callWithTurn } from './nat-calls.ts'
 
-/** Video with a lower frame rate looks jerky. The fake camera produces 20 frames per second. */
+/** Minimum frame rate at which video looks smooth. The fake camera produces 20 frames per second. */
 const FLUENT_PER_SECOND = 15
 
 /** Starts an edge and a browser. Disposing the returned stack closes both. */
@@ -22,7 +22,7 @@ async function start() {
   return { stack, edge, browser }
 }
 
-/** A network event must not restart a call that works. */
+/** Checks that a network change event does not restart ICE for a call that is working. */
 async function keepsFlowing(pair: readonly Caller[]): Promise<void> {
   const flows = () => Promise.all(pair.map((caller) => flowsTo(caller)))
   await flows()
@@ -68,7 +68,7 @@ const firefox: LongRun = {
   },
 }
 
-/** Adds participants until the video becomes jerky. One machine does the work of all of them. */
+/** Adds participants until the video becomes jerky. All participants run on the same machine. */
 const people: LongRun = {
   size: 6,
   async run(size, { print }) {

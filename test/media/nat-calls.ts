@@ -67,7 +67,9 @@ export async function callOnSlowLine(lab: Lab, print: Print): Promise<string[]> 
   const [[fast], [slow]] = await Promise.all([videoAt(bob), videoAt(eve)])
   print(`no limit: ${JSON.stringify(fast)}\n${SLOW_KBITS} kbit/s: ${JSON.stringify(slow)}`)
   return [
-    ...((slow?.perSecond ?? 0) < 5 ? ['the picture stalls on the slow line'] : []),
-    ...((fast?.kbits ?? 0) <= SLOW_KBITS ? ['the slow line limits the other receiver'] : []),
+    ...((slow?.perSecond ?? 0) < 5 ? ['the video stalls on the slow connection'] : []),
+    ...((fast?.kbits ?? 0) <= SLOW_KBITS
+      ? ['the slow connection limits the bitrate of the other receiver']
+      : []),
   ]
 }

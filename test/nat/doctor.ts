@@ -1,4 +1,5 @@
-// Opens the doctor's page behind each type of NAT, and prints a table of the results. Fails if the page reports the wrong type.
+// Opens the diagnostics page (the doctor) behind each type of NAT, and prints a table of the results. Fails if the page reports the wrong
+// type of NAT.
 
 import { edge, type Lab } from './lab.ts'
 import { TYPES } from './pairs.ts'
@@ -31,8 +32,10 @@ export async function diagnoses(lab: Lab, print: (line: string) => void): Promis
     ])
     print(`| ${type} | ${udp} | ${nat} | ${turn} |`)
     const [state, words] = EXPECTED[type]
-    if (udp !== state || !words.test(nat ?? '')) problems.push(`the doctor took ${type} for something else`)
-    if (!/carried a message/.test(turn ?? '')) problems.push(`behind ${type} nothing came through TURN`)
+    if (udp !== state || !words.test(nat ?? ''))
+      problems.push(`the doctor misidentified the NAT type ${type}`)
+    if (!/carried a message/.test(turn ?? ''))
+      problems.push(`no message arrived through TURN behind the NAT type ${type}`)
     await page.context().close()
   }
   return problems

@@ -1,5 +1,5 @@
-// Breaks paths while messages are flowing, and prints how long delivery was interrupted. Fails if an interruption is longer than promised,
-// or if a message is lost, duplicated or reordered.
+// Breaks network paths while messages are flowing, and prints how long delivery was interrupted. Fails if an interruption exceeds the limit
+// for its scenario, or if a message is lost, duplicated or reordered.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
@@ -25,7 +25,7 @@ const SCENARIOS: readonly Scenario[] = [
 ]
 const BEAT_MS = 50
 
-/** Makes Alice send continuously. Returns the times at which Bob received the messages, and the path that is in use at the end. */
+/** Makes Alice send continuously. Returns how many messages Bob received, the longest gap between them, and the path of the last one. */
 async function speak(alice: Page, bob: Page, to: string, during: () => Promise<void>) {
   await alice.evaluate(
     ([to, beatMs]) => {
@@ -93,8 +93,9 @@ export async function failover(lab: Lab, print: (line: string) => void): Promise
         }
       })
       print(`| ${event} | ${result.silenceMs} ms | ${result.heard} of ${result.said} | ${result.via} |`)
-      if (!result.right) problems.push(`${event}: not everything arrived once and in order`)
-      if (result.silenceMs > silenceMs) problems.push(`${event}: silent for ${result.silenceMs} ms`)
+      if (!result.right) problems.push(`${event}: messages were lost, duplicated or reordered`)
+      if (result.silenceMs > silenceMs)
+        problems.push(`${event}: delivery was interrupted for ${result.silenceMs} ms`)
     } catch (error) {
       print(`| ${event} | — | — | — |`)
       problems.push(`${event}: ${String(error).split('\n')[0]}`)

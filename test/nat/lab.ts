@@ -20,7 +20,7 @@ const PAGES = `http://${SERVER}:8788`
 /** It takes two STUN servers to tell the types of NAT apart. */
 const STUN = ['stun:198.51.100.20:3478', 'stun:198.51.100.21:3478']
 const EDGE_START_MS_MAX = 90_000
-// Values for local runs only. No deployment uses them.
+// These settings are for local runs only. No deployment uses them.
 const VARS = {
   PASS_SECRET: 'a-secret-of-no-deployment-used-in-tests-only',
   PROOF_OF_WORK_BITS: '4',
@@ -42,13 +42,13 @@ export const edge = EDGE
 
 /** Describes the missing prerequisite, or returns undefined if the lab can run. */
 export function missing(): string | undefined {
-  if (!existsSync(join(LAB, 'natlab'))) return 'NAT_LAB does not name the folder of a NAT emulator'
+  if (!existsSync(join(LAB, 'natlab'))) return 'NAT_LAB does not point to the folder of a NAT emulator'
   if (!existsSync(join(LAB, 'node_modules'))) return 'the NAT emulator is not installed; see its README'
   if (process.getuid?.() !== 0) return 'the NAT emulator needs root'
   return undefined
 }
 
-/** Returns the command prefix for running a program inside a client, a NAT (`NAME-gw`) or `srv`. */
+/** Returns the command prefix that runs a program in the network namespace of a client, a NAT (`NAME-gw`) or the server (`srv`). */
 export const within = (name: string) => ['ip', 'netns', 'exec', `${NAME}-${name}`]
 
 export async function natlab(...args: string[]): Promise<string> {
@@ -130,7 +130,7 @@ export class Lab {
     const untilMs = Date.now() + EDGE_START_MS_MAX
     const probe = `fetch('${EDGE}/health').then((r) => process.exit(r.ok ? 0 : 1), () => process.exit(1))`
     while (!(await this.#succeeds(process.execPath, '-e', probe))) {
-      if (Date.now() > untilMs) throw new Error('the edge did not come up in the lab')
+      if (Date.now() > untilMs) throw new Error('the edge did not start in the lab')
       await sleep(500)
     }
   }

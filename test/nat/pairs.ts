@@ -1,6 +1,6 @@
-// Connects every pair of NAT types, and prints how quickly they exchange messages and over which path. There is no TURN server, so our
-// relay carries whatever ICE cannot. Fails if a pair cannot communicate, is relayed although ICE could connect it, or does not skip a
-// direct attempt that cannot succeed.
+// Connects every pair of NAT types, and prints how quickly the two clients exchange messages and over which path. There is no TURN server,
+// so the edge's relay is used whenever ICE fails. The run fails if a pair cannot communicate, uses the relay although ICE could connect it,
+// or attempts a direct connection that it should have skipped.
 
 import type { Page } from 'playwright-core'
 import type { Room, Waypost } from '../../client/index.ts'
@@ -27,7 +27,10 @@ declare global {
 /** Time limit for finding a direct path or skipping the attempt. An attempt that is not skipped takes longer than this to fail. */
 const VERDICT_WITHIN_MS = 14_000
 
-/** Returns whether STUN is enough for a direct connection. UDP must pass, and one side must be able to predict the other's port. */
+/**
+ * Returns whether STUN is enough for a direct connection. Neither side may block UDP, and one side must be able to predict the other's
+ * port.
+ */
 export function canBeDirect(a: Type, b: Type): boolean {
   if (a === 'udp-blocked' || b === 'udp-blocked') return false
   const hard = (x: Type, y: Type) => x === 'symmetric' && (y === 'symmetric' || y === 'port-restricted')
@@ -117,7 +120,8 @@ async function checkPair(a: Page, b: Page, typeA: Type, typeB: Type): Promise<[s
   // A client that knows that its UDP is blocked can refuse an offer without knowing anything about the peer.
   if (typeA === 'udp-blocked') {
     await a.waitForFunction(() => here.waypost.status().nat === 'udp-blocked')
-    if ((await checksWithNewcomer(a, b, room)) > 0) return [cell, 'made a hopeless attempt with a newcomer']
+    if ((await checksWithNewcomer(a, b, room)) > 0)
+      return [cell, 'attempted a direct connection to a new peer although UDP is blocked']
   }
   return [cell]
 }
@@ -141,7 +145,7 @@ export async function pairs(lab: Lab, print: (line: string) => void): Promise<st
       const [a, b] = [pages.get(`${typeA}-a`) as Page, pages.get(`${typeB}-b`) as Page]
       const [cell, problem] = await checkPair(a, b, typeA, typeB).catch((error) => [
         '**nothing**',
-        `did not talk: ${String(error).split('\n')[0]}`,
+        `could not exchange messages: ${String(error).split('\n')[0]}`,
       ])
       cells.push(cell ?? '')
       if (problem !== undefined) problems.push(`${typeA} with ${typeB} ${problem}`)
@@ -166,7 +170,7 @@ export async function neighbours(lab: Lab, print: (line: string) => void): Promi
     const second = await verdictOf(b, VERDICT_WITHIN_MS)
     print(`${type}: ${first.verdict} at first, ${second} with the NAT known`)
     if (first.verdict !== 'direct' || second !== 'direct')
-      problems.push(`two behind one ${type} NAT stayed on the relay`)
+      problems.push(`two clients behind the same ${type} NAT stayed on the relay`)
     await Promise.all([a, b].map((page) => page.context().close()))
   }
   return problems

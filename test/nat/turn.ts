@@ -68,8 +68,8 @@ export async function throughTurn(lab: Lab, print: (line: string) => void): Prom
       const { directAfterMs, said, heard, right, ways, silenceMs, given } = await talk(...pages, name)
       const way = ways.join(', ')
       print(`| ${name} | ${directAfterMs} ms | ${heard} of ${said} | ${way} | ${silenceMs} ms | ${given} |`)
-      if (!right) problems.push(`${name}: messages are missing, doubled or out of place`)
-      if (given < 3) problems.push(`${name}: credentials were given ${given} times`)
+      if (!right) problems.push(`${name}: messages were lost, duplicated or reordered`)
+      if (given < 3) problems.push(`${name}: credentials were issued only ${given} times`)
     } catch (error) {
       problems.push(`${name} did not connect: ${String(error).split('\n')[0]}`)
     }

@@ -19,7 +19,7 @@ const [HOP, SENDER, LOOPS] = [
 const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
   replay: [HOP, 'batch.seen.has(beginning)', 'false'],
   wrongTick: ['private/crypto/boxes.ts', '.u32(tick)', ''],
-  // The simulator's cipher does not hide the text, so this replacement reads it without checking the tag.
+  // The simulator's cipher does not hide the plaintext, so this replacement can read it without checking the authentication tag.
   tagging: [
     'mail/crypto/hpke.ts',
     'return key.open(',
@@ -52,7 +52,7 @@ const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
 async function attacksWithout([file, defence, replacement]: Removal): Promise<typeof ATTACKS> {
   const path = join(root, 'protocol', file)
   const source = readFileSync(path, 'utf8')
-  expect(source.split(defence), `${file} has this once: ${defence}`).toHaveLength(2)
+  expect(source.split(defence), `${file} must contain this exactly once: ${defence}`).toHaveLength(2)
   const changed = { contents: source.replace(defence, replacement), loader: 'ts' } as const
   const { outputFiles } = await build({
     entryPoints: [join(import.meta.dirname, 'simulation/attacks.ts')],

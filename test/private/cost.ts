@@ -6,7 +6,7 @@ import { root } from '../../scripts/paths.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { pageScript } from '../support/page-script.ts'
 
-/** A middle hop decrypts each cell on one link, opens its box, and encrypts it on the next link. */
+/** The work of a middle hop: it decrypts each cell from the incoming link, opens its box, and encrypts the result for the next link. */
 const HOP_WORK = `
 import { openSuite } from './client/core/index.ts'
 import { pureAead, pureHash, pureKem } from './protocol/core/crypto/noble.ts'
@@ -45,7 +45,7 @@ export async function hopPercent(cells: number): Promise<{ native: number; noble
   }
 }
 
-/** Returns the compressed bytes of the feature's own folders, without the code that only hops load. */
+/** Returns the compressed size of the code in this feature's folders, excluding the code that only hops load. */
 export async function userBytes(): Promise<number> {
   const { outputFiles } = await build({
     absWorkingDir: root,

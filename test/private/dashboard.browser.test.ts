@@ -1,4 +1,4 @@
-// The dashboard's panel for private routes.
+// Tests the dashboard's panel for private routes.
 // @module-tag slow
 
 import { expect, it, onTestFinished } from 'vitest'

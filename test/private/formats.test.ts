@@ -97,8 +97,8 @@ it('seals cover traffic, messages and mail into boxes of the same size, which th
 })
 
 it('does not open a box with a flipped bit, or with the wrong tick, layer or key', async () => {
-  // The offsets are in the ML-KEM ciphertext, the top byte of the X25519 key, the next hop, the inner box and
-  // the tag.
+  // The five offsets fall in the ML-KEM ciphertext, the top byte of the X25519 key, the id of the next hop, the inner box and the
+  // authentication tag.
   for (const at of [0, 1_119, 1_120, 9_000, box.length - 1])
     expect(await openBox(suite, middle.pair, 'middle', { tick, box: flipped(box, at) })).toBeUndefined()
   expect(await openBox(suite, middle.pair, 'middle', { tick: tick + 1, box })).toBeUndefined()

@@ -27,7 +27,7 @@ function choose(hops: readonly Hop[], ports: Partial<ChoicePorts> = {}, entry?: 
   return choice.choose('delivery', hops, entry)?.id
 }
 
-it('prefers a trusted hop, then the longest-known one, and otherwise picks at random', () => {
+it('prefers a trusted hop, then the hop that has been known longest, and otherwise picks one at random', () => {
   const hops = [hop('new'), hop('c'), hop('b')]
   expect([choose(hops, { trusted: ids('new') }), choose(hops), choose(hops, {}, undefined, ['b'])]).toEqual([
     'new',
@@ -37,11 +37,11 @@ it('prefers a trusted hop, then the longest-known one, and otherwise picks at ra
   expect(new Set(Array.from({ length: 200 }, () => choose(hops, { ranking: [] }))).size).toBe(3)
 })
 
-it('never picks the client itself, or a hop in the same autonomous system as the other end', () => {
+it('never picks the client itself, or a hop in the same autonomous system as the hop at the other end of the route', () => {
   expect(choose([hop('self'), hop('a', 7)], {}, hop('entry', 7))).toBeUndefined()
 })
 
-it('prefers a hop in a different country from the other end', () => {
+it('prefers a delivery hop in a different country from the entry hop', () => {
   const entry = hop('entry', 1, 'DE')
   expect([
     choose([hop('a', 2, 'DE'), hop('b', 3, 'FR')], {}, entry),

@@ -37,15 +37,14 @@ export const runs: LongRuns = {
     run(size, { seed }) {
       const found = correlationAttack({ ...CROWD, seed }, size)
       const withoutCover = correlationAttack({ ...CROWD, seed }, Math.min(size, 100), true)
-      // Random guessing would average half a hit in 50 pairs, with a mean rank of 0.5 and a standard deviation
-      // of 0.04.
+      // Over 50 pairs, random guessing finds 0.5 senders on average. Its mean rank is 0.5, with a standard deviation of 0.04.
       const isChance = [found.atRecipient, found.atHop].every(
         ({ hits, meanRank }) => hits <= 3 && meanRank > 0.38,
       )
       return resultOf({ ...found, withoutCover }, { 'no better than chance': isChance })
     },
   },
-  /** Measures a known limitation, so it has no goal. The size is the number of trials. */
+  /** This run measures a known limitation, so it has no pass threshold. The size is the number of trials. */
   probing: {
     size: 50,
     run(size, { seed }) {

@@ -45,8 +45,8 @@ export function persistedIn(directory: string, name: string): ConnectOptions {
 }
 
 /**
- * Replaces encryption in this process with the simulator's fake cipher, and returns a function that restores it. Signatures stay real. With
- * WebCrypto, twenty users in one process would miss their ticks on a busy machine.
+ * Replaces encryption in this process with the simulator's fake cipher, and returns a function that restores the real one. Signatures stay
+ * real. With real encryption, twenty users in one process would miss their ticks on a busy machine.
  */
 export async function replaceEncryption(): Promise<() => void> {
   const suite = await openSuite()

@@ -30,7 +30,7 @@ async function open(options: PrivateRoutesOptions = { hop: false }, how?: Connec
 
 beforeAll(async () => {
   restoreEncryption = await replaceEncryption()
-  // Keys are rotated during the tests.
+  // The key lifetime is short, so that keys are rotated during the tests.
   edge = await LocalEdge.start({
     vars: { PRIVATE_TICK_MS: 800, PRIVATE_KEY_TICKS: 30, NETWORK_VIEW: 'open' },
   })

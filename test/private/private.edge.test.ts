@@ -37,7 +37,7 @@ it('fills the layers evenly, and lists at most 24 hops', async () => {
   expect(layers).toEqual([...Array(8).fill(['entry', 'middle', 'delivery']).flat(), undefined])
 })
 
-it("determines a hop's autonomous system itself, and limits each system to a third of a layer", async () => {
+it("looks up a hop's autonomous system at the edge, and lets each system hold at most a third of a layer", async () => {
   const [first, second] = [newPeer(), newPeer()]
   const layerOf = async (peer: Uint8Array, asn: number) =>
     (await post('asn', 'hops', peer, { ...APPLICATION, layer: 'entry' }, asn)).body.layer
@@ -57,7 +57,7 @@ it("determines a hop's autonomous system itself, and limits each system to a thi
   })
 })
 
-it("sends a hop's record only once, survives hibernation, and forgets a silent hop", async () => {
+it('omits hop records that the caller already has, keeps them through hibernation, and removes a silent hop', async () => {
   await post('quiet', 'hops', newPeer(), APPLICATION)
   await evictDurableObject(directoryOf('quiet'))
   const { atMs, hops } = await list('quiet')
@@ -74,7 +74,7 @@ it("sends a hop's record only once, survives hibernation, and forgets a silent h
   ).toEqual([])
 })
 
-it('gives everyone the same list during a round, even if a hop changes its key and the directory hibernates', async () => {
+it('returns the same hop list to everyone during a round, even if a hop changes its key and the directory hibernates', async () => {
   const [hop, startMs] = [newPeer(), Math.ceil(Date.now() / 30_000) * 30_000]
   const records = [toBase64url(new Uint8Array(HOP_RECORD_BYTES).fill(1))]
   const clock = vi.spyOn(Date, 'now').mockReturnValue(startMs)
@@ -148,8 +148,7 @@ it("accepts envelopes only with the mailbox's current access key, and shows them
   expect([ids.length, (await list('mail')).stored]).toEqual([2, confirmed])
   expect(await visit({ handled: ids }, hop)).toEqual([])
   expect(await visit({ handled: ids.slice(1) })).toMatchObject([{ id: ids[0] }])
-  // A hop that shortens the time to live gets no confirmation, even if it repeats the request with the correct
-  // value.
+  // A hop that shortens an envelope's time to live gets no confirmation, even if it repeats the request with the correct value.
   const envelope = new Uint8Array(16_384).fill(7)
   expect([await put(newKey, 60, envelope), await put(newKey, 604_800, envelope)]).toEqual([false, false])
 })

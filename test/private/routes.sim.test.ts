@@ -24,13 +24,13 @@ it("shows an observer the same traffic on every user's link, whether or not the 
   expect([cells.size, new Set(cells.values())]).toEqual([2 * 24 * 50, new Set([1])])
 })
 
-it('leaves most users as possible senders after ten mailed messages, but only one if both end hops are hostile', () => {
+it('leaves an observer with most users as possible senders after ten mailbox messages, unless both end hops are hostile', () => {
   const setup = { seed: 1, users: 60, misses: 0.02 }
   expect(possibleSenders(setup, 'none', [10])[0]).toBeGreaterThan(0.7 * 60)
   expect(possibleSenders(setup, 'entry and delivery', [10])[0]).toBeLessThan(1.5)
 })
 
-it('limits traffic correlation to chance, although the same attack finds every sender if there is no cover traffic', () => {
+it('makes traffic correlation no better than guessing, although the same attack finds every sender without cover traffic', () => {
   const setup = { seed: 1, users: 40, misses: 0.02 }
   const { atRecipient, atHop } = correlationAttack(setup, 50)
   for (const { hits, meanRank } of [atRecipient, atHop]) {
@@ -42,7 +42,7 @@ it('limits traffic correlation to chance, although the same attack finds every s
 
 // If this test fails, the limitation may have been fixed. In that case, update the guide and SECURITY.md.
 it.each(['receipts', 'mail'] as const)(
-  "lets a peer with a user's address detect from %s that the user is sending (a known limitation)",
+  "lets a peer that knows a user's address infer from %s that the user is sending (a known limitation)",
   (signal) => {
     expect(probing(signal, 10, 4, 1)).toBe(100)
   },
@@ -66,7 +66,7 @@ it.each(['closes', 'crashes'])('delivers all messages when one hop of each layer
   ).toHaveLength(0)
 })
 
-it('tries an offline peer twice, and uses its mailbox after two minutes', () => {
+it('tries twice to reach an offline peer, and sends the message to its mailbox after two minutes', () => {
   const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
   const [ada, bob] = usersOf(network)
   bob.isOffline = true
@@ -120,7 +120,7 @@ it('spreads users over all hops, even if the hops of a new network joined one by
     expect(new Set(usersOf(network).map(({ machine }) => machine.hopAt(end))).size).toBe(3)
 })
 
-it('moves users off an entry hop that has too few users to forward their cells', () => {
+it('leaves no users on an entry hop that has too few users to forward their cells', () => {
   const network = new SimNetwork({ seed: 1, users: 22, hopsOfLayer: 8 }).warmUp()
   for (const { machine } of network.living('entry')) expect([1, 2]).not.toContain(machine.users)
 })

@@ -24,7 +24,7 @@ async function openHops(browser: TestBrowser, edge: string): Promise<Page[]> {
   return pages
 }
 
-/** Each user writes to the next one, at a random moment within `spreadMs`. */
+/** Makes each user send a message to the next user, at a random moment within `spreadMs`. */
 function writeAround(
   users: readonly PrivatePeer[],
   addresses: readonly string[],
@@ -84,7 +84,7 @@ export async function tabsAsHops(tickMs: number, { print }: LongRunOptions): Pro
     await until(() => all.every((each) => copiesOf(each).length > 0), 12)
     const faults = all.flatMap((each) =>
       each.via === 'rejected' || copiesOf(each).length !== 1
-        ? [`'${each.text}' was ${each.via}, and came ${copiesOf(each).length} times`]
+        ? [`'${each.text}' had the outcome ${each.via}, and arrived ${copiesOf(each).length} times`]
         : [],
     )
     return { faults, counts: { 'all hops up': summaryOf(calm), 'three hops closed': summaryOf(closing) } }

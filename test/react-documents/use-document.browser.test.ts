@@ -1,4 +1,4 @@
-// `useDocument` in Chromium, in StrictMode.
+// Tests `useDocument` in Chromium, with React's StrictMode enabled.
 
 import { expect, it, onTestFinished } from 'vitest'
 import { bundleClient } from '../../scripts/client-bundle.ts'

@@ -1,4 +1,4 @@
-// The hooks of `waypost/react` in Chromium, in StrictMode.
+// Tests the hooks of `waypost/react` in Chromium, with React's StrictMode enabled.
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
@@ -92,7 +92,7 @@ describe('components in a room', () => {
     await shows(bob, 'heard', 'Ada: hello,Ada: hello')
   })
 
-  it('keep trying while the edge is down, and join when it is back', {
+  it('keep trying to join while the edge is down, and succeed once it is back', {
     tags: ['slow'],
   }, async () => {
     const proxy = await FlakyProxy.before(edge.port)
@@ -103,7 +103,7 @@ describe('components in a room', () => {
     page.on('websocket', () => sockets++)
     await page.addScriptTag({ content: script })
     await page.evaluate((options) => app.mount(options), { edge: proxy.url, room: newRoom(), name: 'Ada' })
-    // The first join times out before its socket does, so the second socket belongs to a second join.
+    // The first join times out before its socket does, so a second socket shows that the hook has started another join.
     await expect.poll(() => sockets).toBeGreaterThan(1)
     await shows(page, 'joining', 'Joining')
     proxy.speak()

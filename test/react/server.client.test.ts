@@ -1,4 +1,4 @@
-// The hooks of `waypost/react` on a server that renders the page.
+// Tests the hooks of `waypost/react` during server-side rendering.
 
 import { createElement } from 'react'
 import { renderToString } from 'react-dom/server'

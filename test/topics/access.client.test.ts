@@ -1,4 +1,4 @@
-// Topics on a closed edge, with honest clients and with an attacker who writes frames by hand.
+// Tests topics on a closed edge, with honest clients and with an attacker who crafts its own frames.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
@@ -108,7 +108,7 @@ it('renews the lease at a child relay object, and closes the topic when access e
   ])
 })
 
-it('refuses a tag that would turn an allowed topic into a different one', async () => {
+it('refuses a tag that would redirect a subscription from an allowed topic to a different topic', async () => {
   const host = hostOf(await openClient(edge.url, as({ rooms: ['chat'] })), 'topics')
   const seen: string[] = []
   const relay = new RelaySocket(

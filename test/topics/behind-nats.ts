@@ -1,4 +1,4 @@
-// Twelve Chromium pages behind four kinds of NAT. The edge is killed while they talk.
+// Runs twelve Chromium pages behind four kinds of NAT, and kills the edge while they exchange messages.
 
 import type { Page } from 'playwright-core'
 import { edge } from '../nat/lab.ts'
@@ -8,7 +8,7 @@ import { converse, hasNeighbours, subscribeIn } from './pages.ts'
 const NATS = ['full-cone', 'restricted', 'port-restricted', 'symmetric']
 const PAGES_EACH = 3
 /**
- * The pages send one message per second in total. Without the edge, each message causes about a hundred sends, all on this one machine.
+ * The pages send only one message per second in total, because without the edge each message causes about a hundred sends on this machine.
  */
 const ROUNDS = 3
 const ROUND_MS = 12_000
@@ -36,8 +36,10 @@ export const behindNats = behind(
     const result = await converse(pages, ROUNDS, ROUND_MS, async () => lab.killEdge())
     print(JSON.stringify(result))
     return [
-      ...(result.missed + result.doubled + result.rejected > 0 ? ['not every message arrived once'] : []),
-      ...(result.direct === 0 ? ['no message took a link'] : []),
+      ...(result.missed + result.doubled + result.rejected > 0
+        ? ['some messages were lost, duplicated or rejected']
+        : []),
+      ...(result.direct === 0 ? ['no message arrived over a direct link'] : []),
       ...(result.latestMs > LATE_MS_MAX ? [`a message took ${result.latestMs} ms`] : []),
     ]
   },

@@ -12,7 +12,7 @@ import type { FeatureWorkload, SimulatedFeature } from '../sim/clients/feature.t
 import type { Stage } from '../sim/clients/realm.ts'
 import type { Random } from '../sim/random.ts'
 
-/** The fraction of schedules that use a topic. */
+/** The fraction of simulated runs that use a topic. */
 const SHARE = 0.2
 /** The timeout that this workload passes to `openTopic`. */
 const OPEN_TIMEOUT_MS = 20_000
@@ -94,7 +94,10 @@ class TopicWorkload implements FeatureWorkload {
         this.#isSubscribed(from) &&
         !this.#faults.affected([page], settledAtMs - PROGRESS_MS, settledAtMs)
       )
-        return ['needless failure in a topic', `${call.what} of ${page.name} rejected with ${error.message}`]
+        return [
+          'needless failure in a topic',
+          `${call.what} by ${page.name} was rejected with ${error.message}`,
+        ]
       if (error !== undefined || settledAtMs === NEVER) continue
       const loser = audience.find(
         (each) => this.#isSubscribed(each) && !each.received.has(number) && each.missedAtMs < startedAtMs,
@@ -102,7 +105,7 @@ class TopicWorkload implements FeatureWorkload {
       if (loser !== undefined)
         return [
           'topic message lost silently',
-          `t${number} of ${page.name} never reached ${loser.client.page.name}`,
+          `t${number} from ${page.name} never reached ${loser.client.page.name}`,
         ]
     }
     return undefined

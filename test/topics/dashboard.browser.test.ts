@@ -1,4 +1,4 @@
-// The dashboard's list of topics.
+// Tests the dashboard's list of topics.
 // @module-tag slow
 
 import { expect, it, onTestFinished } from 'vitest'

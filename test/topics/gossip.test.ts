@@ -1,4 +1,4 @@
-// The gossip machine against hostile neighbours, lost messages and wrong clocks.
+// Tests the gossip machine against hostile neighbours, lost messages and wrong clocks.
 
 import { expect, it } from 'vitest'
 import { idFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
@@ -14,10 +14,7 @@ import {
 import { START_TIME_MS } from '../sim/simulator.ts'
 import { isForged, type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
 
-/**
- * Creates a subscriber with the neighbours a, b and c, of which b wants full messages. It already knows the
- * publisher key.
- */
+/** Creates a subscriber that already knows the publisher key and has the neighbours a, b and c. Only b has requested full messages. */
 function subscriber(verdict: Verdict = 'valid') {
   const machine = new Gossip({ settings: GOSSIP_DEFAULTS, random: () => 0.5 })
   const clock = { nowMs: START_TIME_MS }
@@ -72,14 +69,14 @@ function subscriber(verdict: Verdict = 'valid') {
   }
 }
 
-it('sends the full message to neighbours that asked for it, and only the id to the others', () => {
+it('sends the full message to neighbours that requested full messages, and only its id to the others', () => {
   const { receive, wait, next, sent } = subscriber()
   receive(RELAY, next())
   wait(1_000)
   expect(sent()).toEqual(['message b', 'have a', 'have c'])
 })
 
-it('penalizes the neighbour that sent a forged message, drops it, and still delivers the genuine one', () => {
+it('drops a forged message, penalizes the neighbour that sent it, and still delivers the genuine message', () => {
   const { publisherKey, receive, of, sent } = subscriber()
   receive('a', { kind: 'message', message: toyMessage(publisherKey, START_TIME_MS, { isForged: true }) })
   expect([of('conduct'), of('deliver'), sent()]).toMatchObject([
@@ -111,7 +108,7 @@ it('delivers a replayed message only once, even after its id has been forgotten'
   expect(of('deliver')).toHaveLength(5)
 })
 
-it('asks the next neighbour after 300 ms if the first withholds a message, and penalizes the first', () => {
+it('requests a message from the next neighbour after 300 ms if the first withholds it, and penalizes the first', () => {
   const { receive, wait, next, of, sent } = subscriber()
   const frame = next()
   for (const from of ['a', 'c']) receive(from, { kind: 'have', ids: [frame.message.id] })
@@ -126,7 +123,7 @@ it('asks the next neighbour after 300 ms if the first withholds a message, and p
   ])
 })
 
-it("verifies and answers no more of a flooding neighbour's frames than its rate limit allows", () => {
+it("applies a flooding neighbour's rate limit both to verifying its messages and to answering its requests", () => {
   const { receive, next, of, sent } = subscriber()
   const frames = Array.from({ length: 1_000 }, () => next())
   receive('a', ...frames)
@@ -135,7 +132,7 @@ it("verifies and answers no more of a flooding neighbour's frames than its rate 
   expect(sent().filter((frame) => frame === 'message c')).toHaveLength(MESH_RATE.burst)
 })
 
-it('delivers messages as a light peer, but forwards neither messages nor ids', () => {
+it('delivers messages to the application of a light peer, but forwards neither the messages nor their ids', () => {
   const { dispatch, receive, wait, next, of, sent } = subscriber()
   dispatch({ kind: 'relayPeer', isRelayPeer: false })
   receive('a', { ...next(), kind: 'unrelayed' })
@@ -149,7 +146,7 @@ it('sends a critical message to the relay and over the links at the same time', 
   expect(sent()).toEqual(['publisherKey', 'message', 'unrelayed a', 'unrelayed b', 'unrelayed c'])
 })
 
-it('sends a confirmed message to the neighbours if none of them announces it', () => {
+it('sends a message that the relay has confirmed to the neighbours too, if none of them announces it', () => {
   const { publisherKey, dispatch, receive, wait, next, sent } = subscriber()
   const frame = next()
   dispatch({ kind: 'publish', publisherKey, message: frame.message })
@@ -203,7 +200,7 @@ it("charges requested messages to the neighbour's rate limit before verifying th
 it.each([
   ['is reported once if nobody fills it', false, 1],
   ['is not reported if a neighbour fills it', true, 0],
-])('a gap between two messages of a publisher %s', (_, isFilled, reports) => {
+])('a gap between two messages from the same publisher %s', (_, isFilled, reports) => {
   const { receive, wait, next, of } = subscriber()
   wait(2_000)
   const skipped = next()
@@ -214,7 +211,7 @@ it.each([
   expect(of('missed')).toHaveLength(reports)
 })
 
-it('does not report a predecessor as missing if it predates the subscription or was delivered long ago', () => {
+it('does not report the previous message as missing if it was sent before the subscription or was delivered long ago', () => {
   const { publisherKey, receive, wait, next, of } = subscriber()
   wait(2_000)
   const first = next({ previousId: toyMessage(publisherKey, START_TIME_MS - 1).id })
@@ -226,8 +223,8 @@ it('does not report a predecessor as missing if it predates the subscription or 
 })
 
 it.each([
-  ['is delivered when the key comes late', true, [1, 0]],
-  ['is reported if the key never comes', false, [0, 1]],
+  ['is delivered when the key arrives late', true, [1, 0]],
+  ['is reported as missed if the key never arrives', false, [0, 1]],
 ])('a message with an unknown publisher key %s', (_, doesKeyCome, expected) => {
   const { clock, receive, wait, of } = subscriber()
   const publisherKey = toyPublisherKey(7, clock.nowMs)
@@ -263,7 +260,7 @@ it('neither duplicates nor loses messages when the clock jumps a day ahead', () 
   expect(of('missed')).toEqual([])
 })
 
-it('emits missed after switching to another edge, whatever the new relay replays', () => {
+it('emits a missed event after switching to another edge, regardless of what the new relay replays', () => {
   const { clock, dispatch, reconnect, of } = subscriber()
   dispatch({ kind: 'moved' })
   reconnect(clock.nowMs)

@@ -1,4 +1,5 @@
-// The mesh of a topic is a second route to its messages. On a closed edge, it must admit only subscribers that the edge has admitted.
+// A topic's messages also travel over its mesh. On a closed edge, the mesh must therefore accept only subscribers that the edge has
+// admitted.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import type { FeatureStatus } from '../../client/core/base/types.ts'
@@ -24,7 +25,7 @@ async function enterLobby(access: Access) {
   return waypost
 }
 
-it('does not let a user who shares a room with a subscriber, but may not open the topic, become its neighbour', async () => {
+it('refuses a peer as a mesh neighbour if it shares a room with a subscriber but may not open the topic', async () => {
   const [ada, bob, eve] = [await enterLobby({}), await enterLobby({}), await enterLobby({ rooms: ['lobby'] })]
   await Promise.all([ada, bob].map((waypost) => openTopic(waypost, 'plans')))
   await expect.poll(() => (ada.status().report as FeatureStatus).connections?.overlays[0]?.neighbours).toBe(1)

@@ -1,4 +1,4 @@
-// Relay objects in workerd: regions, hibernation, and the routes.
+// Tests relay objects in workerd: their regions, their hibernation and their routes.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env, exports } from 'cloudflare:workers'
@@ -75,7 +75,7 @@ it('creates regional objects that still forward messages and publisher keys afte
   expect(home[0]?.last('size')).toMatchObject({ size: 12 })
 })
 
-it('keeps the replay log through hibernation, even if the socket that held it closes in the meantime', async () => {
+it('keeps the replay log through hibernation, even if the socket whose attachment stores the log closes in the meantime', async () => {
   const topic = { network: 'default', name: 'quiet', tag: '' }
   const { id: bytes, key } = await identityFromSeed(suite, newPeer())
   const signatures = new TopicSignatures(subtle, suite, topic)
@@ -87,7 +87,7 @@ it('keeps the replay log through hibernation, even if the socket that held it cl
   const oldest = await subscriber(topic.name, 'NA')
   const publisher = await subscriber(topic.name, 'NA', bytes)
   const sinceMs = Date.now()
-  // The publisher's attachment will have to hold both its publisher key and a full log.
+  // The publisher's socket attachment will have to hold both its publisher key and a full replay log.
   const body = new Uint8Array(HIBERNATED_LOG_BYTES_MAX - 200)
   const frame = {
     kind: 'message',
@@ -111,7 +111,7 @@ it.each([
   ['before hibernation', false, 100],
   ['during hibernation', true, 100],
   ['after filling the log', false, HIBERNATED_LOG_BYTES_MAX - 200],
-])('keeps the key for replays when a publisher has left %s', async (_, leavesAsleep, bodyBytes) => {
+])("keeps a publisher's key for replays if the publisher has left %s", async (_, leavesAsleep, bodyBytes) => {
   const topic = { network: 'default', name: crypto.randomUUID(), tag: '' }
   const { TOPIC_RELAYS } = env as unknown as { TOPIC_RELAYS: DurableObjectNamespace }
   const hibernate = () => evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, '')))
@@ -144,7 +144,7 @@ it.each([
   )
   await expect.poll(() => back.last('replayed')).toBeDefined()
   expect(back.last('publisherKey')?.kind).toBe('publisherKey')
-  // The attachment that holds the log must still have room for its own subscriber's key.
+  // The socket attachment that holds the replay log must still have room for the publisher key of that socket's subscriber.
   const own = await staying.sign(
     messageHeader(staying.publisherKey.session, Date.now(), FLAGS),
     new Uint8Array(1),
@@ -158,7 +158,7 @@ it.each([
 
 it.each([
   ['a crash is reported to the other objects when the object next runs its alarm', true],
-  ['hibernation is not mistaken for a crash when the last socket closes during it', false],
+  ['hibernation is not mistaken for a crash if the last socket closes while the object hibernates', false],
 ])('in a regional object, %s', async (_, doesCrash) => {
   const topic = { network: 'default', name: `crash-${doesCrash}`, tag: '' }
   const home = await subscriber(topic.name, 'NA')
@@ -192,7 +192,7 @@ it.each([
   await expect.poll(() => got.closed).toBe(reason)
 })
 
-it('refuses a reserved name, a request without an upgrade, and a list request without the admin token', async () => {
+it('refuses a reserved topic name, a request that is not a WebSocket upgrade, and listing topics without the admin token', async () => {
   expect((await fetchEdge('/v1/topics/waypost%2Fx')).body.error.code).toBe('bad-name')
   expect((await fetchEdge('/v1/topics/news')).status).toBe(426)
   expect((await fetchEdge('/network/topics')).body.error.code).toMatch(/^admin-/)

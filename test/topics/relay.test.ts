@@ -1,4 +1,4 @@
-// The relay machine against hostile and slow subscribers.
+// Tests the relay machine against hostile and slow subscribers.
 
 import { expect, it } from 'vitest'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
@@ -84,7 +84,7 @@ it("refuses messages above the topic's rate limit, and closes a socket that floo
   expect([...closed]).toEqual([[0, 'flooding']])
 })
 
-it('batches the messages that arrive while a busy object pauses', () => {
+it('batches the messages that arrive while a busy relay object pauses between writes', () => {
   const { machine, clock, dispatch, publish, of } = relayOf(1_000)
   for (let i = 0; i < 5; i++) publish(1)
   expect(of(1, 'message')).toHaveLength(1)
@@ -106,7 +106,7 @@ it('skips low-priority and unreliable messages for a slow reader before closing 
   expect([...closed]).toEqual([[2, 'slow-reader']])
 })
 
-it('lets a quiet sender through while fifty others flood the topic', () => {
+it('accepts every message from an occasional sender while fifty other senders flood the topic', () => {
   const rate = new FairRate({ perSecond: 100, burst: 200 })
   const passed = { flood: 0, quiet: 0 }
   for (let ms = 0; ms < 30_000; ms++) {

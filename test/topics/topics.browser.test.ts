@@ -1,4 +1,4 @@
-// Topics in Chromium, with direct links between the subscribers.
+// Tests topics in Chromium, with direct links between the subscribers.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'
@@ -39,7 +39,7 @@ it('is not delayed by an unresponsive neighbour, which catches up when it recove
   const [ada, bob, eve] = await Promise.all([browser.page(), browser.page(), browser.page()])
   for (const page of [ada, bob, eve]) await subscribeIn(page, edge.url, 'pause')
   for (const page of [ada, bob, eve]) await hasNeighbours(page, 2)
-  // The link must outlast the pause.
+  // Raise the failure timeout, so that the links stay open while Bob is paused.
   for (const page of [ada, bob, eve])
     await page.evaluate(() => sdk.configure(subscriber.waypost, { failMs: 100_000 }))
   await edge.kill()

@@ -1,4 +1,4 @@
-// `waypost/topics` in Node against a real edge. Node has no direct links, so all messages take the relay.
+// Tests `waypost/topics` in Node against a real edge. These clients have no direct links, so all messages go through the relay.
 
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -24,7 +24,7 @@ async function pair(options = {}) {
   return [await subscribe(edge.url, name, options), await subscribe(edge.url, name, options)] as const
 }
 
-/** Returns a proxy in front of the edge, which is closed after the test. */
+/** Returns a proxy in front of the edge. The proxy is closed after the test. */
 async function proxied() {
   const proxy = await FlakyProxy.before(Number(new URL(edge.url).port))
   onTestFinished(() => proxy.close())
@@ -75,7 +75,7 @@ it('grows into a tree of relay objects that delivers to everyone', async () => {
 })
 
 // Relay objects report their metrics only after a delay.
-it('lists a topic with its size and its relay objects, until the last subscriber leaves', {
+it('lists a topic with its size and its number of relay objects, until the last subscriber leaves', {
   tags: ['slow'],
 }, async () => {
   const { name, all } = await eightSubscribers()
@@ -120,7 +120,7 @@ it('buffers messages until the first listener is added', async () => {
   expect(await new Promise((resolve) => late.on('message', resolve))).toBe('early')
 })
 
-it('emits missed if the buffer overflows before the first listener is added', async () => {
+it('emits a missed event if the buffer overflows before the first listener is added', async () => {
   const [ada] = await pair()
   const bob = await subscribe(edge.url, ada.topic.name)
   const late = await openTopic(bob.waypost, ada.topic.name)
@@ -132,7 +132,7 @@ it('emits missed if the buffer overflows before the first listener is added', as
   expect(bob.missed).not.toHaveBeenCalled()
 })
 
-it('replays the messages of a short outage without emitting missed', async () => {
+it('replays the messages from a short outage without emitting a missed event', async () => {
   const proxy = await proxied()
   const ada = await subscribe(edge.url, newRoom())
   const bob = await subscribe(proxy.url, ada.topic.name)
@@ -200,7 +200,7 @@ it('names the invalid argument when openTopic is misused', async () => {
   expect(await codeOf(openTopic(waypost, 'a', { signal: AbortSignal.abort() }))).toBe('aborted')
 })
 
-it('keeps a second handle open after the first closes, and requires it to use the same schema', async () => {
+it('keeps a second handle to a topic open after the first closes, and requires all handles to use the same schema', async () => {
   const [ada, bob] = await pair()
   const second = await openTopic(bob.waypost, bob.topic.name)
   const schema = { '~standard': { validate: (value: unknown) => ({ value }) } }
@@ -211,7 +211,7 @@ it('keeps a second handle open after the first closes, and requires it to use th
   expect([bob.topic.state, bob.messages, second.state]).toEqual(['closed', [], 'joined'])
 })
 
-it('delivers a message sent during a relay restart once, and warns subscribers that others may be lost', async () => {
+it('delivers a message sent during a relay restart exactly once, and warns subscribers that other messages may be lost', async () => {
   const [ada, bob] = await pair()
   await ada.topic.send(1)
   await bob.has(1)
@@ -248,6 +248,6 @@ it('removes a subscriber that does not read its socket', { tags: ['slow'] }, asy
     await topic.send(new Uint8Array(randomBytes(60_000))).catch(() => {})
     return topic.size
   }
-  // The kernel first buffers a few megabytes. The timeout is shorter than the one that removes silent sockets.
+  // The kernel buffers the first few megabytes. This timeout expires before the relay would remove the socket merely for being silent.
   await expect.poll(sizeAfterSending, { timeout: 85_000, interval: 300 }).toBe(1)
 })

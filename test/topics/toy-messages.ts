@@ -1,5 +1,5 @@
-// Publisher keys and messages with the real layout but no cryptography. The last byte of a signature marks it
-// as forged.
+// Creates publisher keys and messages that have the real format but no cryptography. The last byte of a signature says whether the message
+// is forged.
 
 import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'

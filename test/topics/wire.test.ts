@@ -55,7 +55,7 @@ it('rejects a batch with more id lists or frames than an honest peer would send'
   expect(decodeFrames(encodeFrames(Array(513).fill({ kind: 'wantGroups' })))).toBeUndefined()
 })
 
-it("reads a message's time correctly when its 32 bits wrap around", () => {
+it("reads a message's time correctly when its 32-bit timestamp wraps around", () => {
   const wrapMs = 420 * 2 ** 32
   const { id } = toyMessage(toyPublisherKey(1, wrapMs), wrapMs - 5)
   expect(timeOf(id, wrapMs + 5)).toBe(wrapMs - 5)
@@ -88,7 +88,7 @@ it('rejects a modified publisher key, message or endorsement, and a key that was
   expect(await Promise.all(invalid)).not.toContain(true)
 })
 
-it('spreads sybils over all groups, and assigns the same groups when a peer asks again', async () => {
+it('spreads Sybil identities over all groups, and always assigns the same groups to the same peer', async () => {
   const { groupsOf } = await relayKeys(subtle, suite.hash, seed(3), TOPIC)
   const drawn = await Promise.all(Array.from({ length: 160 }, (_, i) => groupsOf(`sybil ${i}`, 16)))
   const sizes = [...Map.groupBy(drawn, ({ home }) => home).values()].map(({ length }) => length)

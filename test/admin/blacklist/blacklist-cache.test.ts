@@ -17,7 +17,7 @@ const NOW = 1_000_000
 describe('a cached list', () => {
   const list = { version: 'a', peers: [{ id: peerIdText(mallory), untilMs: NOW + 60_000 }] }
 
-  it('fetches a missing or stale list, and backs off after a failure', () => {
+  it('needs a fetch when it is missing or stale, except during the pause after a failed fetch', () => {
     const copy = new BlacklistCache().of('n')
     expect(copy.needsFetch(COPY_FRESH_MS, NOW)).toBe(true)
     copy.pauseFetches(NOW - FETCH_PAUSE_MS)
@@ -29,7 +29,7 @@ describe('a cached list', () => {
     ])
   })
 
-  it('keeps the bans if the list is unchanged, and lets a ban expire on time without fetching', () => {
+  it('keeps its bans when a fetch finds no change, and expires a ban on time without another fetch', () => {
     const copy = new BlacklistCache().of('n')
     copy.update(list, NOW)
     copy.update(undefined, NOW + 1)
@@ -37,7 +37,7 @@ describe('a cached list', () => {
     expect([59_999, 60_000].map((ms) => copy.banOf(mallory, NOW + ms))).toEqual([list.peers[0], undefined])
   })
 
-  it('evicts cached lists when it holds too many', () => {
+  it('is evicted when the cache holds too many lists', () => {
     const cache = new BlacklistCache()
     cache.of('first').update(list, NOW)
     for (let n = 1; n < COPIES_MAX; n++) cache.of(`${n}`)
@@ -46,13 +46,13 @@ describe('a cached list', () => {
     expect(cache.of('first').version).toBeUndefined()
   })
 
-  it('retryAfterMsOf() fits the end of a ban into the 32 bits of a refusal', () => {
+  it('retryAfterMsOf() converts the end of a ban into a delay that fits the 32-bit field of a refusal', () => {
     expect([retryAfterMsOf(null, 5), retryAfterMsOf(9.5, 5), retryAfterMsOf(4, 5)]).toEqual([0, 5, 1])
     expect(retryAfterMsOf(1e15, 5)).toBe(2 ** 32 - 1)
   })
 })
 
-describe('rate limit buckets', () => {
+describe('a table of rate limit buckets', () => {
   const rate = { perSecond: 10, burst: 20 }
 
   it('allows a burst and then a steady rate, separately for each name', () => {
@@ -90,7 +90,7 @@ describe('rate limit buckets', () => {
     expect(['a', 'b', 'c'].map((name) => buckets.used(name, rate, NOW) > 0)).toEqual([true, false, true])
   })
 
-  it('evicts unused buckets first, and stays within its limit', () => {
+  it('evicts unused buckets first, and never holds more than the maximum number of buckets', () => {
     const buckets = new BucketTable(3)
     for (let n = 0; n < 100; n++) buckets.take(`${n}`, rate, NOW + n)
     expect(buckets.size).toBeLessThanOrEqual(3)

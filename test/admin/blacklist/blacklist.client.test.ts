@@ -21,7 +21,7 @@ async function blacklist(id: string, untilMs: number): Promise<void> {
   expect(status).toBe(201)
 }
 
-it('join() tells a blacklisted client when its ban ends, with or without a pass', async () => {
+it('join() rejects with the end time of the ban, whether or not the blacklisted client already has a pass', async () => {
   await using alice = await connect(edge.url, { network: 'demo' })
   await (await alice.join('lobby')).close()
   await using mallory = await connect(edge.url, { network: 'demo' })

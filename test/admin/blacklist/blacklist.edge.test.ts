@@ -29,7 +29,7 @@ const BLACKLISTED = { code: CLOSE_CODE_BASE + REFUSAL.blacklisted, reason: 'blac
 const isListed = async (peer: Uint8Array, network: string) => (await listingOf(peer, network)) !== undefined
 
 describe('a peer that an administrator has banned', () => {
-  it('shows an entry with its reason and expiry time, and keeps the peer out of the network', () =>
+  it('is listed with the reason and expiry time of the ban, and cannot join rooms in that network', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'by-hand']
       const untilMs = Date.now() + 3_600_000
@@ -55,7 +55,7 @@ describe('a peer that an administrator has banned', () => {
       expect((await (await RoomSocket.join('a room', peer)).welcomed()).roster).toEqual([])
     }))
 
-  it('accepts expiry times up to the last valid date, and rejects later ones', () =>
+  it('can be banned until the latest valid date, but not beyond it', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'last-day']
       expect((await lists(peer, network, { untilMs: LISTING_UNTIL_MS_MAX + 1 })).status).toBe(400)
@@ -67,7 +67,7 @@ describe('a peer that an administrator has banned', () => {
       expect(error.message).toContain('+275760-09-13')
     }))
 
-  it('disconnects a peer from its room and mailbox when it next sends something', () =>
+  it('is disconnected from its room and its mailbox when it next sends something', () =>
     administered(async () => {
       const network = 'put-out'
       const owner = await newOwner(network)
@@ -76,7 +76,7 @@ describe('a peer that an administrator has banned', () => {
       await mallory.welcomed()
       const home = await MailSocket.owner(owner)
       await home.next('ready')
-      // The room is not notified, as if another object had reported the peer.
+      // This bans the peer without notifying the room, as happens when another object reports the peer.
       await blacklistClient(env as never, network).list(owner.id, { reason: 'flooding', untilMs: null })
       const now = Date.now.bind(Date)
       const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + COPY_QUIET_MS)
@@ -90,14 +90,14 @@ describe('a peer that an administrator has banned', () => {
       expect(await again.closing()).toMatchObject(BLACKLISTED)
     }))
 
-  it('a busy room removes a banned peer within 30 s even if it sends nothing, and leaves other peers connected', async () => {
+  it('is removed from a busy room within 30 s even if it sends nothing, while other peers stay connected', async () => {
     const [network, peer] = ['busy', newPeer()]
     const owner = await newOwner(network)
     const mallory = await RoomSocket.join('hall', peer, { network })
     const alice = await RoomSocket.join('hall', owner.id, { network })
     const home = await MailSocket.owner(owner)
     await Promise.all([mallory.welcomed(), alice.welcomed(), home.next('ready')])
-    // The room is not notified, as if another object had reported the peer.
+    // This bans the peer without notifying the room, as happens when another object reports the peer.
     await blacklistClient(env as never, network).list(peer, { reason: 'flooding', untilMs: null })
     const now = Date.now.bind(Date)
     const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + COPY_FRESH_MS)
@@ -109,7 +109,7 @@ describe('a peer that an administrator has banned', () => {
     await (await MailSocket.owner(owner)).next('ready')
   })
 
-  it('blocks writes to the DHT, but not reads', () =>
+  it('cannot write to the DHT, but can still read from it', () =>
     administered(async () => {
       const peer = await newIdentity()
       expect((await putValue(peer, randomBytes(9))).status).toBe(201)
@@ -121,7 +121,7 @@ describe('a peer that an administrator has banned', () => {
       expect((await ask('/v1/dht/providers/bafkqaaa')).status).not.toBe(403)
     }))
 
-  it('lets a peer join again after its entry is removed', () =>
+  it('can join again after its blacklist entry is removed', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'taken-off']
       await lists(peer, network)
@@ -133,7 +133,7 @@ describe('a peer that an administrator has banned', () => {
       await (await RoomSocket.join('another room', peer, { network })).welcomed()
     }))
 
-  it('is enforced by the room object too, not only by the Worker', () =>
+  it('is refused by the room object itself, not only by the Worker', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'zero-trust']
       await lists(peer, network)
@@ -154,7 +154,7 @@ describe('a peer that an administrator has banned', () => {
 describe('a peer that commits offences', () => {
   const SLIPS = 10
 
-  it('bans a peer for one minute after fifty malformed frames, and disconnects it from the room', () =>
+  it('is banned for one minute and disconnected from the room after fifty malformed frames', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'offenders']
       const mallory = await RoomSocket.join('slips', peer, { network })
@@ -172,35 +172,35 @@ describe('a peer that commits offences', () => {
       expect(untilMs - sinceMs).toBe(60_000)
     }))
 
-  it('bans a peer immediately for flooding, and keeps it out of the flooded room', async () => {
+  it('is banned immediately for flooding a room, and cannot rejoin that room', async () => {
     await deployedWith({ ROOM_TOKENS_PER_SECOND: 1 }, async () => {
       const [peer, network] = [newPeer(), 'flooders']
       const mallory = await RoomSocket.join('flood', peer, { network })
       await mallory.welcomed()
-      // The clock is frozen, so the messages count as one second's flood on slow machines too.
+      // The clock is frozen, so that even on a slow machine all messages arrive within the same second.
       const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
       for (let n = 0; n < 1_010; n++) mallory.sendBytes(Uint8Array.of(0x20, 0, 0, 0, 0))
       expect((await mallory.closing()).reason).toBe('flooding')
       await expect.poll(() => isListed(peer, network)).toBe(true)
-      // The clock does not advance, so the empty list that the room fetched earlier would stay fresh for another ten seconds.
+      // With the clock frozen, the room still considers the empty blacklist that it fetched earlier to be fresh.
       const enters = async () => {
         const again = await RoomSocket.join('flood', peer, { network })
         return (await again.closing()).reason
       }
-      // The blacklist disconnects a peer that is already in the room. After that, the room refuses it.
+      // The first attempt may be admitted and then disconnected. The second is refused, because the room now knows of the ban.
       expect(await enters()).toBe('blacklisted')
       expect(await enters()).toBe('blacklisted')
       clock.mockRestore()
     })
   })
 
-  it('bans a peer that sends DHT records with a wrong key', async () => {
+  it('is banned for storing DHT records under the wrong key', async () => {
     const peer = await newIdentity()
     for (let n = 0; n < 6; n++) expect(await badlyPut(peer)).toBe('wrong-key')
     await expect.poll(() => isListed(peer.id, 'default')).toBe(true)
   })
 
-  it('does not ban a peer for offences that were committed with a forged pass', async () => {
+  it('is not banned if someone else committed the offences with a forged pass in its name', async () => {
     const [peer, network] = [newPeer(), 'framed']
     const offered = await offerOf(joinOf(peer, { metadata: peer }), { network, secret: 'B'.repeat(44) })
     for (let n = 0; n < 12; n++) {
@@ -244,7 +244,7 @@ describe('admin routes', () => {
     })
   })
 
-  it('an admin token works from an address that also sends wrong tokens', () =>
+  it('the correct admin token is accepted even if wrong tokens come from the same IP address', () =>
     administered(async () => {
       const from = { 'CF-Connecting-IP': '198.51.100.7' }
       const guess = (token: string) =>

@@ -1,5 +1,5 @@
-// Measures what the blacklist costs and how soon a ban takes effect. It uses the production-like mode, where each request may reach a new
-// isolate.
+// Measures what the blacklist costs and how soon a ban takes effect. The edge runs in its production-like mode, where each request may
+// reach a new isolate.
 
 import { expect, it } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
@@ -28,7 +28,7 @@ async function relay(from: Room, to: Room): Promise<void> {
   await expect.poll(() => to.peers[0]?.presence, { interval: 10 }).toEqual(presence)
 }
 
-it('a join waits for one object call in a fresh isolate, and several joins share one fetch of the list', async () => {
+it('a join waits for only one object call even in a fresh isolate, and several joins share one fetch of the blacklist', async () => {
   await using edge = await start()
   for (let peers = 0; peers < 3; peers++) await (await peerOf(edge)).join('lobby')
   const chains = (await edge.requests()).flatMap(({ chain }) => (chain.length > 0 ? [chain] : []))
@@ -36,7 +36,7 @@ it('a join waits for one object call in a fresh isolate, and several joins share
   expect(await fetches(edge)).toBe(1)
 })
 
-it('a quiet room fetches the list once in five minutes', async () => {
+it('a quiet room fetches the blacklist once every five minutes', async () => {
   await using edge = await start()
   const ada = await (await peerOf(edge)).join('lobby')
   await edge.advance(COPY_FRESH_MS)
@@ -52,7 +52,7 @@ it('a quiet room fetches the list once in five minutes', async () => {
   expect(await fetches(edge)).toBe(2)
 })
 
-it('a banned peer that joins a room which does not know of the ban yet is removed even if it sends nothing', async () => {
+it('a banned peer that joins a room before the room learns of the ban is removed, even if it sends nothing', async () => {
   await using edge = await start()
   const mallory = await peerOf(edge)
   await ban(edge, mallory.id)

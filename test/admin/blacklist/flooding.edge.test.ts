@@ -9,7 +9,7 @@ import { passFor } from '../../support/passes.ts'
 import { CLOSED } from '../../support/tokens.ts'
 import { listingOf } from './listings.edge.ts'
 
-// Only the per-peer limit is enabled, because being refused by the address limit is not an offence.
+// Only the per-peer limit is enabled, because exceeding the per-address limit does not count as an offence.
 const limits = {
   RATE_PEER_PER_SECOND: 1,
   RATE_ADDRESS_PER_SECOND: 0,
@@ -37,7 +37,7 @@ it('the blacklist bans a peer for flooding after hundreds of refused requests', 
   })
 })
 
-it('the blacklist stores nothing about a flooding caller that has no token on a closed edge', () =>
+it('on a closed edge, the blacklist stores nothing about a flooding caller that has no token', () =>
   deployedWith({ ...limits, ...CLOSED }, async () => {
     vi.spyOn(Date, 'now').mockReturnValue(Date.now())
     const peer = newPeer()

@@ -34,7 +34,7 @@ const listed = (effects: readonly BlacklistEffect[]) =>
 const lists = (machine: BlacklistMachine, nowMs: number, untilMs: number | null = null, id = MALLORY) =>
   machine.receive({ kind: 'list', id, terms: { reason: 'admin', untilMs } }, nowMs)
 
-describe('banning a peer', () => {
+describe('the blacklist machine', () => {
   it('bans a peer for one minute after a single flood', () => {
     const machine = new BlacklistMachine()
     const [listing] = listed(offends(machine, NOW, { flooding: 1 }))
@@ -73,7 +73,7 @@ describe('banning a peer', () => {
       nowMs += Math.min(termMs, DAY - 1)
       if (termMs === DAY) nowMs += 1
     }
-    // An administrator shortens each ban, so that the number of bans can exceed the number of ban durations.
+    // An administrator cuts the last ban short, so that the peer is banned more times than there are entries in `LISTING_TERMS_MS`.
     lists(machine, nowMs - DAY, nowMs - DAY + 5)
     expect(listed(offends(machine, nowMs - DAY + 5, { flooding: 1 }))[0]?.untilMs).toBe(nowMs + 5)
   })
@@ -124,7 +124,7 @@ describe('banning a peer', () => {
   })
 })
 
-describe('stored peers', () => {
+describe('the storage of the blacklist machine', () => {
   it('restores banned peers from storage, and stores nothing for a minor offence', () => {
     const machine = new BlacklistMachine()
     expect(offends(machine, NOW, { malformed: 1 })).toEqual([])
@@ -138,19 +138,19 @@ describe('stored peers', () => {
     expect(listed(offends(again, NOW + 60_000, { flooding: 1 }))[0]?.untilMs).toBe(NOW + 60_000 + 600_000)
   })
 
-  it('evicts the oldest offences first when it is full, and banned peers last', () => {
+  it('evicts the peers with the oldest offences first when it is full, and evicts previously banned peers last', () => {
     const machine = new BlacklistMachine([], 3)
     const [struck, one, other, third, fourth] = [1, 2, 3, 4, 5].map(idOf) as [PeerId, ...PeerId[]]
     const slips = (id?: PeerId) => listed(offends(machine, NOW, { malformed: 18 }, id)).length
     for (let n = 3; n > 0; n--) offends(machine, NOW - n * 10_000_000, { flooding: 1 }, struck)
     expect([one, other, one, third].map(slips)).toEqual([0, 0, 0, 0])
-    // This is the third report for both peers, but the machine has forgotten the first report about `other`.
+    // Both peers are now reported for the third time, but the machine has forgotten the earlier reports about `other`.
     expect([slips(one), slips(other), slips(other)]).toEqual([1, 0, 0])
     offends(machine, NOW, { flooding: 1 }, third)
     expect(offends(machine, NOW, { flooding: 1 }, fourth)).toContainEqual({ kind: 'forget', id: struck })
   })
 
-  it('restores all bans by administrators, even above its capacity', () => {
+  it('restores every ban made by an administrator, even if there are more than its capacity allows', () => {
     const before = new BlacklistMachine()
     const kept = [1, 2].flatMap((n) =>
       lists(before, NOW, null, idOf(n)).flatMap((effect) =>
@@ -179,7 +179,7 @@ describe('stored peers', () => {
 })
 
 describe('offences', () => {
-  it('weighs each offence, and reports the most serious one as the reason', () => {
+  it('every offence has a weight, and the kind with the highest total weight is reported as the reason', () => {
     for (const reason of OFFENCES) expect(weightOf({ [reason]: 1 })).toBeGreaterThan(0)
     expect(mostSevere({ malformed: 7, forged: 1 })).toBe('forged')
     expect(mostSevere({ malformed: 9, forged: 1 })).toBe('malformed')

@@ -1,5 +1,5 @@
-// Tests `waypost drain` with real clients. Most of the time is spent waiting for the drain notice. long-runs.ts repeats this with many
-// clients, and also tests `--undo`.
+// Tests `waypost drain` with real clients. Most of the time is spent waiting for the drain's notice period to end. long-runs.ts repeats
+// this test with many clients, and also tests `--undo`.
 // @module-tag slow
 
 import { expect, it, onTestFinished, vi } from 'vitest'
@@ -10,7 +10,7 @@ import { freePort } from '../../support/local-edge.ts'
 
 const ADMIN_TOKEN = 'an-administrator-of-no-deployment-0123456789'
 
-it('during a drain, clients move together and lose no message, unless they have no other working edge', async () => {
+it('during a drain, clients switch edges together without losing messages, and a client with no other working edge stays', async () => {
   const crowd = await Crowd.start(4, { ADMIN_TOKEN })
   const { first, second } = crowd
   onTestFinished(async () => {

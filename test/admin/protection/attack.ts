@@ -1,4 +1,5 @@
-// Runs the flood from the core tests with an alert webhook, and adds honest peers that have a pass but share the attackers' pattern.
+// Runs the flood from the core tests against an edge that has an alert webhook. It adds honest peers that have a pass, but whose requests
+// match the same pattern as the attackers' requests.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openSocket } from '../../../bench/socket.ts'
@@ -33,7 +34,7 @@ export async function attack(terms: FloodTerms) {
   }
 }
 
-/** Resolves to the kind or code of the first frame. */
+/** Joins a room. Resolves to the kind of the first frame received, or to the error code if that frame is a refusal. */
 async function join({ port }: LocalEdge, number: number): Promise<string> {
   const socket = await openSocket(port, `/v1/rooms/returning-${number % 10}`, {
     'Sec-WebSocket-Protocol': (await offerOf(newJoin())).join(', '),

@@ -1,4 +1,4 @@
-// The long runs for attack protection. Each flood lasts until its patterns are blocked.
+// The long runs for attack protection. Each flood lasts long enough for the edge to block its request patterns.
 
 import type { LongRun, LongRuns } from '../../support/long-run.ts'
 import { attack } from './attack.ts'
@@ -28,10 +28,11 @@ function flooding(hasPasses: boolean): LongRun {
       const { before, during, alertMs, joins, notices, hostile, edgeShare } = await attack(terms)
       for (const { text } of notices) print(text)
       const faults = [
-        !(alertMs !== undefined && alertMs < ALERT_MS_MAX) && 'no alert came within 60 s',
-        during.p95Ms > 2 * before.p95Ms && `the p95 of users grew from ${before.p95Ms} to ${during.p95Ms} ms`,
+        !(alertMs !== undefined && alertMs < ALERT_MS_MAX) && 'no alert arrived within 60 s',
+        during.p95Ms > 2 * before.p95Ms &&
+          `the users' p95 latency grew from ${before.p95Ms} to ${during.p95Ms} ms`,
         Object.keys(joins).some((outcome) => outcome !== 'welcome') && 'a peer with a pass was refused',
-        during.closed > 0 && `${during.closed} sockets of users closed`,
+        during.closed > 0 && `${during.closed} user sockets were closed`,
       ]
       const counts = {
         alertMs,

@@ -13,7 +13,7 @@ import { AttackDetector, type Pattern } from '../../../protocol/admin/protection
 const allows = (list: string, address: string | undefined) =>
   isAddressAllowed(parseAddressList(list) as AddressList, address)
 
-describe('address lists', () => {
+describe('an address list', () => {
   it('agrees with Node about the boundaries of random address ranges', () => {
     const textOf = (address: bigint, bits: number) =>
       bits === 32
@@ -43,7 +43,7 @@ describe('address lists', () => {
     expect(allows('0.0.0.0/0', '2001:db8::1')).toBe(false)
   })
 
-  it('an unknown address fails an allow-list and passes a deny-list', () => {
+  it('refuses a caller whose address is unknown if it is an allow-list, but not if it is a deny-list', () => {
     expect([allows('::/0', undefined), allows('!::/0', undefined), allows('', undefined)]).toEqual([
       false,
       true,
@@ -64,7 +64,7 @@ describe('address lists', () => {
   ])('rejects %s', (text) => expect(parseAddressList(text)).toBe(undefined))
 })
 
-describe('attacks', () => {
+describe('the attack detector', () => {
   const PATTERN = { client: 'bot', route: '/v1/passes' }
 
   /** Sends a request every 10 ms. Returns true if the requests were detected as an attack. */
@@ -81,7 +81,7 @@ describe('attacks', () => {
     return isAttack
   }
 
-  it('detects an attack if a window has 500 requests and 90% of them are refused', () => {
+  it('detects an attack when 500 requests arrive within one time window and 90% of them are refused', () => {
     expect(send(new AttackDetector(), 0, 4_990)).toBe(false)
     expect(send(new AttackDetector(), 0, 5_000)).toBe(true)
     expect(send(new AttackDetector(), 0, 60_000, 8)).toBe(false)
@@ -102,15 +102,18 @@ describe('attacks', () => {
   it.each([
     [17, false],
     [18, true],
-  ])('an attack from %i addresses raises the proof of work: %s', (addresses, isPriced) => {
-    const detector = new AttackDetector()
-    const attacks = Array.from({ length: 2_000 }, (_, at) =>
-      detector.count(PATTERN, true, 500, 0, `${at % addresses}`),
-    )
-    expect([attacks.at(-1) !== undefined, detector.isAttacker('bot', 0)]).toEqual([true, isPriced])
-  })
+  ])(
+    'decides whether an attack from %i addresses requires a harder proof of work: %s',
+    (addresses, isPriced) => {
+      const detector = new AttackDetector()
+      const attacks = Array.from({ length: 2_000 }, (_, at) =>
+        detector.count(PATTERN, true, 500, 0, `${at % addresses}`),
+      )
+      expect([attacks.at(-1) !== undefined, detector.isAttacker('bot', 0)]).toEqual([true, isPriced])
+    },
+  )
 
-  it('does not block an attack that stops', () => {
+  it('does not block a request pattern if the attack stops early', () => {
     const detector = new AttackDetector()
     send(detector, 0, 10_000)
     expect(detector.isAttacker('bot', 40_000)).toBe(false)
@@ -118,7 +121,7 @@ describe('attacks', () => {
     expect(detector.blockedForMs(PATTERN, 80_000)).toBe(0)
   })
 
-  it('finds an attack among 10,000 other patterns, with no false positives', () => {
+  it('detects an attack among 10,000 other request patterns, without false positives', () => {
     const detector = new AttackDetector()
     for (let number = 0; number < 10_000; number++) {
       expect(detector.count({ ...PATTERN, client: `${number}` }, true, 100, 0, `${number}`)).toBe(undefined)

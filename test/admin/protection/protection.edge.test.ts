@@ -42,7 +42,7 @@ async function passRequest(network: string, socket?: Uint8Array) {
 
 const alerts = async () => JSON.stringify((await asAdmin('GET', '/network/metrics')).body.alerts)
 
-it('ADDRESSES refuses denied addresses over HTTP and on sockets, but not at /health', () =>
+it('the ADDRESSES setting blocks HTTP requests and sockets from denied addresses, except for requests to /health', () =>
   deployedWith({ ADDRESSES: '!192.0.2.0/24' }, async () => {
     expect((await ask('/v1/bootstrap', { from: '192.0.2.9' })).code).toBe('address-denied')
     expect((await refusedFor(await enters('lobby', { 'CF-Connecting-IP': '192.0.2.9' }))).code).toBe(
@@ -111,7 +111,7 @@ it('a flood raises an alert even if every request has a different pattern', () =
     { ATTACK_SENSITIVITY: 'high' },
   ))
 
-it('a full network issues no new passes, admits peers that have one, and accepts new peers again after others leave', () =>
+it('a full network admits only peers that already have a pass, and issues new passes again once peers have left', () =>
   administered(
     async () => {
       vi.useFakeTimers({ toFake: ['Date'] })

@@ -33,7 +33,7 @@ it('the audit log records every admin route', () =>
     const routes = withCore(features).flatMap((feature) => Object.entries(feature.routes ?? {}))
     const actions = routes.flatMap(([action, { access }]) => (access === 'admin' ? [action] : []))
     expect(actions).toContain('PUT /v1/backup/storage')
-    // The route that ends the drain runs last.
+    // The routes are called in an order that ends the drain after starting it.
     for (const action of actions.toSorted().toReversed()) {
       const [method = '', path = ''] = action.split(' ')
       await asAdmin(method, path.replace(/:\w+/g, peerIdText(newPeer())), undefined, from('192.0.2.1'))
@@ -77,7 +77,7 @@ it('an admin route does nothing if its audit entry cannot be stored', () =>
   administered(async () => {
     const bindings = env as unknown as { -readonly [Key in keyof BookkeeperEnv]: BookkeeperEnv[Key] }
     const { BOOKKEEPERS } = bindings
-    // A RangeError leaves the circuit breakers closed for the other tests.
+    // The failure is a RangeError because that does not trip the circuit breakers, which the other tests share.
     const failing = { run: () => Promise.reject(new RangeError('no storage')) }
     bindings.BOOKKEEPERS = {
       getByName: (name) => (name === '#audit' ? failing : BOOKKEEPERS.getByName(name)),

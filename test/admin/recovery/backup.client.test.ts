@@ -30,7 +30,7 @@ const blacklist = async (init: RequestInit = {}) => {
   return (await fetch(`${edge.url}/network/blacklist`, { headers, ...init })).text()
 }
 
-it('restore brings back mail, documents and the blacklist after the edge lost its disk', {
+it('restore recovers mail, documents and the blacklist after the edge has lost its storage', {
   tags: ['slow'],
 }, async () => {
   const [ada, bob] = [await person('ada'), await person('bob')]

@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { ADMIN_TOKEN, runCli } from '../../support/cli.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
-it('the drill restores 10,000 messages and records identically', {
+it('the restore drill recovers an identical copy of 10,000 messages and records', {
   tags: ['slow'],
   timeout: 600_000,
 }, async () => {

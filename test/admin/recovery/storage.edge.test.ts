@@ -1,4 +1,4 @@
-// Tests the backup routes with kinds of tables and values that no class uses yet.
+// Tests the backup routes with kinds of tables and values that no Durable Object class uses yet.
 
 import { runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
@@ -47,7 +47,7 @@ function fill(storage: DurableObjectStorage): Promise<void> {
   return storage.setAlarm(ALARM_AT_MS)
 }
 
-it('a backup copies unknown tables, indexes, values and the alarm over several pages, and only the last page takes effect', () =>
+it('a backup copies arbitrary tables, indexes, values and the alarm in pages, and a restore takes effect only with its last page', () =>
   administered(async () => {
     await inside('n/source', fill)
     const pages = await read('n/source')
@@ -70,7 +70,7 @@ it('a backup copies unknown tables, indexes, values and the alarm over several p
     ).toEqual([VALUE, ALARM_AT_MS])
   }))
 
-it('a backup gets a new version after a write to a table or a key, but not after a read', () =>
+it('the backup version of an object changes after a write to a table or a key, but not after a read', () =>
   administered(async () => {
     const version = async () => (await asAdmin('GET', path('n/changing'))).body.version
     await inside('n/changing', ({ sql }) => void sql.exec('CREATE TABLE any (a)'))
@@ -82,7 +82,7 @@ it('a backup gets a new version after a write to a table or a key, but not after
     expect(versions.map((each) => versions.indexOf(each))).toEqual([0, 0, 2, 3])
   }))
 
-it('the backup routes require the admin token, refuse other bindings, and refuse to erase real networks', () =>
+it('the backup routes refuse a missing admin token, a binding that is not backed up, and a request to erase a real network', () =>
   administered(async () => {
     for (const method of ['GET', 'PUT', 'POST', 'DELETE'])
       expect((await fetchEdge(path('n/source'), { method })).status).toBe(401)

@@ -1,5 +1,5 @@
-// An object enters the backup catalog only if its class reports its first write (durable-objects/core/storage-events.ts). This test uses
-// every store of BACKED_UP as an application would, so it fails if a class fails to do so.
+// An object is added to the backup catalog only if its class reports its first write (durable-objects/core/storage-events.ts). This test
+// uses every store in BACKED_UP as an application would, so it detects any class that omits this report.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -17,7 +17,7 @@ import { ADMIN_TOKEN } from '../../support/cli.ts'
 import { openClient } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
-it('the catalog lists an object of every backed-up store after its first write, and none that was only read', async () => {
+it('the backup catalog lists an object of every backed-up store after its first write, but not after a read', async () => {
   const edge = await LocalEdge.start({ vars: { ADMIN_TOKEN, AGREEMENT_ROOMS: 'hall' } })
   onTestFinished(() => edge.stop())
   const directory = mkdtempSync(join(tmpdir(), 'waypost-stores-'))

@@ -1,5 +1,5 @@
-// Each class and each Bookkeeper service must be backed up, or be excluded for a stated reason. stores.client.test.ts checks that the
-// backed-up ones really appear in a backup.
+// Each Durable Object class and each Bookkeeper service must be backed up, or be excluded for a stated reason. stores.client.test.ts checks
+// that those in BACKED_UP really appear in a backup.
 
 import { expect, it } from 'vitest'
 import { CORE } from '../../../durable-objects/core/bookkeeper.ts'

@@ -1,5 +1,5 @@
-// Models the hostile members and a dishonest edge as one attacker that sees every vote. Its goal is two
-// conflicting certificates for the same number.
+// Models the hostile members and a dishonest edge as one attacker that sees every vote. Its goal is to obtain two conflicting certificates
+// for the same decision.
 
 import { Epoch } from '../../../protocol/agreement/ledger.ts'
 import {
@@ -22,7 +22,7 @@ import { type Adversary, EDGE_KEY, type Peer, voteOf, type World } from './world
 export const TACTICS = ['split', 'withhold', 'censor', 'disagree', 'silent'] as const
 export type Tactic = (typeof TACTICS)[number]
 
-/** An attack on one decision number. */
+/** An attack on a single decision. */
 interface Attack {
   readonly number: number
   readonly tactic: Tactic
@@ -30,9 +30,9 @@ interface Attack {
   readonly vertices: readonly [Vertex, Vertex]
   /** The honest members that the attacker wants to decide on the first vertex. */
   readonly targets: ReadonlySet<string>
-  /** Rounds that the attacker leads. */
+  /** The rounds in which the attacker is the leader. */
   readonly led: Set<number>
-  /** The last round that the attacker has requested from each member. */
+  /** The last round whose request a hostile member has echoed, for each pair of hostile member and requester. */
   readonly asked: Map<string, number>
   isOver: boolean
 }
@@ -60,7 +60,7 @@ export class Attacker implements Adversary {
     this.#isLarge = this.#epoch.isLarge
   }
 
-  /** Both vertices have the same key, so only one may become final. */
+  /** Starts an attack on a decision. Both vertices have the same key, so only one of them may become final. */
   begin(
     number: number,
     tactic: Tactic,
@@ -173,7 +173,7 @@ export class Attacker implements Adversary {
     return this.#isLarge && phase === 'prepare' ? 'precommit' : 'commit'
   }
 
-  /** Supports every request for a new leader, so that the rounds advance to a hostile one. */
+  /** Supports every request for a new leader, so that the rounds advance until the leader is a hostile member. */
   #echo(attack: Attack, self: Peer, from: string, status: Status): void {
     const { number, members, asked, led } = attack
     const key = self.id + from
@@ -201,8 +201,8 @@ export class Attacker implements Adversary {
   }
 
   /**
-   * In a large agreement, the edge makes final offers without a lock. Later, it offers each target the other
-   * vertex too.
+   * Attacks a large agreement by making the edge send final offers without a lock. With the `split` tactic, the edge later offers each
+   * target the other vertex too.
    */
   #offerFinally(attack: Attack, isAgain = false): void {
     const { number, vertices, targets, members, tactic } = attack
@@ -241,7 +241,7 @@ export class Attacker implements Adversary {
     const from = world.hostile[0]?.id ?? EDGE
     if (isOver && phase !== 'precommit') world.send(from, EDGE, certificate)
     if (phase === 'precommit') {
-      // Each vertex goes to just enough signers, from opposite ends of the list.
+      // The certificates for the two vertices each go to just enough signers, taken from opposite ends of the signer list.
       const signers = world.honest.filter(({ id }) => world.isSigner(id, number))
       const count = isOver ? signers.length : this.#missing('commit', number)
       for (const { id } of vertex === vertices[0] ? signers.slice(0, count) : signers.slice(-count))

@@ -1,4 +1,4 @@
-// Seeded runs of many decisions, either under attack or undisturbed in order to measure latency.
+// Runs many decisions from a seed, either under attack or, in order to measure latency, without any faults.
 
 import { TWO_PHASE_MEMBERS_MAX } from '../../../protocol/agreement/limits.ts'
 import type { MemberMachine } from '../../../protocol/agreement/member/machine.ts'
@@ -19,7 +19,7 @@ export interface Setup extends WorldOptions {
   ended?(world: World): void
 }
 
-/** A reload replays the whole history, so each agreement is replaced by a new one after this many decisions. */
+/** Number of decisions after which an agreement is replaced by a new one, because every reload replays the whole history. */
 const HISTORY = 40
 
 const newCounts = () => ({
@@ -29,7 +29,7 @@ const newCounts = () => ({
   twoPrecommitted: 0,
   /** Decisions that were still open five minutes after the attack had ended. */
   undecided: 0,
-  /** Decisions that stayed open because the edge of a large agreement made final offers without a lock, which is unrecoverable. */
+  /** Decisions that stayed open because the edge of a large agreement made final offers without a lock. There is no recovery from this. */
   haltedByEdge: 0,
   ledByMembers: 0,
   edgeAccused: 0,

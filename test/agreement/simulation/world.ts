@@ -1,9 +1,7 @@
-// One agreement in simulated time. It runs the real machines of the members and the edge, with seeded
-// latencies.
+// Simulates one agreement in virtual time. It runs the real state machines of the members and the edge, with latencies drawn from a seed.
 //
-// Signatures are simulated: a vote carries its signer's name, and only this host writes the names of honest
-// members. An attacker therefore sees every vote that was signed, but cannot forge any. Bandwidth and
-// verification time are not simulated.
+// Signatures are simulated: a vote carries its signer's name, and only this file creates votes in the name of an honest member. An attacker
+// therefore sees every vote that was signed, but cannot forge any. Bandwidth and verification time are not simulated.
 
 import { Epoch, Ledger } from '../../../protocol/agreement/ledger.ts'
 import { SIGNERS_MAX } from '../../../protocol/agreement/limits.ts'
@@ -43,7 +41,7 @@ export interface Peer {
 export interface Adversary {
   /** Called with each message that is sent to a hostile member. */
   receive(to: Peer, from: string, message: Message): void
-  /** Returns true if the dishonest edge withholds this message from its machine. */
+  /** Returns true if the dishonest edge drops this message instead of passing it to its log machine. */
   intercepts(from: string, message: Message): boolean
   /** Called with each vote that an honest member signs. */
   signed(vote: Vote): void
@@ -93,7 +91,7 @@ export class World {
   readonly #log: LogMachine
   readonly #stored: Certificate[] = []
   readonly #draws = new Map<number, ReadonlySet<string>>()
-  /** Shared by all peers, to save memory. */
+  /** The first epoch, which all peers share to save memory. */
   readonly #firstEpoch: Epoch
   #lock: Certificate | undefined
   #vertices = 0
@@ -177,7 +175,7 @@ export class World {
     })
   }
 
-  /** Hostile members reach both sides of a partition. */
+  /** Sends a message unless a partition blocks it. Hostile members can reach both sides of a partition. */
   send(from: string, to: string, message: Message, delayMs = 0): void {
     const [sender, receiver] = [this.byId.get(from), this.byId.get(to)]
     const isHostile = (sender && !sender.machine) || (receiver && !receiver.machine)

@@ -1,4 +1,4 @@
-// A partysocket application for test pages. The room stores nothing, so each page repeats its text.
+// A partysocket application for test pages. The room does not store messages, so each page sends its text repeatedly.
 
 import { PartySocket } from 'partysocket'
 

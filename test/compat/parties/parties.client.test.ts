@@ -40,12 +40,12 @@ describe('on an open edge', () => {
     })
   })
 
-  it('does not expose any Durable Object of the edge itself', async () => {
+  it("does not expose the edge's own Durable Objects as parties", async () => {
     expect((await fetch(`${edge.url}/parties/rooms/lobby`)).status).toBe(404)
     expect(await closeReasonOf(open('main/lobby'))).toContain('set the option party to chat or game-room')
   })
 
-  it('a class that does not hibernate gets its own limits, and never receives a forged user', async () => {
+  it('applies the custom limits of a class that does not hibernate, and never passes it a forged user', async () => {
     const [alice] = [await open('game-room/1?waypostUser=forged'), await open('game-room/1')]
     expect(await closeReasonOf(open('game-room/1'))).toMatch(/^edge-busy/)
     alice.send('x'.repeat(100))
@@ -58,7 +58,7 @@ describe('on an open edge', () => {
     for (let i = 0; i < 3; i++) expect(await closeReasonOf(open('game-room/2?fail'))).toMatch(/^Uncaught/)
   })
 
-  it('the slow readers of one address cannot make a room restart', async () => {
+  it('slow readers that share one IP address cannot make a room restart', async () => {
     const [alice, bob] = [await open('chat/big', '203.0.113.1'), await open('chat/big', '203.0.113.2')]
     const readers = await Promise.all(Array.from({ length: 55 }, () => open('chat/big', '203.0.113.3')))
     const last = await open('chat/big', '203.0.113.4')
@@ -96,7 +96,7 @@ describe('on an open edge', () => {
 })
 
 describe('with other settings', () => {
-  it('clients are refused according to ORIGINS, FEATURES and the per-address rate limit', async () => {
+  it('clients are refused when ORIGINS, FEATURES or the per-address socket limit does not allow them', async () => {
     await restart({ ORIGINS: 'https://app.example', SOCKETS_PER_ADDRESS_MAX: 1 })
     const foreign = await fetch(`${edge.url}/parties/chat/a`, {
       headers: { Origin: 'https://other.example' },

@@ -21,7 +21,7 @@ export class Chat extends Server {
   }
 }
 
-/** This class does not hibernate, has its own limit, and defines a handler as a field. */
+/** This class does not hibernate, sets custom socket limits, and defines a handler as a field. */
 export class GameRoom extends Server {
   static socketLimits = { frameLengthMax: 100, socketsMax: 2 }
 

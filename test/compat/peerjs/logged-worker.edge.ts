@@ -1,4 +1,4 @@
-// The edge, with a log line whenever a PeerJS object runs.
+// The edge Worker, modified to log a line whenever a PeerJS object runs.
 
 import { PeerjsShard as Original } from '../../../workers/index.ts'
 import { loggedObject } from '../../support/edge/logged-object.ts'

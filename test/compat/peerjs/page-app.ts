@@ -1,5 +1,5 @@
 // A PeerJS application for test pages. A message counts as received once it has arrived over a data connection and a call with its sender
-// shows video. There is no microphone, because processing audio for eight pages takes most of a core.
+// shows video.
 
 import { type DataConnection, Peer } from 'peerjs'
 

@@ -29,7 +29,7 @@ async function peer(id: string, token?: string) {
 const isTaken = async (id: string) =>
   ((await (await open(id, 'thief')).next()) as { type: string }).type === 'ID-TAKEN'
 
-it('only a client with the same token can take over a connected id, even after hibernation', async () => {
+it('only a client with the same token can take over an id that is in use, even after hibernation', async () => {
   const first = await peer('owner')
   await evictDurableObject(shardOf('owner'))
   first.send({ type: 'HEARTBEAT' })
@@ -51,7 +51,7 @@ it('an offer is delivered to a peer that connects late, and expires if the peer 
   await expect.poll(async () => (await shardOf('late').probe()).waiting).toBe(1)
   expect(await (await peer('late')).next()).toEqual({ ...offer('late'), src: 'caller' })
   caller.send(offer('absent'))
-  // The echo shows that the caller's shard has handled the offer.
+  // The caller also sends an offer to itself. Its arrival shows that the caller's shard has handled the first offer.
   await expect.poll(async () => (await shardOf('absent').probe()).waiting).toBe(1)
   caller.send(offer('caller'))
   await caller.next()
@@ -63,7 +63,7 @@ it('an offer is delivered to a peer that connects late, and expires if the peer 
   expect(await caller.next()).toEqual({ type: 'HEARTBEAT' })
 })
 
-it('hostile frames reach no peer, and a flood closes only its own socket', async () => {
+it('hostile frames reach no peer, and a flood closes only the socket that sent it', async () => {
   const [alice, bob, mallory, large] = await Promise.all([peer('a'), peer('b'), peer('m'), peer('l')])
   for (const wrong of [
     { type: 'EXPIRE' },
@@ -78,7 +78,7 @@ it('hostile frames reach no peer, and a flood closes only its own socket', async
   mallory.send({ ...offer('b'), src: 'a', extra: 1 })
   expect(await bob.next()).toEqual({ ...offer('b'), src: 'm' })
   await evictDurableObject(shardOf('b'))
-  // The clock is frozen, so that no bucket refills.
+  // The clock is frozen, so that the rate limit buckets do not refill.
   await later(0, async () => {
     const frame = 'x'.repeat(FLOOD.frameLengthMax)
     for (let i = 0; i < 30; i++) mallory.socket.send(frame)
@@ -90,7 +90,7 @@ it('hostile frames reach no peer, and a flood closes only its own socket', async
   expect(await bob.next()).toEqual({ ...offer('b'), src: 'a' })
 })
 
-it('a client that sends too many answers has them dropped, but keeps its socket', async () => {
+it('signals above the rate limit are dropped, but their sender keeps its socket', async () => {
   const victim = await peer('victim')
   const padded = (length: number) => ({ ...offer('victim'), padding: 'x'.repeat(length) })
   victim.send(padded(frameLengthMax))
@@ -104,7 +104,7 @@ it('a client that sends too many answers has them dropped, but keeps its socket'
   expect(victim.unread.filter((each) => (each as { type: string }).type === 'OFFER').length).toBeLessThan(60)
 })
 
-it('a socket whose token has expired loses its id when another user requests that id', () =>
+it('a client whose token has expired loses its id when another user requests that id', () =>
   deployedWith({ TOKEN_SECRET }, async () => {
     const expiresAt = new Date(Date.now() + 10_000)
     const expired = await peer('lease', await createToken(TOKEN_SECRET, { userId: 'old', expiresAt }))
@@ -114,7 +114,7 @@ it('a socket whose token has expired loses its id when another user requests tha
     await later(12_000 + PEERJS_RESERVED_MS, () => peer('lease', token))
   }))
 
-it('on a closed edge, a token allows only the ids that it lists, and a user keeps their id with a new token', () =>
+it('on a closed edge, a token allows only the ids that it lists, and a user can reclaim their id with a new token', () =>
   deployedWith({ TOKEN_SECRET }, async () => {
     const token = () => createToken(TOKEN_SECRET, { userId: 'ann', rooms: ['compat/peerjs/ann'] })
     const first = await peer('ann', await token())
@@ -135,7 +135,7 @@ it('each PeerJS key has a separate namespace of ids', async () => {
   expect(await (await open('same', 'other', 'another-app')).next()).toEqual({ type: 'OPEN' })
 })
 
-it('a PeerJS key names a network, which must be listed in NETWORKS', () =>
+it('a PeerJS key is treated as a network name, and is refused unless NETWORKS lists it', () =>
   deployedWith({ NETWORKS: '' }, async () => {
     expect(await (await open('ada', 'token', 'invented')).closeReason).toContain('NETWORKS = "invented"')
   }))

@@ -42,7 +42,7 @@ it('after hibernation, offers are distributed to the members in rotation, and an
   expect(await alice.next()).toEqual(announce('bob', ANSWER))
 })
 
-it('only a new member is given the short announce interval', async () => {
+it('a member gets the short announce interval only for its first few announces', async () => {
   const client = await jsonClient('/compat/tracker?network=interval')
   for (let i = 1; i <= TRACKER_WARM_UP.announces; i++) {
     client.send(announce('new'))
@@ -62,7 +62,7 @@ it('a scrape does not count members that stopped or closed their sockets', async
   expect(await seeder.next()).toEqual({ action: 'scrape', files: {} })
 })
 
-it('hostile frames reach no member, and a malformed one closes only its own socket', async () => {
+it('hostile frames reach no member, and a malformed frame closes only the socket that sent it', async () => {
   const [bob, mallory] = [await member('hostile', 'bob'), await member('hostile', 'mallory')]
   for (const wrong of [null, 1, 'text', [null], [{ ...OFFER, offer: 1 }], { length: 1e9 }])
     for (const field of ['offers', 'answer', 'info_hash', 'peer_id'])
@@ -75,7 +75,7 @@ it('hostile frames reach no member, and a malformed one closes only its own sock
   expect(await bob.next()).toEqual(announce('alice', OFFER))
 })
 
-it('a member still gets its answers after older sockets copy its peer id', async () => {
+it('a member still receives its answers after older sockets announce the same peer id', async () => {
   const copies = await Promise.all(
     Array.from({ length: TRACKER_RECEIVERS_MAX }, () => member('copy', 'mallory')),
   )

@@ -1,4 +1,4 @@
-// The edge, with a log line whenever a y-webrtc object runs.
+// The edge Worker, modified to log a line whenever a y-webrtc object runs.
 
 import { YWebrtcHub as Original } from '../../../workers/index.ts'
 import { loggedObject } from '../../support/edge/logged-object.ts'

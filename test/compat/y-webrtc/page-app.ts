@@ -1,5 +1,5 @@
-// A y-webrtc application for test pages. It has two rooms on one socket, one with a password. A message counts as received once it is in
-// both rooms.
+// A y-webrtc application for test pages. It joins two rooms over one socket, and one of the rooms has a password. A message counts as
+// received once it has arrived in both rooms.
 
 import { WebrtcProvider } from 'y-webrtc'
 import { Doc } from 'yjs'

@@ -22,7 +22,7 @@ async function subscriber(first: string, ...others: readonly string[]) {
   return { ...client, send, last, publish }
 }
 
-it('subscriptions and their counts survive hibernation', async () => {
+it('subscriptions and subscriber counts survive hibernation', async () => {
   const alice = await subscriber('a', 'b', ...Array.from({ length: 98 }, (_, i) => `${i}`.padEnd(40, '語')))
   const bob = await subscriber('a', 'b')
   bob.send({ type: 'unsubscribe', topics: ['a'] })
@@ -41,7 +41,7 @@ it('subscriptions and their counts survive hibernation', async () => {
   await expect.poll(alice.last).toEqual(published('b', 1))
 })
 
-it('a hostile frame closes only its socket', async () => {
+it('a hostile frame closes only the socket that sent it', async () => {
   const alice = await subscriber('honest')
   const hostile = {
     malformed: [
@@ -73,7 +73,8 @@ it('a client cannot amplify its frames without limit by subscribing on many sock
   )
   const hub = Y_WEBRTC_HUBS.getByName('fan/compat/y-webrtc')
   for (const { socket } of clients) socket.send('{"type":"subscribe","topics":["fan"]}')
-  // The clock is frozen, so that no bucket refills. Each of these frames counts as 15 copies for each subscriber.
+  // The clock is frozen, so that the rate limit buckets do not refill. Each frame is so large that the limit counts it as 15 copies per
+  // subscriber.
   await later(0, async () => {
     const frame = JSON.stringify({ type: 'publish', topic: 'fan', data: 'x'.repeat(60_000) })
     for (let round = 0; round < 30; round++) {

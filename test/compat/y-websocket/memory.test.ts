@@ -1,4 +1,5 @@
-// Measures the heap usage of the largest accepted y-websocket documents, for the document shapes that need the most memory per byte.
+// Measures the heap usage of the largest y-websocket documents that the edge accepts. It uses the kinds of content that need the most
+// memory per encoded byte.
 
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
@@ -44,27 +45,30 @@ function updateOf(shape: string, count: number): Uint8Array {
   return Y.encodeStateAsUpdate(doc)
 }
 
-it.each(Object.keys(SHAPES))('the largest accepted document of %s takes less than half of 64 MB', (shape) => {
-  // Yjs needs quadratic time to encode root types, so only a part of that document is built.
-  const parts = shape === 'root types' ? 8 : 1
-  const count = Math.floor(
-    (1_000 * DOCUMENT_WEIGHT_MAX) / parts / (weightOf(updateOf(shape, 1_000)) as number),
-  )
-  const update = updateOf(shape, count)
-  const before = usedBytes()
-  const doc = new Y.Doc()
-  Y.applyUpdate(doc, update)
-  const snapshot = Y.encodeStateAsUpdate(doc)
-  const bytes = parts * (usedBytes() - before + update.length)
-  console.log(
-    `${shape}: ${parts * count} take ${(bytes / MIB).toFixed(1)} MiB, and ${parts * snapshot.length} bytes in storage`,
-  )
-  // The room may hold a full document and one more update of the same weight, before it refuses that update.
-  expect(2 * bytes).toBeLessThan(64_000_000)
-  expect(doc.store.clients.size).toBe(1)
-})
+it.each(Object.keys(SHAPES))(
+  'the largest accepted document that consists of %s uses less than 32 MB of memory',
+  (shape) => {
+    // Yjs needs quadratic time to encode root types, so only a part of that document is built.
+    const parts = shape === 'root types' ? 8 : 1
+    const count = Math.floor(
+      (1_000 * DOCUMENT_WEIGHT_MAX) / parts / (weightOf(updateOf(shape, 1_000)) as number),
+    )
+    const update = updateOf(shape, count)
+    const before = usedBytes()
+    const doc = new Y.Doc()
+    Y.applyUpdate(doc, update)
+    const snapshot = Y.encodeStateAsUpdate(doc)
+    const bytes = parts * (usedBytes() - before + update.length)
+    console.log(
+      `${shape}: ${parts * count} take ${(bytes / MIB).toFixed(1)} MiB, and ${parts * snapshot.length} bytes in storage`,
+    )
+    // Before the room refuses an update, it may hold both a full document and an update of the same size in memory.
+    expect(2 * bytes).toBeLessThan(64_000_000)
+    expect(doc.store.clients.size).toBe(1)
+  },
+)
 
-it('rejects an update with 300,000 empty maps (181 MB of heap) as too heavy, and a truncated update as malformed', () => {
+it('estimates more than 181 MB of heap for an update with 300,000 empty maps, and treats a truncated update as malformed', () => {
   const update = updateOf('empty maps', 3_000)
   expect(100 * (weightOf(update) as number)).toBeGreaterThan(181_000_000)
   expect(weightOf(update.subarray(0, 100))).toBeUndefined()

@@ -75,10 +75,10 @@ it('a 4 MB document survives killing the edge, and an update that exceeds the li
   expect((await storedText(room)) === content).toBe(true)
 })
 
-it('an awareness state disappears with its socket, and returns when the client reconnects', async () => {
+it("a client's awareness state is removed when its socket closes, and restored when it reconnects", async () => {
   const [alice, bob] = await syncedPair(crypto.randomUUID())
   const seen = () => bob.provider.awareness.getStates().get(alice.doc.clientID)
-  // Clients renew their state after 15 s, which would hide a fault.
+  // The timeout is short because clients resend their state after 15 s, which would hide a bug.
   const soon = { timeout: 10_000 }
   alice.provider.awareness.setLocalState({ name: 'Alice' })
   await expect.poll(seen, soon).toEqual({ name: 'Alice' })
@@ -90,7 +90,7 @@ it('an awareness state disappears with its socket, and returns when the client r
   await expect.poll(seen, soon).toEqual({ name: 'Alice' })
 })
 
-it('a malformed frame closes only its socket, and changes no text', async () => {
+it('a malformed frame closes only the socket that sent it, and does not change the document', async () => {
   const room = crypto.randomUUID()
   const [alice, bob] = await syncedPair(room)
   const evil = new Doc()
@@ -102,7 +102,7 @@ it('a malformed frame closes only its socket, and changes no text', async () => 
     new Uint8Array(20).fill(255),
     syncFrame('state-vector', Uint8Array.of(99)),
     awarenessFrame([{ client: 1, clock: 1, state: '{' }]),
-    // Yjs applies the text in the last of these frames before it throws.
+    // For the last of these truncated updates, Yjs applies the text before it throws.
     ...Array.from(update, (_, length) => syncFrame('update', update.slice(0, length))),
   ]
   for (const frame of frames) {
@@ -127,7 +127,7 @@ it('a closed edge needs a token for the room', async () => {
   expect(await open('ours', { token }).synced).toBe(true)
 })
 
-it('a forged awareness clock does not lock its victim out', async () => {
+it('a forged awareness clock does not prevent the victim from updating its state', async () => {
   const [alice, eve] = await syncedPair(crypto.randomUUID())
   const client = alice.doc.clientID
   eve.provider.ws?.send(awarenessFrame([{ client, clock: Number.MAX_SAFE_INTEGER, state: '{}' }]))

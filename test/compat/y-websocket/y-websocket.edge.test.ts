@@ -42,7 +42,7 @@ it('after hibernation a new client gets the awareness states, and a closed socke
   const entry = { client: 4_000_000_000, clock: 3, state: '{}' }
   alice.socket.send(awarenessFrame([entry]))
   await expect.poll(bob.entries).toEqual([entry])
-  // Real clients send back what they receive. The state must still belong to Alice's socket.
+  // Real clients echo the awareness states that they receive. After Bob's echo, the state must still belong to Alice's socket.
   bob.socket.send(awarenessFrame([entry]))
   bob.socket.send(AWARENESS_QUERY)
   await expect.poll(bob.entries).toEqual([entry, entry])
@@ -78,7 +78,7 @@ it('opening an empty document stores nothing', async () => {
   expect(await runInDurableObject(objectOf('empty'), (_, { storage }) => [...storage.kv.list()])).toEqual([])
 })
 
-it('an update with a gap makes the room request the missing edits', async () => {
+it('the room requests the missing edits when an update depends on edits that it does not have', async () => {
   const alice = await open('gap')
   for (const frame of keystrokes(2).slice(1)) alice.socket.send(frame)
   await expect.poll(() => alice.count('state-vector')).toBe(2)
@@ -141,7 +141,7 @@ it('a document with a connected client does not expire', async () => {
   expect(await (await storeEdit('busy', true))(31)).toBe(true)
 })
 
-it('changing the setting protects a document whose alarm is already set', async () => {
+it('setting Y_WEBSOCKET_IDLE_DAYS to 0 preserves a document whose expiry alarm is already set', async () => {
   const isStoredAfter = await storeEdit('kept')
   await deployedWith({ Y_WEBSOCKET_IDLE_DAYS: '0' }, async () => expect(await isStoredAfter(31)).toBe(true))
 })

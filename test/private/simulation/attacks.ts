@@ -15,7 +15,7 @@ import { dropCells } from './scenarios.ts'
 const idOf = (number: number) => peerIdText(new Uint8Array(32).fill(number))
 const [NEXT, HOSTILE, HONEST] = [idOf(200), idOf(201), idOf(202)]
 
-/** One hop with real boxes, whose links the attacker controls. */
+/** Creates a single hop that opens real boxes. The attacker controls all of its links. */
 async function hopUnderAttack(layer: 'entry' | 'middle') {
   const random = new Random(1)
   const suite = toySuite(random.bytes)
@@ -140,7 +140,7 @@ export const ATTACKS = {
     return out.length > 50 || out.filter(([isKnown]) => isKnown).length < 3
   },
 
-  /** An observer blocks all users of an entry hop but one, and follows the only cell. */
+  /** An observer blocks all but one user of an entry hop, and follows the only remaining cell. */
   async blockedUsers() {
     return (await (await hopUnderAttack('entry')).mix([[HONEST, Uint8Array.of(1)]])).length === 1
   },
@@ -214,7 +214,7 @@ export const ATTACKS = {
     )
   },
 
-  /** The edge lists only its own hops, and leaves out the one that a user trusts. */
+  /** A dishonest edge lists only its own hops, and omits the hop that a user trusts. */
   operatorsHops() {
     const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
     const careful = network.addUser([HONEST])
@@ -223,7 +223,7 @@ export const ATTACKS = {
     return message.attempts > 0
   },
 
-  /** The edge gives one user keys that no other user has, and recognises its cells by them. */
+  /** A dishonest edge sends one user different hop keys from everyone else, and recognises that user's cells by those keys. */
   markedKeys() {
     const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
     const message = network.send(network.addUser([], Uint8Array.of(2)), usersOf(network)[0])
@@ -250,7 +250,7 @@ export const ATTACKS = {
       .some((effect) => effect.kind === 'send' && (effect.frame as Cell).box === envelope)
   },
 
-  /** A delivery hop drops loop cells, but lets two through after each change of entry hop. */
+  /** A delivery hop drops a user's loop cells, but lets two through whenever the user changes entry hop, so the user keeps changing it. */
   walkingThroughEntries() {
     const network = new SimNetwork({ seed: 1, users: 30, hopsOfLayer: 4 }).warmUp()
     const [{ machine }] = usersOf(network)

@@ -15,7 +15,7 @@ import type { Outgoing } from '../../../protocol/private/sender/outbox.ts'
 import { Random } from '../../sim/random.ts'
 
 export const TICK_MS = 5_000
-/** The digest of the list that all peers have. */
+/** The digest of the hop list that all peers share. */
 const LIST = Uint8Array.of(1)
 
 export interface Message {
@@ -63,7 +63,7 @@ export interface NetworkSetup {
   readonly misses?: number
 }
 
-/** Stands for the bytes of a box or an envelope. Its own bytes are unique, like a ciphertext. */
+/** A placeholder for a box or an envelope. The bytes of each label are unique, as those of a ciphertext would be. */
 class Label extends Uint8Array {
   content?: BoxContent
   cell?: SentCell
@@ -140,10 +140,7 @@ export class SimNetwork {
     if (!crashes) for (const user of this.users.values()) this.#dispatch(user, { kind: 'gone', hop: hop.id })
   }
 
-  /**
-   * Sends at a random moment of the current tick. The first message to a peer uses that peer's current
-   * address.
-   */
+  /** Sends a message at a random moment of the current tick. The first message to a peer uses that peer's current address. */
   send(from: SimUser, to: SimUser): Message {
     if (!from.known.has(to)) from.known.set(to, to.machine.hopAt('delivery') ?? to.id)
     const message = { from, to, sentAtMs: (this.tick + this.random.unit()) * TICK_MS, attempts: 0 }
@@ -168,7 +165,7 @@ export class SimNetwork {
   /** Runs until all online users have been ready for a while. */
   warmUp(): this {
     for (let calm = 0, left = 600; calm < 2 * POLL_TICKS; left--) {
-      if (left === 0) throw new Error('the users do not become ready')
+      if (left === 0) throw new Error('the users did not become ready in time')
       this.#step()
       calm = [...this.users.values()].every(({ machine, isOffline }) => machine.isReady || isOffline)
         ? calm + 1

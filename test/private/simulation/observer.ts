@@ -20,7 +20,7 @@ export class Observer {
   readonly #network: SimNetwork
   readonly #ticks = new Map<number, TickRecord>()
 
-  /** With `seesCover`, the observer can ignore cover and loop cells, as if peers sent none. */
+  /** If `seesCover` is true, the observer recognises and ignores cover and loop cells, as if peers sent none. */
   constructor(network: SimNetwork, seesCover = false) {
     this.#network = network
     const next = network.onCell
@@ -35,9 +35,8 @@ export class Observer {
   }
 
   /**
-   * Returns, for each user, the probability that its cell in this tick took the same path as `cell`, given
-   * the traffic on all links. From `cell` it uses only the tick, the delivery hop and what the accomplices
-   * can see.
+   * Returns, for each user, the probability that the user's cell in this tick took the same path as `cell`, given the traffic on all links.
+   * The only parts of `cell` that it uses are the tick, the delivery hop and whatever the colluding hops can see.
    */
   likelihoods(cell: SentCell, accomplices: Accomplices): Map<PeerId, number> {
     const { tick } = cell
@@ -112,12 +111,12 @@ export class Correlation {
     }
   }
 
-  /** Returns the fraction of other users that look more like the sender than the real one. 0 is a correct guess, and 0.5 is chance. */
+  /** Returns the fraction of other users that score higher than the real sender. 0 means a correct guess, and random guessing gives 0.5. */
   rankOf(sender: SimUser, users: readonly SimUser[], draw: () => number): number {
     const scores = users.map((_, user) => {
       const covariance =
         (this.#both[user] as number) - ((this.#sent[user] as number) * this.#signal) / this.#ticks
-      return covariance + draw() * 1e-6 // Equal scores get a random order.
+      return covariance + draw() * 1e-6 // The noise breaks ties at random.
     })
     const own = scores[users.indexOf(sender)] as number
     return scores.filter((score) => score > own).length / (users.length - 1)

@@ -1,12 +1,12 @@
-// An attacker who knows a user's address finds out whether the user is writing to a third peer. There is no defence against this attack;
-// docs/decisions/0035-probing-by-address.md explains why.
+// An attacker who knows a user's address finds out whether the user is sending messages to a third peer. There is no defence against this
+// attack; docs/decisions/0035-probing-by-address.md explains why.
 
 import { SEND_TICKS } from '../../../protocol/private/limits.ts'
 import { SimNetwork, type SimUser } from './network.ts'
 
 /**
  * The attacker counts one of these events.
- * - `receipts`: those that it gets from the user.
+ * - `receipts`: the receipts that it gets from the user.
  * - `arrivals`: its envelopes that reach the user. It could count these if receipts had dedicated cells.
  * - `mail`: the envelopes that the directory lists as stored. This needs no receipts.
  */

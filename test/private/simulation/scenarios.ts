@@ -10,7 +10,7 @@ const rounded = (value: number, digits = 1) => Number(value.toFixed(digits))
 const messageOf = ({ load }: SentCell) =>
   typeof load === 'object' && load.item.kind === 'message' ? load.item.message : undefined
 
-/** The first half of the users writes to the second half. */
+/** Pairs each of the first `count` users, as a sender, with a recipient from the other end of the user list. */
 function pairsOf(network: SimNetwork, count: number): [from: SimUser, to: SimUser][] {
   const users = [...network.users.values()]
   return users.slice(0, count).map((from, at) => [from, users[users.length - 1 - at] as SimUser])
@@ -59,9 +59,9 @@ export function possibleSenders(
 }
 
 /**
- * Half of the users write to the other half, who are online. The observer correlates each user's cells with those that a recipient
- * receives, and with those that the recipient's delivery hop receives. For each method, returns how often the best guess is right, and the
- * sender's mean rank.
+ * Half of the users send messages to the other half, who are online. The observer correlates each user's cells first with the cells that a
+ * recipient receives, and then with the cells that the recipient's delivery hop receives. For each of the two methods, this returns how
+ * often the best guess is right, and the real sender's mean rank.
  */
 export function correlationAttack(setup: NetworkSetup, messages: number, seesCover = false) {
   const network = new SimNetwork(setup).warmUp()
@@ -91,16 +91,13 @@ export function correlationAttack(setup: NetworkSetup, messages: number, seesCov
 }
 
 export interface Trouble {
-  /**
-   * The probability per tick that a hop's tab closes and a new hop replaces it. 30% of them crash without
-   * notice.
-   */
+  /** The probability per tick that a hop's tab closes and a new hop replaces it. Of the hops that close, 30% crash without notice. */
   readonly churn?: number
   /** The probability that a hop drops all cells while otherwise behaving normally. */
   readonly droppers?: number
 }
 
-/** Each user writes to one other user every five minutes. Returns the outcomes of the messages, and their latencies in seconds. */
+/** Makes each user send a message to one other user about every five minutes. Returns the outcomes, and the latencies in seconds. */
 export function deliveries(setup: NetworkSetup, ticks: number, { churn = 0, droppers = 0 }: Trouble = {}) {
   const network = new SimNetwork(setup).warmUp()
   const { random } = network

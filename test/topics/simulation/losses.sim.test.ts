@@ -1,5 +1,5 @@
-// Topics never lose messages silently: a subscriber receives each confirmed message once, or is told that it may have missed some. No
-// such warning is given if a replay or its neighbours have filled the gap.
+// Tests that topics never lose messages silently. A subscriber either receives each confirmed message once, or is warned that it may have
+// missed some. There is no warning if a replay or the subscriber's neighbours have filled the gap.
 
 import { expect, it } from 'vitest'
 import { parentOf, ROOT } from '../../../protocol/topics/address.ts'
@@ -10,7 +10,7 @@ import { warmPublishers } from './scenarios.ts'
 import { SimTopic, type TopicSetup } from './topic.ts'
 
 const COMPLETE = { missed: 0, doubled: 0, notified: 0, unconfirmed: 0 }
-/** Long enough for the longest reconnect delay, followed by the wait for a repair. */
+/** Time to wait for recovery. It covers the longest reconnect delay plus the wait for a gap to be repaired. */
 const RECOVERY_MS = 30_000
 
 /** Returns a topic without links, a publisher whose key is known, and another subscriber. */
@@ -49,7 +49,7 @@ it('reports a loss after an outage that is longer than the replay window', () =>
 it.each([
   ['the replay log holds', 12, () => {}],
   ['survive hibernation', 1, (topic: SimTopic) => topic.relays.objectOf(ROOT).hibernate()],
-  ['a restarted relay knows', 1, (topic: SimTopic) => topic.relays.objectOf(ROOT).restart()],
+  ['a restarted relay remembers', 1, (topic: SimTopic) => topic.relays.objectOf(ROOT).restart()],
 ])('reports a loss when a short outage spans more messages than %s', (_, count, then) => {
   const { topic, ada, bob } = topicOf()
   cutOff(bob)
@@ -128,8 +128,8 @@ it('neither reports a loss nor resends when a publisher leaves an idle topic', (
 })
 
 it.each([
-  ['while it is passing on a last message', 1_000, false],
-  ['before it has told the others of a loss', 20_000, false],
+  ['while it is forwarding the last message', 1_000, false],
+  ['before it has notified the other objects of a loss', 20_000, false],
   ['whose subscribers have all left', 1_000, true],
 ])('reports the crash of a relay object %s', (_, afterMs, doAllLeave) => {
   const { topic, ada } = topicOf({ size: 60, relay: { TOPIC_SOCKETS_MAX: 5 } })
@@ -164,7 +164,7 @@ it('reports the crash of a relay object to which no subscriber returns', () => {
 })
 
 it.each([1_000, 20_000])(
-  'reports the crash of a relay object that only forwards, %i ms after a last message',
+  'reports the crash of a relay object without subscribers, %i ms after the last message',
   (afterMs) => {
     const { topic, root } = topicOf({ size: 60, relay: { TOPIC_SOCKETS_MAX: 5, TOPIC_REGION_MIN: 1 } })
     const child = [...topic.relays.objects].find(([node]) => /^\w+\.1$/.test(node)) as [string, RelayObject]
@@ -193,7 +193,7 @@ it('reports no loss when relay objects hibernate, with or without subscribers', 
   expect(topic.report(RECOVERY_MS)).toMatchObject(COMPLETE)
 })
 
-it.each([1, 2, 3, 4, 5, 6])('loses nothing silently under random faults, seed %i', (seed) => {
+it.each([1, 2, 3, 4, 5, 6])('loses no message silently under random faults (seed %i)', (seed) => {
   const setup = {
     size: seed % 3 === 0 ? 5 : 24,
     seed,

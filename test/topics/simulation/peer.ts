@@ -84,7 +84,7 @@ export class SimPeer implements RelayClient {
     this.peer = toyPeer(number)
     this.place = place
     this.traits = traits
-    // On the map, a millisecond of round trip is about two thirds of a degree.
+    // In the latency model's map, one millisecond of round-trip time corresponds to about two thirds of a degree.
     const square = cellOf(place.y * 0.3, place.x * 0.66)
     this.member = {
       peer: this.name,
@@ -106,7 +106,7 @@ export class SimPeer implements RelayClient {
     if (isPhone) this.dispatch({ kind: 'relayPeer', isRelayPeer: false })
   }
 
-  /** Returns a new message of this peer, without sending it. */
+  /** Signs a new message from this peer and returns it, without sending it. */
   sign(options?: ToyOptions): { publisherKey: PublisherKey; message: TopicMessage } {
     const { nowMs } = this.#world.wheel
     this.#publisherKey ??= toyPublisherKey(this.number, nowMs)
@@ -118,8 +118,8 @@ export class SimPeer implements RelayClient {
   }
 
   /**
-   * Publishes a message that names the last reliable one as its predecessor, and returns its id. `signed` is
-   * called before it is sent.
+   * Publishes a message and returns its id. The message refers to this peer's last reliable message as its predecessor. `signed` is called
+   * before the message is sent.
    */
   publish(options?: ToyOptions, signed?: (id: string) => void): string {
     const { publisherKey, message } = this.sign({ previousId: this.#previousId, ...options })
@@ -221,7 +221,7 @@ export class SimPeer implements RelayClient {
         const isUp =
           !other.hasLeft && world.canLink(this, other) && (world.relays.isUp || effect.through !== undefined)
         const link = { kind: 'link', peer, state: isUp ? 'up' : 'failed', roundTripMs: 2 * wayMs } as const
-        // The side that accepts a graft already has the link. Opening a new link takes five round trips.
+        // A peer that accepts a neighbour request (a graft) already has the link. Opening a new link takes five round trips.
         if (this.topology.neighbours.includes(peer)) return
         return world.wheel.after(isUp ? 10 * wayMs : DEFAULTS.connectTimeoutMs, () =>
           this.dispatchTopology(link),

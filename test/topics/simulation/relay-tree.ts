@@ -57,7 +57,7 @@ export class RelayTree {
     return object
   }
 
-  /** Follows the redirects as the Worker does, without its cache. Returns false while the edge is down. */
+  /** Connects a client by following redirects as the Worker does, but without the Worker's cache. Returns false while the edge is down. */
   join(client: RelayClient): boolean {
     if (!this.isUp) return false
     const { nowMs } = this.wheel
@@ -169,7 +169,7 @@ export class RelayObject {
     })
   }
 
-  /** The client's connection is reset. */
+  /** Simulates a reset of the client's connection. */
   reset(client: RelayClient): void {
     this.#close(client)
     this.dispatch({ kind: 'leave', socket: client })

@@ -64,7 +64,7 @@ export function edgeLost(setup: TopicSetup) {
   return { ...lost, wantedBodies, back: { ...topic.report(2_000), wantedBodies: shareWantingBodies(topic) } }
 }
 
-/** The sockets of some subscribers stay open but deliver nothing, while the publishers' sockets keep working. */
+/** Makes the relay sockets of some subscribers stay open but deliver nothing. The publishers' sockets keep working. */
 export function silentRelays(setup: TopicSetup, share: number, seconds = 10) {
   const topic = new SimTopic(setup)
   const publishers = warmPublishers(topic)
@@ -82,8 +82,8 @@ export function silentRelays(setup: TopicSetup, share: number, seconds = 10) {
 }
 
 /**
- * Each second, the fraction `perSecond` of the subscribers leaves, 30% of them silently. New subscribers replace them while the edge is
- * up.
+ * Each second, the fraction `perSecond` of the subscribers leaves, and 30% of those leave without notice. While the edge is up, new
+ * subscribers replace them.
  */
 export function churn(setup: TopicSetup, perSecond: number, seconds = 30) {
   const topic = new SimTopic(setup)
@@ -123,7 +123,7 @@ function attack(attacker: SimPeer, isForged: boolean): void {
     ? []
     : [{ kind: 'publisherKey', publisherKey } as const]
   attacker.send(RELAY, [...introduction, { kind: 'message', message }])
-  // The gossip machine then answers requests for the publisher key.
+  // Pass the publisher key to the attacker's gossip machine, so that the machine answers requests for that key.
   attacker.dispatch({
     kind: 'checked',
     check: { kind: 'check', from: RELAY, publisherKey },

@@ -1,4 +1,4 @@
-// A simulated topic: its subscribers, their groups, and a ledger of which message reached which subscriber when.
+// A simulated topic: its subscribers, their groups, and a record of when each message reached each subscriber.
 
 import { DEFAULTS } from '../../../protocol/connections/settings.ts'
 import type { Member } from '../../../protocol/connections/topology/types.ts'
@@ -29,7 +29,7 @@ export interface TopicSetup {
 interface Published {
   readonly from: SimPeer
   readonly atMs: number
-  /** Peers with a lower number had already joined when the message was sent. */
+  /** Number of peers that had joined when the message was sent. Only peers with a lower peer number should receive it. */
   readonly before: number
   /** How often the message was delivered to each peer, indexed by peer number. */
   readonly copies: Uint8Array
@@ -57,8 +57,8 @@ export class SimTopic implements PeerWorld {
   #groupCount: number | undefined
   #published = new Map<string, Published>()
   /**
-   * Histograms of the latency in ms of deliveries to honest peers, and of the direct paths between the same
-   * peers.
+   * Histograms of latencies in milliseconds. The first covers deliveries to honest peers, and the second covers the direct paths between
+   * the same peers.
    */
   #latencies = new Float64Array(LATENCY_MAX_MS + 1)
   #direct = new Float64Array(LATENCY_MAX_MS + 1)
@@ -103,7 +103,7 @@ export class SimTopic implements PeerWorld {
     return peer
   }
 
-  /** Neighbours notice a silent departure only by their timeout. */
+  /** Removes a peer. If it leaves silently, its neighbours notice only after a timeout. */
   leave(peer: SimPeer, isSilent = false): void {
     peer.hasLeft = true
     peer.object?.dispatch({ kind: 'leave', socket: peer })

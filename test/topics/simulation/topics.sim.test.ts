@@ -8,7 +8,7 @@ const seed = 1
 /** Only the relay confirms messages, so publishers keep waiting while it is down. */
 const DELIVERED = { missed: 0, doubled: 0, refused: 0 }
 const COMPLETE = { ...DELIVERED, unconfirmed: 0 }
-/** In addition, no subscriber emitted `missed`. */
+/** Like `COMPLETE`, and in addition no subscriber emitted a `missed` event. */
 const CALM = { ...COMPLETE, notified: 0 }
 
 it('delivers each message once through the tree, nearly as fast as a direct connection would', () => {
@@ -24,7 +24,7 @@ it.each([{ droppers: 0.2 }, { phones: 0.3 }])(
   },
 )
 
-it('delivers everything within 3 s when the edge fails, and goes back to exchanging ids when it returns', () => {
+it('delivers every message within 3 s when the edge fails, and exchanges only message ids again once the edge is back', () => {
   const { back, ...lost } = edgeLost({ size: 60, seed })
   expect(lost).toMatchObject({ ...DELIVERED, wantedBodies: 1 })
   expect(lost.max).toBeLessThan(3_000)
@@ -61,7 +61,7 @@ it('sends over the links immediately in a small topic, without waiting for the r
   expect(max).toBeLessThan(500)
 })
 
-it('delivers a message to a subscriber without links that joins a small topic just as it is sent', () => {
+it('delivers a message to a subscriber that has no links and joins a small topic just as the message is sent', () => {
   const topic = new SimTopic({ size: 3, seed, unconnectable: 0 })
   const publishers = warmPublishers(topic, 1)
   topic.canLink = () => false
@@ -70,7 +70,7 @@ it('delivers a message to a subscriber without links that joins a small topic ju
   expect(topic.report()).toMatchObject({ ...CALM, expected: 6 })
 })
 
-it('replaces neighbours that drop messages, including those of phones, even while the relay delivers everything', () => {
+it('replaces neighbours that drop messages, even on phones and even while the relay delivers every message', () => {
   const topic = new SimTopic({ size: 40, seed, droppers: 0.1, phones: 0.3 })
   let links = topic.honest.flatMap((peer) =>
     [...peer.neighbours.values()]
@@ -79,7 +79,7 @@ it('replaces neighbours that drop messages, including those of phones, even whil
   )
   expect(links.length).toBeGreaterThan(10)
   const publishers = warmPublishers(topic, 2)
-  // Allow time for two probes, plus the 30 s that a dropper is given to improve.
+  // Allow time for two probes, plus the 30 s grace period for a neighbour that drops messages.
   for (let seconds = 0; seconds < 170; seconds += 10) {
     topic.talk(publishers, 10)
     links = links.filter(({ peer, name }) => peer.neighbours.has(name))
@@ -95,7 +95,7 @@ it('recovers messages over the mesh for the subscribers of an unreachable relay 
   expect(topic.report()).toMatchObject(COMPLETE)
 })
 
-it("reaches subscribers without links through the publisher's neighbours when its own relay is silent", () => {
+it("reaches subscribers that have no links through the publisher's neighbours when the publisher's relay is silent", () => {
   const topic = new SimTopic({ size: 20, seed })
   const publishers = warmPublishers(topic, 1)
   topic.canLink = () => false
@@ -128,7 +128,7 @@ it('merges relay objects after most subscribers have left, without losing messag
   expect(objects()).toBeLessThanOrEqual(8)
 })
 
-it('keeps delivering and counting after all objects have hibernated, and deletes its rows once empty', () => {
+it('keeps delivering messages and counting subscribers after all objects hibernate, and deletes its rows when everyone has left', () => {
   const topic = new SimTopic({ size: 200, seed, hasLinks: false, relay: { TOPIC_SOCKETS_MAX: 5 } })
   const publishers = warmPublishers(topic, 4)
   const objects = [...topic.relays.objects]

@@ -1,4 +1,4 @@
-// A WebTorrent application for test pages. It seeds each text as a file of 200 kB. This is the browser build from the npm package.
+// A WebTorrent application for test pages. It seeds each text as a file of 200 kB, using the browser build from the npm package.
 
 import WebTorrent from 'webtorrent/dist/webtorrent.min.js'
 
