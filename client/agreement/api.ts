@@ -52,7 +52,7 @@ export interface AgreementEvents<Value = unknown> {
   /** If the agreement closed without a call to `close()`, `error` gives the reason. */
   state(state: Agreement['state'], error?: WaypostError): void
   /**
-   * The edge has misbehaved, or its storage for this agreement is full. If it signed two conflicting offers,
+   * The edge has misbehaved, or its storage for this agreement is full. If the edge signed two conflicting offers,
    * `evidence` holds both.
    */
   problem(error: WaypostError, evidence: readonly Uint8Array[]): void
@@ -81,7 +81,7 @@ export interface Decision<Value = unknown> extends VerifiedDecision<Value> {
   /** A proof that anyone can check offline with `verifyDecision(proof, agreement.id)`. */
   readonly proof: Uint8Array<ArrayBuffer>
   /**
-   * Returns a shorter proof that starts at an earlier `members` decision with this id. Check it with
+   * Returns a shorter proof that starts at the earlier `members` decision that `id` identifies. Check it with
    * `verifyDecision(proof, id)`.
    */
   proofSince(id: string): Uint8Array<ArrayBuffer>

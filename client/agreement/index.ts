@@ -1,4 +1,4 @@
-// `waypost/agreement`: final decisions of the members of a room or a network, with proofs that verify offline.
+// `waypost/agreement`: lets the members of a room or network make final decisions, whose proofs can be verified offline.
 
 import { checkProof, passwordTag } from '../../protocol/agreement/crypto/signatures.ts'
 import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
@@ -37,8 +37,8 @@ type AnyRoom = Pick<Room, 'name' | 'state' | 'on'>
 const clients = new WeakMap<FeatureHost, Map<string, OpenAgreement>>()
 
 /**
- * Opens a room's agreement, founding it if the room has none. If you pass the client instead of a room, it
- * opens the network-wide agreement.
+ * Opens a room's agreement, founding it if the room has none. If you pass the client instead of a room, this function opens the
+ * network-wide agreement.
  *
  * @example
  * const agreement = await openAgreement(room, { members: [waypost.id, friend.id] })
@@ -144,7 +144,7 @@ function networkScope(waypost: Waypost, host: FeatureHost): Omit<Scope, 'tag'> {
     name: NETWORK_ROOM,
     endpoints: () => room.members,
     enforce({ key, value }) {
-      // The list is validated, because a modified client may have proposed an invalid one. After that, `configure` can fail only
+      // The list is validated, because a modified client may have proposed an invalid one. With a valid list, `configure` can fail only
       // if its code cannot be loaded.
       if (key === 'supernodes')
         configure(waypost, { supernodes: isPeerList(value) ? value : [] }).catch(

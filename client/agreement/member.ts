@@ -49,7 +49,7 @@ const RECORD = t.record({ number: t.u32, round: t.u32, voted: t.sized(t.text, t.
 
 export class Member {
   readonly machine: MemberMachine
-  /** The members whose commit votes count for the current decision number. */
+  /** The members whose commit votes count towards the decision that is currently being made. */
   signers: Pick<Epoch, 'has'>
   readonly #host: FeatureHost
   readonly #owner: MemberOwner

@@ -1,5 +1,5 @@
-// An agreement that this client has open. It loads or founds the agreement at the edge, and exposes the member
-// through the public API.
+// An agreement that this client has open. This module loads the agreement from the edge or founds it there, and implements the public
+// API on top of the member machine.
 
 import { isSignedFor, roomHash, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import {
@@ -148,7 +148,7 @@ export class OpenAgreement {
         new WaypostError('quota', 'the edge cannot store the agreement, because a quota is used up'),
       )
     const frame = tryDecode(EDGE_FRAME, bytes)
-    if (frame === undefined) return // Other refusals are followed by a close with the same code.
+    if (frame === undefined) return // After any other refusal, the edge closes the socket with the same code.
     if (frame.kind === 'batch') return this.#enqueue(() => this.#receiveBatch(frame.messages))
     this.edge.accepted(AGREEMENT_PING_MS, frame.pass)
     this.#enqueue(() => this.#welcomed(frame))
@@ -195,8 +195,8 @@ export class OpenAgreement {
   }
 
   /**
-   * Checks that the agreement was founded with the expected members. A stranger who had founded it as its only member could forge
-   * proofs, even after adding the expected members.
+   * Checks that the agreement was founded with the expected members. If a stranger had founded the agreement as its only member, that
+   * stranger could still forge proofs after adding the expected members.
    */
   #hasFirstMembers({ value }: Vertex): boolean {
     const { members } = this.#options

@@ -108,7 +108,7 @@ function errorOf(objection: Objection | undefined, key: string): Error {
 export class Proposals {
   readonly #host: FeatureHost
   readonly #member: Member
-  /** The application's `approve` function. If it throws, the error is reported in the same way as an error in an event listener. */
+  /** The application's `approve` function. If it throws, the error is reported just as if an event listener had thrown it. */
   readonly #approver = new Listeners<{ approve: Required<AgreementOptions>['approve'] }>('agreement', [
     'approve',
   ])

@@ -16,8 +16,8 @@ export interface Compute extends Closable {
   /** The other peers in the room that have opened compute. */
   readonly peers: readonly ComputePeer[]
   /**
-   * Averages a vector with the peers that call `average` within 2 s using the same name, length and
-   * compression.
+   * Averages a vector with those of other peers. To take part, a peer must call `average` within 2 s, with the same name, vector length
+   * and compression.
    *
    * The default mode is designed for model training and scales outliers down, so the average of 1, 2 and 9 is 1.67 rather than 4.
    * Pass `compress: false` for the exact mean. A peer that joins later receives the group's average, and contributes from its
@@ -46,8 +46,8 @@ export interface Compute extends Closable {
     options?: MapOptions<Result>,
   ): Promise<Result[]>
   /**
-   * Saves a checkpoint of up to four million values. Resolves to its CID once three other peers have a copy,
-   * or all peers if there are fewer.
+   * Saves a checkpoint of up to four million values. Resolves to its CID once three other peers have a copy. If there are fewer than
+   * three other peers, it waits for all of them.
    */
   save(vector: Float32Array | readonly number[], options?: CallOptions): Promise<string>
   /** Loads a checkpoint. Rejects with `not-found` if all peers that hold it are offline. */
@@ -69,20 +69,20 @@ export interface AverageOptions extends CallOptions {
    */
   readonly name?: string
   /**
-   * 'int8', the default, sends a quarter of the bytes and resists malicious peers. 'top' sends about 2% of
-   * them. `false` gives the exact mean.
+   * 'int8', the default, reduces the data to a quarter of its size and limits the influence of malicious peers. 'top' reduces the data
+   * to about 2% of its size. `false` gives the exact mean.
    */
   readonly compress?: 'int8' | 'top' | false
 }
 
 export interface MapOptions<Result = unknown> extends Transfer {
   /**
-   * How many peers must return the same result, unless our own worker computed it. Use 1 to trust every peer.
-   * Default: 2.
+   * How many peers must return the same result before it is accepted. A result from our own worker needs no confirmation. Use 1 to
+   * trust every peer. Default: 2.
    */
   readonly copies?: number
   /**
-   * Names the job so that its results are saved on this device, and the same call resumes after a reload. It
+   * Names the job so that its results are saved on this device, and repeating the call after a reload resumes the job. It
    * requires a persistent `identity`.
    */
   readonly job?: string
@@ -125,6 +125,6 @@ export interface Round {
   readonly bytes: number
   /** The duration of the call, including the wait for other peers. */
   readonly ms: number
-  /** An exact mean uses a ring if that avoids slow relayed links. */
+  /** The pattern in which the peers exchanged values. An exact mean uses a ring if that avoids slow relayed links. */
   readonly schedule: 'butterfly' | 'ring'
 }

@@ -29,7 +29,7 @@ const CHECKPOINT_COPIES = 3
  */
 const CHECKPOINT_BYTES_MAX = 16 * MIB
 /**
- * Maximum total size of the checkpoints on one device, where the DHT may store 64 MiB in all. Old checkpoints are evicted to stay
+ * Maximum total size of the checkpoints on one device. It is below the DHT's storage limit of 64 MiB. Old checkpoints are evicted to stay
  * within this limit.
  */
 const CHECKPOINTS_BYTES_MAX = 50 * MIB
@@ -52,7 +52,7 @@ export class Checkpoints {
     readonly cid: string
     answer(isStored: boolean): void
   }>()
-  /** Downloads run one at a time for each peer, with a short queue. */
+  /** Each peer's queue of replica downloads. The downloads in a queue run one at a time. */
   readonly #downloads = new Map<string, { last: Promise<unknown>; count: number }>()
 
   constructor(host: FeatureHost, peers: Peers, waypost: Waypost) {

@@ -24,8 +24,7 @@ export type {
 } from './api.ts'
 
 /**
- * Opens compute in a room, and resolves once it knows which other members have done so. It closes when the
- * room does.
+ * Opens compute in a room, and resolves once the client knows which other members have opened it too. Compute closes when the room closes.
  *
  * @example
  * const compute = await openCompute(room, { worker: () => new Worker('tasks.js', { type: 'module' }) })

@@ -37,7 +37,7 @@ class SavedResults {
   }
 
   /**
-   * Opens a job's results and deletes expired jobs. The id covers the task and its inputs, so a call with
+   * Opens a job's results and deletes expired jobs. The job's id is a hash that includes the task and its inputs, so a call with
    * different inputs starts afresh.
    */
   static async open(

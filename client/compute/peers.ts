@@ -33,8 +33,8 @@ const FRAME_BYTES_MAX = DATA_BYTES_MAX + KIB
 const HELLO_MS = 1_500
 
 /**
- * Writes a frame, prefixed with its length in four bytes. `data` is always the last field, so it can be
- * written without a copy.
+ * Writes a frame, prefixed with its length in four bytes. `data` is always the last field of a frame, so it can be written without
+ * being copied.
  */
 export async function writeFrame(
   writer: WritableStreamDefaultWriter<Uint8Array>,
@@ -49,7 +49,7 @@ export async function writeFrame(
 
 /**
  * Yields frames until the stream ends, and throws if the stream fails or a frame is invalid. `onProgress` is
- * called for each further chunk of a large frame.
+ * called for each chunk of a large frame except the first.
  */
 export async function* readFrames(
   readable: ReadableStream<Uint8Array>,
@@ -83,7 +83,10 @@ const STREAM_OF: Partial<Record<Frame['kind'], StreamName>> = {
   drop: 'data',
   heartbeat: 'heartbeats',
 }
-/** Maximum number of bytes queued for one peer. A peer that exceeds it is not reading, and is removed until it greets us again. */
+/**
+ * Maximum number of bytes queued for one peer. If the queue grows beyond this, the peer has stopped reading, so we remove the peer
+ * until it greets us again.
+ */
 const UNSENT_BYTES_MAX = 4 * FRAME_BYTES_MAX
 /** How long `close` waits for queued frames to be delivered. */
 const FLUSH_MS = 5_000
@@ -176,7 +179,7 @@ export class Peers {
     return this.#closing.signal
   }
 
-  /** Calls the handler with the frames of all peers, and with those that we send to ourselves. */
+  /** Registers a handler for frames from any peer, including the frames that we send to ourselves. */
   onFrame(handler: (from: string, frame: Frame) => void): void {
     this.#frameHandlers.push(handler)
   }
@@ -315,8 +318,8 @@ export class Peers {
   }
 
   /**
-   * Removes a peer and resets its streams, so that it also learns that frames may have been lost. If it is still in the room, the
-   * next update greets it again.
+   * Removes a peer and resets its streams, which signals to the peer that frames may have been lost. If the peer is still in the room,
+   * the next call of `#update` greets it again.
    */
   #remove(peer: Peer): void {
     const name = peer.endpoint.connectionId

@@ -1,4 +1,4 @@
-// Serves locally stored blocks to any peer that knows their hash. The server holds only one block per stream in memory, however
+// Serves locally stored blocks to any peer that knows their hashes. The server holds only one block per stream in memory, however
 // slowly the peer reads.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'

@@ -20,10 +20,10 @@ import type { Block, FileTree } from './unixfs.ts'
  */
 export const STORED_BYTES_MAX = 64 * MIB
 
-/** Blocks are written to storage in batches of this size, which holds sixteen blocks of the size that `put` creates. */
+/** Blocks are written to storage in batches of this size, which is sixteen times the block size that `put` uses. */
 export const COMMIT_BYTES = 4 * MIB
 
-/** Maximum number of stored blocks and content items, because the index of both is held in memory. */
+/** Maximum numbers of stored blocks and content items. Both are limited because their indexes are held in memory. */
 const STORED_BLOCKS_MAX = 8 * 1_024
 const STORED_CONTENTS_MAX = 1_024
 

@@ -38,7 +38,7 @@ export interface DagSource {
 interface Part {
   readonly address: ContentAddress
   readonly at: number
-  /** The expected length, or undefined for the root, which is what declares the length of the content. */
+  /** The expected length, or undefined for the root block, because the root itself declares the length of the content. */
   readonly bytes: number | undefined
   readonly depth: number
 }
@@ -63,7 +63,7 @@ class DagReader {
   readonly #source: DagSource
   /** A stack of the parts still to read, with the earliest part of the file on top. */
   readonly #parts: Part[] = []
-  /** Where each leaf was placed, so that repeated leaves can be copied instead of fetched again. */
+  /** The position of each leaf block in the content, so that repeated leaves can be copied instead of fetched again. */
   readonly #leaves = new Map<string, Placed>()
   #blocks = 0
   #done = 0

@@ -1,5 +1,5 @@
-// Queries the edge and the mesh in parallel, and picks the better answer. Neither source is trusted: every answer is verified, and an
-// invalid answer from one source is counted as a drop and the other source's answer is used instead.
+// Queries the edge and the mesh in parallel, and picks the better answer. Neither source is trusted, so every answer is verified. If
+// one source's answer is invalid, we count it as a dropped message and use the other source's answer.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -22,7 +22,7 @@ import {
 import type { FeatureHost } from '../core/index.ts'
 import type { Provider } from './api.ts'
 
-/** After a temporary refusal, the client retries only if the edge asks for at most this delay, and makes at most this many attempts. */
+/** Limits on retrying after a temporary refusal: the maximum delay that the edge may request, and the maximum number of attempts. */
 const DHT_WAIT_MS_MAX = 5_000
 const DHT_TRIES_MAX = 3
 /**
@@ -182,7 +182,10 @@ export class DhtQueries {
     }
   }
 
-  /** Queries the mesh. If it finds nothing and the edge is unable to confirm that, the search is repeated thoroughly. */
+  /**
+   * Queries the mesh. If the mesh finds nothing, and the edge is unreachable or refuses the request, we repeat the query as a thorough
+   * search.
+   */
   async #queryMesh(
     request: SourceRequest,
     signal: AbortSignal,
@@ -210,8 +213,8 @@ export class DhtQueries {
   }
 
   /**
-   * Counts a disagreement if the mesh has a newer record than the edge. A newer record at the edge is normal, since the mesh can
-   * lag by minutes.
+   * Increments the `disagreement` drop counter if the mesh has a newer record than the edge. A newer record at the edge is normal,
+   * since the mesh can lag by minutes.
    */
   async #compare(edge: Promise<Verdict<FoundRecord>>, mesh: Promise<Verdict<FoundRecord>>): Promise<void> {
     const [ours, theirs] = [await edge, await mesh]

@@ -64,8 +64,8 @@ export class Republisher {
 }
 
 /**
- * Returns the time just after three quarters of the lifetime have passed. The edge does not store a renewal that arrives earlier
- * than that.
+ * Returns when to renew an entry, which is just after three quarters of its lifetime have passed. The edge does not store a renewal
+ * that arrives earlier than that.
  */
 export function renewAtMs(fromMs: number, untilMs: number): number {
   return untilMs - (untilMs - fromMs) / 4 + 1_000

@@ -14,7 +14,7 @@ import { expiryOf, type SignedRecord, type Verified } from '../../protocol/dht/t
 import type { Storage } from '../core/index.ts'
 
 /**
- * Maximum number of sequence numbers per 10 KiB storage page, beyond which the least recently used is evicted. The store has
+ * Maximum number of entries in a 10 KiB storage page. When a page is full, its least recently used entry is evicted. The store has
  * sixteen pages for other peers' names, and sixteen for our own.
  */
 export const SEQUENCES_PER_PAGE_MAX = 256

@@ -11,7 +11,7 @@ import { type ContentAddress, DAG_PB, RAW, sha256Cid, tryAddress } from './cids.
 
 /**
  * Content is split into blocks of this size. It matches the default of IPFS tools, so the same content gets the same CID. A
- * block can only be verified as a whole, so small blocks also limit the traffic that a corrupt one wastes.
+ * block can only be verified as a whole, so small blocks also limit the bandwidth that is wasted on a corrupt block.
  */
 export const BLOCK_CHUNK_BYTES = 256 * KIB
 

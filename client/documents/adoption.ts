@@ -1,9 +1,10 @@
 // Limits how much of this client's storage budget other writers' edits can consume.
 //
-// If an author does not append a live edit in time, a writer that has applied it adopts it: it appends the edit itself, because its own
-// edits may depend on it. The adopter pays for that entry from its storage budget, while the live edit cost its author nothing. So each
-// open document has a daily allowance. Once the allowance of bytes is used up, other writers' edits are only applied when they arrive
-// through the log. Once the allowance of entries is used up, adopted edits are appended in batches.
+// If an author does not append its live edit to the log in time, another writer that has applied the edit appends it instead. We call
+// this adopting the edit. It is necessary because the adopter's own edits may depend on that edit. The adopter pays for that entry from
+// its storage budget, while the live edit cost its author nothing. So each open document has a daily allowance. Once the allowance of
+// bytes is used up, other writers' edits are only applied when they arrive through the log. Once the allowance of entries is used up,
+// adopted edits are appended in batches.
 
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import { ADOPT_BATCH_MS, ADOPT_DELAY_MS, ADOPTED_PER_DAY } from '../../protocol/documents/limits.ts'

@@ -6,8 +6,8 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { CallOptions, Closable, On } from '../core/index.ts'
 
 /**
- * `timeoutMs` (default: 30 seconds) and `signal` apply to opening the document. Opening only waits for the edge the first time that
- * this device opens the document by its URL.
+ * `timeoutMs` (default: 30 seconds) and `signal` apply to opening the document. The call waits for the edge only when this device opens
+ * the document by its URL for the first time.
  */
 export interface DocumentOptions extends CallOptions {
   /**
@@ -23,8 +23,8 @@ export interface DocumentOptions extends CallOptions {
    */
   initial?(doc: Doc): void
   /**
-   * The version of your data model, from 0 to 65535. Once the document contains an edit with a higher
-   * version, this client becomes read-only. Default: 0.
+   * The version of your data model, from 0 to 65535. Once the document contains an edit that was made with a higher version, this
+   * client can no longer write to it. Default: 0.
    */
   readonly schema?: number
 }
@@ -85,7 +85,7 @@ export interface DocumentMembers {
    */
   invite(role: Role, options?: CallOptions): Promise<string>
   /**
-   * Removes a member or cancels an unused invite URL. Only admins can do so, but any member can leave by
+   * Removes a member or cancels an unused invite URL. Only admins can remove others, but any member can leave by
    * passing its own id.
    *
    * @throws {WaypostError} `not-found` if there is no such member or invitation.
@@ -121,7 +121,7 @@ export interface SharedFields<T> {
   delete(key: string): void
   keys(): string[]
   /**
-   * `conflict` fires only with the option `conflict: 'ask'`. The newest version is used until the next `set`.
+   * `conflict` fires only with the option `conflict: 'ask'`. After a conflict, `get` returns the newest version until the key is set again.
    */
   readonly on: On<{ change(key: string): void; conflict(key: string, versions: T[]): void }>
 }

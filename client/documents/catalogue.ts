@@ -48,7 +48,7 @@ const SYNC_TIMEOUT_MS = 60_000
 
 const idOf = (name: string) => fromBase64url(name) ?? NO_BYTES
 
-/** Syncs the catalogue and lists it. If the edge is unreachable, lists what this device knows. */
+/** Syncs the catalogue and lists it. If the edge is unreachable, the list comes from this device's copy of the catalogue. */
 export async function listCatalogue(documents: OpenDocuments, edgeWaitMs: number): Promise<ListedDocument[]> {
   const items = await readCatalogue(documents, edgeWaitMs)
   return [...items]
@@ -62,8 +62,8 @@ export async function listCatalogue(documents: OpenDocuments, edgeWaitMs: number
 }
 
 /**
- * Syncs the documents with unsent edits first, then the rest in the order of `syncPhases`. A lock keeps other
- * tabs from doing the same. Rejects if the edge is unreachable.
+ * Syncs the documents with unsent edits first, then the rest in the order of `syncPhases`. A lock prevents other tabs from syncing at
+ * the same time. Rejects if the edge is unreachable.
  */
 export async function syncClosedDocuments(documents: OpenDocuments): Promise<void> {
   const { storage } = documents.host
@@ -85,7 +85,10 @@ export async function syncClosedDocuments(documents: OpenDocuments): Promise<voi
   }
 }
 
-/** Merges this device's records of opened documents into the catalogue and syncs it. Resolves to the items, keyed by document id. */
+/**
+ * Merges this device's records of opened documents into the catalogue, and then syncs the catalogue. Resolves to the items, keyed by
+ * document id.
+ */
 async function readCatalogue(
   documents: OpenDocuments,
   timeoutMs: number,

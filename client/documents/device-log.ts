@@ -28,8 +28,8 @@ export interface PendingUpdate {
   readonly update: Uint8Array
   readonly coverage: Coverage
   /**
-   * When this client will append another writer's edit itself. It is 0 for this client's own edits, and for those that it has already
-   * adopted.
+   * When this client will append another writer's edit itself. It is 0 for this client's own edits, and for edits that this client has
+   * already adopted.
    */
   dueAtMs: number
 }
@@ -45,7 +45,7 @@ export interface DeviceLogOptions {
 }
 
 /**
- * Every keystroke adds a pending row. After this many, the small rows are merged, so that a document still
+ * Every keystroke adds a pending row. Each time this number of rows has been added, the small rows are merged, so that a document still
  * opens quickly after a month offline.
  */
 const MERGE_AT_ROWS = 256
@@ -107,7 +107,7 @@ export class DeviceLog {
   async load(): Promise<{ roster: Uint8Array[]; updates: Uint8Array[] }> {
     const { storage, name } = this.#options
     const list = (folder: string) => storage.list(`${folder}${name}/`)
-    // Read the pending rows first, because another tab may move their content to the log in between.
+    // Read the pending rows first, because another tab may move their content to the log between our two reads.
     const pending = await list(FOLDERS.pending)
     const [roster, stored] = await Promise.all([list(FOLDERS.roster), list(FOLDERS.log)])
     const rows = stored.map(([, bytes]) => decodeCbor(bytes)[0] as LogRow)
@@ -144,8 +144,8 @@ export class DeviceLog {
   }
 
   /**
-   * Returns the next update to append: the merge of the oldest pending updates that are due by `dueByMs`, or
-   * `difference` if that contains them and is smaller.
+   * Returns the next update to append, by merging the oldest pending updates that are due by `dueByMs`. If `difference` contains the
+   * same updates and is smaller, it is returned instead.
    */
   nextEdit(dueByMs: number, difference?: Uint8Array): Uint8Array | undefined {
     let bytes = 0
@@ -185,8 +185,8 @@ export class DeviceLog {
   }
 
   /**
-   * Empties every log entry and deletes every pending update that would damage a Y.Doc, so that the document is intact when it is next
-   * opened.
+   * Removes the updates that would damage a Y.Doc, so that the document is intact when it is next opened. A harmful log entry is
+   * emptied, and a harmful pending update is deleted.
    */
   dropHarmful(): void {
     const harmful = harmfulUpdates([...this.rows, ...this.pending.values()].map(({ update }) => update))

@@ -38,7 +38,7 @@ export function parseUrl(text: string): DocumentUrl | undefined {
 }
 
 /**
- * Derives a private document from a label. Every device of the identity gets the same result, even offline.
+ * Derives a private document's id and keys from a label. Every device of the identity gets the same result, even offline.
  */
 export async function privateAccess(host: FeatureHost, label: string): Promise<DocumentAccess> {
   const salt = await host.secret(label)

@@ -1,6 +1,6 @@
 // A shared map in which each key has one winning value.
 //
-// A write deletes the versions it has seen and adds its own. Versions that exist side by side were therefore
+// Writing to a key deletes all versions that the writer has seen, and adds a new version. Versions that exist side by side were therefore
 // written concurrently, and only those are compared, using a hybrid logical clock.
 
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -27,7 +27,7 @@ interface Version {
 const newestFirst = (one: Version, other: Version) => other.atMs - one.atMs || other.counter - one.counter
 
 /**
- * Returns a key-value view of a document with a choice of conflict resolution. The values are stored in the
+ * Returns a key-value view of a document, and lets you choose how concurrent writes are resolved. The values are stored in the
  * document's Y.Map called `name`.
  *
  * @example

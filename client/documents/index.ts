@@ -42,8 +42,8 @@ const SYNC_PERIOD_MS = 10 * 60_000
 const LIST_WAIT_MS = 3_000
 
 /**
- * Opens a document, and resolves with the content stored on this device. It only waits for the edge the first
- * time that you open a document's URL.
+ * Opens a document, and resolves with the content stored on this device. The call waits for the edge only when you open a document by
+ * its URL for the first time.
  *
  * The document reconnects automatically. If the edge or your `token()` refuses the user, `problem` becomes
  * `refused` and `error` says why.
@@ -104,7 +104,7 @@ async function load(host: FeatureHost, nameOrUrl: string, settings: ReturnType<t
 }
 
 /**
- * Requests persistent storage. Browsers may otherwise evict a site's data; Safari does so after seven days.
+ * Requests persistent storage. Without it, browsers may evict a site's data; Safari does so after seven days.
  */
 function persistAfterFirstEdit(doc: Y.Doc): void {
   doc.on('update', function onUpdate(_update, _origin, _doc, { local }) {
@@ -116,7 +116,7 @@ function persistAfterFirstEdit(doc: Y.Doc): void {
 
 /**
  * Lists the documents that this identity has opened on any device, most recent first. It waits for the edge
- * for up to three seconds (or half of `timeoutMs`, if that is less), and then returns what this device knows.
+ * for up to three seconds (or half of `timeoutMs`, if that is less), and then returns the list that is stored on this device.
  *
  * @example
  * for (const { name, url } of await listDocuments(waypost)) console.log(name ?? url)
@@ -140,8 +140,8 @@ function syncLater(documents: OpenDocuments, delayMs = FIRST_SYNC_MS): void {
     try {
       await (await import('./catalogue.ts')).syncClosedDocuments(documents)
     } catch (error) {
-      // Stop after a refusal, which open documents report anyway. The next `openDocument` or `listDocuments`
-      // restarts the sync.
+      // Stop syncing if the edge refuses this client. Open documents report the refusal to the application. The next `openDocument` or
+      // `listDocuments` restarts the sync.
       if (error instanceof WaypostError && error.code === 'not-allowed') waitMs = undefined
       else waitMs = DOCUMENT_RETRY_MS
     }

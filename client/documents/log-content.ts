@@ -1,4 +1,4 @@
-// Verifies and decrypts the log pages that come from the edge, and builds the signed entries and checkpoint votes that go to it.
+// Verifies and decrypts the log pages that the edge sends. It also builds the signed entries and checkpoint votes that we send to the edge.
 
 import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -28,7 +28,7 @@ import type { Membership } from './membership.ts'
 import { Coverage, mergeLog } from './updates.ts'
 
 /**
- * Thrown to end the current connection. If it carries no problem, the client reconnects after a short delay.
+ * Thrown to end the current connection. If `problem` is undefined, the client reconnects after a short delay.
  */
 export class SyncFailure extends Error {
   readonly problem: DocumentProblem | undefined
@@ -50,7 +50,7 @@ export class LogConnection {
     this.#send = send
   }
 
-  /** True while the client has yet to read the log pages that caused its last request to be rejected as stale. */
+  /** True if the edge rejected a request as stale, and the client has not yet read the log pages that arrived before that rejection. */
   get isBehind(): boolean {
     return this.pages.read < this.pages.beforeStale
   }
@@ -244,8 +244,8 @@ export class LogContent {
   }
 
   /**
-   * Decrypts an entry or a checkpoint. Content that cannot be decrypted or decoded is treated as empty by
-   * every member, so it cannot block the log.
+   * Decrypts an entry or a checkpoint. Every member treats content that cannot be decrypted or decoded as empty, so such content cannot
+   * block the log.
    */
   async #open(
     use: 'edit' | 'checkpoint',

@@ -29,7 +29,7 @@ import type { Membership } from './membership.ts'
 /** The delay before the first edit after a pause is appended. */
 const APPEND_DELAY_MS = 300
 /**
- * Edits within this period are batched into one entry, because each entry costs a database row at the edge and a 3.3 kB signature.
+ * Edits within this period are batched into one entry, because each entry needs a 3.3 kB signature and its own database row at the edge.
  */
 const APPEND_PERIOD_MS = 5_000
 
@@ -55,7 +55,7 @@ export interface LogSocket {
   close(): void
 }
 
-/** What syncing needs from the platform, or from the simulator. */
+/** The services that syncing needs. The platform provides them, or the simulator does in tests. */
 export interface SyncPorts {
   readonly suite: Suite
   readonly time: Time
@@ -120,8 +120,8 @@ export class LogSync {
   #writeProblem: DocumentProblem | undefined
   #isDisputed = false
   /**
-   * Set when roster entries from a peer conflict with the edge's, until the edge's roster has been read. Meanwhile we accept no entries
-   * from peers, who could otherwise repeat the conflict forever.
+   * Set when roster entries from a peer conflict with the edge's, and cleared once the edge's roster has been read. Meanwhile we accept
+   * no entries from peers, who could otherwise repeat the conflict forever.
    */
   #hasConflict = false
   #isClosed = false
@@ -198,8 +198,8 @@ export class LogSync {
   }
 
   /**
-   * Accepts roster entries from a peer, and uploads them immediately because the edge rejects edits for a
-   * roster version that it does not have.
+   * Accepts roster entries from a peer and uploads them immediately. The edge would reject our edits if they referred to a roster
+   * version that it does not have.
    */
   addRoster(entries: readonly Uint8Array[], isAllowed: (entry: LogEntry) => boolean): Promise<void> {
     const { membership } = this.#options
@@ -311,7 +311,7 @@ export class LogSync {
   }
 
   /**
-   * Uploads the roster entries that the edge lacks, because the document is new or the edge has lost data.
+   * Uploads the roster entries that the edge lacks. It may lack some if the document is new, or if the edge has lost data.
    */
   async #uploadRoster(connection: LogConnection, version: number): Promise<void> {
     for (const entry of this.#options.membership.roster.entries.slice(version)) {

@@ -1,9 +1,9 @@
 // A hidden room for the members who are editing a document at the same time. It gives them direct links that
-// survive an edge outage, and tells them each other's rights.
+// survive an edge outage, and lets each member see the others' rights.
 //
 // A peer that leaves the room may only have lost its connection to the edge, so it still counts as a member while our link to it is up.
-// On a closed edge, its access may have been revoked instead. In that case, the peer only counts as a member while we are disconnected
-// from the room ourselves, and so cannot know why it left.
+// On a closed edge, a peer may also leave because its access was revoked. On such an edge, a departed peer therefore counts as a member
+// only while we are disconnected from the room ourselves, and so cannot know why the peer left.
 
 import { MEMBERS_PREFIX } from '../../protocol/core/base/names.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -12,7 +12,7 @@ import { openHolder } from '../connections/index.ts'
 import { type Endpoint, hostOf, nowMs, type SelectiveRoom, setAlarm, type Waypost } from '../core/index.ts'
 import type { Replica } from './replica.ts'
 
-/** Number of members that a joining peer connects to. They forward updates to the rest. */
+/** Number of members that a joining peer connects to. Those members forward updates to the other members. */
 const LINKS_MAX = 3
 
 /** Resolves to a function that leaves the room. */
@@ -49,7 +49,7 @@ export async function joinMemberRoom(
       await log.idle
       if (!room.has(member)) return false
       const { id, connectionId } = member
-      // Report peers that are not in the roster too, because a new member can arrive before its roster entry does. The roster is
+      // Report a peer even if it is not in the roster, because a new member can arrive before its roster entry does. The roster is
       // checked for each message anyway.
       departed.delete(connectionId)
       changed(member, true)
@@ -69,7 +69,7 @@ export async function joinMemberRoom(
       isInterrupted = isNow
       forgetDeparted()
     },
-    // Without the room we would not learn about revoked members, so stop trusting all of them. Updates still
+    // Without the room we would not learn about revoked members, so stop trusting every member. Updates still
     // go through the log.
     closed: () => {
       for (const endpoint of [...members.values(), ...departed.values()]) changed(endpoint, false)

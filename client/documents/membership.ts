@@ -25,8 +25,8 @@ import { DocumentRoster, type RosterSlot } from '../../protocol/documents/roster
 import type { DeviceLog } from './device-log.ts'
 
 /**
- * Maximum number of log entries by removed members that one removal can retain. The rest become void, and the remaining writers append
- * their content again.
+ * When members are removed, at most this number of their log entries stay valid. The other entries become void, and the remaining
+ * writers append their content again.
  */
 const RETAINED_ENTRIES_MAX = 8_192
 
@@ -86,8 +86,8 @@ export class Membership {
   }
 
   /**
-   * Loads the stored roster entries, which were verified when they arrived. Creates the document if there are
-   * none.
+   * Loads the stored roster entries, which were verified when they arrived. Creates the document if there are no entries and `creation`
+   * is set.
    */
   async load(stored: readonly Uint8Array[], creation: DocumentAccess['creation']): Promise<void> {
     for (const entry of await Promise.all(stored.map((bytes) => this.signatures.parse(bytes)))) {
@@ -126,7 +126,7 @@ export class Membership {
     }
   }
 
-  /** Records that the edge has this client's roster up to this version. */
+  /** Records that the edge's roster matches this client's roster up to the given version. */
   confirm(version: number): void {
     if (version <= this.#confirmed) return
     this.#confirmed = version
@@ -209,8 +209,8 @@ export class Membership {
   }
 
   /**
-   * Removes a member or an invitation and rotates the keys. Without an id, it only rotates the keys, and only
-   * if a member has left.
+   * Removes a member or an invitation and rotates the keys. Without an id, it removes no member, and rotates the keys only if a member
+   * has left and this client is an admin.
    */
   async remove(id: Uint8Array | undefined, nowMs: number): Promise<LogEntry | undefined> {
     const { roster } = this

@@ -116,7 +116,7 @@ export class OpenDocuments {
     const rows = new Map<string, Uint8Array>()
     rows.set(`${FOLDERS.opened}${idText}/${Math.floor(note.openedAtMs / DAY_MS)}`, encodeCbor([note], 'note'))
     if (note.seed) rows.set(FOLDERS.seed + idText, note.seed)
-    // The document's own log reports `storage-failed`, and the next opening or closing writes the note again.
+    // The document's own log reports `storage-failed`, and the note is written again when the document is next opened or closed.
     this.host.storage.commit(rows).catch(this.host.reportFailure('listing a document'))
   }
 

@@ -1,8 +1,8 @@
 // The transport for peer-sync.ts: a BroadcastChannel to other tabs, and links to other members.
 //
 // A link only proves a peer's id. Everything else we know about the peer comes from the members' room
-// (member-room.ts). The room's name is derived from the document's key, so a peer in that room must know the
-// password, and a closed edge reports the peer's rights there.
+// (member-room.ts). The room's name is derived from the document's key, so a peer that joins the room of a password-protected document
+// must know the password. A closed edge also reports each peer's rights in that room.
 
 import { concat, equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

@@ -1,6 +1,6 @@
-// Syncs a document without the edge: always with this identity's other tabs, and with linked members while
-// either side is disconnected from the edge. Two peers exchange Yjs state vectors, send each other what is
-// missing, and then forward every new update.
+// Syncs a document without going through the edge. This identity's tabs always sync with each other in this way. Linked members do so
+// only while at least one of them is disconnected from the edge. Two peers exchange Yjs state vectors, send each other what is missing,
+// and then forward every new update.
 //
 // The sender may be a modified client, so the receiver enforces the same rules as the edge: an update
 // requires a writer's role and the `send` right, and awareness requires the `presence` right. A roster entry
@@ -155,7 +155,7 @@ export class PeerSync {
       .map(([peer]) => peer)
   }
 
-  /** Users of a password are not listed in the roster. Knowing the key is their proof of membership. */
+  /** Peers that open a document with its password are not listed in the roster. Knowing the key is their proof of membership. */
   #roleOf({ name, id, denied }: SyncPeer) {
     if (denied() === undefined || (this.#isSuspended && name !== '')) return undefined
     const { hasPassword, roster } = this.#options.membership

@@ -46,8 +46,7 @@ export class DocumentPresence {
   }
 
   /**
-   * Resends the local state with a newer clock, because clients that have removed the state ignore the old
-   * clock.
+   * Resends the local state with a newer clock, because a client that has removed the state would ignore a copy with the old clock value.
    */
   announce(): void {
     this.awareness.setLocalState(this.awareness.getLocalState())
@@ -59,7 +58,7 @@ export class DocumentPresence {
   }
 }
 
-/** Runs the first call immediately, and collapses further calls within the period into one at its end. */
+/** Runs the first call immediately, and combines further calls within the period into a single call at the end of that period. */
 export function throttle(time: Time, periodMs: number, run: () => void): () => void {
   let nextAtMs = 0
   let isWaiting = false

@@ -4,8 +4,8 @@
 // A local edit takes two paths. It goes to the other connected clients at once as a live frame, which is not
 // stored. It also becomes a pending update, which log-sync.ts appends to the log a little later.
 //
-// A writer also records other clients' live edits as pending, because its own edits may depend on them and
-// their author may never append them (adoption.ts).
+// A writer also records other clients' live edits as pending, because its own edits may depend on them and their author might fail to
+// append them (adoption.ts).
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
@@ -244,7 +244,7 @@ export class Replica {
       const { keys, isWriter } = this.membership
       return kind === 'edit' ? keys?.openLive(payload, isWriter) : keys?.open('awareness', payload)
     }
-    // If decryption fails, retry once the log is idle: the sender may use a key that we are still reading.
+    // If decryption fails, retry once the log is idle: the sender may be using a new key that we have not yet read from the log.
     const content = (await open()) ?? (await this.log.idle.then(open))
     if (content === undefined) this.#ports.dropped('malformed')
     else if (kind === 'edit') this.#applyUnlogged(content, 'edge')
@@ -270,8 +270,8 @@ export class Replica {
   }
 
   /**
-   * Schedules a request for the edge to close dead sockets. A socket can die without closing, and a hibernating object only
-   * checks when a client asks it to.
+   * Schedules a request for the edge to close dead sockets. A socket can die without closing, and a hibernating object looks for dead
+   * sockets only when a client requests it.
    */
   #sweepLater(): void {
     const { time, random } = this.#ports

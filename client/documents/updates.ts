@@ -8,7 +8,7 @@ import * as Y from 'yjs'
  */
 const DELETED_DEPTH_MAX = 1_000
 
-/** Returns undefined if Yjs throws, which an update from a hostile writer can cause. */
+/** Calls `run`, and returns undefined if it throws. An update from a malicious writer can make Yjs throw. */
 export function attempt<Result>(run: () => Result): Result | undefined {
   try {
     return run()

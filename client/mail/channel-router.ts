@@ -2,8 +2,8 @@
 // router. It also passes every such message that arrives over a link, because the same message may arrive
 // through the mailbox too.
 //
-// The router is installed by the time `connect()` resolves, while the rest of mail is still loading, so it is
-// also the one that enforces `timeoutMs`.
+// The router is installed by the time `connect()` resolves, while the rest of mail is still loading, so the router is also responsible
+// for enforcing `timeoutMs`.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -52,7 +52,10 @@ export interface ReceivedMessage {
 export interface MailHandler {
   /** Number of undelivered messages that this client took over from other tabs or from earlier runs. */
   readonly inherited: number
-  /** Called for every message, because any link may fail. Resolves when the peer, or its mailbox, has the message. */
+  /**
+   * Called for every outgoing message, even if the peer is connected, because any link may fail. Resolves when the peer, or its
+   * mailbox, has the message.
+   */
   send(message: OutgoingMessage): Promise<Receipt>
   /**
    * Checks a message that arrived over a link, and returns false if it is a duplicate. A new message whose id
@@ -193,8 +196,7 @@ class ChannelRouter implements MessageRouter {
 
 /**
  * Wraps a `Handling` with a promise that resolves to true when a listener has handled the message, and to
- * false if it is refused. A message that is finished while it is only queued for a listener does not count as
- * handled.
+ * false if it is refused. If `finish` is called while the message is still queued for a listener, the message does not count as handled.
  */
 function observeHandling(inner: Handling): readonly [Handling, Promise<boolean>] {
   const { promise, resolve } = Promise.withResolvers<boolean>()

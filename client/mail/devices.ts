@@ -9,8 +9,8 @@ import { wallClockMs } from '../core/index.ts'
 import type { MailServers } from './mailboxes.ts'
 
 /**
- * How long a peer's device list is cached for messages sent over a link. Fetching it for every message would cost more than sending the
- * message.
+ * How long a peer's device list is cached for messages sent over a link. Fetching the list for every message would cost more than
+ * sending the message.
  */
 const MAIL_DEVICE_CACHE_MS = 60_000
 

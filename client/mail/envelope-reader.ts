@@ -62,8 +62,8 @@ class Reassembly {
   }
 
   /**
-   * Adds a part to the commit. Returns the whole message if it is now complete, or the reason if a message
-   * was dropped.
+   * Adds a part to the commit. Returns the whole message if it is now complete. If this or an older message had to be dropped, returns
+   * the reason.
    */
   async add(from: PeerId, part: MailPart, changes: Changes): Promise<Uint8Array | DropReason | undefined> {
     const { index, count, bytes } = part
@@ -298,9 +298,9 @@ export class EnvelopeReader {
   }
 
   /**
-   * Resolves to false if the commit failed, which the status reports. We commit even if nothing has changed, because a commit fails
-   * once another tab has become the leader. Otherwise a former leader could acknowledge envelopes that it failed to decrypt only
-   * because its keys are stale.
+   * Resolves to false if the commit failed, in which case the client's status shows the error. We commit even if nothing has changed,
+   * because a commit fails once another tab has become the leader. Without that check, a former leader could acknowledge envelopes that
+   * it failed to decrypt only because its keys are stale.
    */
   #commit(changes: Changes): Promise<boolean> {
     return this.#state.storage.commit(changes).then(

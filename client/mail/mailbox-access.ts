@@ -38,7 +38,7 @@ export class MailboxAccess {
   readonly #state: MailState
   readonly #network: string
   readonly #servers: () => MailServers
-  /** The latest challenge of each mailbox, by `keyOf`. */
+  /** The latest proof-of-work challenge from each mailbox, keyed by the result of `keyOf`. */
   readonly #challenges = new BoundedMap<string, KnownChallenge>(MAIL_PEERS_MAX)
   readonly #closing = new AbortController()
 

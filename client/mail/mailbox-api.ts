@@ -1,5 +1,5 @@
 // Makes the HTTP requests to the mailboxes at one edge. Requests to other peers' mailboxes return network failures as values rather
-// than throwing, because callers retry them instead of reporting them.
+// than throwing, because callers retry a failed request instead of reporting an error.
 
 import { type Challenge, readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
@@ -89,7 +89,7 @@ export class MailboxApi {
     return { kind: 'refused', reason, retryAfterMs: edgeErrorOf(answer?.body).retryAfterMs }
   }
 
-  /** Fetches a prekey bundle and a challenge, or the challenge alone. Each bundle may use up a one-time prekey. */
+  /** Fetches a prekey bundle and a challenge, or the challenge alone. Fetching a bundle may use up one of the peer's one-time prekeys. */
   async getPrekeys(
     mailbox: DeviceAddress,
     what: 'bundle' | 'challenge only',

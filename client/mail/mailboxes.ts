@@ -1,5 +1,5 @@
-// Manages this client's mailboxes. It has one at each edge that the application configured, and keeps all of them open. An envelope is
-// usually stored at only one edge. If it is at two, the client reads it once and deletes both copies.
+// Manages this client's mailboxes. The client has a mailbox at each edge that the application configured, and keeps all of them open.
+// An envelope is usually stored at only one edge. If two edges store it, the client reads it once and deletes both copies.
 
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
@@ -27,7 +27,7 @@ const MAIL_DEVICE_REFRESH_MS = 24 * 3_600_000
 
 /**
  * `open` means that other peers can leave messages, which arrive immediately. `superseded` means that the
- * identity has too many devices, and a new one has evicted this one.
+ * identity has too many devices, and a new device has evicted this one.
  */
 export type MailboxState = 'connecting' | 'open' | 'superseded' | 'failed'
 
@@ -134,7 +134,7 @@ export class Mailboxes {
 
   /**
    * Runs at the start and then daily. It erases expired keys, and sets the access key again at each open mailbox, which keeps this
-   * device in the edge's device list. Setting the key may fail without harm, because the list retains a device for a month.
+   * device in the edge's device list. A failure to set the key is harmless, because the edge lists a device for a month.
    */
   #refresh(): void {
     const { address, accessKey } = this.#mailState
@@ -205,8 +205,8 @@ export class Mailboxes {
   }
 
   /**
-   * Publishes prekeys, retrying with backoff. A mailbox does not count as open until then, because new
-   * senders cannot write to it.
+   * Publishes prekeys, retrying with backoff. A mailbox does not count as open until its prekeys are published, because new senders
+   * need them to write to it.
    */
   async #publish(mailbox: Mailbox, prekeysLeft: number, retries = 0): Promise<void> {
     mailbox.isConnected = true

@@ -3,16 +3,16 @@
 //
 // A message to a connected peer is sent over the link, while the outbox holds back a copy. That copy is
 // released to the mailbox if the peer leaves or the link stalls, and the peer drops whichever copy arrives
-// second. Only the leading tab has an outbox, so a follower hands its messages over, and does so again
-// whenever a new leader is elected.
+// second. Only the leading tab has an outbox, so a follower hands its messages to the leader, and hands them over again whenever a new
+// leader is elected.
 //
 // Each path preserves order on its own, but a link is faster than a mailbox. So while the peer has an unread
-// message that only the mailbox carries, later messages of that priority stay off the link. They use the link
-// once the `read` receipt arrives, and otherwise follow by mail. Unread mail from before a reload counts too,
-// and is listed in storage.
+// message that only the mailbox carries, later messages of that priority stay off the link. They are sent over the link if the `read`
+// receipt arrives in time. If it does not, they also go through the mailbox. Unread messages are listed in storage, so this rule also
+// covers mail that was sent before a reload.
 //
-// A peer with several devices gets everything by mail. A link reaches only one device, and the others could
-// not order the copies they receive later against other mail.
+// A peer with several devices gets everything by mail. A link reaches only one device, and the other devices would receive their copies
+// late, with no way to order them relative to other mail.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
@@ -96,7 +96,7 @@ export class MessageSender {
   readonly #tabs: MailTabs
   readonly #storage: Storage
   readonly #devices: DeviceDirectory
-  /** The keys of the flows for which we know that the peer has read all mail from earlier runs of this client. */
+  /** The keys of the flows that are known to have no unread mail from earlier runs of this client. */
   readonly #prepared = new Set<string>()
   /** Messages that peers recently read or refused. Storage may list them as unread for a moment longer. */
   readonly #read = new Set<string>()
@@ -171,8 +171,8 @@ export class MessageSender {
   }
 
   /**
-   * Mails a copy of a message that a link delivered before we knew that the peer has more devices. Such
-   * copies may use at most half of the outbox.
+   * Mails a copy of a message that a link delivered before we knew that the peer has more devices. The copy is skipped if the outbox is
+   * already half full.
    */
   copyToDevices(message: MailedMessage): void {
     const outbox = this.#outbox
@@ -181,7 +181,7 @@ export class MessageSender {
     this.#add(outbox, toBase64url(message.id) + COPY_SUFFIX, message, false)
   }
 
-  /** Stops relying on the link to this peer, and mails the messages that it has not delivered. */
+  /** Stops relying on the link to this peer, and mails the messages that the link has not delivered. */
   peerLeft(peer: PeerId): void {
     for (const flow of [...this.#flows.values()]) {
       if (flow.to !== peer) continue
@@ -209,9 +209,8 @@ export class MessageSender {
   }
 
   /**
-   * Called whenever the leader changes, with the outbox if this tab is the new leader. `problem` says why
-   * this tab could not open the outbox. Messages that have not been mailed yet are handed to the new outbox,
-   * wherever it is.
+   * Called whenever the leader changes. `outbox` is set only if this tab is the new leader. `problem` says why
+   * this tab could not open the outbox. Messages that have not been mailed yet are handed to the new outbox, whichever tab has it.
    */
   setOutbox(outbox: Outbox | undefined, problem?: unknown): void {
     this.#outbox = outbox
@@ -306,8 +305,8 @@ export class MessageSender {
   }
 
   /**
-   * Moves waiting messages to the link unless they could overtake mail, and keeps an alarm set that mails the remaining messages if the
-   * link stalls.
+   * Sends waiting messages over the link, unless they could overtake mailed messages. It also sets an alarm that mails the remaining
+   * messages if the link stalls.
    */
   #advance(flow: Flow): void {
     if (this.#flows.get(flow.key) !== flow) return
@@ -397,8 +396,8 @@ export class MessageSender {
   }
 
   /**
-   * Fails a message, unless a link is still trying to deliver it. For example, a slow peer without a
-   * persistent identity has no mailbox.
+   * Fails a message, unless a link is still trying to deliver it. For example, a slow peer without a persistent identity has no
+   * mailbox, but may still receive the message over its link.
    */
   #mailFailed(id: string, error: WaypostError): void {
     const sending = this.#sending.get(id)

@@ -67,8 +67,8 @@ export function saveMessage(id: string, { record, parts }: OutboxMessage, change
 }
 
 /**
- * Lists the stored or mailed messages of one priority that the peer may not have read, from any tab or run,
- * oldest first.
+ * Lists the messages of one priority that the peer may not have read, oldest first. The list includes messages that other tabs or
+ * earlier runs stored or mailed.
  */
 export async function unreadMessages(
   storage: Storage,

@@ -1,6 +1,6 @@
-// The host of the outbox machine (protocol/mail/outbox.ts). It stores messages, encrypts each one when its
-// turn comes, and puts it into the mailbox of each of the peer's devices. Every step is committed to storage
-// before it has any effect outside this device, so a restart resumes where the last run stopped.
+// The host of the outbox machine (protocol/mail/outbox.ts). It stores messages, encrypts each one just before sending it, and puts it
+// into the mailbox of each of the peer's devices. Every step is committed to storage before it has any effect outside this device, so a
+// restart resumes where the last run stopped.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -127,7 +127,7 @@ export class Outbox {
     }
   }
 
-  /** Ids of the application's messages, without receipts and without copies of messages that a link has delivered. */
+  /** Ids of the application's messages in the outbox. This excludes receipts, and copies of messages that a link has already delivered. */
   get messageIds(): readonly string[] {
     const messages = [...this.#messages].filter(
       ([id, { record }]) => record.isMessage && !id.endsWith(COPY_SUFFIX),
@@ -246,8 +246,7 @@ export class Outbox {
   }
 
   /**
-   * Deletes a message from storage. If that fails, the next run repeats the put, which the mailbox recognises
-   * as a duplicate.
+   * Deletes a message from storage. If that fails, the next run uploads the envelope again, and the mailbox recognises it as a duplicate.
    */
   async #erase(id: string, message: OutboxMessage): Promise<void> {
     await this.#state
@@ -265,7 +264,7 @@ export class Outbox {
         const unsent = record.stored === 0 ? record.receipts : []
         this.#state.restoreReceipts(to, unsent, changes)
         await this.#state.storage.commit(changes)
-        // If the mailbox has refused an envelope with only receipts, they wait for a link or for the next message.
+        // If the mailbox has refused an envelope with only receipts, those receipts wait for a link or for the next message.
         if (unsent.length > 0 && (record.isMessage || this.#listener.isConnected(to)))
           this.#listener.owesReceipts(to)
       })
@@ -398,8 +397,8 @@ export class Outbox {
     const envelope = message?.parts[index]
     if (message === undefined || envelope === undefined) return
     const { record } = message
-    // Prefer a link for receipts, even if they are already encrypted, because the peer holds back its
-    // messages until it has them.
+    // Prefer a link for receipts, even if they are already encrypted, because the peer may hold back its next messages until the
+    // receipts arrive.
     const prefersLink = () => !record.isMessage && index === 0 && this.#listener.isConnected(record.to)
     if (prefersLink()) return this.#runner.dispatch({ kind: 'cancel', id })
     const device = Math.floor((index * record.addresses.length) / message.parts.length)

@@ -13,8 +13,8 @@ import type { Changes } from './storage.ts'
 
 /**
  * Minimum time between two batches of one-time prekeys, even if the mailbox reports that few are left. A
- * batch takes 0.2 s of CPU, and a lying mailbox could otherwise make the client cycle through all its
- * prekeys. An honest mailbox's rate limit keeps senders from using up a batch faster than this.
+ * batch takes 0.2 s of CPU, and without this limit a dishonest mailbox could make the client replace all its prekeys. An honest
+ * mailbox's rate limit keeps senders from using up a batch faster than this.
  */
 const MAIL_REPLENISH_MS = 120_000
 
@@ -27,7 +27,7 @@ interface Publication {
 export class PrekeyPublisher {
   readonly #state: MailState
   readonly #api: MailboxApi
-  /** The storage key under which we record the creation hour of the signed prekey that this edge has. */
+  /** The storage key that records which signed prekey this edge has. The prekey is identified by the hour of its creation. */
   readonly #publishedKey: string | undefined
   #busy: Promise<void> = Promise.resolve()
   /** The publishing attempt that is queued behind the current one, if any. All callers share it until it starts. */
@@ -64,8 +64,7 @@ export class PrekeyPublisher {
   }
 
   async #publishPrekeys(prekeysLeft: number): Promise<void> {
-    // Retry a rejected publication instead of generating another, which would push older prekeys out of
-    // storage.
+    // Retry a rejected publication instead of generating another one, because new prekeys would push older ones out of storage.
     this.#pending = (await this.#state.exclusively(() => this.#makePrekeys(prekeysLeft))) ?? this.#pending
     const pending = this.#pending
     if (pending === undefined) return

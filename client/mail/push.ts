@@ -1,4 +1,4 @@
-// `waypost/push`: asks the edge to wake this device by Web Push when mail arrives while its pages are closed.
+// `waypost/push`: asks the edge to wake this device by Web Push when mail arrives while none of the application's pages is open.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -76,8 +76,7 @@ export async function disablePush(waypost: Waypost): Promise<void> {
 }
 
 /**
- * Waits for a newly registered service worker to activate, because browsers only subscribe with an active
- * one.
+ * Waits for a newly registered service worker to activate, because a push subscription requires an active service worker.
  */
 async function activated({ active, installing, waiting }: ServiceWorkerRegistration): Promise<void> {
   const worker = active ? undefined : (installing ?? waiting)

@@ -1,5 +1,5 @@
-// Sends receipts for received messages. They go over a link immediately if there is one. Otherwise they are
-// included in the next message to that peer, or mailed on their own after two seconds.
+// Sends receipts for received messages. They go over a link immediately if there is one. Without a link, they are included in the next
+// message to that peer, or mailed on their own after two seconds.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeContent } from '../../protocol/mail/envelope-content.ts'

@@ -38,12 +38,15 @@ import {
  */
 const MAIL_UNSENT_RECEIPTS_MAX = 256
 /**
- * How many message ids the client remembers, to drop duplicates that arrive by link or by mail. This covers a
- * busy month and takes 1 MB.
+ * How many message ids the client remembers, to drop duplicates that arrive by link or by mail. This is enough for a month of heavy
+ * use, and takes 1 MB of storage.
  */
 const MAIL_IDS_REMEMBERED = 32_768
 
-/** Number of leading bytes of the sender's PeerId that are stored. Matching another peer's 96-bit prefix is infeasible. */
+/**
+ * Number of leading bytes of the sender's PeerId that are stored. An attacker cannot feasibly generate an id with the same 96-bit
+ * prefix.
+ */
 const SENDER_BYTES = 12
 const BLOCK = t.list(t.bytes(SENDER_BYTES + MESSAGE_ID_BYTES))
 /** Number of ids per storage block. Each commit rewrites the newest block, which is at most 7 KiB. */
@@ -90,7 +93,7 @@ class MessageIds {
     return this.#known.has(toBase64url(entryOf(from, id)))
   }
 
-  /** Adds new ids to a commit, and deletes the oldest. */
+  /** Adds the unsaved ids to a commit, and deletes the oldest blocks of ids if there are too many. */
   save(changes: Changes): void {
     for (const number of this.#unsaved) changes.set(IDS + number, concat(this.#blocks.get(number) ?? []))
     this.#unsaved.clear()
@@ -102,7 +105,7 @@ class MessageIds {
     }
   }
 
-  /** Call this when a commit has failed, so that the next one includes its ids again. */
+  /** Call this when a commit has failed, so that the next commit includes the same ids again. */
   unsaved(changes: Changes): void {
     for (const [name, value] of changes)
       if (name.startsWith(IDS) && value !== undefined) this.#unsaved.add(Number(name.slice(IDS.length)))
@@ -191,7 +194,10 @@ export class MailState {
     })
   }
 
-  /** Erases the prekeys and message keys that have expired, so that a thief of this device cannot decrypt old envelopes with them. */
+  /**
+   * Erases the prekeys and message keys that have expired, so that someone who steals this device cannot decrypt old envelopes with
+   * them.
+   */
   eraseExpiredKeys(): Promise<void> {
     return this.update((changes) => {
       this.setPrekeys(forgetOldPrekeys(this.#prekeys, wallClockMs()), changes)
@@ -247,8 +253,8 @@ export class MailState {
   }
 
   /**
-   * Makes room for another peer, if necessary by evicting one that we have never written to. Returns false if
-   * there is no such peer.
+   * Makes room for another peer, if necessary by evicting one that we have never written to. Returns false if the table is full and no
+   * peer can be evicted.
    */
   makeRoom(changes: Changes): boolean {
     if (this.#peers.size < MAIL_PEERS_MAX) return true

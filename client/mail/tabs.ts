@@ -1,5 +1,5 @@
 // Connects the tabs of one identity and elects a leader among them. The leader owns the mailbox connection, the
-// outbox and the encryption keys. It sends the other tabs' messages and forwards what it receives. In Node, the
+// outbox and the encryption keys. It sends messages on behalf of the other tabs, and forwards received messages to them. In Node, the
 // "tabs" are the clients within one process; other processes have to wait until they are elected.
 //
 // The leader is whoever holds a lock. A lock alone is not enough in a browser, where a tab can be suspended
@@ -8,9 +8,9 @@
 // 1. A tab that is about to be frozen or cached releases the lock, and requests it again when it resumes.
 // 2. A tab can also stop without any event, so followers ping the leader and steal the lock if it stays
 //    silent.
-// 3. Two tabs may still briefly both believe that they lead, so safety comes from fencing. A new leader writes a fencing token to storage before reading anything, after which the database rejects the commits of
-//    earlier leaders. Mail always commits before it sends or acknowledges an envelope, so a former leader can
-//    do no harm.
+// 3. Two tabs may still briefly both believe that they lead, so safety comes from fencing. A new leader writes a fencing token to
+//    storage before reading anything, after which the database rejects the commits of earlier leaders. Mail always commits before
+//    it sends or acknowledges an envelope, so a former leader can do no harm.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -22,7 +22,7 @@ export type MailedMessage = Omit<OutgoingMessage, 'link' | 'signal'>
 export type TabMessage =
   /** A follower sends `ping` to check that there is a leader, and the leader replies with `pong`. */
   | { readonly kind: 'ping' | 'pong' }
-  /** This tab is the new leader. The others send it their messages again. */
+  /** This tab is the new leader. The other tabs then resend their pending messages to it. */
   | { readonly kind: 'elected' }
   /** This tab is no longer the leader. */
   | { readonly kind: 'resigned' }
@@ -182,7 +182,7 @@ export class Election {
     const resume = () => void (this.#term.signal.aborted && this.#campaign())
     document.addEventListener('freeze', () => this.#resign(), until)
     document.addEventListener('resume', resume, until)
-    // A page that is closing permanently holds the lock until the end, so that its final commits succeed.
+    // A page that is being unloaded rather than cached keeps the lock, so that its final commits succeed.
     addEventListener('pagehide', ({ persisted }) => persisted && this.#resign(), until)
     addEventListener('pageshow', resume, until)
   }

@@ -1,5 +1,5 @@
-// Sends periodic reports to the edge, which the dashboard and the health API are built from. In each room, the client reports its links to
-// that room's members. In each period, one of these reports also carries the client's message counts, offline time and errors.
+// Sends the edge periodic reports, which provide the data for the dashboard and the health API. In each room, the client reports its
+// links to that room's members. In each period, one of these reports also carries the client's message counts, offline time and errors.
 // The edge sets the period.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -17,7 +17,7 @@ import { type Endpoint, type FeatureHost, hostOf, type RoomLink, type Waypost } 
 
 /** Reports are jittered by up to this fraction of the period, so that clients that joined together do not report together. */
 const REPORT_SPREAD = 0.25
-/** Minimum time that a link must spend on a path for it to be counted, because every link starts out briefly on the relay. */
+/** A link's time on a path is counted only if it lasted at least this long, because every link briefly uses the relay at first. */
 const PATH_SECONDS_MIN = 5
 
 /** Error counts for all clients on this page, accumulated since the last report by any of them. */
@@ -79,8 +79,9 @@ class ClientCounters {
 }
 
 /**
- * Reporting starts with the first peer or after this delay, so that rooms with a single member are reported too. Reporting does
- * not start immediately, because fetching the reporting period from the edge would delay the client's first message.
+ * Reporting starts when the first peer connects. If none does, it starts after this delay, so that rooms with a single member are
+ * reported too. Reporting does not start immediately, because fetching the reporting period from the edge would delay the client's
+ * first message.
  */
 const ALONE_MS = 5_000
 /** The first report comes within this time, even if the period is longer, so that short sessions are reported too. */

@@ -4,7 +4,7 @@ import type { Transport } from '../../protocol/node/transports.ts'
 import type { Closable, ConnectOptions, On, PeerId } from '../core/index.ts'
 
 export interface NodeOptions extends ConnectOptions {
-  /** The folder for identities and their data. Default: `.waypost/identities` in the user's home. */
+  /** The folder for identities and their data. Default: `.waypost/identities` in the user's home directory. */
   readonly directory?: string
   /** The TCP port on which to listen for other Node peers, on all interfaces. Default: any free port. */
   readonly port?: number
@@ -24,7 +24,7 @@ export interface NodeStatus {
   readonly webrtc: 'on' | 'off' | 'missing'
   /** The TCP port in use, or undefined if TCP is off. */
   readonly port: number | undefined
-  /** Where other Node peers try to reach this one, as `host:port`. */
+  /** The addresses at which other Node peers try to reach this peer, as `host:port`. */
   readonly addresses: readonly string[]
   /** The state of the port mapping, or undefined if `portMapping` is off. */
   readonly mapping: MappingStatus | undefined
@@ -53,13 +53,16 @@ export interface FindPeersOptions {
   readonly mdns?: boolean
   /** Finds peers through the edge, including those that can only be reached through the relay. Default: true. */
   readonly edge?: boolean
-  /** Publishes this peer's addresses in the DHT, and dials those of others. Default: false. */
+  /** Publishes this peer's addresses in the DHT, and dials the addresses that other peers have published. Default: false. */
   readonly dht?: boolean
   /** A domain with TXT records at `_waypost`, or SRV records at `_waypost._tcp`. */
   readonly dns?: string
   readonly list?: readonly string[]
   readonly sources?: readonly PeerSource[]
-  /** Decides which peers may connect. By default, any peer that knows the name may. Required if the client has a `token`. */
+  /**
+   * Decides which peers may connect. By default, any peer that knows the group's name is accepted. Required if the client has a
+   * `token`.
+   */
   accept?(id: PeerId): boolean
 }
 
@@ -78,7 +81,10 @@ export interface NodePeer {
   readonly source: string
 }
 
-/** A running search for peers. Closing it stops the search, but direct links to its peers stay open until the client closes. */
+/**
+ * A running search for peers. Closing it stops the search, but direct links to the peers that it found stay open until the client
+ * closes.
+ */
 export interface PeerFinder extends Closable {
   /** The connected peers that have proved their id and their knowledge of the group's name. */
   readonly peers: readonly NodePeer[]

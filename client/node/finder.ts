@@ -143,7 +143,7 @@ class Dialler {
     this.#owner = owner
   }
 
-  /** Replaces the addresses of a source. */
+  /** Replaces the addresses that a source reported earlier with its new list. */
   answered(source: string, addresses: readonly string[]): void {
     const named = new Set<Target>()
     for (const text of addresses.slice(0, SOURCE_ADDRESSES_MAX)) {

@@ -6,10 +6,13 @@ import { KIB } from '../../protocol/core/base/units.ts'
 import { FrameReader, frameHeader, type TcpFrameKind } from '../../protocol/node/frames.ts'
 import { DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../protocol/node/limits.ts'
 
-/** Maximum size of a TCP frame, and the smaller limit for a peer that has not identified itself. A larger frame closes the socket. */
+/**
+ * Maximum size of a TCP frame. The second, smaller limit applies until the peer has identified itself. The socket is closed if a frame
+ * exceeds the limit.
+ */
 const TCP_FRAME_BYTES_MAX = 128 * KIB
 const FIRST_FRAME_BYTES_MAX = 64
-/** TCP keep-alive interval, which also keeps NAT mappings open. */
+/** Interval of TCP keep-alive probes. The probes also keep NAT mappings open. */
 const KEEP_ALIVE_MS = 10_000
 
 export class FrameSocket {

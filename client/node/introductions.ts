@@ -55,7 +55,7 @@ export class Introductions {
     )
   }
 
-  /** Dials an address, and resolves to the connection that answers there. Its id has not been verified yet. */
+  /** Dials an address, and resolves to the endpoint that answers there. The endpoint's id has not been verified yet. */
   dial(address: Address, source: string): Promise<Endpoint> {
     const { promise, resolve, reject } = Promise.withResolvers<Endpoint>()
     const socket = new FrameSocket(connect({ host: address.host, port: address.port }))
@@ -127,7 +127,7 @@ export class Introductions {
     })
   }
 
-  /** Runs a link over the socket. `address` is set if we dialled it. */
+  /** Runs a link over the socket. `address` is set if we opened the socket by dialling the peer. */
   #attach(socket: FrameSocket, endpoint: Endpoint, source: string, address?: Address): void {
     const { host, dialled } = this.#connector
     const { connectionId } = endpoint

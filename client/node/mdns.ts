@@ -15,7 +15,7 @@ const TTL_MS = 4 * SOURCE_PERIOD_MS
 const ANSWER_SPACING_MS = 1_000
 /** New addresses are reported together, so that a flood of answers causes few dials. */
 const REPORT_DELAY_MS = 250
-/** Maximum number of ports per host, which keeps a single host from filling the table. */
+/** Maximum number of ports that we remember per host, so that a single host cannot fill the address table. */
 const PORTS_PER_HOST_MAX = 16
 
 export class Mdns implements PeerSource {
@@ -99,7 +99,7 @@ export class Mdns implements PeerSource {
   }
 
   /**
-   * Records the peer that a response advertises. Its address is taken from the packet's source, which must be on the local
+   * Records the peer that a response advertises. The peer's IP address is the packet's source address, which must be on the local
    * network (RFC 6762, section 11).
    */
   #read({ answers = [], additionals = [] }: ResponsePacket, host: string): void {

@@ -63,15 +63,15 @@ export class NodePath implements DirectPath {
   }
 
   /**
-   * None of these transports supports an ICE restart, so restarts are ignored. Negotiation replaces a connection that stays
-   * silent.
+   * None of these transports supports an ICE restart, so restarts are ignored. If the connection stays silent, the negotiation machine
+   * replaces it with a new one.
    */
   makeOffer(round: number, restart: boolean): void {
     if (restart) return
     this.#start(true, this.#owner.abilities, () => this.#describe('offer', round))
   }
 
-  /** A second offer is a browser's ICE restart. We give up the path, so that it is replaced by a new connection. */
+  /** A second offer is a browser's ICE restart. We abandon the path, so that it is replaced by a new connection. */
   acceptOffer(round: number, sdp: string): void {
     if (this.#isStarted) return this.giveUp()
     this.#peerSdp = sdp
@@ -193,7 +193,7 @@ export class NodePath implements DirectPath {
     this.#input({ kind: 'channelsOpen', connection: this.#id })
   }
 
-  /** Returns the identifiers of both ends for channel binding, which are the DTLS fingerprints or the TCP tokens. */
+  /** Returns the values that identify both ends for channel binding: the DTLS fingerprints for WebRTC, or the tokens for TCP. */
   #ends(): (Uint8Array | undefined)[] {
     if (this.transport === 'webrtc') return [this.#ownSdp, this.#peerSdp].map(fingerprintOf)
     return [this.#tcp?.own, this.#tcp?.peer].map((end) => end && Buffer.from(end.token, 'hex'))

@@ -1,4 +1,5 @@
-// Asks the router to forward a TCP port, renews the lease, and removes it at the end. Tries PCP, NAT-PMP and UPnP, in this order.
+// Asks the router to forward a TCP port, renews the lease, and removes the mapping when the client closes. Tries PCP, NAT-PMP and UPnP,
+// in this order.
 
 /// <reference path="./nat-api.d.ts" />
 
@@ -99,7 +100,7 @@ async function requestByUpnp(port: number, seconds: number): Promise<Lease> {
   }
 }
 
-/** Delay before retrying after every mapping protocol has failed, and also the minimum time between renewals. */
+/** Delay before we retry once all mapping protocols have failed. It is also the minimum time between renewals. */
 const MAPPING_RETRY_MS = 60_000
 
 type Mapped = Extract<MappingStatus, { state: 'mapped' }>

@@ -35,7 +35,7 @@ export class TcpAttempt {
   peer: TcpDescription | undefined
   readonly #options: TcpAttemptOptions
   readonly #sockets = new Map<FrameSocket, Transport>()
-  /** The offerer's sockets on which the answerer has sent its hello. */
+  /** The sockets on which the answerer has sent its hello. Only the offerer uses this set. */
   readonly #greeted = new Set<FrameSocket>()
   readonly #stopExpecting: () => void
   #punchTimer: ReturnType<typeof setTimeout> | undefined

@@ -1,4 +1,4 @@
-// The peer exchange feature, in which connected peers tell each other about further peers and edges. The implementation is
+// The peer exchange feature, in which connected peers share the other peers and edges that they know. The implementation is
 // loaded a few seconds after the first peer connects, or earlier if it is needed.
 
 import { lazy } from '../../protocol/core/base/promises.ts'

@@ -12,7 +12,7 @@ import { edgeUrl, type FeatureHost, wallClockMs } from '../core/index.ts'
 
 const STORAGE_KEY = 'referred edges'
 
-/** Normalizes the URL of a recommended edge. Returns undefined if it is invalid, or uses plain http although the edge in use has https. */
+/** Normalizes the URL of a recommended edge. Returns undefined if it is invalid, or if it uses HTTP while the current edge uses HTTPS. */
 export function referredUrl({ edge }: FeatureHost, text: unknown): string | undefined {
   return edgeUrl(text, edge.url.protocol === 'https:')
 }

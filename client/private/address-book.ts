@@ -22,7 +22,7 @@ interface OwnState {
 }
 
 const [OWN, CONTACT] = ['own', 'contact/']
-/** A prekey is retained until all mail to the last address that used it has expired. */
+/** A prekey is retained until every address that contains it has expired, and so has all mail sent to those addresses. */
 const PREKEY_RETENTION_MS = MAIL_PREKEY_ROTATION_MS + ADDRESS_DAYS * DAY_MS + MAIL_TTL_MS
 /** Maximum number of stored contacts. Beyond that, the least recently used one is evicted. */
 const CONTACTS_MAX = 1_000

@@ -19,8 +19,8 @@ export interface PrivateRoutesOptions extends CallOptions {
    */
   readonly hop?: boolean | 'entry' | 'middle' | 'delivery'
   /**
-   * Hops whose operators you trust. If any are given, the entry hop must be one of them, and they are also
-   * preferred as delivery hops.
+   * Hops whose operators you trust. If the list is not empty, the entry hop is always chosen from it. These hops are also preferred as
+   * delivery hops.
    */
   readonly trustedHops?: readonly PeerId[]
   /**
@@ -57,7 +57,7 @@ export interface PrivateStatus {
 }
 
 export interface PrivateSendOptions extends CallOptions {
-  /** The recipient's address, or a peer that has written to us or shared its address in a room. */
+  /** The recipient's address, or a peer whose address we know because it has written to us or has shared the address in a room. */
   readonly to: string | Contact
 }
 

@@ -67,7 +67,8 @@ export class Directory {
         return sleep(OPEN_RETRY_MS)
       })
     directory.every(POLL_TICKS, () => directory.#read(), POLL_TICKS)
-    // Monotonic time may have stood still during a sleep. If this read fails, the next poll corrects the clock.
+    // Read the edge's time again, because the monotonic clock may have stopped while the device slept. If this read fails, the next
+    // poll corrects the clock.
     const stopWatching = watchClock(
       () => void directory.#read().catch(host.reportFailure('reading the directory')),
     )
@@ -129,7 +130,7 @@ export class Directory {
     const isUnchanged = this.tickMs === 0 || (list.tickMs === this.tickMs && list.keyTicks === this.keyTicks)
     if (!(isUnchanged && list.tickMs >= 100 && list.keyTicks >= 1 && Number.isSafeInteger(list.atMs)))
       throw new RangeError('the edge returned an invalid list of hops')
-    // The edge read its clock at some point between our request and its response, which bounds the offset.
+    // The edge read its clock at some point between our request and its response, so those two times give bounds for the clock offset.
     this.#aheadMs = Math.min(Math.max(this.#aheadMs, list.atMs - nowMs()), list.atMs - requestedAtMs)
     this.#answeredAtMs = nowMs()
     this.#sinceMs = list.frozenAtMs

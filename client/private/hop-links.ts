@@ -1,5 +1,5 @@
 // Manages the links between users and hops. Each hop has a hidden room, which is joined by its users and by
-// the hops of the previous layer. Links are direct where possible, and relayed by the room otherwise.
+// the hops of the previous layer. Links are direct where possible, and fall back on the room's relay.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { JOIN_WITHIN_MS } from '../../protocol/core/room/client/limits.ts'

@@ -121,7 +121,7 @@ export class RunningHop {
         return this.#runner?.dispatch({ kind: 'opened', tick, content })
       }
       case 'put':
-        // A failure can be ignored, because the sender tries another hop if the directory does not list its envelope as stored.
+        // A failure can be ignored, because the sender tries another hop if the directory does not confirm that the envelope was stored.
         return void requestEdge(host, `mailboxes/${effect.mailbox}`, closed, effect.put).catch(
           host.reportFailure('storing an envelope'),
         )

@@ -29,7 +29,7 @@ interface MailboxPage {
 const SEEN = 'seen/'
 /** Maximum number of message ids that are remembered. Once an id is evicted, a hop that saved the envelope could replay it. */
 const SEEN_MAX = 4_096
-/** No mailbox stores an envelope for this long, so an older one must be a replay. */
+/** No mailbox stores an envelope for this long, so an older envelope must be a replay. */
 const AGE_MAX_MS = MAIL_TTL_MS + DAY_MS
 
 export class Inbox {

@@ -27,8 +27,8 @@ import { Inbox, type SeenMessages } from './inbox.ts'
 import { RunningUser } from './user.ts'
 
 /**
- * How many recent correspondents are notified of a new address immediately. The others learn it from their
- * next receipt.
+ * How many recent correspondents are notified of a new address immediately. Other correspondents learn the address from the next
+ * receipt that we send them.
  */
 const NOTIFIED_MAX = 8
 
@@ -105,8 +105,8 @@ class Routes {
     if (frame === undefined) return this.#context.host.dropped('malformed')
     if (frame.kind === 'address') return this.#onAddress(from, frame.address)
     if (frame.kind === 'status') return this.#user.runner.dispatch({ ...frame, from })
-    // Our delivery hop may itself be a user that has chosen us as its entry hop. We can tell its two kinds of cell apart, because
-    // those that it sends as a user name a next hop.
+    // Our delivery hop may itself be a user that has chosen us as its entry hop. We can tell its two kinds of cell apart, because a
+    // cell that it sends as a user has a `next` hop, and a cell that it delivers to us has none.
     if (frame.kind === 'cell' && frame.next === undefined && from === this.#user.machine.hopAt('delivery'))
       return void this.#delivered(from, frame).catch(this.#context.host.reportFailure('receiving a cell'))
     void this.#hop?.receive(from, frame)

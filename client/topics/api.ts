@@ -58,7 +58,7 @@ export interface TopicEvents<Message> {
 export interface TopicMessageInfo {
   readonly from: Contact
   /**
-   * When the message was sent, in milliseconds since 1970 on the edge's clock. It increases with each message
+   * When the message was sent, in milliseconds since 1970 on the edge's clock. The value increases with each message
    * from the same client.
    */
   readonly sentAt: number

@@ -27,11 +27,11 @@ import {
 import type { Contact, FeatureHost, Schema } from '../core/index.ts'
 
 /**
- * Maximum decompression ratio. The limit is needed because rate limits count compressed bytes. Publishers pad bodies that
- * compress better than this.
+ * Maximum decompression ratio. The limit is needed because rate limits count compressed bytes. If a body compresses by more than this
+ * ratio, the publisher pads it.
  */
 const INFLATION_MAX = 32
-/** Compression must save at least this fraction to be worth decompressing at every subscriber. */
+/** A body is compressed only if that saves at least this fraction of its size, because every subscriber has to decompress it. */
 const SAVING_MIN = 0.2
 
 /**

@@ -26,8 +26,8 @@ export class Publisher {
   readonly #confirmations = new Map<string, PromiseWithResolvers<void>>()
   readonly #pending = new Set<Promise<void>>()
   /**
-   * The ids of our last confirmed reliable message and of later ones that may still succeed. The next message
-   * names the newest as its predecessor.
+   * The id of our last confirmed reliable message, followed by the ids of later reliable messages that are still pending. The next
+   * message names the last id in this list as its predecessor.
    */
   #chain: string[] = []
   #signed: Promise<unknown> = Promise.resolve()

@@ -113,7 +113,7 @@ class TopicHandle {
   readonly api: Topic
   readonly listeners = new Listeners<TopicEvents<unknown>>('topic', ['message', 'missed', 'size', 'state'])
   readonly #waiting: [message: unknown, info: TopicMessageInfo][] = []
-  /** Like messages, the `missed` event is buffered until it has a listener. */
+  /** Like messages, the `missed` event is buffered until the application adds a listener for it. */
   #hasMissed = false
   #isClosed = false
 

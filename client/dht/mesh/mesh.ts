@@ -1,5 +1,5 @@
 // Runs this client as a node of the mesh, the peer-to-peer half of the DHT. It hosts the mesh machine, exchanges hellos with
-// connected peers, and verifies records. The DHT queries the mesh alongside the edge, and relies on it alone while no edge is
+// connected peers, and verifies records. The DHT queries the mesh alongside the edge, and relies on the mesh alone while no edge is
 // reachable.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
@@ -45,8 +45,8 @@ import { PeerDiscovery } from './peer-discovery.ts'
  */
 const MESH_PROVIDED_MAX = 16
 /**
- * How long an announcement waits for our node id before going out without one. The weekly proof of work takes about a second,
- * or ten on a slow device.
+ * How long we wait for our node id to be generated before we publish an announcement without it. The weekly proof of work takes about a
+ * second, or ten seconds on a slow device.
  */
 const MESH_NODE_ID_WAIT_MS = 10_000
 
@@ -226,7 +226,7 @@ export class Mesh implements DhtSource {
     const node = await checkNode(suite.hash, parsePeerId(peer), hello.claim, this.#host.clock.dateMs())
     if (node === undefined) return this.#host.dropped('unverified')
     if (this.#runner === undefined || signal.aborted) return
-    // The peer may have disconnected while its node id was being checked. It will send a new hello when it returns.
+    // The peer may have disconnected while its node id was being checked. It will send a new hello when it reconnects.
     if (!this.#connected.has(peer)) return this.#host.dropped('unknown-peer')
     if (hello.wantsAnswer) this.#greet(peer, false)
     this.#removeNeighbour(peer) // A second greeting means that the peer restarted, or has a new node id.
@@ -300,8 +300,8 @@ export class Mesh implements DhtSource {
   }
 
   /**
-   * Stores an item at the closest nodes and schedules it for republishing. Resolves to false if no node stored it. If the node
-   * already republishes the maximum number of items, this item is stored once and never republished.
+   * Stores an item at the closest nodes and schedules it for republishing. Resolves to false if no node stored it. If this client's
+   * node already republishes the maximum number of items, this item is stored once and never republished.
    */
   async #storeAndRepublish(
     itemKind: 'record' | 'provided',
@@ -343,7 +343,7 @@ export class Mesh implements DhtSource {
         return peer === undefined ? undefined : this.#discovery?.release(peer)
       }
       case 'found':
-        return // The result of `done` contains the item.
+        return // The `done` effect delivers the same item in its result.
     }
   }
 

@@ -1,5 +1,5 @@
 // This client's node id in the mesh, and the messages that carry its proof of work. The proof is valid for a week and is
-// stored, so that it does not have to be repeated on every page load.
+// stored, so that it does not have to be recomputed on every page load.
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'

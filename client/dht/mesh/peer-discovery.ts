@@ -65,7 +65,7 @@ export class PeerDiscovery implements HolderListener {
     this.#runner.dispatch({ kind: 'wanted', buckets })
   }
 
-  /** Called when a peer becomes a neighbour. The mesh keeps the link open if it is direct or trying to become direct. */
+  /** Called when a peer becomes a neighbour. The mesh keeps the link open if that link has a direct connection or is establishing one. */
   linked(peer: PeerId, node: Uint8Array): void {
     const link = this.#host.links.of(this.#held.get(peer)?.endpoint ?? peer)
     if (link?.isConnecting === true) {

@@ -18,9 +18,9 @@ export interface PeerOptions extends NodeOptions {
   readonly content?: readonly string[]
   /** Peers that are allowed to send a `KeepRequest`. */
   readonly admins?: readonly PeerId[]
-  /** Relays encrypted traffic between neighbours that cannot reach each other otherwise. Default: false. */
+  /** Relays encrypted traffic between neighbours that cannot reach each other directly. Default: false. */
   readonly relay?: boolean
-  /** Acts as a hop for private routes, in the given layer, or in a layer that the edge chooses if `true`. Default: false. */
+  /** Acts as a hop for private routes. Pass the name of a layer, or `true` to let the edge choose the layer. Default: false. */
   readonly hop?: PrivateRoutesOptions['hop']
   /** Bandwidth limits for topics, content and relayed traffic. Default: 10,000 for uploads, and unlimited for downloads. */
   readonly uploadKbps?: number
@@ -32,7 +32,7 @@ export interface PeerOptions extends NodeOptions {
 }
 
 /**
- * A message on the 'keep' channel that asks the peer to store a document or content, even across restarts. `keep: false`
+ * A message on the 'keep' channel that asks the peer to store a document or content. The request survives restarts. `keep: false`
  * cancels an earlier request.
  */
 export type KeepRequest = ({ readonly document: string } | { readonly content: string }) & {

@@ -105,7 +105,7 @@ function hopTask(waypost: Waypost, hop: NonNullable<PeerOptions['hop']>, log: (l
 }
 
 /**
- * Stays in an announced room where other peers can download our content. The room is hidden, so they cannot reach our channels
+ * Stays in an announced room where other peers can download our content. The room is hidden, so those peers cannot reach our channels
  * through it.
  */
 function downloadRoom(waypost: Waypost): Task {

@@ -1,4 +1,4 @@
-// Implements the tasks that need disk space, which store documents and content. It also persists the admin requests that create these
+// Implements the tasks that store documents and content on disk. It also persists the admin requests that create these
 // tasks.
 
 import { CID } from 'multiformats/cid'
@@ -13,7 +13,7 @@ import { type RunningTask, type Task, type Tasks, titleOf } from './tasks.ts'
 
 /** The DHT keeps content for seven days, so the peer stores it again well before then. */
 const CONTENT_RENEW_MS = 24 * 3_600_000
-/** Maximum size of a content item, because a download is held in memory. */
+/** Maximum size of a content item. The size is limited because the whole download is held in memory. */
 const CONTENT_MB_MAX = 128
 const CONTENT_TIMEOUT_MS = 3_600_000
 /** Maximum number of tasks that a peer accepts. Each open document needs its own socket to the edge. */
