@@ -38,7 +38,7 @@ export type {
 
 const load = async () => (await import('./core/identity/identity-manager.ts')).identitiesIn()
 
-/** The persistent identities on this device. Each is created when `connect()` first names it. */
+/** The persistent identities on this device. An identity is created the first time its name is passed to `connect()`. */
 export const identities: Identities = {
   list: async () => (await load()).list(),
   export: async (...args) => (await load()).export(...args),

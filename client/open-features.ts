@@ -1,4 +1,4 @@
-// Opens the features that are listed in features.ts. This module is loaded together with them.
+// Opens the features that are listed in features.ts. This module is loaded together with those features.
 
 import type { Waypost } from './core/api.ts'
 import * as features from './features.ts'

@@ -1,5 +1,5 @@
 // Circuits connect two peers while the edge is unreachable. A neighbour that both are linked to acts as their relay peer, and forwards
-// their handshake and WebRTC signals. If they find no direct path, it keeps forwarding their encrypted records.
+// their handshake and WebRTC signals. If the two peers find no direct path, the relay peer keeps forwarding their encrypted records.
 
 import { type CircuitFrame, endpointOf, keyOf } from '../../protocol/connections/frames.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'

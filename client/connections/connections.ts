@@ -77,7 +77,8 @@ function holdLink({ id, connectionId }: Endpoint, host: FeatureHost, pool: Pool,
     changed: (_, next) => {
       state = next === 'failed' ? 'connecting' : next
       if (next !== 'failed') return
-      // The pool applies a backoff before the next attempt. An endpoint that the client has forgotten will never come back.
+      // The pool applies a backoff before the next attempt. If the client has forgotten the endpoint, we release the link instead of
+      // retrying.
       if (host.links.of(peer) === undefined) release()
       else setAlarm(nowMs(), () => holder.hold(peer)) // The retry is deferred, so that other events are handled first.
     },

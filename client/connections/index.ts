@@ -33,7 +33,7 @@ export type {
 
 declare module '../core/index.ts' {
   interface FeatureStatus {
-    /** Undefined until something has used the connection manager. */
+    /** Undefined until the application or a feature has used the connection manager. */
     readonly connections?: ConnectionsStatus
   }
 }

@@ -20,7 +20,7 @@ import type { Connections, JoinedOverlay } from './connections.ts'
 import { Groups } from './groups.ts'
 import type { Holder, Overlay, OverlayListener, OverlaySendOptions, OverlayStatus } from './types.ts'
 
-/** Messages are compressed from this size on. A lower threshold applies if any link is slow. */
+/** Minimum size of a message that is worth compressing. The lower threshold applies if our upload or any neighbour's link is slow. */
 const COMPRESS_MIN_BYTES = 512
 const SLOW_COMPRESS_MIN_BYTES = 128
 
@@ -34,7 +34,7 @@ interface Neighbour {
 
 export class ManagedOverlay implements Overlay, JoinedOverlay {
   readonly #name: string
-  /** Identifies the overlay in frames. It only has to distinguish the few overlays of one client, so a weak hash is enough. */
+  /** Identifies the overlay in frames. The number only has to distinguish the few overlays of one client, so a weak hash is enough. */
   readonly #number: number
   readonly #listener: OverlayListener
   readonly #connections: Connections

@@ -11,7 +11,10 @@ export interface HeldLink extends Disposable {
   /** The state is also `connecting` while the link waits to retry. */
   readonly state: 'connecting' | 'up' | 'suspected' | 'released'
   readonly roundTripMs: number | undefined
-  /** The most recently measured throughput of our streams to the peer. It is undefined until they have transferred data for one second. */
+  /**
+   * The most recently measured throughput of our streams to the peer. It is undefined until the streams have transferred data for one
+   * second.
+   */
   readonly rateKbps: number | undefined
   /** Stops holding the link. If nothing else uses it, the link closes a minute later. */
   release(): void
@@ -73,12 +76,13 @@ export interface Overlay {
   readonly isRelayPeer: boolean
   readonly neighbours: readonly Endpoint[]
   /**
-   * Resolves to true once the neighbour has received a reliable message, or once an unreliable one has been sent, and to false on failure.
+   * Resolves to true once the neighbour has received a reliable message, or once an unreliable one has been sent. Resolves to false if the
+   * message cannot be delivered.
    */
   send(to: Endpoint, bytes: Uint8Array, options?: OverlaySendOptions): Promise<boolean>
   /** Reports that a neighbour delivered a message that it had advertised, failed to deliver one, or forwarded a forged one. */
   report(peer: Endpoint, conduct: Conduct): void
-  /** The size from which messages are worth compressing. It is lower if one of this client's links is slow. */
+  /** Minimum size of a message that is worth compressing. The threshold is lower if one of this client's links is slow. */
   readonly compressFromBytes: number
   leave(): void
 }

@@ -34,8 +34,8 @@ export type On<Events> = <Name extends keyof Events>(event: Name, listener: Even
 
 export interface ConnectOptions extends CallOptions {
   /**
-   * Peers in different networks cannot see or reach each other. Any name other than the default, 'default', must be listed in the edge's
-   * NETWORKS setting.
+   * Peers in different networks cannot see or reach each other. The default network is named 'default'. Any other name must be listed in
+   * the edge's NETWORKS setting.
    */
   readonly network?: string
   /**
@@ -44,8 +44,8 @@ export interface ConnectOptions extends CallOptions {
    */
   readonly identity?: string | { readonly name: string; readonly passphrase: string }
   /**
-   * Returns a token from your server, for a closed edge. The client calls it for each new socket, and when a token has expired. `room` is
-   * undefined for mail, documents, the DHT and TURN credentials.
+   * Returns a token from your server, which a closed edge requires. The client calls this function for each new socket, and when a token
+   * has expired. `room` is undefined for mail, documents, the DHT and TURN credentials.
    *
    * Return the token, or the `Response` whose body is the token. If the function throws, hangs or returns an error status, the client tries
    * again with backoff. To refuse the user permanently, return a response with status 401 or 403, or throw a `WaypostError` with the code
@@ -114,7 +114,7 @@ export interface Status {
   readonly edge: string
   /** How the client talks to the edge. It switches to `http` automatically while the network blocks WebSockets. */
   readonly transport: 'websocket' | 'http'
-  /** The type of NAT that this device is behind. It is measured during the first attempt at a direct connection. */
+  /** The type of NAT that this device is behind. The client detects it during the first attempt at a direct connection. */
   readonly nat: 'open' | 'cone' | 'symmetric' | 'udp-blocked' | 'unknown' | undefined
   /** Number of your reliable messages that have not reached a peer or a mailbox yet, including mail that is waiting in the outbox. */
   readonly unsent: number
@@ -198,8 +198,8 @@ export interface Room<Presence extends object = Fields> extends Closable {
     options?: ChannelOptions<Message>,
   ): RoomChannel<Message, Reply, Peer<Presence>>
   /**
-   * Shares a media stream with one peer or with the whole room, including peers who join later. Returns a function that stops sharing, which
-   * leaves the stream's tracks running.
+   * Shares a media stream with one peer or with the whole room, including peers who join later. Returns a function that stops sharing. The
+   * stream's tracks keep running after that.
    *
    * @example
    * const stopSharing = room.addMedia(await navigator.mediaDevices.getUserMedia({ audio: true, video: true }))
@@ -287,8 +287,8 @@ export interface Receipt {
 }
 
 /**
- * A Standard Schema, as made by Zod, Valibot, ArkType and others. A message that does not match is rejected, and if it was addressed to us
- * alone, the sender's call fails.
+ * A Standard Schema, as made by Zod, Valibot, ArkType and others. A message that does not match the schema is rejected. If that message was
+ * addressed only to us, the sender's call fails.
  */
 export interface Schema<T> {
   readonly '~standard': {
@@ -319,7 +319,7 @@ export interface FileFailure {
 /** A two-way byte stream, made of the platform's own `ReadableStream` and `WritableStream`. */
 export interface ByteStream {
   readonly readable: ReadableStream<Uint8Array<ArrayBuffer>>
-  /** Closing the writable resolves once the peer's client has received all bytes and holds them for its application. */
+  /** Closing the writable resolves once the peer's client has received all bytes and buffered them for its application to read. */
   readonly writable: WritableStream<Uint8Array>
   /** How long a write or close may wait without progress before the stream fails with `timeout`. An idle stream never times out. */
   timeoutMs: number
@@ -396,8 +396,8 @@ export interface MessageInfo<From> {
 
 export interface ChannelEvents<Message, Reply, From> {
   /**
-   * A message or request arrived. The listener's result is the reply to a request. While a returned promise is pending, backpressure slows
-   * the sender down.
+   * A message or request arrived. The listener's result is the reply to a request. While a promise that the listener returned is pending,
+   * backpressure slows the sender down.
    */
   // biome-ignore lint/suspicious/noConfusingVoidType: a listener may return nothing
   message(message: Message, info: MessageInfo<From>): Reply | void | Promise<Reply | void>

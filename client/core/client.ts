@@ -1,5 +1,5 @@
 // The client behind the object that `connect()` returns. It owns the rooms, the links to peers and the channels outside rooms, and routes
-// everything that arrives on a link to one of them or to a feature.
+// each incoming message to a room, a channel or a feature.
 //
 // Applications see only `api`. Features reach the client through their host (host/feature-host.ts).
 
@@ -275,8 +275,8 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
   // ---- channels of the client ------------------------------------------------------------------------------------------
 
   /**
-   * Sends a message on one of the client's own channels: to the endpoint in `to` if it is connected, and otherwise to any endpoint of that
-   * peer.
+   * Sends a message on one of the client's own channels. The message goes to the endpoint in `to`, or to another endpoint of the same peer
+   * if that endpoint is not connected.
    */
   async send(
     bytes: Uint8Array,
@@ -328,7 +328,7 @@ export class WaypostClient implements ChannelOwner, RoomOwner, LinksListener {
     return this.#linkTo(to, 'request') ?? this.#unreachable(typeof to === 'string' ? to : to.id)
   }
 
-  /** Returns the link to the endpoint in `to`. If it is not connected, returns the link to another endpoint of the peer. */
+  /** Returns the link to the endpoint in `to`. If that endpoint is not connected, returns the link to another endpoint of the peer. */
   #linkTo(to: To, what: string): PeerLink | undefined {
     const { id, connectionId = '' } = (typeof to === 'string' ? { id: to } : to) as Partial<Endpoint> &
       Contact

@@ -9,7 +9,7 @@ import type { DirectExtensions } from './webrtc/direct-path.ts'
 
 /** The extension points of the core. In each client, only one feature may use a given extension point. */
 export interface Extensions extends DirectExtensions {
-  /** Takes over the reliable messages of the client's own channels, which otherwise travel only over links. */
+  /** Routes the reliable messages of the client's own channels. Without a router, these messages travel only over links. */
   readonly messageRouter?: MessageRouter
   /** Controls when streams may send. This applies to the streams of the application and of all features. */
   readonly streamShaper?: StreamShaper
@@ -38,11 +38,11 @@ export interface MessageRouter {
 }
 
 export interface RouterPort {
-  /** Delivers a message that the router has received by its own means to one of the client's channels. */
+  /** Passes a message to one of the client's channels, after the router has received it over its own transport. */
   deliver(from: PeerId, data: Uint8Array, via: Via, handling: Handling): void
   /** Emits a `receipt` event on the named channel, or on all channels if the name is not known. */
   emitReceipt(receipt: MailReceipt, channel?: string): void
-  /** Like `host.isBlocked`, but reads the storage, so it also knows the peers that other endpoints of the identity have blocked. */
+  /** Like `host.isBlocked`, but reads the storage, so it also covers peers that were blocked in the identity's other tabs. */
   isBlocked(peer: PeerId): Promise<boolean>
 }
 

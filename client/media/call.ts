@@ -7,7 +7,7 @@
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { type Endpoint, type FeatureHost, type RoomAccess, withCurrentRole } from '../core/index.ts'
 
-/** The total video bitrate for all receivers of a stream. Most internet connections can upload twice this rate. */
+/** The total video bitrate for all receivers of a stream. Most internet connections can upload at twice this rate. */
 const VIDEO_BITS_PER_SECOND = 3_000_000
 /** Video is unusable below this rate. */
 const VIDEO_BITS_MIN = 150_000
@@ -226,7 +226,8 @@ export class Call {
   /** Restarts ICE to find a new path, unless the call is still connected. */
   reconnect(): void {
     this.#do(async (pc) => {
-      // Leave a working path alone. After an ICE restart on one, Firefox ESR 153 sometimes received nothing more from Chromium (2026-12-25).
+      // Do not restart ICE on a working path. After such a restart, Firefox ESR 153 sometimes received nothing more from Chromium
+      // (2026-12-25).
       if (pc.connectionState === 'connected') return
       pc.setConfiguration(await this.#host.links.rtcConfiguration())
       pc.restartIce()
@@ -259,8 +260,8 @@ export class Call {
 }
 
 /**
- * Lowers the resolution and bitrate as the number of receivers grows, because we send a copy to each. The browser adapts them further to
- * each connection.
+ * Lowers the resolution and bitrate as the number of receivers grows, because we send a copy to each receiver. The browser adapts both
+ * settings further to each connection.
  */
 async function scaleVideo(sender: RTCRtpSender, receivers: number): Promise<void> {
   if (sender.track?.kind !== 'video') return

@@ -16,8 +16,8 @@ const DOCUMENTS: Kind<SharedDocument, DocumentOptions> = {
 
 /**
  * Opens a document while the component is mounted. Returns undefined while opening. All components that name the same document share it.
- * The component re-renders when the status changes, but not on every edit. Temporary failures to open it are retried, and only a permanent
- * one reaches the nearest error boundary.
+ * The component re-renders when the status changes, but not on every edit. If opening fails temporarily, the hook retries. Only a permanent
+ * failure reaches the nearest error boundary.
  */
 export function useDocument(
   waypost: Waypost | Promise<Waypost>,

@@ -1,5 +1,5 @@
-// Shares a room or a document between the components that use it, and closes it when the last one unmounts. Temporary failures to open it
-// are retried for as long as a component needs it.
+// Shares a room or a document between the components that use it, and closes it when the last one unmounts. If opening fails temporarily,
+// we retry for as long as a component needs the resource.
 
 import { useEffect, useRef, useState } from 'react'
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
@@ -109,7 +109,7 @@ function acquire<Resource extends Closable>(
   }
   entries.add(entry)
   entry.users++
-  entry.opened.catch(() => entries.delete(entry)) // The next component tries again.
+  entry.opened.catch(() => entries.delete(entry)) // The next component that mounts will try to open the resource again.
   // Release in a timer, because in StrictMode React unmounts each component once and immediately mounts it again.
   const release = () =>
     setTimeout(() => {
@@ -141,7 +141,9 @@ async function keepTrying<Resource>(open: () => Promise<Resource>, signal: Abort
   }
 }
 
-/** A component that changes the password releases its old entry in a timer. The new entry waits until the old one has closed. */
+/**
+ * Waits until earlier entries have closed. After a password change, the old entry is released in a timer, so we let that timer fire first.
+ */
 async function whenClosed(earlier: readonly Entry[]): Promise<void> {
   if (earlier.length > 0) await sleep(0)
   await Promise.all(earlier.map(({ closed }) => closed))

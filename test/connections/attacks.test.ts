@@ -148,7 +148,7 @@ describe('a peer with a misbehaving neighbour', () => {
     expect(degree()).toBe(1)
   })
 
-  it('keeps a neighbour that fails to deliver only one message, or that delivers at least half of its messages', () => {
+  it('keeps a neighbour after a single failed delivery, or while it delivers at least half of its messages', () => {
     const { world, report, degree } = pair()
     report('undelivered')
     world.run(40_000)

@@ -2,7 +2,7 @@
 //
 // - `nowMs` is monotonic. Use it for every duration: timeouts, backoff, rate limits and round trips. It is not affected by changes to the
 //   system clock. On some platforms it stands still while the device sleeps, and on others it keeps running.
-// - `leaseClockMs` also counts sleep. Use it to renew something that another machine lets expire, such as TURN credentials.
+// - `leaseClockMs` also counts sleep. Use it to renew anything that expires on another machine's clock, such as TURN credentials.
 // - `wallClockMs` is the device's system time. Use it for timestamps that are stored. It may be wrong, and it may jump in either direction.
 //   Features that sign or verify dates use `host.clock`, which is corrected by the edge (edge/edge-clock.ts).
 //
@@ -16,7 +16,7 @@ export interface Alarm {
 /** A source of time. Simulations pass in a virtual one. */
 export interface Time {
   readonly nowMs: () => number
-  /** Calls `ring` once, at that time or soon after, but never synchronously. */
+  /** Calls `ring` once, at `atMs` or soon after, but never synchronously. */
   readonly setAlarm: (atMs: number, ring: () => void) => Alarm
 }
 
@@ -69,7 +69,7 @@ interface PendingAlarm extends Alarm {
 const pending = new Set<PendingAlarm>()
 let isWatching = false
 
-/** Calls `ring` when `nowMs` reaches `atMs`. Unlike a plain timer, it fires within about a second even in a hidden page. */
+/** Calls `ring` when `nowMs` reaches `atMs`. Unlike a plain timer, the alarm is at most about a second late, even in a hidden page. */
 export function setAlarm(atMs: number, ring: () => void): Alarm {
   const cancel = () => {
     clearTimeout(timer)
@@ -122,7 +122,7 @@ function ringDue(): boolean {
   return pending.size > 0
 }
 
-/** Calls `ring` when `leaseClockMs` reaches `atMs`. If that happens while the device sleeps, the alarm fires soon after it wakes. */
+/** Calls `ring` when `leaseClockMs` reaches `atMs`. If that happens during sleep, the alarm fires soon after the device wakes. */
 export function setLeaseAlarm(atMs: number, ring: () => void): Alarm {
   const arm = () =>
     setAlarm(nowMs() + atMs - leaseClockMs(), () => {
@@ -152,8 +152,9 @@ let checkedAtMs = 0
 let checkedAtWallMs = 0
 
 /**
- * Calls `jumped` soon after the device slept, the process was suspended, or the date was changed. Where monotonic time stops during sleep,
- * a sleep looks exactly like a date that was set forward, so the two cases are not distinguished. Returns a function that stops watching.
+ * Calls `jumped` soon after the device slept, the process was suspended, or the date was changed. On platforms where monotonic time stops
+ * during sleep, sleep looks exactly like setting the date forward, so the two cases are not distinguished. Returns a function that stops
+ * watching.
  */
 export function watchClock(jumped: () => void): () => void {
   if (clockWatchers.size === 0) {

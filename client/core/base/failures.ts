@@ -1,4 +1,4 @@
-// Counts the errors of background work, which has no caller that could receive them. `status().report.failures` shows the counts.
+// Counts errors in background work, because no caller is waiting to receive them. `status().report.failures` shows the counts.
 
 export type FailureCounts = Readonly<Record<string, { readonly count: number; readonly last: string }>>
 

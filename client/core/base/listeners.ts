@@ -5,7 +5,7 @@ import { refuseUnknown } from './options.ts'
 // biome-ignore lint/suspicious/noExplicitAny: one map holds the listeners of all events
 type Listener = (...args: any[]) => unknown
 
-/** A sentinel that replaces the result of a listener that threw or rejected. */
+/** A sentinel that stands in for a listener's result if the listener threw or rejected. */
 export const FAILED = Symbol('failed')
 
 export class Listeners<Events extends object> {
@@ -58,7 +58,7 @@ export function isThenable(value: unknown): value is PromiseLike<unknown> {
   return typeof (value as { then?: unknown } | null | undefined)?.then === 'function'
 }
 
-/** Reports an error from the application's code in the way that the platform reports uncaught errors. */
+/** Reports an error from the application's code to the platform as an uncaught error. */
 export function report(error: unknown): typeof FAILED {
   if (typeof reportError === 'function') reportError(error)
   else

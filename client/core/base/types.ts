@@ -44,8 +44,8 @@ export interface WaypostStream extends ByteStream {
 export type DirectStatus =
   | { readonly state: 'idle' | 'attempting' }
   /**
-   * `turnServer` is set if the connection goes through TURN. Its value is the server's host if the peers have chosen one, and otherwise
-   * `any`.
+   * `turnServer` is set if the connection goes through TURN. Its value is the host of the server that the peers have chosen, or `any` if
+   * they have not chosen one.
    */
   | { readonly state: 'open'; readonly turnServer?: string; readonly reason?: 'relay-better' }
   | { readonly state: 'failed'; readonly reason: FailureReason; readonly retryInMs: number }
@@ -117,7 +117,7 @@ export interface ClientReport extends FeatureStatus {
   readonly turn: TurnStatus | undefined
   readonly rooms: readonly RoomStatus[]
   readonly links: readonly LinkStatus[]
-  /** The implementation of each algorithm: the platform's, JavaScript, or both together. */
+  /** How each algorithm is implemented: natively by the platform, in JavaScript, or by a mix of both. */
   readonly crypto: Readonly<Record<Algorithm, Backend>>
   /** Errors in background work, by activity. Undefined if nothing has failed. */
   readonly failures: FailureCounts | undefined

@@ -5,7 +5,7 @@ import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { nowMs, setAlarm } from './clock.ts'
 
 export interface CallLimits {
-  /** Timeout for the whole call. Without it, the call times out after `DEFAULT_TIMEOUT_MS` without progress. */
+  /** Timeout for the whole call. By default, the call times out once it has made no progress for `DEFAULT_TIMEOUT_MS`. */
   readonly timeoutMs?: number | undefined
   readonly signal?: AbortSignal | undefined
   /** Aborted when the feature closes. The call then rejects with this signal's reason. */

@@ -82,7 +82,7 @@ class Requests {
     else request.reject(new WaypostError('declined', 'request: the listener of the peer threw an error'))
   }
 
-  /** Replies to a request with the first value that a listener returned, ignoring undefined. */
+  /** Replies to a request with the first listener result that is not undefined. */
   reply({ endpoint, values }: ReceivedMessage, results: readonly unknown[]): void {
     const reply = results.find((result) => result !== undefined && result !== FAILED)
     const hasFailed = reply === undefined && results.includes(FAILED)
@@ -117,21 +117,21 @@ class Requests {
   }
 }
 
-/** Maximum length of a channel's name, which every message carries. */
+/** Maximum length of a channel's name. Every message carries that name. */
 const NAME_LENGTH_MAX = 128
 /** Channels whose names have this prefix are reserved for the client itself. */
 const RESERVED = 'waypost/'
 /** Message ids are random, so that several endpoints of one sender need no coordination. */
 const MESSAGE_ID_BYTES = 16
 /**
- * Limits on the bytes that wait for a channel's first listener, from one peer and from all peers together. Further messages are rejected.
- * The limit for one peer is smaller, so that it cannot use up the space of the others.
+ * Maximum number of bytes that are buffered for channels without a listener, per peer and in total. Further messages are rejected.
+ * The limit for one peer is smaller, so that a single peer cannot fill the whole buffer.
  */
 const WAITING_BYTES_OF_PEER_MAX = 20 * MIB
 const WAITING_BYTES_MAX = 64 * MIB
 /**
- * Peers can send to any channel name, and each name takes memory. So a channel that the application has not opened counts as this many
- * bytes against the buffer limit of the peer that first used it.
+ * Peers can send to any channel name, and each name takes memory. For a channel that the application has not opened, we therefore charge
+ * this size to the buffer limit of the peer that first used it.
  */
 const CHANNEL_BYTES = 8_192
 /** Added to the size of each waiting message, to account for the memory of its bookkeeping. */
@@ -159,7 +159,7 @@ export class Channels<From extends Contact> {
   /** Request numbers start at a random value, so that a late reply that was meant for an earlier page load matches none of our requests. */
   #lastRequest = Math.floor(Math.random() * 2 ** 32)
   #waitingBytes = 0
-  /** The channels that the application has not opened, each with the peer whose buffer limit it counts against. */
+  /** Maps each channel that the application has not opened to the peer that is charged for its memory. */
   readonly #chargedTo = new Map<string, From>()
   readonly #waitingBytesOf = new Map<string, number>()
   /** Messages whose listeners have not finished yet. They still occupy their link's flow control window. */

@@ -62,7 +62,7 @@ export class Streams {
     const view = views.get(incoming.room)
     // A blocked peer gets the same refusal as a peer that shares no room with us.
     if (links.blocked.has(from.id)) stream.refuse('not-a-member')
-    // The sender may not have been announced as a member yet. In that case, the room holds the stream until it is.
+    // The sender may not have been announced as a member yet. In that case, the room holds the stream until the announcement.
     else if (view !== undefined) view.receiveStream(from, incoming)
     else if (incoming.room !== '' || !from.isVisible) stream.refuse('not-a-member')
     else if (lacks(from, DENIED.mail)) stream.refuse('not-allowed')

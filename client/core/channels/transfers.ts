@@ -1,9 +1,9 @@
 // Streams and files of channels. Loaded when the first one is sent or received.
 //
 // A stream begins with a header that names its room and channel: two bytes of length, then CBOR. The opener sends nothing else until the
-// peer's client has accepted the stream, which guarantees that the stream will be passed to the application. A file is a stream whose
-// header also describes the file. Its receiver answers that offer with one byte when the application accepts it, or with a reset when it
-// declines.
+// peer's client has accepted the stream. Acceptance guarantees that the stream will be passed to the application. A file is a stream whose
+// header also describes the file. The receiver replies with one byte if its application accepts the file, and resets the stream if the
+// application declines.
 
 import { concat } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'

@@ -9,8 +9,8 @@ import { untilClosed } from './edge-info.ts'
 const SOCKET_PROBE_MS = 3_000
 
 /**
- * Probes an edge after a socket has failed. It records if the server cannot serve this client at all, and switches the HTTP tunnel on or
- * off. `isSilent` means that the edge gave no reason for the failure.
+ * Probes an edge after a socket has failed. If the server cannot serve this client at all, the refusal is recorded. The probe also switches
+ * the HTTP tunnel on or off as needed. `isSilent` means that the edge gave no reason for the failure.
  */
 export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boolean): Promise<void> {
   if (!wasAccepted && !edge.isKnown)
@@ -38,7 +38,9 @@ function answersHttp(edge: Edge): Promise<boolean> {
   )
 }
 
-/** Tests whether WebSockets get through, by opening one without a pass. The Worker sends a refusal, which needs no Durable Object. */
+/**
+ * Tests whether WebSockets get through, by opening one without a pass. The Worker refuses such a socket without calling a Durable Object.
+ */
 async function answersWebSocket(edge: Edge): Promise<boolean> {
   const url = edge.address('v1/rooms/probe')
   url.protocol = url.protocol.replace('http', 'ws')

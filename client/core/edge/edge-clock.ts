@@ -1,9 +1,9 @@
 // A clock that is synchronized with the edge, so that peers agree on the time even if their devices do not. Signed records are timestamped
 // and checked for expiry with this clock.
 //
-// The clock starts at the device's date and runs on monotonic time. The first feature that depends on it calls `ready`, which synchronizes
-// it with the edge. It is synchronized again whenever the device has slept or its date was changed. While it waits for the edge's response,
-// the clock keeps running as before. If that request fails, the clock uses the device's date plus the last known correction.
+// The clock starts at the device's date and runs on monotonic time. It is synchronized with the edge when a feature first calls `ready`. It
+// is synchronized again whenever the device has slept or its date was changed. While it waits for the edge's response, the clock keeps
+// running as before. If that request fails, the clock uses the device's date plus the last known correction.
 //
 // An edge that lies about the time could pass off expired records as valid. The client therefore only queries edges that the application
 // configured, and corrections are limited to CORRECTION_MAX_MS.
@@ -14,8 +14,8 @@ import { nowMs, wallClockMs, watchClock } from '../base/clock.ts'
 import type { Edges } from './edges.ts'
 
 /**
- * Smaller differences from the edge are not corrected, because the edge states its time in whole seconds and its response takes time to
- * arrive.
+ * Minimum clock skew that we correct. A smaller skew cannot be measured reliably, because the edge states its time in whole seconds and its
+ * response takes time to arrive.
  */
 const TOLERANCE_MS = 30_000
 /**

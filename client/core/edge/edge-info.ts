@@ -64,8 +64,8 @@ export function untilClosed(
 export const isTemporaryStatus = (status: number) => status >= 500 || status === 429 || status === 408
 
 /**
- * Requests the edge's description, and stores the other edges that it lists as fallbacks. Rejects with `edge-unreachable` or `quota`, or
- * with `not-allowed` or `version-mismatch` if a retry would not help.
+ * Requests the edge's description, and stores the fallback edges listed in it. Rejects with `edge-unreachable` or `quota` if the failure is
+ * temporary, and with `not-allowed` or `version-mismatch` if a retry would not help.
  */
 export async function requestEdgeInfo(
   edge: EdgeAddress,
@@ -113,8 +113,8 @@ export async function readOtherEdges(
 }
 
 /**
- * Normalizes an edge's URL to its origin and a slash. Returns undefined if the text is not such a URL, or if it uses http although
- * `isSecure` requires https.
+ * Normalizes an edge's URL to its origin and a slash. Returns undefined if the text is not an HTTP or HTTPS URL, or if it uses plain HTTP
+ * and `isSecure` is true.
  */
 export function edgeUrl(text: unknown, isSecure: boolean): string | undefined {
   if (typeof text !== 'string' || text.length > EDGE_URL_LENGTH_MAX || !URL.canParse(text)) return undefined
@@ -145,7 +145,7 @@ export async function readEdgeError(response: Response): Promise<EdgeError> {
   const text = await response
     .clone()
     .text()
-    .catch(() => '') // A body that breaks off is treated like any other that holds no error.
+    .catch(() => '') // A truncated body is treated as a body without error details.
   return edgeErrorOf(parseJson(text))
 }
 

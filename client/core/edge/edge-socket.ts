@@ -3,7 +3,8 @@
 // messages.
 //
 // The machine decides when to connect, retry and give up. Each attempt passes through this class in the same order: `obtainPass`, then
-// `open`, then `accepted` once the edge has welcomed the socket. `lost` ends an attempt at any of these steps, and `stop` ends the last one.
+// `open`, then `accepted` once the edge has welcomed the socket. `lost` ends an attempt at any of these steps, and `stop` ends the final
+// attempt.
 
 import { nameOf } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -61,7 +62,7 @@ export class EdgeSocket {
   #socket: WebSocket | TunnelSocket | undefined
   /** Whether the edge has accepted the current socket, only an earlier one, or none so far. */
   #accepted: 'current' | 'earlier' | 'none' = 'none'
-  /** True until the newest socket receives a message or a close code, and again once the machine has abandoned that socket. */
+  /** True if the newest socket has received neither a message nor a close code, or if the machine has abandoned that socket. */
   #isSilent = false
   /** This socket's key in `Edge.rejections`. Undefined for a room or topic that the application opened itself. */
   readonly #work: string | undefined
@@ -81,7 +82,7 @@ export class EdgeSocket {
     return this.#admissionError ?? tokenProblem ?? this.#closeError ?? edge.problem
   }
 
-  /** Lets the socket's owner record a reason that it received in a frame before the socket closed. */
+  /** Lets the socket's owner record why the socket is closing, if the edge sent the reason in a frame. */
   set cause(error: unknown) {
     this.#closeError = error
   }
@@ -161,7 +162,7 @@ export class EdgeSocket {
     this.#accepted = 'current'
     if (before !== 'current') edges.socketChanged(true)
     this.#closeError = this.edge.problem = undefined
-    // The edge has admitted the user to something that the application opened, so they may have signed in since an earlier refusal.
+    // The edge has admitted the user to a room or topic, so the user may have signed in since an earlier refusal.
     if (before === 'none' && this.#work === undefined) edges.forgetRefusal()
     edges.socketEvent(this.edge, 'accepted')
   }
@@ -179,7 +180,7 @@ export class EdgeSocket {
     this.#options.dispatch({ kind: 'pass', pass, renewAtMs: this.edge.renewAtMs })
   }
 
-  /** Called when the machine has given up for this reason, or when the owner closes the socket. */
+  /** Called when the machine gives up, in which case `reason` says why, or when the owner closes the socket. */
   stop(reason?: string): void {
     this.#disconnected()
     this.#admission?.abort()
@@ -216,7 +217,7 @@ export class EdgeSocket {
       this.#admissionError = error
       // Network failures have the code `edge-unreachable`. Other exceptions, such as those from WebCrypto, would recur on every retry.
       const isTemporary = error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)
-      // Another edge may admit a client that this one refuses, but failover cannot help if the application itself refuses the user.
+      // Another edge may admit a client that this edge refuses, but failover cannot help if the application itself refuses the user.
       const isFinal =
         error === rejection ||
         (!isTemporary && (!edges.status || error === edge.client.tokens?.problem(room)))

@@ -54,8 +54,8 @@ export interface PassOptions {
 const MARGIN_MS = 300_000
 
 /**
- * How long a permanent refusal is remembered. Every reconnecting socket makes an attempt within this time, and stops because of the
- * refusal. After that, new calls contact the edge again.
+ * How long a permanent refusal is remembered. This is long enough for every reconnecting socket to make an attempt, see the refusal and
+ * stop. After that, new calls contact the edge again.
  */
 const REFUSAL_MS = 2 * RECONNECT_MAX_MS
 
@@ -70,8 +70,8 @@ export class Edge {
    */
   renewAtMs = Number.POSITIVE_INFINITY
   /**
-   * Why the last request for `info` failed. It explains failed WebSockets, which give no reason. Cleared when the edge answers or accepts a
-   * socket.
+   * Why the last request for `info` failed. We also use this error to explain a failed WebSocket, which reports no cause of its own.
+   * Cleared when the edge answers or accepts a socket.
    */
   problem: WaypostError | undefined
   /** Set while the network blocks WebSockets. Opens a socket over HTTP. */
@@ -117,8 +117,8 @@ export class Edge {
   }
 
   /**
-   * Resolves to a pass for this edge. If the client has no pass yet, it uses a signed pass request in its place for a room's socket, and
-   * requests a pass over HTTP in all other cases. Rejects with `aborted`, `edge-unreachable` or `not-allowed`.
+   * Resolves to a pass for this edge. If the client has no pass yet and `room` is set, resolves to a signed pass request instead. Without
+   * `room`, a missing pass is requested over HTTP. Rejects with `aborted`, `edge-unreachable` or `not-allowed`.
    */
   async pass({ room, signal }: PassOptions = {}): Promise<string> {
     this.#restored ??= this.client.passes?.get(this.#name).then((held) => held && this.#hold(held))
@@ -168,7 +168,10 @@ export class Edge {
     this.#challenge = challenge
   }
 
-  /** Requests the edge's description once, and caches it. Direct connections and some features need it, but the first message does not. */
+  /**
+   * Requests the edge's description once, and caches it. Direct connections and some features need it, but sending the first message does
+   * not.
+   */
   readonly fetchInfo = lazy(() => this.refreshInfo())
 
   /** True if this URL has behaved like a Waypost edge before. */

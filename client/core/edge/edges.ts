@@ -48,7 +48,7 @@ export class Edges {
     return this.failover?.status ?? this.statusBeforeFailover
   }
 
-  /** Allows background work to try again, because the user may have signed in since `token()` or an edge refused it. */
+  /** Allows background work to retry after a refusal by `token()` or by an edge, because the user may have signed in since. */
   forgetRefusal(): void {
     this.client.tokens?.forgetRefusal()
     for (const edge of [this.current, ...this.configured]) edge.rejections.clear()
@@ -83,7 +83,7 @@ export class Edges {
     else
       edge.diagnosis ??= import('./diagnosis.ts')
         .then((code) => code.diagnose(edge, outcome === 'lost', isSilent))
-        .catch(this.client.failures.reporter('diagnosing a socket')) // The next failed socket starts a new diagnosis.
+        .catch(this.client.failures.reporter('diagnosing a socket')) // We diagnose again the next time a socket fails.
         .then(() => {
           edge.diagnosis = undefined
         })
@@ -108,7 +108,7 @@ export class Edges {
   #load(): Promise<Failover | undefined> {
     this.#loading ??= import('./failover.ts')
       .then(({ openFailover }) => openFailover(this))
-      .catch(this.client.failures.reporter('starting failover')) // The next failed socket tries again.
+      .catch(this.client.failures.reporter('starting failover')) // We try to load failover again the next time a socket fails.
       .then((failover) => {
         this.#loading = undefined
         if (this.#closing.signal.aborted) failover?.close()

@@ -30,8 +30,8 @@ export interface FeatureSocketOptions {
   /** Called when the edge has answered the ping that we sent at `pingedAtMs`. Everything that the edge sent before that time has arrived. */
   answered?(pingedAtMs: number): void
   /**
-   * Called shortly before the pass expires. If the feature's protocol can request a new pass, it does so here, and then calls
-   * `passRenewed`.
+   * Called shortly before the pass expires. If its protocol supports this, the feature requests a new pass here, and calls `passRenewed`
+   * when the pass arrives.
    */
   passWanted?(): void
   /** Called when the connection is lost or an attempt fails. The socket reconnects automatically. */
@@ -167,8 +167,8 @@ export class FeatureSocket {
   }
 
   /**
-   * Sends a message, or drops it if the edge has not accepted the socket. If the edge then stays silent, an early ping checks whether the
-   * socket is dead.
+   * Sends a message, or drops it if the edge has not accepted the socket. If the edge stays silent after a message, an early ping checks
+   * whether the socket is dead.
    */
   send(message: Uint8Array): void {
     const { socket } = this.#connection

@@ -1,5 +1,5 @@
-// Computes a proof of work without blocking the page. It uses a Web Worker if it can, and otherwise works in slices of a few milliseconds,
-// as in Node or under a strict content security policy.
+// Computes a proof of work without blocking the page. It uses a Web Worker if it can. Where none is available, as in Node or under a strict
+// content security policy, it works in slices of a few milliseconds.
 
 import {
   type Challenge,
@@ -28,7 +28,8 @@ export interface ProofOfWorkOptions {
 /** Duration of one slice of work. It is half a frame at 60 Hz, so the page stays responsive. */
 const SLICE_MS = 8
 /**
- * Maximum difficulty that is solved on the main thread. It takes about 16,000 hashes (10 ms), whereas a Worker needs 30 ms just to start.
+ * Maximum difficulty that is solved on the main thread. That difficulty needs about 16,000 hashes (10 ms), whereas a Worker needs 30 ms
+ * just to start.
  */
 const INLINE_BITS_MAX = 10
 /** Number of nonces to try between two checks of the clock. That takes less than a millisecond, so a slice ends on time. */
@@ -85,7 +86,8 @@ export async function solve(
 async function solveInWorker(task: ProofOfWorkTask, signal: AbortSignal): Promise<Uint8Array | undefined> {
   if (typeof Worker !== 'function' || typeof URL.createObjectURL !== 'function') return undefined
   // The Worker's program is built from source text, so that it needs no file of its own and works with any bundler. These functions must
-  // therefore not refer to anything outside themselves. If a bundler breaks that, the Worker fails and we fall back to slices.
+  // therefore not refer to anything outside themselves. If a bundler adds such a reference, the Worker fails and we do the work on the main
+  // thread.
   const program = `(${workerLoop})(${sha256Block},${nonceSearcher})`
   const url = URL.createObjectURL(new Blob([program], { type: 'text/javascript' }))
   let worker: Worker | undefined
@@ -142,8 +144,8 @@ async function solveInSlices(task: ProofOfWorkTask, signal: AbortSignal): Promis
 }
 
 /**
- * Resolves in the next turn of the event loop. Browsers delay timers to 4 ms, and to 1 s in a hidden tab, but not messages. Node delivers
- * up to a thousand messages in one turn, so we use `setImmediate` there.
+ * Resolves in the next turn of the event loop. We use a message because browsers delay timers by at least 4 ms, or by 1 s in a hidden tab.
+ * Node delivers up to a thousand messages in one turn, so we use `setImmediate` there.
  */
 function nextTurn(receiver: MessagePort, sender: MessagePort): Promise<void> {
   const { setImmediate } = globalThis as { setImmediate?: (run: () => void) => void }

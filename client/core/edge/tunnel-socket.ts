@@ -1,5 +1,5 @@
 // A socket over HTTP, for networks that block WebSockets. Incoming events arrive in one long streaming response, and outgoing events are
-// sent as POST requests. Only one request is in flight at a time, which keeps them in order.
+// sent as POST requests. Only one request is in flight at a time, so the events arrive in order.
 
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import {
@@ -74,8 +74,8 @@ export class TunnelSocket {
       this.#key = event.key
       this.readyState = WebSocket.OPEN
       const stopWatching = watchPageHide(() => this.#sayGoodbye())
-      // When a page navigates away, Chromium aborts its requests shortly before `pagehide`. The edge has not noticed by then, so keep
-      // listening for that event a little longer.
+      // When a page navigates away, Chromium aborts its requests shortly before `pagehide`. The edge has not noticed the abort by then, so
+      // we keep listening for `pagehide` a little longer in order to send a close event.
       if (typeof window !== 'undefined')
         this.#ended.signal.addEventListener('abort', () => setTimeout(stopWatching, FLUSH_TIMEOUT_MS))
     } else {
@@ -85,7 +85,8 @@ export class TunnelSocket {
   }
 
   /**
-   * Sends everything that is queued. A request that got no response may still have arrived, so it ends the socket instead of being repeated.
+   * Sends everything that is queued. A request that got no response may still have arrived, so we close the socket instead of repeating the
+   * request.
    */
   async #post(): Promise<void> {
     if (this.#isPosting) return
@@ -94,7 +95,7 @@ export class TunnelSocket {
     while (this.#unsent !== '' && !signal.aborted) {
       const body = this.#unsent.slice(0, TUNNEL_POST_LENGTH_MAX)
       const paced = sleep(TUNNEL_POST_PERIOD_MS)
-      // A failed request ends the socket below, and its owner reconnects.
+      // If the request fails, we close the socket below, and the socket's owner reconnects.
       const response = await this.#request(body, { signal }).catch(() => undefined)
       if (response?.status === 204) this.#unsent = this.#unsent.slice(body.length)
       else if (response?.status === 429)

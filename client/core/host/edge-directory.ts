@@ -41,7 +41,10 @@ export interface EdgeDirectory {
   readonly working: readonly EdgeAccess[]
   /** An `outage` listener that is added during an outage is called at once. */
   readonly on: On<EdgeEvents>
-  /** Call this when the application opens something new, because the user may have signed in since `token()` or an edge refused them. */
+  /**
+   * Clears earlier refusals by `token()` or an edge. Call this when the application opens a new resource, because the user may have signed
+   * in since.
+   */
   forgetRefusal(): void
   /**
    * Sets the edges to try when no other edge responds, in order of preference. Returns false, and does nothing, if this client must not use
@@ -87,7 +90,7 @@ function recommend(edges: Edges, urls: readonly string[]): boolean {
   return true
 }
 
-/** Returns access to the `pinned` edge, or else to whichever edge is in use at the time of each call. */
+/** Returns access to the `pinned` edge. Without `pinned`, each call goes to the edge that is in use at that time. */
 export function edgeAccess(edges: Edges, pinned?: Edge): EdgeAccess {
   const edge = () => pinned ?? edges.current
   return {
@@ -108,7 +111,7 @@ export function edgeAccess(edges: Edges, pinned?: Edge): EdgeAccess {
         isAnswered = response.status < 500
         return response
       } finally {
-        // A feature that addresses particular edges relies on `working`, so failover must learn that this one has failed.
+        // A feature that addresses particular edges relies on `working`, so we must report this edge's failure to failover.
         if (pinned && !isAnswered && !init?.signal?.aborted) edges.socketEvent(pinned, 'refused')
       }
     },

@@ -29,14 +29,14 @@ export interface FeatureHost {
   readonly suite: Suite
   /** The clock for timestamping signed records and checking their expiry. It is synchronized with the edge. */
   readonly clock: EdgeClock
-  /** Aborted when the client closes. Its reason is the `closed` error that callers of the feature get. */
+  /** Aborted when the client closes. Its reason is the `closed` error with which the feature's calls should reject. */
   readonly signal: AbortSignal
   /** Calls the handler when the client closes. The storage stays open until the handler's promise settles. */
   onClose(save: () => Promise<unknown>): void
 
   /**
-   * Calls the handler when an endpoint connects or disconnects, and at once for each endpoint that is connected already. An endpoint that shares no room
-   * with the application counts as connected while the link to it is direct.
+   * Calls the handler when an endpoint connects or disconnects, and at once for each endpoint that is already connected. An endpoint that
+   * shares no room with the application counts as connected while the link to it is direct.
    */
   onPeer(handler: (endpoint: Endpoint, isConnected: boolean) => void): void
   /**
@@ -52,8 +52,8 @@ export interface FeatureHost {
   /** Calls the handler for each message from the same feature on a peer. The handler may keep the bytes. */
   onMessage(handler: (from: Endpoint, bytes: Uint8Array) => void): void
   /**
-   * Ignores the messages and streams of peers that lack this right on a closed edge. A feature must call this if it offers a service over
-   * links that the edge would deny to such peers.
+   * Ignores the messages and streams of peers that lack this right on a closed edge. A feature must call this if such peers could use a
+   * link to get a service that the edge would deny them.
    */
   requireRight(right: keyof typeof DENIED): void
   /** Opens a stream to the same feature on a peer. Throws if the peer is unreachable. */
@@ -67,7 +67,7 @@ export interface FeatureHost {
   /** The feature's own storage for this identity and network. All endpoints of the identity share it. */
   readonly storage: Storage
 
-  /** The edge in use. When the client fails over to another edge, this object and its sockets follow. */
+  /** The edge in use. When the client fails over, this object and its sockets switch to the new edge. */
   readonly edge: EdgeAccess
 
   /** Counts a message from a peer that the feature has discarded. */
@@ -86,7 +86,7 @@ export interface FeatureHost {
   /** Plugs the feature into extension points of the core. Throws if another feature already uses one of them. */
   extend(extensions: Extensions): void
   readonly rooms: RoomControl
-  /** For features that use several edges, or decide which the client uses. */
+  /** For features that use several edges, or that decide which edge the client uses. */
   readonly edges: EdgeDirectory
   /** For features that decide which peers the client connects to. */
   readonly links: LinkControl
@@ -121,7 +121,10 @@ export interface LinkControl {
   reveal(endpoint: Endpoint): void
   /** Ends the link, unless it is still needed (see `LinkView.isUsed`). */
   close(endpoint: Endpoint): void
-  /** Opens a link that a third peer relays. Returns undefined if the endpoint is blocked, or can already be reached in another way. */
+  /**
+   * Opens a link that is relayed through a third peer. Returns undefined if the endpoint is blocked, or can already be reached in another
+   * way.
+   */
   openCircuit(endpoint: Endpoint, forward: Forward): Pick<Circuit, 'receive' | 'close'> | undefined
   readonly activity: LinkActivity
   /** Resolves to the configuration for an `RTCPeerConnection`, with current TURN credentials. */

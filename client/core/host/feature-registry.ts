@@ -30,7 +30,9 @@ interface HeldMessages {
   bytes: number
 }
 
-/** Holds messages from endpoints that the application cannot see yet. A sender can learn that we share a room before we do. */
+/**
+ * Holds messages from endpoints that the application cannot see yet. A sender may learn that we are in the same room before we learn it.
+ */
 class EarlyMessages {
   readonly #client: WaypostClient
   readonly #held = new Map<PeerLink, HeldMessages>()
@@ -197,8 +199,8 @@ class FeatureRegistry implements ClientFeatures {
     const { links } = this.#client
     const link = links.all.get(connectionId)
     const access = link?.featureAccess
-    // We do not know the rights of an endpoint that we never met in a room. On a closed edge, it is allowed only if the application can see
-    // it.
+    // We do not know the rights of an endpoint that never shared a room with us. On a closed edge, such an endpoint is allowed only if it
+    // is visible to the application.
     const isAllowed = access ? !lacks({ access }, DENIED[right]) : link?.isVisible || !links.hasSeenRights
     if (!isAllowed) this.#client.dropped('not-allowed')
     return isAllowed
@@ -286,8 +288,8 @@ function roomControl(client: WaypostClient, onMembersChange: RoomControl['onMemb
 }
 
 /**
- * If the application cannot see an endpoint, features may use its link only while it is direct, so that they cause no relay costs at the
- * edge.
+ * If the application cannot see an endpoint, features may use its link only while it is direct, so that features cause no relay costs at
+ * the edge.
  */
 function isForFeatures({ isReachable, isVisible, via }: PeerLink): boolean {
   return isReachable && (isVisible || via === 'direct')

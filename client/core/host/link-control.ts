@@ -44,7 +44,7 @@ export function linkControl(
       if (link !== undefined && !viewOf(link, client).isUsed) links.end(link)
     },
     openCircuit: (endpoint, forward) => {
-      // A relay peer can forge signals and drop records, so it must not get between peers that already have a path.
+      // A relay peer can forge signals and drop records, so we open no circuit to a peer that is already reachable.
       const known = links.all.get(endpoint.connectionId)
       const isTaken = known !== undefined && (known.id !== endpoint.id || known.via !== undefined)
       if (isTaken || links.blocked.has(endpoint.id) || endpoint.connectionId === parts.identity.connectionId)

@@ -26,7 +26,8 @@ export interface RoomAccess {
 }
 
 /**
- * Returns access to a room that the application passed to a feature. `caller` names the feature's function in the error for a wrong argument.
+ * Returns access to a room that the application passed to a feature. If the argument is not a room, the error message names the function
+ * `caller`.
  *
  * @example
  * const { waypost, members } = accessOf(room, 'openPoll')

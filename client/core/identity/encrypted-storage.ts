@@ -175,7 +175,7 @@ async function readFolder(
   return entries.flatMap((entry) => (entry === undefined ? [] : [decodeEntry(entry)]))
 }
 
-/** Encrypts the changes. It copies the values synchronously, so the caller may modify them as soon as it returns. */
+/** Encrypts the changes. The values are copied synchronously, so the caller may modify them without awaiting the result. */
 async function sealAll(encryption: EntryEncryption, changes: Changes): Promise<Changes> {
   const entries = [...changes].map(([key, value]) => [key, value && encodeEntry(key, value)] as const)
   const sealed = entries.map(async ([key, entry]) => {

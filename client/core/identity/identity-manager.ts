@@ -63,7 +63,7 @@ function checkDirectory(what: string, directory: string | undefined): void {
   if (directory === '') throw new RangeError(`${what}: the directory must not be empty`)
 }
 
-/** Reads a passphrase from an options object in which it is the only allowed option. */
+/** Reads a passphrase from an options object, and rejects any other option. */
 function takeOption<Name extends string>(
   what: string,
   option: Name,
@@ -214,7 +214,7 @@ async function add(
 ): Promise<Uint8Array | undefined> {
   const { id } = await identityFromRoot(cryptography.suite, secrets.root)
   const algorithm = { name: 'AES-GCM', length: 256 }
-  // WebCrypto returns a single key for a symmetric algorithm, although its type declares only key pairs.
+  // WebCrypto returns a single key for a symmetric algorithm, although our type for `generateKey` declares only key pairs.
   const key: SubtleKey = await cryptography.subtle.generateKey(algorithm, device.extractable, [
     'encrypt',
     'decrypt',

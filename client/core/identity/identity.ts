@@ -13,7 +13,7 @@ import type { Storage } from './storage.ts'
 
 let chosen: Promise<Suite> | undefined
 
-/** Resolves to the best implementation of each algorithm. Algorithms that the platform lacks are loaded as JavaScript. */
+/** Resolves to the best implementation of each algorithm. If the platform lacks an algorithm, a JavaScript implementation is loaded. */
 export function openSuite(): Promise<Suite> {
   // A page on plain http has no `crypto.subtle`.
   const subtle = (globalThis.crypto as Crypto | undefined)?.subtle as unknown as Subtle | undefined

@@ -67,9 +67,10 @@ class IndexedDb implements Database {
   }
 
   /**
-   * The fence is checked without reading it. Reading would keep the transaction open until this page has seen the result, and a page that
-   * freezes just then would block all other tabs. Instead, each token has a row of its own, and a unique index allows one row per fence.
-   * Rewriting our row succeeds as long as our token is the current one, and otherwise aborts the transaction.
+   * We check the fence without reading it from the database. Reading would keep the transaction open until this page has seen the result,
+   * and a page that freezes just then would block all other tabs. Instead, each token has a row of its own, and a unique index allows one
+   * row per fence. Rewriting our row succeeds while our token is the current one. If another token has replaced ours, the write aborts the
+   * transaction.
    */
   write(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
     const writing = this.#transact('readwrite', (store) => {

@@ -14,9 +14,9 @@ export interface Storage {
   /** Acquires a lock, waiting until no other tab or process holds it. The lock is released automatically when the tab closes. */
   lock(name: string, options?: LockOptions): Promise<() => void>
   /**
-   * Resolves to a `commit` function that works until any tab or process calls `fence` with this name again. The database checks that in
-   * the transaction of each commit, so a tab that lost a lock without noticing cannot overwrite the data of its successor. A refused
-   * commit calls `onLost`, and then rejects with `storage-failed`.
+   * Resolves to a `commit` function that works until any tab or process calls `fence` with this name again. The database checks the fence
+   * in the same transaction as each commit, so a tab that lost a lock without noticing cannot overwrite the data of its successor. A
+   * refused commit calls `onLost`, and then rejects with `storage-failed`.
    */
   fence(name: string, onLost: () => void): Promise<Storage['commit']>
 }

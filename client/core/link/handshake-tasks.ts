@@ -174,7 +174,10 @@ export class HandshakeTasks {
 
 const TOTAL_RATE = { perSecond: HANDSHAKES_PER_SECOND, burst: HANDSHAKES_BURST }
 const PEER_RATE = { perSecond: HANDSHAKES_OF_PEER_PER_SECOND, burst: HANDSHAKES_OF_PEER_BURST }
-/** Maximum number of per-peer token buckets. This exceeds the number of handshakes that can be answered while one bucket refills. */
+/**
+ * Maximum number of per-peer token buckets. We answer fewer handshakes than this while one bucket refills, so only full buckets are
+ * evicted.
+ */
 const PEERS_MAX = 256
 
 /** Limits the rate at which handshakes are answered, both in total and for each peer, so that one peer cannot lock out the others. */

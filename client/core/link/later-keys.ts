@@ -10,7 +10,7 @@ import type { Path } from '../base/path.ts'
 
 /** Handles the messages of a handshake, or of adding a path to a session. */
 export interface Task {
-  /** Also resolves if the bytes are invalid. */
+  /** Does not reject if the bytes are invalid, but reports that in the result. */
   receive(bytes: Uint8Array): Promise<TaskResult>
   close?(): void
 }

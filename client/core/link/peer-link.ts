@@ -83,7 +83,7 @@ class Deliveries {
     else delivery.reject(this.#errorOf(outcome))
   }
 
-  /** Marks the client as closing, so that later delivery failures are attributed to that. */
+  /** Marks the client as closing, so that later delivery failures are reported as `closed`. */
   close(): void {
     this.#isClosing = true
   }
@@ -126,7 +126,10 @@ function rejectionError(cause: Rejection): WaypostError {
 
 /** Reports the outcome of a received message to the transport that delivered it. Only the first outcome counts. */
 export interface Handling {
-  /** True if the transport stores the message until it is finished, and limits that storage itself. The channel then need not buffer it. */
+  /**
+   * True if the transport stores the message until `finish` is called, and limits that storage itself. The channel then does not count the
+   * message against its buffer limits.
+   */
   readonly isStored?: boolean
   /** The application will get the message, so it can be acknowledged to the sender. */
   accept(): void
@@ -173,7 +176,7 @@ export interface LinkSendOptions {
 export class PeerLink implements Endpoint, ConnectableLink {
   readonly id: PeerId
   readonly connectionId: string
-  /** True once the application is in a room with the endpoint. Otherwise only features use the link. */
+  /** True once the application is in a room with the endpoint. Until then, only features use the link. */
   isVisible = false
   /** The rights that apply while the endpoint is in none of the application's rooms. */
   #accessOutside: Endpoint['access']
@@ -183,7 +186,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   readonly #listener: LinkListener
   /** True while the endpoint's id is known only from circuits, and has not been verified. */
   isUnverified = false
-  /** The rooms that the endpoint is in, each with the path through it if one is available. */
+  /** Maps each room that the endpoint is in to the path through that room, if one is available. */
   readonly #rooms = new Map<Relay, RelayPath | undefined>()
   readonly #link: LinkMachine
   readonly #runner: MachineRunner<LinkInput, LinkEffect>
@@ -447,8 +450,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   // ---- the direct connection ----------------------------------------------------------------------------------------
 
   /**
-   * Starts a direct connection, unless one exists. It is deferred until the first messages have gone through the relay, because creating a
-   * connection blocks the page for about ten milliseconds.
+   * Starts a direct connection, unless one exists. The attempt is deferred until the first messages have gone through the relay, because
+   * creating a connection blocks the page for about ten milliseconds.
    */
   connect(): void {
     if (!this.isReachable) this.secure.want()
@@ -489,7 +492,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   async #loadNegotiation(): Promise<void> {
     const direct = await this.#options.loadDirect()
-    this.#loading = undefined // If the download failed, the next message tries again.
+    this.#loading = undefined // If the download failed, we try again with the next message.
     if (!this.isClosed) this.#negotiation = direct?.negotiate(this, this.#options.isFirst)
   }
 

@@ -37,7 +37,7 @@ export class RelayPath implements Path {
     this.#theirs = { address: member.address, session: member.session }
   }
 
-  /** True if neither end has changed its address in the room. Otherwise a new path is needed. */
+  /** True if neither end has changed its address in the room. A changed address requires a new path. */
   isSameAs(path: RelayPath | undefined): boolean {
     if (path === undefined) return false
     return path.#ours.address === this.#ours.address && path.#theirs.address === this.#theirs.address

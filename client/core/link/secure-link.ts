@@ -56,7 +56,7 @@ const LANES: Readonly<Record<ChannelName, Omit<RecordChannel, 'path'>>> = {
 const GOSSIP_BODY_BYTES_MAX = 1_100
 /** The first byte ('W') of every handshake message. Records never start with this byte. */
 const HANDSHAKE_MARK = 0x57
-/** Minimum delay before we repeat a key update that the peer has not answered. It is repeated only when we send data. */
+/** Minimum delay before we repeat a key update that the peer has not answered. We repeat the update only when we send data. */
 const REKEY_AGAIN_MS = 5_000
 
 interface PathState {
@@ -250,7 +250,7 @@ export class SecureLink {
     this.#rekey(state, session, (rekeying) => rekeying.offerIfDue(nowMs))
   }
 
-  /** Sends the next message of a key update. If the session has ended or the code did not load, later traffic tries again. */
+  /** Sends the next message of a key update. If that fails, for example because the code did not load, we retry when we next send data. */
   #rekey(state: PathState, session: LiveSession, next: (rekeying: KeyUpdater) => Promise<RekeyAnswer>): void {
     const exchange = async () => {
       const answer = await next((await session.later()).rekeying)
@@ -291,8 +291,8 @@ export class SecureLink {
   }
 
   /**
-   * Decrypts a record. If the peer sends faster than we can decrypt, it drops the record and returns undefined, which limits our memory
-   * use.
+   * Decrypts a record. If the peer sends faster than we can decrypt, the record is dropped to limit our memory use, and the result is
+   * undefined.
    */
   #decrypt(layer: RecordLayer, from: RecordChannel, bytes: Uint8Array) {
     const cost = bytes.length + OPENING_OVERHEAD_BYTES
@@ -335,7 +335,10 @@ export class SecureLink {
     }
   }
 
-  /** Holds a record that the relay delivered before the handshake finished. A direct connection preserves order, so it never needs this. */
+  /**
+   * Holds a record that the relay delivered before the handshake finished. This cannot happen on a direct connection, which preserves
+   * order.
+   */
   #hold(path: Path, channel: ChannelName, bytes: Uint8Array): void {
     const isFull =
       this.#held.length >= HELD_RECORDS_MAX || this.#heldBytes + bytes.length > HELD_RECORDS_BYTES_MAX

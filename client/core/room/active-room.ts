@@ -18,7 +18,8 @@ import { RoomConnection, type RoomListener, wrongPasswordError } from './room-co
 export interface RoomOwner extends BroadcastOwner {
   readonly streams: { closeRoom(room: string): Promise<void> } | undefined
   /**
-   * Called when we start leaving, so a later join of this name creates a new room. `leaving` resolves when our last messages have arrived.
+   * Called when we start leaving. From then on, joining the same name creates a new room. `leaving` resolves when our last messages have
+   * been delivered.
    */
   roomLeft(room: ActiveRoom, leaving: Promise<void>): void
   /** Called when the socket has closed and will not reconnect. */
@@ -33,7 +34,7 @@ export interface RoomObserver {
   reachChanged(member: KnownMember): void
   /** The member's entry in the roster changed. */
   described(member: KnownMember): void
-  /** If the room closed without us leaving it, `error` is the cause. */
+  /** If the room closed although we did not leave it, `error` is the cause. */
   stateChanged(state: RoomState, error?: WaypostError): void
   readonly delivery: {
     receiveFrame(member: string, payload: Uint8Array): void
@@ -155,7 +156,7 @@ export class ActiveRoom {
     return new WaypostError('timeout', `the members of '${this.name}' did not confirm the password`)
   }
 
-  /** Leaves the room once our last messages have arrived and `sending` has settled, or after one second at the latest. */
+  /** Leaves the room once our last messages have been delivered and `sending` has settled, or after one second at the latest. */
   leave(sending?: Promise<unknown>): Promise<void> {
     if (this.#leaving === undefined) {
       this.#leaving = this.#leave(sending)
@@ -165,8 +166,8 @@ export class ActiveRoom {
   }
 
   /**
-   * Called when the client joins the same room again. This instance stops reconnecting to deliver its last messages, because the edge would
-   * close the new instance's socket in favour of this one.
+   * Called when the client joins the same room again. This instance stops reconnecting to deliver its last messages, because reconnecting
+   * would make the edge close the new instance's socket.
    */
   markReplaced(): void {
     this.#isReplaced = true

@@ -6,7 +6,7 @@ import type { ClientParts } from '../client-parts.ts'
 import type { Links } from '../link/links.ts'
 import type { RoomView } from './room-view.ts'
 
-/** Prefix of the storage keys, followed by the id of a blocked peer. */
+/** Each storage key consists of this prefix and the id of a blocked peer. */
 const BLOCKED = 'blocked/'
 
 interface BlockingClient {

@@ -72,7 +72,7 @@ export async function joinWithPassword(room: ProtectedRoom, owner: BroadcastOwne
   await connection.start()
 }
 
-/** A member sends its proof before any message. So if no proof has arrived, the member has sent nothing, unless we were disconnected. */
+/** A member sends its proof before any message. If no proof has arrived and we stayed connected, the member has therefore sent nothing. */
 function mayHaveSent({ state, wasInterrupted, member }: PasswordCheck): boolean {
   return state === 'challenged' ? Boolean(wasInterrupted || member.joinedWhileOffline) : state !== 'different'
 }
@@ -98,7 +98,8 @@ class PasswordFilter implements RoomListener {
 
   entered(): void {
     for (const check of this.#checks.values()) this.#challenge(check)
-    // If all members timed out while we were offline, the room would look empty until they have proved the password again.
+    // If all members timed out while we were offline, we wait for new proofs before reporting the rejoin, so that the room does not look
+    // empty.
     if (this.#state === 'inside' && this.proven.size > 0) return this.#listener.entered(true)
     if (this.#state === 'inside') this.#state = 'accepted'
     if (this.#state === 'connecting') this.#state = 'challenging'
@@ -210,8 +211,8 @@ class PasswordFilter implements RoomListener {
 
   async #verify(check: PasswordCheck, answer: Uint8Array): Promise<void> {
     if (check.state !== 'challenged') return
-    // If we have left and joined again, this may be a response to a challenge from our earlier join, so it says nothing about the member's
-    // password.
+    // If we have left and joined again, this may be a response to a challenge from our earlier join. Such a response says nothing about the
+    // member's password.
     if (!equalBytes(answer.subarray(-PASSWORD_NONCE_BYTES), check.nonce)) return this.dropped('stale')
     const proof = answer.subarray(0, -PASSWORD_NONCE_BYTES)
     check.state = 'verifying'
@@ -270,7 +271,7 @@ class PasswordFilter implements RoomListener {
   }
 
   #show({ member, held }: PasswordCheck): void {
-    // Links are looked up by connection id, and in another room a malicious edge may have assigned this id to a peer that it controls.
+    // Links are looked up by connection id. A malicious edge may have assigned the same id to one of its own peers in another room.
     const link = this.#owner.links.all.get(member.connectionId)
     if (link !== undefined && link.id !== member.id) return this.dropped('wrong-peer')
     this.proven.add(member)

@@ -19,7 +19,7 @@ import type { Identity } from '../identity/identity.ts'
 import { type Relay, RelayPath } from '../link/relay-path.ts'
 
 export interface RoomListener {
-  /** The members that have proved the password. Undefined in a room without a password. */
+  /** The members that have proved that they know the password. Undefined in a room without a password. */
   readonly proven?: Iterable<KnownMember>
   entered(again: boolean): void
   interrupted(): void
@@ -46,7 +46,7 @@ export interface RoomConnectionOptions {
   readonly dropsLostMembers?: boolean
 }
 
-/** The frames of these inputs are batched into one WebSocket message per event loop turn. */
+/** The frames that these inputs produce are batched into one WebSocket message per event loop turn. */
 const COLLECTED: ReadonlySet<RoomClientInput['kind']> = new Set(['relay', 'signal', 'broadcast', 'describe'])
 
 export class RoomConnection implements Relay {
@@ -62,7 +62,7 @@ export class RoomConnection implements Relay {
   #hello: Hello | undefined
   /** True if the members have received the hello. */
   #isGreeted = false
-  /** The records that links are still encrypting before sending them through this room. */
+  /** Records that will be sent through this room once their links have finished encrypting them. */
   readonly #sealing = new Set<Promise<unknown>>()
   #isCollecting = false
 
@@ -142,8 +142,9 @@ export class RoomConnection implements Relay {
   }
 
   /**
-   * Sends the queued frames together with the records that are still being encrypted, once those are ready. The copies of a room-wide
-   * message are encrypted separately and finish in different tasks, and Cloudflare bills the edge for each WebSocket message.
+   * Waits for the records that are still being encrypted, and then sends them in one batch with the queued frames. Without the wait, each
+   * copy of a room-wide message would be sent separately, because their encryption finishes in different tasks. That would cost more, since
+   * Cloudflare bills the edge for each WebSocket message.
    */
   #collect(): void {
     if (this.#isCollecting) return

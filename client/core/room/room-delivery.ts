@@ -258,7 +258,7 @@ export class RoomDelivery {
 
   #sendByLink(message: LinkMessage, bytes: Uint8Array): void {
     const { member, token, stream, isRoomWide } = message
-    // A copy of a room-wide message outlives the call, because another member may confirm it long before this one does.
+    // Each copy of a room-wide message can outlive the `send()` call, which resolves as soon as any member confirms the message.
     const pending = isRoomWide ? this.#pending.get(token) : this.#take(token)
     const options = (!isRoomWide && pending?.options) || { priority: PRIORITIES[stream] ?? 'normal' }
     const settled = (outcome: LinkOutcome) => this.#outbox.dispatch({ kind: 'linkSettled', message, outcome })
@@ -381,7 +381,7 @@ export class RoomDelivery {
       () => this.#hasEnded,
     ).then((code) =>
       code?.Broadcasts.open(parts, room, members, {
-        // If a key is lost, the member requests it again, along with the messages that it could not decrypt.
+        // If a key is lost, the member requests the key again, along with the messages that it could not decrypt.
         sendToMember: (member, bytes) =>
           void this.sendUnordered(member, bytes, {}, 'service').catch(() => {}),
         sendToRoom: (payload, token) => this.#connection.dispatch({ kind: 'broadcast', token, payload }),

@@ -1,8 +1,8 @@
 // Implements the public `Room` interface. This class makes no decisions about members itself: it is a view of the membership machine
 // (protocol/core/room/membership/machine.ts), and leaves the ordering and repair of messages to room-delivery.ts.
 //
-// A received message passes three stages: `#admit` waits until its sender is a member, the inbox waits until it is next in order, and
-// `#deliver` hands it to its channel.
+// A received message passes through three stages. `#admit` holds it until its sender is a member, the inbox holds it until all earlier
+// messages have been delivered, and `#deliver` hands it to its channel.
 
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
@@ -77,7 +77,7 @@ class RoomPeer<Presence extends object> implements Peer<Presence> {
   }
 }
 
-/** Maximum size of a peer's presence data. It is sent in full with each change, and must fit into the room's roster. */
+/** Maximum size of a peer's presence data. The data is sent in full with each change, and must fit into the room's roster. */
 const PRESENCE_BYTES_MAX = 960
 
 /** Merges changes into our presence. Throws if they are not an object, or if the result is too large. */
@@ -255,7 +255,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
     this.#readRoster(endpoint)
   }
 
-  /** Records in the roster whether we have a direct link to this member. Such a link keeps the member listed if its socket is lost. */
+  /**
+   * Records in the roster whether we have a direct link to this member. Such a link keeps the member listed even if the member loses its
+   * socket to the edge.
+   */
   linkChanged(connectionId: string): void {
     const { connection } = this.#active
     const isLinked =
@@ -355,8 +358,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
   }
 
   /**
-   * Presence is sent on the channel with the empty name. A message holds the version, the presence, and a flag that requests the receiver's
-   * presence.
+   * Presence is sent on the channel whose name is the empty string. A message holds the version, the presence, and a flag that requests the
+   * receiver's presence.
    */
   #sendPresence({ connectionId: member }: Endpoint, as: 'datagram' | 'message' | 'request'): void {
     const bytes = encodeCbor([this.room, '', this.#version, this.#presence, as === 'request'], 'presence')
@@ -566,7 +569,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, RoomObse
 
   // ---- closing -------------------------------------------------------------------------------------------------------
 
-  /** The socket stays open until our last messages have arrived and `sending` has settled, for at most a second. */
+  /** The socket stays open until our last messages have been delivered and `sending` has settled, for at most a second. */
   async close(sending?: Promise<void>): Promise<void> {
     if (this.#state === 'closed') return
     this.#sayGoodbye()

@@ -22,7 +22,7 @@ const SEALED_AT = KEY_ID_BYTES + SIZES.nonce
 const KEY_WAIT_MS = 3_000
 /** Timeout for a key request, after which we try another member. */
 const KEY_ANSWER_MS = 10_000
-/** Delay before retrying after no member has provided the key. */
+/** Delay before we request a key again from the members that failed to provide it. */
 const KEY_RETRY_MS = 5_000
 
 export interface RosterPresenceOwner {
@@ -133,7 +133,7 @@ export class RosterPresence {
     else if (this.#presence !== undefined) await this.publish(this.#presence)
   }
 
-  /** Stores a key and returns its id. If members have created several keys, all of them converge on the one with the lowest id. */
+  /** Stores a key and returns its id. If several keys have been created, all members converge on the key with the lowest id. */
   async #addKey(bytes: Uint8Array): Promise<string> {
     const hash = await this.#suite.hash.sha256(bytes)
     const key = { id: hash.slice(0, KEY_ID_BYTES), bytes, aead: await this.#suite.aead.key(bytes) }

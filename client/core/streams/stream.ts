@@ -62,8 +62,7 @@ class ByteQueue {
 }
 
 /**
- * Maximum number of written bytes in the queue. This is enough for two messages, so that the next one is ready when the previous one has
- * been sent.
+ * Maximum number of written bytes in the queue. The queue holds two messages, so the second is ready as soon as the first has been sent.
  */
 const WRITE_AHEAD_BYTES = 128 * 1024
 /** The reset code that tells the peer that we timed out. Applications use only lower codes. */
@@ -90,7 +89,7 @@ export class PeerStream implements WaypostStream {
   readonly writable: WritableStream<Uint8Array>
   /** The room that the stream belongs to. The stream ends when that room is closed. */
   room: string | undefined
-  /** True if writing and closing time out. Features that use streams have deadlines of their own. */
+  /** True if writes and closes are subject to the timeout. Features that use streams have deadlines of their own. */
   hasWriteTimeout = false
   #timeoutMs: number | undefined
   /** Removes the abort listener, because a signal may outlive many streams. */
@@ -166,7 +165,7 @@ export class PeerStream implements WaypostStream {
 
   /**
    * Fails the stream with `timeout` if it makes no progress while `waiting` is pending. `waiting` must reject when the stream fails. Set
-   * `expectsData` when waiting for bytes that the peer has promised, rather than for a decision by its application.
+   * `expectsData` when waiting for bytes that the peer has announced, rather than for a decision by its application.
    */
   watch<T>(waiting: Promise<T>, problem: string, expectsData = false): Promise<T> {
     const beganAtMs = nowMs()

@@ -54,7 +54,7 @@ export class DirectConnections {
     return this.#negotiations.get(link)?.health.receivedAtMs
   }
 
-  /** A client that allows no direct connections can still make calls, but only through a TURN server. */
+  /** A client that allows no direct connections can still make audio and video calls, but only through a TURN server. */
   async rtcConfiguration(): Promise<RTCConfiguration> {
     await this.#servers.ready()
     const iceServers = [...this.#servers.now] as RTCIceServer[]
@@ -70,8 +70,8 @@ export class DirectConnections {
   }
 
   /**
-   * Returns the reason why the link may not have a direct connection now, if there is one. The application's connections have a separate
-   * limit, so that features cannot crowd them out.
+   * Returns the reason why the link is not allowed to connect directly now, or undefined if it is allowed. The application's connections
+   * have a separate limit, so that features cannot crowd them out.
    */
   #declineReason({ id, isVisible }: ConnectableLink): DeclineReason | undefined {
     const { notDirect, links, blocked, extensions } = this.#options

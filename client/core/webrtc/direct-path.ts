@@ -35,13 +35,13 @@ export interface DirectPathListener {
   turnServer(): string | undefined
   /** Called when the connection turns out to use either peer's TURN server. */
   usesTurn(): void
-  /** Abandons the attempt if it cannot succeed, and returns true in that case. */
+  /** Abandons the attempt and returns true if the attempt is unlikely to succeed. */
   skipIfUnlikely(): boolean
 }
 
 /** The extension points through which features change how the client connects directly. */
 export interface DirectExtensions {
-  /** Replaces the browser's WebRTC. It must be supplied before the client has any link. */
+  /** Replaces the browser's WebRTC. A feature must supply the connector before the client has any link. */
   readonly connector?: Connector
   /** Once the client has this many direct connections, it declines further ones that only features need. */
   readonly featureLinksMax?: number

@@ -1,5 +1,6 @@
-// The ICE servers of a client's direct connections. The client requests TURN credentials from the edge with the first connection, and
-// renews them while it has connections. It does not request them if the edge has no TURN, or if the application has its own servers.
+// The ICE servers of a client's direct connections. The client requests TURN credentials from the edge when it makes its first connection,
+// and renews them as long as any connection exists. It does not request them if the edge has no TURN, or if the application has its own
+// servers.
 
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -116,8 +117,8 @@ export class IceServers {
   }
 
   /**
-   * Resolves when the servers for the next connection are known, or returns undefined if they already are. The wait is limited, because a
-   * connection may succeed without TURN.
+   * Resolves when the servers for the next connection are known, or returns undefined if they already are. The wait has a timeout, because
+   * a connection may succeed without TURN.
    */
   ready(purpose: 'link' | 'call' = 'call'): Promise<void> | undefined {
     const { custom, edges } = this.#source
@@ -129,7 +130,7 @@ export class IceServers {
     return this.#isValid || this.#pending === undefined ? undefined : this.#withTimeout(this.#pending)
   }
 
-  /** Requests the edge's ICE servers. Called when a link is created, so that they are known by the time it connects directly. */
+  /** Requests the edge's ICE servers. Called early, so that the servers are known by the time a link connects directly. */
   async requestEdgeInfo(): Promise<void> {
     const { custom, edges } = this.#source
     if (custom === undefined) await edges.current.fetchInfo().catch(() => {}) // `edge.problem` records the error.

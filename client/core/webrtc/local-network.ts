@@ -33,7 +33,7 @@ export function stunUrls(servers: readonly IceServer[]): string[] {
 
 /** Queries STUN servers for our addresses. Rejects if the browser cannot create a connection. */
 export async function gather(servers: readonly IceServer[]): Promise<Gathered> {
-  // Limit the number of servers, because many slow the browser down and two responses are enough.
+  // Query at most three servers, because a long list slows the browser down and two responses are enough.
   const urls = stunUrls(servers).slice(0, 3)
   const candidates: Candidate[] = []
   let errors = 0
@@ -51,8 +51,8 @@ export async function gather(servers: readonly IceServer[]): Promise<Gathered> {
 }
 
 /**
- * Measures how long a TURN server takes to allocate a port, which is two round trips over UDP. Resolves to undefined if the allocation
- * fails.
+ * Measures how long a TURN server takes to allocate a port. Over UDP, an allocation takes two round trips. Resolves to undefined if the
+ * allocation fails.
  */
 function timeTurnServer(server: IceServer): Promise<number | undefined> {
   return probe({ iceServers: [server as RTCIceServer], iceTransportPolicy: 'relay' }, (pc, done) => {
@@ -107,7 +107,7 @@ export class LocalNetwork {
     this.#servers = servers
   }
 
-  /** The description of our network that we send to peers. Empty if this client never skips an attempt. */
+  /** The description of our network that we send to peers. Empty if this client never skips direct connection attempts. */
   get profile(): Profile {
     if (!this.#maySkip) return {}
     if (this.#known === undefined) return this.#hasMoved ? {} : { site: this.#edges.current.info?.paths.site }

@@ -1,5 +1,5 @@
-// A direct path: one RTCPeerConnection with three data channels. The negotiation machine decides what it does. Browser calls run one
-// after another, and their outcomes go back to the machine as inputs.
+// A direct path: one RTCPeerConnection with three data channels. The negotiation machine makes all decisions. Calls to the WebRTC API run
+// one after another, and their outcomes go back to the machine as inputs.
 
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import type { Binding } from '../../../protocol/core/session/handshake/channel-binding.ts'
@@ -60,8 +60,8 @@ class WebRtcPath implements DirectPath {
   }
 
   /**
-   * Reads the certificate fingerprints from both session descriptions. Returns false unless each has exactly one, because otherwise the
-   * other end is ambiguous.
+   * Reads the certificate fingerprints from both session descriptions. Returns false unless each description has exactly one fingerprint,
+   * because the session keys must be bound to one certificate on each end.
    */
   readFingerprints(): boolean {
     const { localDescription, remoteDescription } = this.#pc
@@ -92,7 +92,7 @@ class WebRtcPath implements DirectPath {
   acceptOffer(round: number, sdp: string): void {
     this.#do(async () => {
       await this.#prepare()
-      // The edge's description may have arrived only now, with a reason to skip this attempt.
+      // The edge's description may have arrived while we waited, and may show that this attempt should be skipped.
       if (this.#over || this.#listener.skipIfUnlikely()) return
       await this.#pc.setRemoteDescription({ type: 'offer', sdp: withCurrentRole(sdp, this.#pc) })
       await this.#pc.setLocalDescription(await this.#pc.createAnswer())
@@ -129,7 +129,7 @@ class WebRtcPath implements DirectPath {
     this.#pc.close()
   }
 
-  /** Configures the connection with the current ICE servers and valid credentials, which it uses to gather new candidates. */
+  /** Applies the current ICE servers and valid credentials, so that the connection can gather new candidates. */
   async #prepare(): Promise<void> {
     await this.#servers.ready('link')
     if (!this.#over) this.#configure()

@@ -12,8 +12,8 @@ const SLOW = { timeout: 240_000 }
 
 /**
  * The algorithms that workerd implements natively. ChaCha20-Poly1305 and X-Wing were added in 1.20261102.1, and the edge needs neither
- * until the pinned version has them. On older versions, the test builds X-Wing from workerd’s X25519 and ML-KEM and compares it with
- * noble’s, while ChaCha20-Poly1305 is not compared.
+ * until the pinned version has them. On older versions, the test skips ChaCha20-Poly1305. It builds X-Wing from workerd’s X25519 and
+ * ML-KEM, and compares that with noble’s implementation.
  */
 const KNOWN = [
   { hash: 'native', aead: 'pure', kem: 'mixed', signature: 'native' },

@@ -35,7 +35,8 @@ export function expectDescribed(method: string, path: string, answer: Response, 
   const code = (body as { error?: { code?: string } } | undefined)?.error?.code ?? ''
   if (method === 'HEAD' || method === 'OPTIONS' || UNDESCRIBED.has(code)) return
   const described = operation?.responses[answer.status]
-  if (described === undefined) throw new Error(`${summary} is not described${code === '' ? '' : `: ${code}`}`)
+  if (described === undefined)
+    throw new Error(`${summary} is not described in the OpenAPI document${code === '' ? '' : `: ${code}`}`)
   const { content } = described
   if (content === undefined) {
     if (text !== '') throw new Error(`${summary} has a body, and none is described`)
