@@ -20,8 +20,8 @@ interface Configurable {
 }
 
 /**
- * The built dashboard. Its files are plain text, because decompressing one takes most of the CPU time that a request may use on the Free
- * plan.
+ * The built dashboard. Its files are stored uncompressed, because decompressing a file takes most of the CPU time that a request may use on
+ * the Free plan.
  */
 export interface DashboardFiles {
   readonly headers: Readonly<Record<string, string>>

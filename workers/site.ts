@@ -53,7 +53,7 @@ async function fallbackOf(request: Request, { ASSETS }: SiteEnv): Promise<Respon
     const page = await ASSETS.fetch(new Request(new URL(path, url), { method }))
     if (!page.ok) continue
     const response = new Response(page.body, { status, headers: page.headers })
-    // The same path returns a 404 when a script requests it, so this page must not be cached.
+    // The same path returns a 404 to requests that do not accept HTML, so this page must not be cached.
     response.headers.set('Cache-Control', 'no-store')
     return response
   }

@@ -53,7 +53,7 @@ interface Attachment extends Omit<Caller, 'pass'> {
   readonly userId: string | undefined
 }
 
-/** The storage prefixes of all decided keys, and of the bans that have not been forwarded to the room yet. */
+/** Storage prefixes. `DECIDED` holds all decided keys, and `UNSENT` holds the bans that have not been forwarded to the room yet. */
 const DECIDED = 'entry/'
 const UNSENT = 'unsent/'
 const RETRY_MS = 2_000
@@ -78,10 +78,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     send: (socket, frame) => this.sockets.send(socket, frame),
     overflowed: (socket) => this.sockets.close(socket, 'slow-reader'),
   })
-  /**
-   * Broadcasts are held until the current task ends, so that the room enforces a ban before its members learn
-   * of it.
-   */
+  /** Broadcasts are held until the current task ends, so that the room starts enforcing a ban before the members learn of that ban. */
   readonly #broadcasts: [frame: Uint8Array, to: Peers | undefined][] = []
   readonly #budget = new Budget(this.env, Date.now)
   #log: StoredLog | undefined
@@ -138,10 +135,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     if (this.#isOfNetwork && this.sockets.all.size > 0) await this.#reviewMembers()
   }
 
-  /**
-   * Runs tasks one at a time, because other events could otherwise interleave while a signature is being
-   * checked.
-   */
+  /** Runs tasks one at a time. Without this queue, other events could interleave while a signature is being checked. */
   #enqueue<Result>(task: (log: StoredLog) => Promise<Result>): Promise<Result> {
     const done = this.#queue.then(async () => {
       const result = await task(this.#log ?? (await this.#open()))
@@ -166,7 +160,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       decided: (vertex) => this.#decided(vertex),
     })
     if (this.#isOfNetwork && this.#log.ledger === undefined) await this.#log.foundNetwork()
-    // Rooms are not backed up, so resend all bans in case the edge has been restored.
+    // Rooms are not backed up, so we resend all bans to the room in case the edge has been restored from a backup.
     await this.#notifyRoom(this.#bansUnder(DECIDED)).catch(() => {})
     return this.#log
   }

@@ -1,5 +1,5 @@
 // Paces the frames that an agreement's log sends. The platform copies a frame for each socket, and 400 copies of a large certificate would
-// not fit in memory. A large frame therefore waits until other sockets have read the large frames that were sent to them.
+// not fit in memory. A large frame is therefore held back while too many earlier large frames are still unread.
 
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 
@@ -7,8 +7,8 @@ const OUTBOX = {
   /** Frames up to this size never wait for other sockets. */
   smallFrameBytes: 32 * KIB,
   /**
-   * A larger frame waits while too many bytes of large frames are unread, either across all sockets or across the sockets of the
-   * recipient's IP address.
+   * Limits on the unread bytes of large frames, in total and per IP address. A large frame waits while the total or its recipient's address
+   * is at the limit.
    */
   unreadMax: 24 * MIB,
   addressUnreadMax: 12 * MIB,

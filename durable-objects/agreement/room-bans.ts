@@ -1,6 +1,6 @@
-// Enforces an agreement's bans in its room. The log has already verified their certificates, and the room stores them so that a
-// join needs no call to another object. The edge cannot tell who knows a room's password, so it enforces bans only in rooms
-// without passwords.
+// Enforces an agreement's bans in its room. The log has already verified the certificate of each ban. The room stores the bans, so that a
+// join needs no call to another object. The edge cannot tell who knows a room's password, so it enforces bans only in rooms without
+// passwords.
 
 import { type RoomLists, settingOfRoom } from '../../protocol/agreement/settings.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
@@ -8,7 +8,7 @@ import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { PASSWORD_MARK } from '../../protocol/core/wire/frame-registry.ts'
 import type { ObservedRoom, Refusal, RoomObserver } from '../core/feature.ts'
 
-/** Keys such as `ban/carol`, each with true to impose the ban or false to lift it. */
+/** Pairs of a key, such as `ban/carol`, and a flag that is true to impose the ban or false to lift it. */
 export type BanChanges = readonly (readonly [key: string, isBanned: boolean])[]
 
 const BANNED: Refusal = { code: 'not-allowed', retryAfterMs: 0 }
@@ -22,8 +22,8 @@ export function userIdOf(lease: Lease | undefined): string | undefined {
 }
 
 /**
- * Returns the room's ban enforcement, or undefined if the edge does not enforce bans in this room. Such rooms then never touch
- * storage.
+ * Returns the room's ban enforcement, or undefined if the edge does not enforce bans in this room. A room without ban enforcement never
+ * touches storage.
  */
 export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
   const name = (room.ctx.id.name ?? '').slice(room.network.length + 1)

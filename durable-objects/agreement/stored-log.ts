@@ -39,7 +39,7 @@ export interface LogOwner {
   readonly name: string
   readonly bytesMax: number
   readonly budget: Budget
-  /** Without `to`, the frame is for all peers. */
+  /** Sends a frame to the peers in `to`, or to all peers if `to` is omitted. */
   send(frame: Uint8Array, to?: Peers): void
   decided(vertex: Vertex): void
 }
@@ -50,8 +50,7 @@ interface Head {
 }
 
 /**
- * Points to the newest decision for a key in a network's agreement. `signed` caches the edge's checkpoint
- * certificate for it.
+ * Points to the newest decision for a key in a network's agreement. `signed` caches the edge's checkpoint certificate for that decision.
  */
 interface Newest {
   readonly number: number
@@ -66,7 +65,7 @@ export class StoredLog {
   readonly #owner: LogOwner
   readonly #key: SigningKey
   #machine: LogMachine | undefined
-  /** The encoded frame of the stored lock, shared by all members that request it. */
+  /** The stored lock, encoded as a frame. The same frame is sent to every member that requests the lock. */
   #lockFrame: Uint8Array | undefined
 
   static exists(kv: SyncKvStorage): boolean {
@@ -111,7 +110,7 @@ export class StoredLog {
     return true
   }
 
-  /** Founds a network's agreement. The edge is the only member until it has proposed the first member list. */
+  /** Founds a network's agreement. The edge is the only member until the edge itself proposes the first member list. */
   async foundNetwork(): Promise<void> {
     const agreement = await roomHash(suite.hash, this.#owner.name)
     const draft = { agreement, timeMs: Date.now(), seen: 0, key: 'founding', value: [this.edge, this.edge] }

@@ -5,7 +5,9 @@ export class Alarm {
   readonly #storage: DurableObjectStorage
   #atMs = Number.POSITIVE_INFINITY
 
-  /** Pass `pending` if the object may have set an alarm before it hibernated. All events then wait until that alarm has been read. */
+  /**
+   * Set `pending` to true if the object may have set an alarm before it hibernated. All events then wait until that alarm has been read.
+   */
   constructor(ctx: DurableObjectState, pending: boolean) {
     this.#storage = ctx.storage
     if (!pending) return
@@ -17,7 +19,7 @@ export class Alarm {
   noLaterThan(atMs: number | undefined): void {
     if (atMs === undefined || atMs >= this.#atMs) return
     this.#atMs = atMs
-    // There is no need to await this, because it is committed atomically with the event's other writes.
+    // There is no need to await this call, because the alarm is committed atomically with the event's other writes.
     void this.#storage.setAlarm(atMs)
   }
 

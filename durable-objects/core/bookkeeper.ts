@@ -17,8 +17,8 @@ import type { ObjectFeature } from './feature.ts'
 
 const KEY = 'ledger'
 /**
- * Only a write shows whether Cloudflare still accepts writes, so a status check performs a write if the previous one is older than this
- * interval.
+ * A status check performs a write if the last write is older than this interval, because that is the only way to find out whether
+ * Cloudflare still accepts writes.
  */
 const WRITE_CHECK_MS = 10 * 60_000
 
@@ -66,7 +66,7 @@ class StoredBudget implements BudgetService {
   }
 
   #save(): void {
-    // If the write fails, the next status check repeats it and reports the failure.
+    // If the write fails, the next status check retries the write and reports the failure.
     this.#savedAtMs = 0
     this.#kv.put<Stored>(KEY, { state: this.#ledger.state, savedAtMs: Date.now() })
     this.#savedAtMs = Date.now()

@@ -19,8 +19,8 @@ export interface CompatState<Saved> {
 /** Increment this whenever `CompatState`, or the value that any object saves in it, changes shape. */
 export const COMPAT_VERSION = 2
 /**
- * Saving an attachment is slow, so the time of a socket's last frame is updated only when it is older than this fraction of the idle
- * timeout.
+ * Saving an attachment is slow, so the time of a socket's last frame is updated only when the saved time is older than this fraction of the
+ * idle timeout.
  */
 const ACTIVITY_PRECISION = 0.2
 const decoder = new TextDecoder()
@@ -32,7 +32,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   readonly #copies: BucketTable
   readonly #ownSources = new WeakMap<WebSocket, string>()
 
-  /** `onLeave` is called for sockets that have a saved value. */
+  /** `onLeave` is called when a socket closes, but only if that socket has a saved value. */
   constructor(
     ctx: DurableObjectState,
     env: SocketSettings,

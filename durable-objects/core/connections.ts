@@ -19,13 +19,16 @@ import { type Closure, LeasedSockets, type SocketSettings, type Upgrade } from '
 export interface Connection {
   readonly member: Member
   socket: WebSocket
-  /** Bytes that the member has not yet acknowledged. Hibernation resets the count, but by then the member has read them or is gone. */
+  /**
+   * Bytes that the member has not yet acknowledged. Hibernation resets the count, but by then the member has either read those bytes or
+   * disconnected.
+   */
   unreadBytes: number
   /** Frames waiting to be sent as one message (see frame-batcher.ts). */
   queue: Uint8Array[]
   /** The sequence number of the last event in which a frame was sent to the member. */
   turn: number
-  /** True if the attachment is older than the member's record. */
+  /** True if the member's record has changed since it was last saved to the attachment. */
   stale: boolean
   /** The buffer of the last saved attachment, kept for reuse. It stays undefined until the attachment first changes. */
   record: Uint8Array | undefined

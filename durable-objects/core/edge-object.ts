@@ -16,7 +16,7 @@ export interface TraceSettings {
 /** This timeout is shorter than the Worker's, because a waiting object is billed and cannot hibernate. */
 const EXPORT_TIMEOUT_MS = 2_000
 
-/** Handles a request, and exports a span if it is traced. `of` is the name of the object's class. */
+/** Handles a request, and exports a span if the request is traced. `of` is the name of the object's class. */
 export function tracedFetch(
   ctx: DurableObjectState,
   settings: TraceSettings,
@@ -68,7 +68,7 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
     return this.#parts.get(feature)?.request?.(query)
   }
 
-  /** Calls a method and measures the time. Only the Worker uses it, for traced requests. */
+  /** Calls a method and measures how long it takes. The Worker calls `timed` only for traced requests. */
   async timed(method: string, args: readonly unknown[]): Promise<Timed> {
     const beganAtMs = Date.now()
     const called = (this as unknown as Record<string, Method | undefined>)[method]

@@ -40,7 +40,7 @@ export interface Refusal {
   readonly code: RefusalCode
   /** Time that the client should wait before it retries, or 0 if it should not retry. */
   readonly retryAfterMs: number
-  /** For a refused join: the message of the client's error, in at most 110 ASCII characters. */
+  /** The error message that the client reports if its join is refused. It can have at most 110 ASCII characters. */
   readonly detail?: string
 }
 
@@ -55,7 +55,9 @@ export interface PeerAdmission {
 
 export interface ObservedRoom extends ConnectedObject {
   readonly memberCount: number
-  /** True if the room closed its sockets on waking because the edge's settings had changed. No `remove` effect reports that. */
+  /**
+   * True if the room closed its sockets on waking because the edge's settings had changed. No `remove` effect is emitted for those sockets.
+   */
   hasClosedStale(): boolean
   members(): Iterable<Member>
   /** Returns the member's region, or an empty string if it is unknown. */

@@ -1,8 +1,9 @@
 // Combines the frames for a member into one WebSocket message, because sending a message costs about the same whatever its length.
 //
 // Frames from the same event are always batched. In a busy room, frames from several events are batched too: we flush from a 0 ms timer,
-// which fires after all queued events. In a quiet room that timer costs as much as a message and saves nothing. The batcher therefore tries
-// a timer when events arrive close together, and keeps using timers while they save more than they cost.
+// which fires after all queued events. In a quiet room that timer costs as much as a message and saves nothing. The batcher therefore
+// starts using the timer when events arrive close together, and continues for as long as the timer saves enough messages to be worth its
+// cost.
 
 import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room/server/limits.ts'
 import { BATCH_FRAMES_MAX, messagesOf } from '../../protocol/core/wire/batch.ts'
@@ -10,14 +11,18 @@ import type { Connection, Connections } from './connections.ts'
 import { sendTo } from './websocket.ts'
 
 /**
- * Events that arrive within this interval of each other suggest that more are queued. At a few events per second, no frame is ever delayed.
+ * Events that arrive within this interval of each other suggest that more events are queued. A room with only a few events per second
+ * therefore never delays a frame.
  */
 const NEAR_MS = 2
 /** The room counts as quiet after this long without an event. */
 const QUIET_AFTER_MS = 10
 /** Minimum number of messages that a timer must save to be worth its cost. */
 const SAVED_MIN = 2
-/** When a timer saves too few messages, we wait for twice as many closely spaced events before trying another, up to this limit. */
+/**
+ * When a timer saves too few messages, we wait for twice as many closely spaced events before trying the next timer. This is the maximum
+ * number of events to wait for.
+ */
 const NEAR_EVENTS_MAX = 64
 /** Maximum delay of a frame, even if more events are queued. Under full load, the timer fires after about half this time. */
 const WAIT_MS_MAX = 100
@@ -148,7 +153,7 @@ export class FrameBatcher {
     this.#saved -= messages.length
   }
 
-  /** Most members receive the same broadcasts, so they are packed once. */
+  /** Most members receive the same broadcast frames, so those frames are packed only once. */
   #packed(frames: readonly Uint8Array[]): readonly Uint8Array[] {
     const before = this.#packedFrames
     if (frames.length !== before.length || frames.some((frame, i) => frame !== before[i])) {

@@ -1,7 +1,8 @@
 // Sends the state of an object to the metrics service whenever it changes, and coalesces changes that come in quick succession.
 //
-// A timer keeps an object awake, and a second of that costs about as much as one report. So a few changes in a row are each sent at once.
-// Reports are delayed only if an object changes more than once a second, and the delay grows with the number of changes in its last report.
+// A timer keeps an object awake, and one second of awake time costs about as much as one report. If only a few changes come in a row, each
+// is therefore sent immediately. Reports are delayed only if an object changes more than once a second, and the delay grows with the number
+// of changes in its last report.
 
 import { type BookkeeperEnv, bookkeeper } from '../../protocol/core/edge/bookkeeper.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -26,7 +27,7 @@ const DELAY_MAX_MS = 30_000
 const RETRY_MS = [1_000, 5_000]
 
 export class MetricsReporter {
-  /** The reporting period. It is 0 if metrics are turned off, and then nothing is sent. */
+  /** The reporting period. If metrics are turned off, the period is 0 and nothing is sent. */
   readonly everyMs: number
   readonly #send: (state: SourceState, payer?: Payer) => Promise<void>
   readonly #read: () => SourceState
@@ -45,7 +46,7 @@ export class MetricsReporter {
   }
 
   /**
-   * Schedules a report. `payer` identifies who caused the change, and is undefined if the cost of a write already covered the report. A
+   * Schedules a report. `payer` identifies who caused the change. It is undefined if the report was already paid for as part of a write. A
    * large source passes a `weight` above 1, so that it reports less often.
    */
   changed(payer: Payer, weight = 1): void {
@@ -54,7 +55,7 @@ export class MetricsReporter {
     if (this.everyMs > 0 && !this.#isSending) void this.#sendChanges()
   }
 
-  /** Removes the source permanently. Rejects if the service did not confirm that. */
+  /** Removes this source from the metrics service permanently. Rejects if the service does not confirm the removal. */
   async remove(): Promise<void> {
     if (this.everyMs > 0) await this.#send({ gauges: undefined })
   }

@@ -112,8 +112,8 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   /**
-   * Sends a new member's rights to the others, and their rights to the new member. This must happen before the join is announced and the
-   * roster is sent.
+   * Sends a new member's rights to the existing members, and sends the existing members' rights to the new member. This must happen before
+   * the join is announced and the roster is sent.
    */
   #announceAccess(joiner: Connection, lease: Lease): void {
     this.#batcher.sendAll(joiner, accessFrame(joiner.member, lease), false)
@@ -137,7 +137,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     else this.#receive({ kind: 'disconnect', member, clean: wasClean && code !== CLOSE_RECONNECTING })
   }
 
-  /** Called by the health route, to check that objects of this class work. */
+  /** Called by the health route to check that objects of this class are working. */
   probe(): { readonly members: number; readonly drops: ReturnType<DropCounts['all']> } {
     return { members: this.#connections.count, drops: this.#drops.all() }
   }

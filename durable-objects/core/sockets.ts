@@ -1,14 +1,14 @@
 // The hibernating WebSockets of one Durable Object. Every object that clients connect to keeps its sockets here (decision 42).
 //
-// A socket has two kinds of data, and both survive hibernation. Its *tags* never change: they identify whom the Worker admitted, and let us
-// find one socket among thousands. Its *attachment* is the object's own state for it. A socket without an attachment has been removed, and
-// whatever it still sends is ignored, because a hostile client need not answer a close frame.
+// A socket has two kinds of data, and both survive hibernation. Its *tags* never change: they identify the client that the Worker admitted,
+// and let us find one socket among thousands. Its *attachment* holds the object's state for that socket. A socket without an attachment
+// counts as removed. A hostile client can ignore our close frame and keep sending, so frames from a removed socket are discarded.
 //
 // Sockets are restored one at a time, when they are first needed, so waking a large room for one frame stays cheap.
 //
-// Invariant: all open sockets of an object were admitted under the same settings, and have the same attachment version. So after
-// waking it is enough to check the first socket that is restored. If it is stale, all are closed before the object sees any of them.
-// The object and its clients handle that in the same way as a crash.
+// Invariant: all open sockets of an object were admitted under the same settings, and have the same attachment version. So after waking it
+// is enough to check the first socket that is restored. If that socket is stale, all sockets are closed before the object sees any of them.
+// The object and its clients recover from this as they would from a crash.
 
 import { LEASE_HEADER, type Lease, parseLease, renewalMarginMs } from '../../protocol/core/access/lease.ts'
 import { type SocketCaller, socketCallerOf } from '../../protocol/core/access/socket-caller.ts'
@@ -82,7 +82,10 @@ export interface Tags extends SocketCaller {
 interface Details {
   readonly tags: Tags
   readonly peer: Uint8Array | undefined
-  /** The socket's token buckets, which are not persisted. They start full after hibernation, which only happens after ten idle seconds. */
+  /**
+   * The socket's token buckets, which are not persisted. They start full after hibernation, but an object hibernates only after ten idle
+   * seconds.
+   */
   readonly paidUntilMs: Map<Rate, number>
 }
 
@@ -141,7 +144,7 @@ export class Sockets<State> {
    * replaced by the Worker's fingerprint if the two differ.
    */
   #fingerprint: string
-  /** True if sockets were closed on waking, without notifying the object. */
+  /** True if stale sockets were closed when the object woke. The close callbacks are not called for those sockets. */
   hasClosedStale = false
   #isChecked = false
   #isRestored = false
@@ -180,7 +183,10 @@ export class Sockets<State> {
     return this.#isRestored
   }
 
-  /** False if the sockets were admitted by a Worker whose settings differ from this object's. Their passes must then not be renewed. */
+  /**
+   * False if the sockets were admitted by a Worker whose settings differ from this object's. In that case, the clients' passes must not be
+   * renewed.
+   */
   get areCurrent(): boolean {
     return this.#fingerprint === admissionFingerprint(this.env)
   }
@@ -241,8 +247,8 @@ export class Sockets<State> {
   }
 
   /**
-   * Like `spend`, but closes the socket if it exceeds the rate limit, and checks whether its peer has been banned. Returns false if the
-   * socket is closed.
+   * Like `spend`, but closes the socket if it exceeds the rate limit. This method also checks whether the socket's peer has been banned.
+   * Returns false if the socket is closed.
    */
   spendOrClose(socket: WebSocket, rate: Rate, cost: number): boolean {
     if (this.of(socket) === undefined) return false
@@ -263,7 +269,7 @@ export class Sockets<State> {
     if (peer !== undefined) this.admissions.dropped(peer, reason)
   }
 
-  /** Sends a frame, unless too many bytes are unread. Returns false if it was not sent. */
+  /** Sends a frame, or returns false if the socket is closed or too many bytes are unread. */
   send(socket: WebSocket, frame: Uint8Array | string): boolean {
     return this.maySend(socket, frame.length) && sendTo(socket, frame)
   }
@@ -276,7 +282,10 @@ export class Sockets<State> {
     )
   }
 
-  /** Returns true if the client has neither pinged nor been active for `silenceMs`. `activeAtMs` is the time of its last other activity. */
+  /**
+   * Returns true if the client has neither pinged nor been active for `silenceMs`. `activeAtMs` is the time of the client's last activity
+   * other than a ping.
+   */
   isSilent(socket: WebSocket, nowMs: number, activeAtMs = this.tagsOf(socket).openedAtMs ?? 0): boolean {
     const sinceMs = nowMs - (this.#options.silenceMs ?? Infinity)
     return (
@@ -284,7 +293,7 @@ export class Sockets<State> {
     )
   }
 
-  /** Closes the sockets that have stopped pinging. Objects call this when they are awake anyway, so it needs no timer. */
+  /** Closes the sockets that have stopped pinging. Objects call this when they are awake anyway, so the sweep needs no timer. */
   sweep(everyMs = SWEEP_EVERY_MS): void {
     const nowMs = Date.now()
     if (nowMs - this.#sweptAtMs < everyMs) return
@@ -318,7 +327,7 @@ export class Sockets<State> {
 
   /** Call this when the client has closed the socket, or the connection has broken. */
   closed(socket: WebSocket, code: number, reason: string, wasClean = false): void {
-    // If this event woke the object, workerd 1.20261208.1 leaves the socket out of `getWebSockets`. It is restored here.
+    // If this event woke the object, workerd 1.20261208.1 leaves the socket out of `getWebSockets`, so we restore the socket here.
     const state = this.of(socket)
     if (state !== undefined) this.#end(socket, state, { code, wasClean })
     answerClose(socket, code, reason)
@@ -388,8 +397,8 @@ export class Sockets<State> {
 
   #closeIfStale(socket: WebSocket): boolean {
     const { fingerprint, version } = this.tagsOf(socket)
-    // An application can route sockets directly to its own class, bypassing the edge. Those sockets have no fingerprint, so they do not
-    // show whether the others are stale.
+    // An application can route sockets directly to its own class, bypassing the edge. Those sockets have no fingerprint, so they cannot be
+    // used to detect whether the other sockets are stale.
     if (fingerprint === undefined && version === this.#options.version) return false
     // Keep checking after stale sockets have been found, because the platform does not list sockets that have a pending close event.
     this.#isChecked = fingerprint === this.#fingerprint && version === this.#options.version
@@ -419,10 +428,10 @@ interface HeldLease extends Lease {
 }
 
 /**
- * The sockets of Waypost's own clients, which send Waypost's pings and renew their leases on a closed edge.
+ * The sockets of Waypost's own clients. These clients send Waypost's pings, and on a closed edge they also renew their leases.
  *
- * Leases need no alarms and no storage writes. They are stored with the attachments, and a socket whose lease has ended is closed at the
- * object's next event, before it can send or receive anything.
+ * Leases need no alarms and no storage writes. They are stored with the attachments. A socket whose lease has ended is closed at the
+ * object's next event, before the client can send or receive anything.
  */
 export class LeasedSockets<State> extends Sockets<State> {
   readonly #leases = new WeakMap<WebSocket, HeldLease>()
@@ -480,7 +489,7 @@ export class LeasedSockets<State> extends Sockets<State> {
     const nowMs = Date.now()
     if (nowMs < this.#nextEndMs) return
     this.#nextEndMs = Infinity
-    // Either all sockets have leases or none has, so a large room on an open edge restores only one of them here.
+    // Either all sockets have leases or none has, so a large room on an open edge needs to restore only one socket here.
     const first = this.held().find((socket) => this.of(socket) !== undefined)
     if (first === undefined || !this.#leases.has(first)) return
     for (const socket of this.all.keys()) {
@@ -534,7 +543,7 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
       this.sockets.closeExpired?.()
       const upgrade = new Upgrade(request)
       const peer = upgrade.caller.peer && fromBase64url(upgrade.caller.peer)
-      // Clients of other libraries cannot read a refusal frame. They are accepted first, and then closed if they are banned.
+      // Clients of other libraries cannot read a refusal frame. Their sockets are accepted first, and then closed if the client is banned.
       const ban = peer && upgrade.isWaypost ? this.sockets.admissions.admit(peer) : undefined
       return andThen(ban, (refusal) =>
         andThen(refusal ?? this.accept(upgrade), (answer) => {

@@ -12,7 +12,7 @@ export function listenToStorage(storage: DurableObjectStorage, listener: Storage
   listeners.set(storage, listener)
 }
 
-/** Call this on every write. Only the first call does any work. */
+/** Call this on every write. Once the object is registered for backups, further calls do nothing. */
 export function markStored(storage: DurableObjectStorage): void {
   listeners.get(storage)?.stored()
 }

@@ -2,8 +2,8 @@
 //
 // Declare the tables in a `schema.ts` and run `npm run migrations`, which writes the `migrations/` folder beside it. One object can hold
 // several schemas. Cloudflare bills the rows that `CREATE TABLE` writes, and retains an object forever once it has stored anything, so an
-// object that is only read must not create its tables. Drizzle's own migrator is not used, because it is asynchronous and other events must
-// not run between two statements.
+// object that is only read must not create its tables. We do not use Drizzle's own migrator, because it is asynchronous and would let other
+// events run between two statements.
 
 import { getTableColumns, type Placeholder, sql } from 'drizzle-orm'
 import { drizzle } from 'drizzle-orm/durable-sqlite'
@@ -27,7 +27,8 @@ export const bytes = customType<{ data: Uint8Array; driverData: ArrayBuffer }>({
 })
 
 /**
- * The tables of one schema in one object. It caches nothing, so it stays correct after `deleteAll()` or a rolled back transaction.
+ * The tables of one schema in one object. This class does not cache whether the tables exist, so it stays correct after `deleteAll()` or a
+ * rolled back transaction.
  *
  * @example
  * const tables = new Tables(ctx.storage, migrations)
@@ -62,7 +63,7 @@ export class Tables {
     return this.read() ?? this.#migrate(0)
   }
 
-  /** Applies the missing migrations in order, or none if one fails. */
+  /** Applies the missing migrations in order. If one fails, all of them are rolled back. */
   #migrate(applied: number): Database {
     const storage = this.#storage
     if (applied < this.#steps.length)
@@ -77,9 +78,9 @@ export class Tables {
 }
 
 /**
- * Tables whose frequent statements are prepared once per object, because preparing a statement takes four times as long as
- * running it. Rare statements can run directly on `db`. Use the `transaction` and `deleteAll` of this class, so that it knows
- * whether the tables exist.
+ * Tables whose frequent statements are prepared once per object, because preparing a statement takes four times as long as running it. Rare
+ * statements can run directly on `db`. Use this class's `transaction` and `deleteAll` methods, so that it can track whether the tables
+ * exist.
  */
 export class PreparedTables<Statements> {
   readonly #storage: DurableObjectStorage
@@ -125,7 +126,7 @@ export class PreparedTables<Statements> {
   }
 }
 
-/** Returns a placeholder for each of these columns, named after its column. */
+/** Returns a placeholder for each of these columns. Each placeholder has the same name as its column. */
 export function placeholders<Name extends string>(...names: readonly Name[]): Record<Name, Placeholder> {
   return Object.fromEntries(names.map((name) => [name, sql.placeholder(name)])) as never
 }

@@ -8,10 +8,7 @@ const UNREAD_MAX = MIB
 /** While an object's total unread bytes exceed this threshold, each socket is limited to `UNREAD_MAX_CROWDED`. */
 const UNREAD_CROWDED_AT = 8 * MIB
 const UNREAD_MAX_CROWDED = 32 * KIB
-/**
- * How long an object may stay above `objectUnreadMax` before it restarts. It has to restart because that is the only way to free the
- * buffers.
- */
+/** How long an object may stay above `objectUnreadMax` before it restarts. A restart is the only way to free the buffers. */
 const UNREAD_RESTART_MS = 5_000
 /** An address that holds this share of `objectUnreadMax` gets no more frames or sockets, so that it cannot force a restart by itself. */
 const UNREAD_ADDRESS_SHARE = 0.25
@@ -36,7 +33,7 @@ interface AddressBacklogs {
   upperBound: number
 }
 
-/** Added to each frame's size, so that small frames also trigger recounts, which stop tracking the sockets whose buffers are empty. */
+/** Added to each frame's size, so that small frames also trigger recounts. A recount stops tracking the sockets whose buffers are empty. */
 const FRAME_OVERHEAD = 256
 
 export class UnreadBytes {
@@ -56,7 +53,7 @@ export class UnreadBytes {
     this.#addressMax = objectMax * UNREAD_ADDRESS_SHARE
   }
 
-  /** Counts a frame that is about to be sent. Returns false if there are too many unread bytes for it. */
+  /** Counts a frame that is about to be sent. Returns false if the frame must not be sent because too many bytes are already unread. */
   add(socket: WebSocket, address: string | undefined, length: number, nowMs: number): boolean {
     const mayHaveDrained = this.#fullSinceMs !== undefined && nowMs !== this.#countedAtMs
     if (this.#sentSinceCount > UNREAD_COUNT_EVERY || mayHaveDrained) this.#count(nowMs)

@@ -14,8 +14,8 @@ import { encode } from '../../protocol/core/wire/frames.ts'
 let pingAndPong: WebSocketRequestResponsePair | undefined
 
 /**
- * The platform answers pings itself, even while the object hibernates, and records their times. It allows one request and response pair per
- * object.
+ * The platform answers pings itself, even while the object hibernates, and records their times. The platform allows only one automatic
+ * request and response pair per object.
  */
 export function answerKeepAlives(ctx: DurableObjectState): void {
   pingAndPong ??= new WebSocketRequestResponsePair(KEEP_ALIVE_PING, KEEP_ALIVE_PONG)
@@ -33,8 +33,9 @@ export function closeWith(socket: WebSocket, code: RefusalCode, retryAfterMs = 0
 }
 
 /**
- * Completes a close handshake that the client started. workerd (1.20261023.1 to 1.20261117.1) does not do it itself, and a browser's
- * `close()` hangs until the server responds. Codes that a server may not send are answered with 1000.
+ * Completes a close handshake that the client started. workerd (1.20261023.1 to 1.20261117.1) does not complete the handshake
+ * automatically, and a browser's `close()` hangs until the server responds. If the client used a close code that a server may not send, we
+ * reply with code 1000.
  */
 export function answerClose(socket: WebSocket, code: number, reason: string): void {
   const sendable = code === 1000 || (code >= 3000 && code <= 4999)

@@ -1,6 +1,6 @@
 // The Durable Object that hosts a DHT shard. It provides storage and an alarm for the shard machine (protocol/dht/shard/machine.ts), and
-// forwards the machine's calls to the parent shard. Cloudflare holds back responses until preceding writes are durable, so nothing here has
-// to wait for them.
+// forwards the machine's calls to the parent shard. Cloudflare holds back responses until preceding writes are durable, so this class never
+// has to await a write.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
@@ -112,8 +112,8 @@ export class DhtShard extends EdgeObject<Settings> {
   }
 
   /**
-   * Passes an input to the machine. `payer` is charged for the resulting metrics report. A sweep has no payer, because the cost
-   * of its report was charged when the records were stored.
+   * Passes an input to the machine. `payer` is charged for the resulting metrics report. A sweep has no payer, because its report was paid
+   * for when the records were stored.
    */
   #receive(input: ShardInput<Answer, ChildAnswer>, payer?: Payer): void {
     const machine = this.#machine
@@ -171,8 +171,8 @@ export class DhtShard extends EdgeObject<Settings> {
 }
 
 /**
- * Returns the authenticated peer that sent a write. The record's signer may be a different peer, who must not be blamed for
- * it.
+ * Returns the authenticated peer that sent a write. The record's signer may be a different peer, who must not be blamed for a refused
+ * write.
  */
 function writerOf(request: ShardRequest | undefined): Uint8Array | undefined {
   if (request?.kind === 'put') return request.owner

@@ -103,7 +103,10 @@ function providerStatements(db: Database) {
   }
 }
 
-/** Statements for sweeping one page of a table: find its last row, count the rows that stay, and list and delete the rest. */
+/**
+ * Prepares the statements that sweep one page of a table. They find the page's last row, count the rows that stay, and list and delete the
+ * expired rows.
+ */
 function sweepStatements(
   db: Database,
   table: typeof records | typeof providers,

@@ -1,8 +1,7 @@
 // Runs the vote on a document's next checkpoint.
 //
-// The edge cannot decrypt the log, so members must compact it. To keep one member from replacing the content,
-// the edge asks connected members one at a time to compute the checkpoint and sign its hash. Two matching
-// votes confirm it.
+// The edge cannot decrypt the log, so members must compact it. To keep one member from replacing the content, the edge asks connected
+// members one at a time to compute the checkpoint and sign its hash. Two matching votes confirm the checkpoint.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
@@ -12,8 +11,8 @@ import type { RosterSlot } from '../../protocol/documents/roster.ts'
 import { entryFrom, type LogStore, type Rows, type StoredEntry, storedForm } from './log-store.ts'
 
 /**
- * A round of voting that gets no votes is restarted after this time. Its checkpoint may have been too large, and a later one may be
- * smaller.
+ * A round of voting that gets no votes is restarted after this time. The round's checkpoint may have been too large to accept, and a later
+ * checkpoint may be smaller.
  */
 const EMPTY_ROUND_MS = 10 * 60_000
 /** An admin may confirm its own checkpoint if no other member has done so within this time. */
@@ -99,7 +98,7 @@ export class Ballot {
     if (this.#awaited?.address === address) this.#awaited = undefined
   }
 
-  /** Returns the stored vote that this one confirms. */
+  /** Returns the stored vote that `vote` confirms, if there is one. */
   confirmedBy(vote: LogEntry, slot: RosterSlot, nowMs: number): LogEntry | undefined {
     const maySelfConfirm = this.#maySelfConfirm(slot, nowMs)
     return this.#votes.find(
@@ -107,7 +106,7 @@ export class Ballot {
     )
   }
 
-  /** Stores a vote. Returns false if it disagrees with an earlier vote. */
+  /** Stores a vote, and returns false if that vote disagrees with an earlier one. */
   add(voter: Voter, vote: LogEntry): boolean {
     const votes = this.#votes
     voter.hasVoted = true

@@ -25,13 +25,13 @@ import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { type LogClient, LogServer, type SocketRecord } from './log-server.ts'
 
 /**
- * Maximum size of a frame, which is enough for the largest roster entry that removes a member. A larger frame closes the socket with
- * `too-large`.
+ * Maximum size of a frame. It is large enough for the largest possible roster entry that removes a member. A larger frame closes the socket
+ * with `too-large`.
  */
 const DOCUMENT_FRAME_BYTES_MAX = 640 * KIB
 /**
- * Maximum number of sockets per document, which limits the fan-out of live frames. At the limit, one socket is closed with `edge-busy`:
- * either an unauthenticated one, or one that belongs to the member with the most sockets.
+ * Maximum number of sockets per document, which limits the fan-out of live frames. At the limit, an unauthenticated socket is closed with
+ * `edge-busy` to make room. If there is none, the member with the most sockets loses one.
  */
 const DOCUMENT_SOCKETS_MAX = 1_000
 /**
@@ -46,8 +46,8 @@ const DOCUMENT_UNREAD_MAX = 32 * MIB
 const DOCUMENT_RATE: Rate = { perSecond: 200, burst: 2_000 }
 const DOCUMENT_COST = { request: 4, append: 20, live: 1, perByte: 1 / (32 * KIB) } as const
 /**
- * When a client requests a sweep, sockets that have not pinged for this long are closed. The other clients then remove their awareness
- * states.
+ * When a client requests a sweep, sockets that have not pinged for this long are closed. The remaining clients then remove the awareness
+ * states of the closed sockets.
  */
 const DOCUMENT_SILENCE_MS = 30_000
 
@@ -163,7 +163,10 @@ export class DocumentLog extends SocketObject<LogSettings> {
     this.ctx.waitUntil(paid.then((isPaid) => isPaid && this.#postponeExpiry()))
   }
 
-  /** The expiry time gets a margin of 1%, so by default it is rewritten about every two days instead of with every entry. */
+  /**
+   * The expiry time includes a margin of 1%. With the default settings, it is therefore rewritten about every two days rather than for
+   * every log entry.
+   */
   #postponeExpiry(): void {
     const { kv } = this.ctx.storage
     const idleMs = this.#idleMs
@@ -213,7 +216,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
   #evict(): void {
     const bySlot = Map.groupBy(this.sockets.all, ([, { record }]) => record.slot)
     const [largest] = [...bySlot.values()].sort((a, b) => b.length - a.length)
-    // If the roster has only one member, as it does with a password, its sockets are not evicted, since they would only replace each other.
+    // A document that is shared by password has only one member in its roster. That member's sockets are not evicted, since they would only
+    // replace each other.
     const [socket] =
       (bySlot.get(undefined) ?? (this.#server.log.roster.version > 1 ? largest : []))?.at(-1) ?? []
     if (socket !== undefined) this.sockets.close(socket, 'edge-busy')

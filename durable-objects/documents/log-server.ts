@@ -1,8 +1,8 @@
 // The edge's side of one document. It uses no platform APIs, so it also runs in the simulator.
 //
-// The server cannot decrypt anything. It serves the log in pages, checks the signature and the role behind
-// each new entry, relays live frames between members, and asks members for a checkpoint when the log grows
-// long. protocol/documents/README.md specifies the frames and the rules.
+// The server cannot decrypt anything. It serves the log in pages, checks each new entry's signature and its author's role, relays live
+// frames between members, and asks members for a checkpoint when the log grows long. protocol/documents/README.md specifies the frames and
+// the rules.
 
 import { equalBytes, Reader, WireError } from '../../protocol/core/base/bytes.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
@@ -79,7 +79,7 @@ export interface LogServerOptions {
 /** Encryption overhead allowed for in a live frame: the nonce, the tag and the MAC. */
 const SEAL_BYTES = 64
 /**
- * Maximum number of uploaded parts held in memory, which is enough for two blobs of the maximum size. Beyond it, the upload that has
+ * Maximum number of uploaded parts held in memory, which is enough for two blobs of the maximum size. Above this limit, the upload that has
  * been idle longest is dropped.
  */
 const UPLOAD_PARTS_MAX = (2 * BLOB_BYTES_MAX) / CHUNK_BYTES
@@ -156,7 +156,7 @@ export class LogServer {
 
   #relay(client: LogClient, { kind, payload }: DocumentFrame): void {
     if (payload.length > LIVE_BYTES_MAX + SEAL_BYTES) return client.close('too-large')
-    // A live edit requires write access, because its receivers may append it to the log.
+    // A live edit requires write access, because the members who receive the edit may append it to the log.
     const isAllowed = kind === 'edit' ? this.#mayWrite(client) : !(client.denied() & DENIED.presence)
     if (isAllowed && client.record.isPresent)
       this.#broadcast(documentFrame(kind, client.record.address, payload), client)
@@ -225,7 +225,7 @@ export class LogServer {
     const { bytesMax, nowMs } = this.#options
     if (nowMs() < this.#pausedUntilMs) return 'stale'
     if (log.bytes + sizeOfEntry(entry) > bytesMax) {
-      // Only request a checkpoint if it would free enough space to be worth the upload.
+      // We request a checkpoint only if it would free enough space to be worth uploading.
       if (log.tailBytes > bytesMax / 16) this.#ballot.open(nowMs())
       return 'over-quota'
     }
@@ -263,7 +263,7 @@ export class LogServer {
       this.#pausedUntilMs = nowMs() + REMOVAL_PAUSE_MS
       return 'stale'
     }
-    // The size of the log only counts against `create` and `invite` entries, so a writer cannot block its own removal by filling the log.
+    // Only `create` and `invite` entries are refused when the log is full, so a writer cannot block its own removal by filling the log.
     const isOptional = kind === 'create' || kind === 'invite'
     if (isOptional && client.denied() & DENIED.send) return 'not-allowed'
     if ((isOptional ? log.bytes : log.rosterBytes / 2) + sizeOfEntry(entry) > bytesMax) return 'over-quota'
@@ -349,7 +349,7 @@ export class LogServer {
     return isWhole && equalBytes(await this.#options.suite.hash.sha256(...parts), hash)
   }
 
-  /** Sends an empty page that is not marked as last, which makes clients read again. */
+  /** Makes clients read again, by sending them an empty page that is not marked as the last one. */
   #announceChange(): void {
     const frame = pageFrame(this.#pageWith({}))
     for (const client of this.clients) {
@@ -392,7 +392,7 @@ export class LogServer {
   }
 }
 
-/** An entry and each part of its blob cost two row writes: one to insert it and one to delete it later. */
+/** The entry and each part of its blob take one row apiece. Each row costs two writes: one to insert the row and one to delete it later. */
 function costOf(entry: LogEntry, parts: readonly Uint8Array[], extra: Amount = NOTHING): Amount {
   const bytes = [entry.content, entry.signature, ...parts].reduce((sum, { length }) => sum + length, 0)
   return { rows: 2 * (1 + parts.length) + extra.rows, bytes: bytes + extra.bytes }

@@ -28,7 +28,7 @@ export interface StoredEntry {
 }
 
 interface Head extends LogPosition {
-  /** The total size of all entries up to this one, including those that a checkpoint has replaced. */
+  /** The total size of all log entries up to this position, including those that a checkpoint has replaced. */
   readonly total: number
 }
 
@@ -103,7 +103,7 @@ export class LogStore {
     return found !== undefined && equalBytes(found.digest, digest)
   }
 
-  /** Returns one page of entries. A signature is omitted if a later entry by the same signer covers it. */
+  /** Returns one page of entries. An entry's signature is omitted if the same signer's signature on a later entry also covers it. */
   entriesAfter(seq: number): Uint8Array[] {
     const entries: LogEntry[] = []
     const uncovered = new Map<string, number>()

@@ -24,9 +24,7 @@ export function storedDevices({ kv }: DurableObjectStorage): readonly ListedDevi
   return kv.get<ListedDevice[]>(DEVICES_KEY) ?? []
 }
 
-/**
- * Adds a device or updates its last-seen time. `hasEvicted` is true if it took over another device's slot.
- */
+/** Adds a device or updates its last-seen time. `hasEvicted` is true if the device took over another device's slot. */
 export function storeDevice(storage: DurableObjectStorage, id: string, nowMs: number) {
   const devices = [...storedDevices(storage)]
   const slot = slotFor(devices, id)
@@ -56,9 +54,9 @@ export class MailboxExpiry {
   }
 
   /**
-   * Records that the owner has connected. This postpones the deletion of the mailbox, which is charged to the storage budget so that
-   * one address cannot keep any number of mailboxes alive for free. Storing the first expiry time is included in the cost of creating
-   * the mailbox.
+   * Records that the owner has connected. This postpones the deletion of the mailbox. The write is charged to the storage budget, so that
+   * one address cannot keep any number of mailboxes alive for free. Storing the first expiry time is included in the cost of creating the
+   * mailbox.
    */
   noteOwnerSeen(budget: Budget, payer: Payer): void {
     const storedMs = this.#ctx.storage.kv.get<number>(EXPIRY_KEY) ?? Number.POSITIVE_INFINITY
@@ -78,8 +76,8 @@ export class MailboxExpiry {
   }
 
   /**
-   * Calls `erase` if the mailbox is abandoned, and otherwise sets the next alarm. Call this only when the
-   * mailbox is empty.
+   * Calls `erase` if the mailbox is abandoned. If the mailbox is still needed, this sets the next alarm. Call this only when the mailbox is
+   * empty.
    */
   async check(isInUse: boolean, erase: () => Promise<void>): Promise<void> {
     const atMs = (isInUse ? undefined : this.#ctx.storage.kv.get<number>(EXPIRY_KEY)) ?? this.#postpone()

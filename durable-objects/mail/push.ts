@@ -1,5 +1,4 @@
-// Web Push for a mailbox: wakes the owner's device when mail arrives while it is offline. The push has no
-// content.
+// Web Push for a mailbox: wakes the owner's device when mail arrives while that device is offline. The push has no content.
 
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { type VapidSubtle, vapidKey } from '../../protocol/mail/crypto/vapid.ts'
@@ -7,7 +6,7 @@ import { isPushService, PUSH_SETTINGS, type Subscription } from '../../protocol/
 
 /** An offline device gets at most one push per interval, however much mail arrives. */
 const PUSH_EVERY_MS = 600_000
-/** If the push service does not accept a push, the next one may be sent after this shorter delay. */
+/** If the push service does not accept a push, the next push may be sent after this shorter delay. */
 const PUSH_RETRY_MS = 30_000
 const PUSH_TIMEOUT_MS = 5_000
 /** How long the push service stores a push for a device that is switched off. */

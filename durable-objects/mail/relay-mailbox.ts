@@ -1,8 +1,8 @@
 // The Durable Object of one mailbox.
 //
-// The mailbox machine (protocol/mail/mailbox/machine.ts) decides what to store, deliver and delete. This
-// class provides its storage, the owner's socket and the alarm, and does the asynchronous work first:
-// verifying proofs and charging storage budgets. Senders reach it through RPC calls from the Worker.
+// The mailbox machine (protocol/mail/mailbox/machine.ts) decides what to store, deliver and delete. This class provides the machine's
+// storage, the owner's socket and the alarm. Before it calls the machine, it does the asynchronous work of verifying proofs and charging
+// storage budgets. Senders reach the mailbox through RPC calls from the Worker.
 //
 // Cloudflare's output gate holds back responses until earlier writes are durable, so a confirmed put is on
 // disk.
@@ -89,7 +89,7 @@ interface MailboxEnv
 
 /** The attachment of the owner's socket. */
 interface OwnerState {
-  /** The machine's state for this socket, which is handed back to it after hibernation. */
+  /** The machine's state for this socket. It is passed back to the machine after hibernation. */
   state: Uint8Array
 }
 
@@ -100,8 +100,8 @@ interface PutResult {
 }
 
 /**
- * The rate limit for the owner's frames, which is the same as in a room. It does not apply to acknowledgements that delete an envelope.
- * Exceeding it closes the socket with `flooding`.
+ * The rate limit for the owner's frames, which is the same as in a room. It does not apply to acknowledgements that delete an envelope. A
+ * socket that exceeds the limit is closed with `flooding`.
  */
 const OWNER_RATE: Rate = { perSecond: TOKENS_PER_SECOND, burst: TOKENS_BURST }
 /**
@@ -131,7 +131,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   #payingToOpen: Promise<void> | undefined
   #verifying = 0
   #storeFailures = 0
-  /** The latest storage error. A put rethrows it if it was caused by a Cloudflare quota. */
+  /** The latest storage error. `put` rethrows this error if its cause was a Cloudflare quota. */
   #storeError: unknown
   #reportedChanges = 0
 
@@ -186,8 +186,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const bytes = typeof message === 'string' ? new Uint8Array() : new Uint8Array(message)
     const isTooLarge = bytes.length > MAILBOX_FRAME_BYTES_MAX
     const frame = isTooLarge ? undefined : tryDecodeMail(bytes)
-    // Acknowledgements that delete something are not rate limited, because the senders' limits already bound
-    // them.
+    // Acknowledgements that delete an envelope are not rate limited, because the limits on senders already bound the number of envelopes.
     if (frame?.kind === 'ack' && this.deleteEnvelopes(frame.ids)) return
     const wantsPass = bytes.length === 1 && bytes[0] === FRAME.passWanted
     if (!this.sockets.spend(socket, OWNER_RATE, wantsPass ? TOKEN_COST.pass : TOKEN_COST.message)) {
@@ -296,8 +295,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   /**
-   * Stores the access rules. Nothing is charged if they are unchanged, so that owners can still connect and read mail when their budget
-   * is used up.
+   * Stores the access rules. Nothing is charged if the rules are unchanged, so that owners can still connect and read mail when their
+   * budget is used up.
    */
   async setAccess(rules: AccessRules, payer?: Payer): Promise<void> {
     await this.#open(payer)

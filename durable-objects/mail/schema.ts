@@ -10,15 +10,12 @@ import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core'
 import { bytes } from '../core/tables.ts'
 
 /**
- * One row per envelope. Deleting a row would be billed as a write, so we empty the row instead, and use the same write to store the
- * updated counters in it. New envelopes reuse empty rows first.
+ * One row per envelope. Deleting a row would be billed as a write, so we empty the row instead, and store the updated counters in that row
+ * with the same write. New envelopes reuse empty rows first.
  */
 export const envelopes = sqliteTable('envelopes', {
   rowId: integer().primaryKey(),
-  /**
-   * The revision of `counts`, or 0 if the row has none. The row with the highest revision has the current
-   * counters.
-   */
+  /** The revision of `counts`, or 0 if the row holds no counters. The row with the highest revision has the current counters. */
   revision: integer().notNull(),
   /** The mailbox's counters, as JSON. */
   counts: text().notNull(),

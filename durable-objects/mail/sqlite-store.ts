@@ -53,7 +53,7 @@ export const mailboxTables = (storage: DurableObjectStorage) =>
   new PreparedTables(storage, migrations, prepareStatements)
 export type MailboxTables = ReturnType<typeof mailboxTables>
 
-/** Remembers which row holds each envelope. That index is only updated after a write has succeeded. */
+/** Remembers which row holds each envelope. This in-memory index is updated only after a write has succeeded. */
 export class SqliteEnvelopeStore implements EnvelopeStore {
   readonly #tables: MailboxTables
   /** Row ids, by the `seq` of their envelope. */
@@ -102,7 +102,7 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
       empty.run({ ...countsRow, counts: JSON.stringify(counts) })
       for (const rowId of deleted) remove.run({ rowId })
     }
-    // A single statement needs no transaction, whose savepoint would double its cost.
+    // A single statement needs no transaction, and the transaction's savepoint would double the statement's cost.
     if (deleted.length === 0) write()
     else this.#tables.transaction(write)
     this.#countsRow = countsRow

@@ -49,8 +49,8 @@ export class Alerting {
       ...this.#history.totals(MINUTE_MS, nowMs - ms + 1, nowMs + 1).values(),
     ]
     const recent = lastMinutes(ALERT_WINDOW_MS)
-    // Only the availability alert needs a whole hour of history. Reading that for every report would use a fifth of the Free plan's quota
-    // of row reads.
+    // Only the availability alert needs a whole hour of history. Reading a whole hour for every report would use a fifth of the Free plan's
+    // row read quota.
     const isActive = this.#alerts.all.some(
       ({ name, untilMs }) => name === 'availability' && untilMs > nowMs - HOUR_MS,
     )
@@ -74,7 +74,7 @@ export class Alerting {
     this.#alarm.fired()
     const { state } = this.#backlog
     state.alarmsPaidUntilMs = Math.max(state.alarmsPaidUntilMs, Date.now()) + 1_000 / ALARM_RATE.perSecond
-    // Check again, so that an alert does not end merely because no report has arrived.
+    // Check the thresholds again, so that an alert does not end merely because no report has arrived.
     this.check(Date.now())
     const due = this.#alerts.takeDue(Date.now())
     await Promise.all(due.map(async ({ notice, accepted }) => (await this.#send(notice)) && accepted()))

@@ -7,8 +7,8 @@ import type { Tables } from '../core/tables.ts'
 import { attempts } from './schema.ts'
 
 /**
- * Maximum number of pairs in the table. Beyond this, the least recently reported pair is dropped, and its peers try direct connections
- * again.
+ * Maximum number of pairs in the table. Above this limit, the least recently reported pairs are dropped, and peers that match them try
+ * direct connections again.
  */
 const ATTEMPT_PAIRS_MAX = 2_000
 

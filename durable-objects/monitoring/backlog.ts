@@ -1,10 +1,10 @@
 // Bounds the rows that the metrics service writes, however many reports anonymous clients trigger
 // (docs/decisions/0044-one-metrics-system.md).
 //
-// Each report names its payer (the client address that caused it), and goes straight into the tables while that payer has some of
-// its daily allowance left. Other reports wait in the backlog, which is a single row that is written at most once a minute. Reads
-// see the sources in the backlog, and a timer keeps the object awake until it is saved, so the peer count stays accurate. Alerts
-// are stored in the same row, because anonymous clients can trigger them too.
+// Each report names its payer, which is the client address that caused the report. The report goes straight into the tables if that payer
+// has some daily allowance left. Other reports wait in the backlog, which is a single row that is written at most once a minute. The peer
+// count stays accurate, because reads include the reports in the backlog, and a timer keeps the object awake until the backlog is saved.
+// Alerts are stored in the same row, because anonymous clients can trigger them too.
 //
 // Counting each payer's rows exactly would take a second row for every report. Instead, one row in sixteen is chosen at random and
 // counted sixteen times.
@@ -19,7 +19,7 @@ import type { sources } from './schema.ts'
 const KEY = 'backlog'
 const SAMPLED_ROWS = 16
 /**
- * Interval at which the backlog is saved. It cannot be longer, because Cloudflare may evict an object after 70 s without a
+ * Interval at which the backlog is saved. The interval cannot be longer, because Cloudflare may evict an object after 70 s without a
  * request, even if a timer is pending.
  */
 const SAVE_EVERY_MS = 60_000
@@ -35,7 +35,10 @@ export class Backlog {
     spent: new Map<number, number>(),
     /** Deferred reports, oldest first. Each one supersedes its source's row in the table. */
     sources: new Map<string, SourceRow>(),
-    /** Counts that are not in the history yet, by network, and when they were last flushed without a payer. */
+    /**
+     * Counts that are not in the history yet, by network. `countsTakenAtMs` is when overdue counts were last written without charging a
+     * payer.
+     */
     counts: new Map<string, Metrics>(),
     countsTakenAtMs: 0,
     alerts: [] as Alert[],
@@ -53,7 +56,7 @@ export class Backlog {
     Object.assign(this.state, kv.get(KEY))
   }
 
-  /** Returns true if the payer's allowance covers these rows, and charges them to it. */
+  /** Charges these rows to the payer's allowance. Returns false if the allowance is already used up. */
   allows(payer: Payer, rows: number, nowMs: number): boolean {
     if (payer === undefined) return true
     const { state } = this
@@ -77,7 +80,7 @@ export class Backlog {
     }, this.state.nextSaveAtMs - Date.now())
   }
 
-  /** Saves the state if the rate limit allows, and returns whether it did. Use this for changes that are safe to lose. */
+  /** Saves the state if the rate limit allows, and returns whether it was saved. Use this for changes that are safe to lose. */
   saveIfDue(): boolean {
     if (Date.now() < this.state.nextSaveAtMs) return false
     this.state.nextSaveAtMs = Date.now() + SAVE_EVERY_MS

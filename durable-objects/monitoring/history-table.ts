@@ -1,5 +1,5 @@
-// Stores counts over time. A report writes only the row of its minute. The first report of a new hour rolls the finished minutes up into
-// rows for their hour and their day, and deletes old rows. So the history needs no alarm, and an idle deployment costs nothing.
+// Stores counts over time. A report writes only the row for the current minute. The first report of a new hour rolls the finished minutes
+// up into rows for their hour and their day, and deletes old rows. So the history needs no alarm, and an idle deployment costs nothing.
 
 import { and, eq, gte, lt, max } from 'drizzle-orm'
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'

@@ -1,7 +1,7 @@
 // The metrics service. There is one for the whole deployment: rooms, mailboxes, shards, topics and isolates report to it, and the routes
-// below /network/ read from it. Hibernation loses no report, because each is either stored before it is confirmed, or keeps the object
-// awake until it has been stored (backlog.ts). The service never calls another object. protocol/monitoring/README.md describes the costs,
-// and the scale at which one object is no longer enough.
+// below /network/ read from it. No report is lost to hibernation. Either the report is stored before it is confirmed, or a timer keeps the
+// object awake until the report is stored (backlog.ts). The service never calls another object. protocol/monitoring/README.md describes the
+// costs, and the scale at which one object is no longer enough.
 
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -34,15 +34,15 @@ import { SourceTable, sumCacheMs } from './source-table.ts'
 const ALERT_CHECK_MS = 5_000
 
 /**
- * The history's gauges for a network are normally recomputed whenever one of its rooms sends counts. In a network with at least
- * this many rooms, they are computed only once a minute.
+ * A network's gauges in the history are normally recomputed whenever one of its rooms sends counts. In a network with at least this many
+ * rooms, the gauges are computed only once a minute.
  */
 const MANY_ROOMS = 50
 /** The rows charged for a batch of counts or an attempt: one to insert it, and one to delete it later. */
 const ROWS_PER_ENTRY = 2
 /**
- * Counts in the backlog are normally written when the network's next report arrives from a payer who has allowance left. After
- * this delay, any report causes them to be written.
+ * Counts in the backlog are normally written when the network's next report arrives from a payer who has allowance left. After this delay,
+ * a report from any payer causes the waiting counts to be written.
  */
 const COUNTS_WAIT_MS = 10 * MINUTE_MS
 /** Maximum number of networks with separate counts in the backlog. Counts from further networks only go into the deployment's totals. */

@@ -24,8 +24,8 @@ const RELAYED: ReadonlySet<number | undefined> = new Set([FRAME.relay, FRAME.sig
  */
 const SAVE_EVERY_MS = 10
 /**
- * For the rate limit on reports, a change counts once more for every this many members, so that large rooms send their long
- * reports less often.
+ * In the rate limit on reports, a change has a weight of one plus the member count divided by this number. Large rooms therefore send their
+ * long reports less often.
  */
 const MEMBERS_PER_WEIGHT = 50
 

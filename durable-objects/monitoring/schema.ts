@@ -25,8 +25,8 @@ export const sources = sqliteTable(
 )
 
 /**
- * Counts by minute, hour and day. Each minute has one row per network. Rows for hours, days and the counts of isolates have an empty
- * network name.
+ * Counts by minute, hour and day. Each minute has one row per network. The network name is empty in hourly rows, in daily rows, and in the
+ * rows that hold counts reported by isolates.
  */
 export const history = sqliteTable(
   'history',
@@ -35,7 +35,7 @@ export const history = sqliteTable(
     atMs: integer().notNull(),
     network: text().notNull(),
     counts: metrics().notNull(),
-    /** The sum of the gauges of the network's rooms, sampled during this minute. */
+    /** The gauges summed over all rooms in the network, as sampled during this minute. */
     gauges: metrics(),
   },
   (table) => [primaryKey({ columns: [table.stepMs, table.atMs, table.network] })],

@@ -17,9 +17,9 @@ import { sources } from './schema.ts'
 /** Rows are read in pages of this size, so that a large network is never in memory all at once. */
 const PAGE_ROWS = 100
 /**
- * When there are more than PAGE_ROWS mailboxes or shards, the sum of their gauges is cached for this time multiplied by their
- * number, up to an hour. That limits summing to five row reads per second for up to 18,000 sources, however often it is
- * requested.
+ * The sum of the gauges is cached when there are more than PAGE_ROWS mailboxes or shards. The cache lifetime is this duration multiplied by
+ * the number of sources, up to an hour. With up to 18,000 sources, summing therefore costs at most five row reads per second, however often
+ * the sum is requested.
  */
 const SUM_CACHE_PER_SOURCE_MS = 200
 
@@ -68,7 +68,7 @@ export class SourceTable {
     yield* this.#deferred(kind, network, nowMs)
   }
 
-  /** Adds up the gauges of all sources of a kind, and counts those sources as `sources`. */
+  /** Adds up the gauges of all sources of a kind, and returns the number of those sources as `sources`. */
   sum(kind: SourceKind, network: string, nowMs: number): Metrics {
     const query = this.#tables.read()?.select({ name: sources.name, gauges: sources.gauges }).from(sources)
     const stored = query?.where(isLive(kind, network, nowMs)).all() ?? []

@@ -45,8 +45,8 @@ export class HopDirectory implements HopDirectoryService {
   /** Returns the list of hops, without the records and envelope ids from before `sinceMs`. */
   list(sinceMs: number): HopList {
     const rows = this.#current()
-    // Everyone gets the same list during one polling period (a round). Otherwise a hop could identify users by serving each of
-    // them a different key.
+    // Everyone gets the same list during one polling period (a round). If the list could change during a round, a hop could identify users
+    // by serving each of them a different key.
     const roundOf = (atMs: number) => Math.floor(atMs / (POLL_TICKS * this.#settings.PRIVATE_TICK_MS))
     if (roundOf(Date.now()) !== roundOf(this.#frozen.atMs)) this.#freeze(rows)
     return {
@@ -87,10 +87,7 @@ export class HopDirectory implements HopDirectoryService {
     return layer
   }
 
-  /**
-   * Publishes that an envelope has been stored. The sender sees this when it polls the list, like everyone
-   * else.
-   */
+  /** Publishes that an envelope has been stored. The sender learns of it by polling the same hop list as everyone else. */
   stored(hop: PeerId, id: string): void {
     const row = this.#rows.get(hop)
     if (row?.hop.layer !== 'delivery') return

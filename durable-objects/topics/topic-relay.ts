@@ -1,6 +1,5 @@
-// The Durable Object behind one node of a topic's relay tree. It hosts the relay machine
-// (protocol/topics/relay/machine.ts), and provides its sockets, its calls to other relay objects and signature
-// verification.
+// The Durable Object behind one node of a topic's relay tree. It hosts the relay machine (protocol/topics/relay/machine.ts), and provides
+// that machine with sockets, calls to other relay objects, and signature verification.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { type PassSecrets, requiredSecret } from '../../protocol/core/admission/keys.ts'
@@ -75,8 +74,8 @@ class TopicReporter {
   }
 
   /**
-   * Sends a report after the object wakes, once per reporting interval, and whenever the number of objects changes or the number
-   * of subscribers changes by over 10%.
+   * Sends a report after the object wakes, and then once per reporting interval. A report is also sent when the number of relay objects
+   * changes, or when the number of subscribers changes by over 10%.
    */
   observe({ tree, messages }: Relay<WebSocket>, payer: Payer, nowMs: number): void {
     const { size, objects, regions } = tree
@@ -142,8 +141,8 @@ export class TopicRelay extends SocketObject<Settings> {
     this.sockets = new LeasedSockets(ctx, env, {
       version: 1,
       silenceMs: TOPIC_SILENCE_MS,
-      // If a close event woke the object, the machine has never seen that socket. Pass on its attachment,
-      // which may hold the replay log and publisher keys.
+      // If a close event woke the object, the machine has never seen that socket. We pass the socket's attachment to the machine, because
+      // it may hold the replay log and publisher keys.
       onClose: (socket, attachment) => this.#dispatch({ kind: 'leave', socket, attachment }),
     })
     const stored = ctx.storage.kv.get<StoredTree>(TREE_KEY)
@@ -318,8 +317,8 @@ export class TopicRelay extends SocketObject<Settings> {
   }
 
   /**
-   * Makes the call, and retries it once. If both attempts fail, the machine makes sure that the subscribers behind the called object are
-   * notified of the loss.
+   * Makes the call, and retries it once. If both attempts fail, the machine makes sure that the subscribers served through the called
+   * object are notified of the lost messages.
    */
   async #call(node: string, call: RelayCall): Promise<void> {
     const relay = (stub: RelayStub) => withDeadline(stub.relay(call), RELAY_CALL_TIMEOUT_MS)

@@ -33,8 +33,8 @@ export async function isAdminToken(c: EdgeContext, presented: string): Promise<b
 }
 
 /**
- * True if the caller may see peers and rooms without the admin token. A development edge allows that, but not for public websites that the
- * developer happens to visit.
+ * True if the caller may see peers and rooms without the admin token. A development edge allows this access, except for requests from
+ * public websites that the developer happens to visit.
  */
 export function isViewOpen(c: EdgeContext): boolean {
   return c.get('settings').NETWORK_VIEW === 'open' && !isPublicPageAtLocalEdge(c.req.raw)

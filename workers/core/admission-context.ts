@@ -36,7 +36,7 @@ interface CachedRing {
 let cached: CachedRing | undefined
 
 const subtle = crypto.subtle as unknown as Subtle
-/** This hash caches two imported HMAC keys, one for the current secret and one for the previous secret. */
+/** This hash implementation caches two imported HMAC keys, one for the current secret and one for the previous secret. */
 const hash = nativeHash(subtle, cachedHmacKeys(subtle, 2))
 
 export const sha256Of = (text: string) => hash.sha256(utf8(text))
@@ -69,7 +69,7 @@ export async function admissionContext(env: Env): Promise<AdmissionContext> {
   }
 }
 
-/** Runs the suite's self-test while the isolate starts. If it fails, the first request repeats it and reports the error. */
+/** Runs the suite's self-test while the isolate starts. If the test fails, the first request runs it again and reports the error. */
 export function prepareSuite(): void {
   nativeSuite().then(
     (tested) => {

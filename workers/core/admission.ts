@@ -17,7 +17,7 @@ import { limitedAddress } from './middleware/client-address.ts'
 import { extraBits, hasFreePass, takeFreePass } from './middleware/rate-limit.ts'
 import { BEARER, bearerOf, type HttpRefusal } from './refusal.ts'
 
-/** An authenticated peer, together with the access token that it presented, which has not been verified yet. */
+/** An authenticated peer and the access token that it presented. The token has not been verified yet. */
 export interface Caller {
   readonly pass: Pass
   readonly token: string | undefined
@@ -79,7 +79,7 @@ export async function issuePass(
 
 /**
  * Checks the pass that a WebSocket upgrade carries in its subprotocols. For a room, the subprotocols also carry the join frame, and may
- * carry a pass request instead of a pass. In that case this sets `join` and `newPass` on the context.
+ * carry a pass request instead of a pass. This function sets `join` on the context for a room, and also sets `newPass` if it issues a pass.
  */
 export async function authenticateSocket(
   c: EdgeContext,

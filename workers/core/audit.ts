@@ -1,9 +1,9 @@
 // Records each use of the admin token in the audit log, and serves that log.
 //
-// `refuseUnlessAdmin` records a request before its handler runs, so no admin route can bypass the log. An admin route fails if its entry
-// cannot be stored. Other routes that accept the token, such as the metrics, are recorded in the background, because they must work during
-// an outage. An entry contains only the parameters that its route declares. It never includes headers or bodies, which hold tokens and
-// users' data.
+// `refuseUnlessAdmin` records a request before its handler runs, so no admin route can bypass the log. An admin route fails if its audit
+// entry cannot be stored, except for a read while a quota is exhausted. Other routes that accept the token, such as the metrics, are
+// recorded in the background, because they must work during an outage. An entry contains only the parameters that its route declares.
+// Headers and bodies are never recorded whole, because they hold tokens and users' data.
 
 import type { Next } from 'hono'
 import { routePath } from 'hono/route'
@@ -55,7 +55,7 @@ function logInsteadOfStoring(entry: object, error: unknown): void {
   console.log(JSON.stringify({ level: 'info', audit: entry }))
 }
 
-/** Adds values from the request's body to its entry. */
+/** Adds values from the request's body to the request's audit entry. */
 export function addAuditDetails(c: EdgeContext, values: object): void {
   const change = changes.get(c)
   if (change !== undefined) change.details = { ...change.details, ...detailsOf(c, values) }

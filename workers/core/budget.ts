@@ -7,8 +7,8 @@ import type { EdgeContext, Env } from './feature.ts'
 import { keyedHash, limitedAddress } from './middleware/client-address.ts'
 
 /**
- * Returns the budget to charge: the user's on a closed edge, and otherwise that of the client's address. The hash is keyed, so an attacker
- * cannot choose a user id or address that shares someone else's budget.
+ * Returns the budget to charge. This is the user's budget if there is a user id, or the budget of the client's address if there is none.
+ * The hash is keyed, so an attacker cannot choose a user id or address that shares someone else's budget.
  */
 export function payerOf(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
   return payerOfRequest(c.req.raw, c.env, userId)

@@ -108,8 +108,8 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
 }
 
 /**
- * An isolate has a second to start, but a request on the Free plan has only 10 ms of CPU. We therefore do at startup the work that the
- * first request would otherwise trigger: building hono's router and compiling the settings parsers.
+ * An isolate has a second to start, but a request on the Free plan has only 10 ms of CPU. We therefore build hono's router and compile the
+ * settings parsers at startup, instead of during the first request.
  */
 function warmUp(app: Hono<Edge>, checkSettings: (env: Env) => unknown): void {
   app.router.match('GET', '/')
@@ -136,7 +136,10 @@ function errorResponse(error: Error, c: EdgeContext): Response {
   )
 }
 
-/** Assigns an id to each request. We cannot add headers to a WebSocket upgrade response, so its id appears only in the log. */
+/**
+ * Assigns an id to each request. We cannot add headers to a WebSocket upgrade response, so the id of an upgrade request appears only in the
+ * log.
+ */
 function nameRequest(c: EdgeContext, next: Next): ReturnType<MiddlewareHandler> {
   if (!isUpgrade(c.req.raw)) return nameHttpRequest(c, next)
   c.set('requestId', crypto.randomUUID())

@@ -20,7 +20,7 @@ const OPENAPI_HEADERS = { 'Content-Type': 'application/json', 'Cache-Control': '
  * Returns the core and the given features. The core needs the list because /health, /openapi.json and /v1/bootstrap cover every feature.
  */
 export function withCore(features: Readonly<Record<string, EdgeFeature>>): readonly EdgeFeature[] {
-  // Features add middleware in this order, so it must not depend on how a bundler orders exports.
+  // The features' hooks run in this order, so we sort them by name instead of relying on how a bundler orders exports.
   const others = Object.values(features).sort((a, b) => (a.name < b.name ? -1 : 1))
   const objects = { ROOMS: 'SignalingRoom', TUNNEL_INBOXES: 'TunnelInbox', BOOKKEEPERS: 'Bookkeeper' }
   let text: string | undefined

@@ -1,10 +1,10 @@
 // Optional features are served only if a deployment enables them, because each one adds ways for anonymous clients to run up the bill.
 //
-// There are two ways to enable one. The setting FEATURES lists them, and `npx waypost deploy` then bundles only those. An application with
-// its own Worker bundles a feature itself, with `export * from 'waypost/edge/NAME'`, and needs no setting.
+// There are two ways to enable an optional feature. With `npx waypost deploy`, the FEATURES setting lists the features to bundle. An
+// application with its own Worker bundles a feature itself, with `export * from 'waypost/edge/NAME'`, and needs no setting.
 //
-// The core has to know the paths of these features, so that it can tell the developer which line to add even if their code is not in the
-// bundle.
+// The core has to know the paths of these features, so that it can tell the developer which line to add even if the feature's code is not
+// in the bundle.
 
 import { text } from '../../protocol/core/edge/settings/setting-types.ts'
 import type { SocketRefusal } from './refusal.ts'

@@ -49,7 +49,7 @@ const SOCKET_CODES: Readonly<Record<string, RefusalCode>> = {
 
 /**
  * How a route refuses a third-party client's socket. `status` responds with an HTTP error. `close` accepts the socket and closes it with
- * the message. A function also closes it, but first sends the text frame that it builds from the message.
+ * the message. If the value is a function, it converts the message to a text frame, which is sent before the socket is closed.
  */
 export type SocketRefusal = 'status' | 'close' | ((message: string) => string)
 
@@ -90,8 +90,8 @@ export const wasRefused = (response: Response) => refusedUpgrades.has(response)
 export const socketRefusalOf = (response: Response) => refusedUpgrades.get(response)
 
 /**
- * Accepts the socket, sends the reason, and closes it. The response selects the first offered subprotocol, because a browser would
- * otherwise fail the connection. `detail` is appended to the code in the close reason.
+ * Accepts the socket, sends the reason, and closes it. The response selects the first offered subprotocol, because a browser fails the
+ * connection if none is selected. `detail` is appended to the code in the close reason.
  */
 export function refuseUpgrade(
   request: Request,

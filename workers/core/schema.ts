@@ -25,7 +25,7 @@ export function described<S extends Schema>(description: string, schema: S): S {
   return { ...schema, description }
 }
 
-/** An object with these fields and no others. Give it a title if other schemas or readers refer to it. */
+/** An object with these fields and no others. Give the schema a title if other schemas or API users need to refer to it by name. */
 export function object<F extends Fields>(fields: F, title?: string): Schema<ObjectOf<F>> {
   const required = Object.keys(fields).filter((name) => fields[name]?.optional !== true)
   const properties = Object.fromEntries(

@@ -1,4 +1,5 @@
-// A cache of values that are expensive to load, shared by all requests of an isolate, including those that arrive during the load.
+// A cache of values that are expensive to load. All requests in an isolate share it, including requests that arrive while a value is
+// loading.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
@@ -43,7 +44,7 @@ export class SharedLoads<T> {
         entry.outcome = { error }
       }
     }
-    // Requests cannot share a promise, because the runtime ties it to the request that created it.
+    // Requests cannot share a promise, because the runtime ties each promise to the request that created it.
     for (let waitedMs = 0; entry.outcome === undefined; waitedMs += LOAD_CHECK_MS) {
       if (waitedMs >= LOAD_MS_MAX) throw new Unavailable(`${this.#source} did not answer in time`, maxAgeMs)
       await sleep(LOAD_CHECK_MS)

@@ -48,13 +48,13 @@ export function checkParameters(c: EdgeContext, route: Route): Response | undefi
   return undefined
 }
 
-/** A request without a Content-Type counts as binary, because browsers can send that cross-origin without a preflight. */
+/** A request without a Content-Type counts as binary, because browsers can send such a request cross-origin without a preflight. */
 export const mediaTypeOf = (c: EdgeContext) =>
   c.req.header('Content-Type')?.split(';')[0]?.trim().toLowerCase() ?? OCTETS
 
 /**
- * Reads the body of a route that declares one, and refuses it if its type, size or JSON schema does not match. Otherwise this sets `bytes`,
- * and `body` too if there is a schema.
+ * Reads the body of a route that declares one, and refuses the request if the body's type, size or JSON schema does not match. A valid body
+ * is stored on the context as `bytes`, and also as `body` if there is a schema.
  */
 export async function checkBody(c: EdgeContext, route: Route): Promise<Response | undefined> {
   const { body, errors = {}, bytesMax = REQUEST_BYTES_MAX } = route

@@ -1,5 +1,5 @@
-// Handles DHT requests on behalf of the routes. Writes are verified and then sent to the shards. Reads try the isolate's
-// memory, then the data centre's cache, and finally the shards. Each of these steps is about a hundred times slower than the one before.
+// Handles DHT requests on behalf of the routes. Writes are verified and then sent to the shards. Reads try the isolate's memory, then the
+// data centre's cache, and finally the shards. Each step is about a hundred times slower than the previous step.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -31,7 +31,7 @@ const DHT_CACHE_ABSENT_MS = 60_000
 // never put there, because they can be replaced.
 
 const EXPIRES_AT = 'X-Expires-At'
-/** A self-hosted workerd may have no cache and throw instead. After such an error, the cache is bypassed until this time. */
+/** If a self-hosted workerd has no cache, the Cache API throws. After such an error, the cache is bypassed until this time. */
 let absentUntilMs = 0
 
 /** Returns a value's cache URL. The host name is reserved, so it cannot collide with real responses. */
@@ -97,8 +97,8 @@ export async function handleRequest(
 }
 
 /**
- * Attaches what the edge observes about the writer: its hashed address, for the quota, and its actual region, which overrides
- * the claimed one.
+ * Attaches the writer's hashed address and region, as observed by the edge. The address is used for the quota, and the region overrides the
+ * region that the writer claims.
  */
 export async function withSource(c: EdgeContext, request: ShardRequest): Promise<ShardRequest> {
   const region = regionOf(c.req.raw)

@@ -139,7 +139,7 @@ export const mailboxRoutes: Routes = {
   'GET /v1/mailboxes/:id/prekeys': {
     summary: 'Get prekeys for a first message, and a challenge for its proof of work',
     access: SENDER,
-    // Sending a message starts with this request, so it gets a higher priority than other reads.
+    // Sending a message starts with this request, so the request gets a higher priority than other reads.
     priority: 'normal',
     path,
     query: {

@@ -73,8 +73,8 @@ async function subscribe(c: EdgeContext): Promise<Response> {
 async function store(c: EdgeContext, subscription: Subscription | null): Promise<Response> {
   const mailbox = await deviceMailbox(c)
   if (mailbox === undefined || !(await mailbox.opened())) return refuseUnknownDevice(c)
-  // The cost of subscribing includes the later deletion. The subscription's bytes are covered by the cost of the mailbox, because each
-  // subscription replaces the previous one.
+  // The cost of subscribing includes the cost of deleting the subscription later. The subscription's bytes are covered by the cost of the
+  // mailbox, because each subscription replaces the previous one.
   if (subscription !== null) await pay(c, ownerCost(3))
   await mailbox.subscribe(subscription)
   return c.body(null, 204)

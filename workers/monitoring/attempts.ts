@@ -1,8 +1,10 @@
-// Collects reports of direct connection attempts, and tells clients which attempts to skip. An isolate exchanges both with the metrics
-// service as part of its own report (isolate-report.ts), so no request waits for the service.
+// Collects reports of direct connection attempts, and tells clients which attempts to skip. As part of its regular report
+// (isolate-report.ts), an isolate sends the attempts to the metrics service and receives the list of attempts to skip. No request therefore
+// waits for the service.
 //
-// The edge gives each endpoint a signed ticket that names its provider and address prefix. A client passes its ticket to the peer, which
-// includes it in its report of the attempt. As a result, neither end can claim a different provider, or vote on behalf of many networks.
+// The edge gives each endpoint a signed ticket that names its provider and address prefix. A client passes its ticket to the peer, and the
+// peer includes that ticket when it reports the attempt. As a result, neither end can claim a different provider, or vote on behalf of many
+// networks.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -114,7 +116,7 @@ async function report(c: EdgeContext): Promise<Response> {
   if (own !== undefined && reportPeriodMs(c.env) > 0) {
     const payer = await payerOf(c)
     const { waiting } = directAttempts
-    // A single prefix must not be able to fill the buffer.
+    // Reports from a single address prefix must not be able to fill the buffer.
     const ofPrefix = waiting.filter(({ ends }) => ends[0].prefix === own.prefix).length
     if (waiting.length < ATTEMPTS_WAITING_MAX && ofPrefix < ATTEMPT_REPORTS_MAX)
       waiting.push({

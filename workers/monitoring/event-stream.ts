@@ -160,7 +160,7 @@ function changes(before: Snapshot | undefined, now: Snapshot): readonly Change[]
   for (const [id, region] of before.peers) if (!now.peers.has(id)) events.push(['peer-left', { id, region }])
   for (const [id, listing] of now.listed) if (!before.listed.has(id)) events.push(['blacklisted', listing])
   for (const id of before.listed.keys()) if (!now.listed.has(id)) events.push(['unblacklisted', { id }])
-  // Ignore counts that have decreased, because that only means that old refusals have left the measurement window.
+  // We ignore counts that have decreased, because a decrease only means that old refusals have left the measurement window.
   const more = Object.entries(now.health.refusals)
     .map(([code, count]) => [code, count - (before.health.refusals[code] ?? 0)] as const)
     .filter(([, count]) => count > 0)

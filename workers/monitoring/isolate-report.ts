@@ -1,6 +1,6 @@
 // Counts the requests of this isolate by region and cause, and reports them to the metrics service together with the direct attempts that
-// clients have reported. An isolate may be evicted after any request, so the first request that has something to report stays alive
-// through `waitUntil` for a while, and then sends everything that has been collected. No response waits for that.
+// clients have reported. An isolate may be evicted after any request. The first request that has something to report therefore stays alive
+// for a while through `waitUntil`, and then sends everything that has been collected. No response waits for the report.
 
 import { sleep } from '../../protocol/core/base/promises.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -19,9 +19,12 @@ import { failedRouteOf } from '../core/metrics/middleware.ts'
 import { wasRefused } from '../core/refusal.ts'
 import { regionOf } from '../core/region.ts'
 
-/** Cloudflare ends `waitUntil` 30 s after the response, which leaves 10 s for the call. A short reporting period shortens this wait. */
+/**
+ * Maximum delay before a report is sent. Cloudflare ends `waitUntil` 30 s after the response, so this delay leaves 10 s for the call to the
+ * metrics service. The delay is shorter if the reporting period is short.
+ */
 export const FLUSH_AFTER_MS = 20_000
-/** Requests to these paths are counted, but do not trigger a report. Otherwise, merely monitoring an idle edge would write rows. */
+/** Requests to these paths are counted, but do not trigger a report. If they did, merely monitoring an idle edge would write rows. */
 const MONITORING = /^\w+:\/\/[^/]+\/(?:network\/|(?:health|metrics)(?:\?|$))/
 
 /** Shared by all requests of this isolate. */
@@ -30,8 +33,8 @@ export const directAttempts = { waiting: [] as Attempt[], rarelyWorking: kindsBy
 let flushAtMs = 0
 
 /**
- * Raises an alert on behalf of another feature. The alert is lost if the metrics service does not respond, so callers repeat it while the
- * cause persists.
+ * Raises an alert on behalf of another feature. The alert is lost if the metrics service does not respond, so callers raise it again for as
+ * long as the cause persists.
  */
 export function raiseAlert({ env, context }: Pick<Exchange, 'env' | 'context'>, alert: Raised): void {
   context.waitUntil(metricsService(env).raiseAlert(alert).catch(logFailure('raising an alert')))
@@ -46,7 +49,7 @@ export function countExchange({ request, response, env, context }: Exchange): vo
     addMetric(counts, `errors ${region}`)
     addMetric(counts, `failedRoute ${failedRoute ?? 'load shedding'}`)
   }
-  // Latency is sampled from accepted sockets only, so each user counts about once and a flood does not skew it.
+  // Latency is sampled from accepted sockets only, so each user counts about once and a flood of requests does not skew the result.
   if (response.status === 101 && !wasRefused(response)) {
     addMetric(counts, `joins ${region}`)
     const { clientTcpRtt, clientQuicRtt } = (request.cf ?? {}) as Readonly<Record<string, unknown>>

@@ -30,7 +30,7 @@ export async function maySeePeers(c: EdgeContext): Promise<boolean | Response> {
   return (await refuseUnlessAdmin(c)) ?? true
 }
 
-/** Returns the maximum age of a cached response. It is lower if the reporting period is short, as in development. */
+/** Returns the maximum age of a cached response. The maximum is lower if the reporting period is short, as in development. */
 export function sharedForMs(c: EdgeContext): number {
   return Math.min(SHARED_FOR_MS, Math.round(reportPeriodMs(c.env) / 12) || SHARED_FOR_MS)
 }

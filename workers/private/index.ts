@@ -1,7 +1,7 @@
 // Private routes at the edge: the hop directory and the mailboxes. Cells never pass through these routes.
 //
-// Every peer reads the whole directory, so a request reveals nothing about who it talks to. The mailboxes use mail's
-// Durable Objects under separate ids, so ordinary mail never sees a private message and never sends a receipt for one.
+// Every peer reads the whole directory, so a request reveals nothing about whom the peer talks to. The mailboxes use mail's Durable Objects
+// under separate ids, so ordinary mail never sees a private message and never sends a receipt for one.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -212,7 +212,7 @@ async function putForUser(c: EdgeContext): Promise<Response> {
     undefined,
     await payerOf(c),
   )
-  // The sender's access proof does not cover the time to live, so we check that the hop has not shortened it.
+  // The sender's access proof does not cover the time to live, so we check that the hop has not shortened the envelope's lifetime.
   const isStored = outcome.ok && id !== undefined && outcome.expiresAtMs > Date.now() + MAIL_TTL_MS - 60_000
   if (isStored) {
     const { hash } = await passCheck(c.env)

@@ -10,7 +10,7 @@ export interface Invocation {
   readonly object?: ObjectRecord
   /** Shared by all invocations that the same request caused. */
   readonly calls: string[]
-  /** The longest sequence of calls that has finished so far. */
+  /** The longest chain of consecutive object calls that has finished so far. */
   chain: readonly string[]
   subrequests: number
 }
@@ -31,7 +31,7 @@ export function checkLimits(...meters: readonly (keyof Usage)[]): void {
   if (message !== undefined) throw new Error(message)
 }
 
-/** The simulated platform's record of one object. It outlives the object's instances. */
+/** The simulated platform's record of one object. The record outlives the object's instances. */
 export class ObjectRecord {
   /** The deployment that the running instance belongs to. Undefined while the object hibernates. */
   version: number | undefined

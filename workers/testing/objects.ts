@@ -1,5 +1,6 @@
 // An instrumentation layer between the edge and its Durable Objects. Callers get namespaces that count, delay and limit each call. workerd
-// gets host classes, which create the edge's real object from the current deployment and meter every event that they pass on to it.
+// runs host classes instead of the edge's own classes. A host creates the real object from the current deployment, and meters every event
+// that it forwards to that object.
 
 import { DurableObject } from 'cloudflare:workers'
 import { parseBookkeeperName } from '../../protocol/core/edge/bookkeeper.ts'
@@ -66,7 +67,7 @@ async function callObject(
   if (++caller.subrequests > SUBREQUESTS_MAX[plan])
     throw new Error('Too many API requests by single worker invocation.')
   checkLimits('objectRequests', 'objectGbSeconds')
-  // A Bookkeeper's `run` takes the name of its service's method.
+  // The first argument of a Bookkeeper's `run` is the name of the service method to call.
   const callee = newInvocation(`${object.label}.${method === 'run' ? args[0] : method}`, object, caller.calls)
   const callId = `${++lastCallId}`
   const chainBefore = caller.chain

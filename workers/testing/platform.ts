@@ -1,9 +1,10 @@
 // The simulated Cloudflare of `waypost/test` and `waypost dev --cloud`. It runs in workerd and wraps the unchanged edge.
 //
-// cli/miniflare-edge.ts passes in the edge's bundle as a function, and each call of that function evaluates all of its modules again. That
-// is an "isolate" here: it has its own module state, but shares one V8 heap, one clock and one ledger with the others. So isolates can be
-// created without limit, and a deploy is just a new set of isolates with other settings, while workerd keeps the objects' sockets.
-// Objects are evicted by workerd itself. Node controls all of this through requests to CONTROL_PATH.
+// cli/miniflare-edge.ts passes in the edge's bundle as a function, and each call of that function evaluates all of its modules again. Each
+// such evaluation is called an "isolate" here. It has its own module state, but shares one V8 heap, one clock and one ledger with the other
+// isolates. We can therefore create any number of isolates. A deploy simply starts a new set of isolates with different settings, while
+// workerd keeps the objects' sockets open. Objects are evicted by workerd itself. Node controls all of this through requests to
+// CONTROL_PATH.
 
 import unsafe from 'workerd:unsafe'
 import {
@@ -26,7 +27,10 @@ import {
   objects,
 } from './objects.ts'
 
-/** The idle time after which Cloudflare hibernates an object. workerd does the same, but it does not notice when a test moves the clock. */
+/**
+ * The idle time after which Cloudflare hibernates an object. workerd also hibernates idle objects, but it does not notice when a test moves
+ * the clock.
+ */
 const HIBERNATE_AFTER_MS = 10_000
 /** How long Cloudflare lets a busy object run its old code after a deferred update. */
 const UPDATE_DELAY_MS = 300_000
@@ -231,7 +235,10 @@ export class Platform implements Controls, Housekeeping {
   }
 }
 
-/** A call that is still in flight could start a timer during the eviction, which would then wait for that timer. */
+/**
+ * An object with a call in flight is not idle. That call could start a timer during the eviction, and the eviction would then wait for the
+ * timer.
+ */
 function isIdle(object: ObjectRecord): boolean {
   const isCalled = [...callsInProgress.values()].some((call) => call.object === object)
   return object.version !== undefined && !object.isBusy && !isCalled

@@ -102,8 +102,8 @@ export const topics: EdgeFeature = {
  */
 const lastNodes = new BoundedMap<string, { readonly node: string; readonly untilMs: number }>(1_000)
 /**
- * How long a node stays cached. After that, new subscribers start at the root again, so that they fill any capacity that has
- * become free.
+ * How long a node stays cached. After that, new subscribers start at the root again, so that they fill any capacity that has become free in
+ * the tree.
  */
 const LAST_NODE_MS = 5_000
 
@@ -130,8 +130,8 @@ function subscribe(c: EdgeContext): Promise<Response> {
 }
 
 /**
- * Follows the relay objects' redirects. The loop ends, because each redirect leads one level down the tree, except that the first
- * may lead from a cached node back to the root.
+ * Follows the relay objects' redirects. The loop always ends, because each redirect leads one level down the tree. The only exception is
+ * the first redirect, which may lead from a cached node back to the root.
  */
 async function joinTree(c: EdgeContext, topic: TopicAddress, subscriber: NewSubscriber): Promise<Response> {
   const key = relayObjectName(topic, subscriber.region)

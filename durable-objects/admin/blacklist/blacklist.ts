@@ -31,7 +31,7 @@ export class Blacklist implements BlacklistService {
   readonly #tables: Tables
   readonly #kv: SyncKvStorage
   readonly #rate: Rate
-  /** The peers whose bans exist only in memory. While there are any, `#list` holds the full list including them. */
+  /** The peers whose bans exist only in memory. While this set is not empty, `#list` holds the stored bans together with these. */
   readonly #unstored = new Set<string>()
   #list: ListedPeers | undefined
   #loaded: BlacklistMachine | undefined

@@ -33,7 +33,7 @@ class BlacklistAdmission implements PeerAdmission {
   #enforced: string | undefined
   /** Number of messages since this object last fetched the list. */
   #messages = 0
-  /** No fetch starts before this time. It is set while a fetch is in progress, and stays set if the fetch fails. */
+  /** No fetch starts before this time. The pause is set while a fetch is in progress, and stays set if the fetch fails. */
   #pausedUntilMs = 0
 
   constructor(object: ConnectedObject) {
@@ -49,15 +49,15 @@ class BlacklistAdmission implements PeerAdmission {
       return refusal
     }
     const refreshed = this.refresh()
-    // Only a peer that the cached list bans has to wait for the refresh, because its ban may have been lifted.
+    // A peer waits for the refresh only if it is banned in the cached list, because that ban may have been lifted.
     return refusal && refreshed.then(() => this.#refusalOf(peer))
   }
 
   peerActive(): void {
     const ageMsMax = ++this.#messages >= MESSAGES_PER_CHECK ? COPY_FRESH_MS : COPY_QUIET_MS
     if (this.#needsFetch(ageMsMax)) void this.refresh()
-    // Another object of the isolate has fetched a new list. We apply it in a microtask, so that the current message is handled before any
-    // socket closes.
+    // Another object in this isolate has fetched a new list. We apply that list in a microtask, so that the current message is handled
+    // before any socket closes.
     else if (this.#enforced !== this.#copy.version) queueMicrotask(() => this.#enforce())
   }
 

@@ -3,7 +3,7 @@
 import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core'
 import type { ListedPeers, Offender } from '../../../protocol/admin/blacklist/machine.ts'
 
-/** Peers that are or were banned. Offences alone are not stored. */
+/** Peers that are or were banned. A peer that has committed offences but was never banned is not stored. */
 export const offenders = sqliteTable('offenders', {
   id: text().primaryKey(),
   offender: text({ mode: 'json' }).$type<Offender>().notNull(),

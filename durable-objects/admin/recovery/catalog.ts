@@ -20,7 +20,7 @@ const LISTED_KEY = `${OWN_PREFIX}listed`
 
 /**
  * Registers an object in the catalog on its first write, and marks the entry as deleted when the object's data is erased. If the catalog is
- * unreachable, the object retries on its next write or restart.
+ * unreachable, the object retries the registration on its next write or restart.
  */
 export class CatalogEntry implements StorageListener {
   /** Resolves when the catalog has answered all calls so far. */
@@ -76,7 +76,7 @@ export class CatalogEntry implements StorageListener {
   }
 }
 
-/** An upper bound for object names, since it sorts after every other character. */
+/** This character sorts after all others, so it serves as an upper bound for object names. */
 const LAST_CHARACTER = '\u{10ffff}'
 
 export class BackupCatalog implements CatalogService {

@@ -14,7 +14,7 @@ import { BackupCatalog, CatalogEntry } from './catalog.ts'
 import { hasData, readPage } from './reader.ts'
 import { RESTORE_KEY, writePage } from './writer.ts'
 
-/** Caches the binding of each class. */
+/** Caches the binding name of each Durable Object class. */
 const bindings = new WeakMap<object, string | undefined>()
 
 export const recovery: ObjectFeature = {
@@ -74,7 +74,7 @@ class Recovery implements ObjectPart {
 
   #write(write: PageWrite): string | Promise<undefined> {
     const { storage } = this.#ctx
-    // The client resends the last page if our response was lost, and that must not overwrite newer data.
+    // The client resends the last page if our response was lost, and the repeated page must not overwrite data written since the restore.
     if (storage.kv.get(RESTORE_KEY) === write.restore) return 'restored'
     try {
       const { outcome, alarmAtMs } = writePage(storage, write)

@@ -27,7 +27,7 @@ const bufferOf = (text: unknown) =>
 const mapFields = (object: object, map: (value: unknown) => unknown) =>
   Object.fromEntries(Object.entries(object).map(([name, value]) => [name, map(value)]))
 
-/** Throws TypeError for a type that it does not know, so that a backup never loses a value silently. */
+/** Throws a TypeError if the value has an unsupported type, so that a backup never loses a value silently. */
 export function toJson(value: unknown): unknown {
   if (value === undefined) return { undefined: true }
   if (typeof value === 'bigint') return { bigint: `${value}` }

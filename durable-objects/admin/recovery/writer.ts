@@ -59,8 +59,8 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
 }
 
 /**
- * Checks that the previous page is staged, and discards any earlier copy of this one, since a client resends a page if our response was
- * lost.
+ * Checks that the previous page is staged, and discards any earlier copy of the current page. Such a copy exists if our response was lost
+ * and the client resent the page.
  */
 function prepareStage(sql: SqlStorage, { restore, number }: PageWrite): void {
   sql.exec(STAGE_TABLE)

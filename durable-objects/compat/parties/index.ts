@@ -1,5 +1,5 @@
-// Applies the edge's limits to the sockets of an application's `partyserver` classes. It patches the classes in place, so that the
-// application exports them as before. The objects run the same script as the Worker, so they use the patched classes too.
+// Applies the edge's limits to the sockets of an application's `partyserver` classes. The classes are patched in place, so the application
+// does not have to change its exports. The objects run the same script as the Worker, so they use the patched classes too.
 
 import { socketCallerOf } from '../../../protocol/core/access/socket-caller.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
@@ -117,7 +117,7 @@ function guardParty({ prototype, socketLimits }: PartyClass): void {
   }
 }
 
-/** Wraps the handlers of the instance, because a class may define them as fields. */
+/** Wraps the handlers on the instance rather than on the prototype, because a class may define its handlers as fields. */
 function installGuard(party: Party, limits: SocketLimits): PartySockets {
   const { onConnect, onMessage, onClose, onError } = party
   const guard = new PartySockets(party, limits)

@@ -1,9 +1,9 @@
-// One shard of the PeerJS server. It holds the sockets of the PeerJS ids that hash to it, and forwards other signals to the shard of their
-// recipient.
+// One shard of the PeerJS server. It holds the sockets of the PeerJS ids that hash to it, and forwards signals for all other ids to the
+// recipient's shard.
 //
 // A signal for an offline peer is queued in that peer's shard. Queued signals have no timers, because one client could then keep all shards
-// awake, and Cloudflare bills that time. Instead, the sender's shard stops answering heartbeats automatically while one of its offers is
-// pending, and checks for expired offers on each heartbeat.
+// awake, and Cloudflare bills that time. Instead, the sender's shard turns off the automatic reply to heartbeats while an offer is pending.
+// Each heartbeat then reaches the shard, which checks for expired offers.
 
 import {
   isRandomPeerjsId,
@@ -38,7 +38,7 @@ import {
 
 interface Reservation {
   readonly owner: string
-  /** When the reservation expires. It is absent while the owner is connected. */
+  /** When the reservation expires. This field is absent while the owner is connected. */
   readonly untilMs?: number
 }
 
@@ -118,8 +118,8 @@ export class PeerjsShard extends SocketObject<Bindings> {
   readonly #waiting = new Map<PeerjsSignal, number>()
   #waitingLength = 0
   /**
-   * The EXPIRE replies that this shard's clients will get if their queued offers are not delivered. Each maps to its due time, oldest
-   * first.
+   * The EXPIRE replies that this shard's clients will get if their queued offers are not delivered. Each reply maps to the time at which it
+   * is due, and the oldest comes first.
    */
   readonly #expiries = new Map<PeerjsSignal, number>()
 
@@ -188,9 +188,9 @@ export class PeerjsShard extends SocketObject<Bindings> {
   }
 
   /**
-   * Releases or reserves the id of a client that has left. A reloaded page has a new token but may use the same id, so an id that the
-   * application chose is released even after a broken connection. Such an id is reserved only if the edge closed the socket, which an
-   * attacker can provoke.
+   * Releases or reserves the id of a client that has left. An id that the application chose is released even after a broken connection,
+   * because a reloaded page may claim the same id with a new token. Such an id is reserved only if the edge closed the socket, because an
+   * attacker can provoke such a close.
    */
   #leave({ id, owner, isPaid }: Claim, { code, refusal }: Closure): void {
     this.#socketOf.delete(id)
@@ -230,7 +230,9 @@ export class PeerjsShard extends SocketObject<Bindings> {
     }
   }
 
-  /** The platform answers heartbeats without waking the object, unless an offer is pending. The client ignores the answer. */
+  /**
+   * The platform answers heartbeats without waking the object, unless an offer is pending. The PeerJS client ignores the heartbeat reply.
+   */
   #answerHeartbeats(): void {
     const pair = new WebSocketRequestResponsePair(PEERJS_HEARTBEAT, PEERJS_HEARTBEAT)
     this.ctx.setWebSocketAutoResponse(this.#expiries.size === 0 ? pair : undefined)

@@ -1,5 +1,6 @@
-// One object of a network's WebTorrent tracker. It holds some of the sockets, and manages the swarms whose info hashes map to it. It writes
-// nothing to storage: memberships are saved with their sockets, and after hibernation it rebuilds its swarms by querying all objects.
+// One object of a network's WebTorrent tracker. It holds some of the tracker's sockets, and manages the swarms whose info hashes map to
+// this object. It writes nothing to storage, because each swarm membership is saved with its socket. After hibernation, the object rebuilds
+// its swarms by querying all tracker objects.
 
 import { TRACKER_LIMITS, TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
 import {
@@ -14,7 +15,10 @@ import { CompatSockets } from '../../core/compat-sockets.ts'
 import { Shards } from '../../core/object-calls.ts'
 import { type AcceptResult, SocketObject, type SocketSettings, type Upgrade } from '../../core/sockets.ts'
 
-/** An object that stays awake rebuilds its swarms at this interval. That drops the entries left by silent sockets and crashed objects. */
+/**
+ * An object that stays awake rebuilds its swarms at this interval. A rebuild drops the swarm entries that silent sockets and crashed
+ * objects have left behind.
+ */
 const TRACKER_REBUILD_MS = 60_000
 
 type Members = readonly (readonly [hash: string, socket: SocketId, membership: Membership])[]
@@ -100,7 +104,7 @@ export class Tracker extends SocketObject<Bindings> {
     return hashes.map((hash) => [hash, this.#swarms.counts(hash)])
   }
 
-  /** Returns this object's sockets that are members of swarms owned by the given shard. */
+  /** Returns the memberships that this object's sockets have in the given shard's swarms. */
   membersFor(shard: number): Members {
     return [...this.#socketOf].flatMap(([id, socket]) => {
       const joined = this.sockets.isAlive(socket) ? this.sockets.savedOf(socket)?.joined : undefined

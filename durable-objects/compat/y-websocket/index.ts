@@ -25,10 +25,10 @@ interface ExpirySettings {
   readonly Y_WEBSOCKET_IDLE_DAYS?: string | number
 }
 
-/** The time of the last use, written once a day. A document without this key never expires. */
+/** The storage key for the time of the document's last use, which is updated once a day. A document without this key never expires. */
 const USED_AT = 'used-at'
 
-/** Decides when a document of an open edge is deleted, so that documents created by anonymous users do not accumulate. */
+/** Decides when an idle document on an open edge is deleted, so that documents created by anonymous users do not accumulate. */
 class Expiry {
   readonly #storage: DurableObjectStorage
   readonly #settings: ExpirySettings
@@ -55,7 +55,10 @@ class Expiry {
     this.#storage.kv.delete(USED_AT)
   }
 
-  /** Call this when the alarm fires. The setting is read each time, so raising it also protects documents that are already stored. */
+  /**
+   * Call this when the alarm fires. The `Y_WEBSOCKET_IDLE_DAYS` setting is read each time, so raising it also protects documents that are
+   * already stored.
+   */
   hasExpired(hasClients: boolean): boolean {
     const usedAtMs = this.#storage.kv.get<number>(USED_AT)
     const days = this.#idleDays
@@ -83,12 +86,12 @@ const WRITE_INTERVAL_MS = 200
 /** Buffered updates are written early once they exceed this size, to limit memory use. */
 const WAITING_BYTES_MAX = MIB
 /**
- * The first write creates a table, an expiry with its alarm, and an entry in the list of backups. All of these are deleted when the
- * document expires.
+ * The first write creates a table, an expiry with its alarm, and an entry in the backup catalog. All of these are deleted when the document
+ * expires.
  */
 const NEW_DOCUMENT_COST = { rows: 14, bytes: 24 * KIB } as const
 
-/** y-websocket does not reconnect after a code from 4400 to 4499. */
+/** A y-websocket client does not reconnect after a close code from 4400 to 4499. */
 const CLOSE_DOCUMENT_FULL = 4413
 const CLOSE_QUOTA = 4429
 
@@ -98,8 +101,8 @@ interface Waiting {
   readonly expires: boolean
   readonly updates: Uint8Array[]
   /**
-   * True if one of the updates is a live edit. If a live edit depends on edits that the room lacks, the room requests them. It does not do
-   * so for a sync reply, because the client would lack those edits too.
+   * True if one of the updates is a live edit. If a live edit depends on edits that the room lacks, the room requests the missing edits
+   * from the client. If a sync reply has such a gap, the room requests nothing, because the client lacks those edits too.
    */
   hasLiveUpdate: boolean
 }
@@ -146,7 +149,8 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
   override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
     const bytes = typeof data === 'string' ? new Uint8Array() : new Uint8Array(data)
-    // After the usual refusal, the client would reconnect and send the same oversized update again.
+    // We use a close code that stops the client from reconnecting. After the usual refusal, it would reconnect and send the same oversized
+    // update again.
     if (bytes.length > Y_WEBSOCKET_LIMITS.frameLengthMax)
       return this.sockets.closed(socket, CLOSE_DOCUMENT_FULL, 'too-large')
     if (!this.sockets.charge(socket, bytes.length)) return

@@ -21,7 +21,8 @@ const UPDATES_MAX = 500
 /** Cloudflare limits a SQLite row to 2 MB, so longer updates are split across several rows. */
 const UPDATE_ROW_BYTES_MAX = MIB
 /**
- * A change is merged into the last row if the two together fit within this size. That costs one row write, and adds no row to delete later.
+ * A change is merged into the last row if their combined size is within this limit. Merging costs one row write, and adds no row that must
+ * be deleted later.
  */
 const MERGED_ROW_BYTES_MAX = 4 * KIB
 
@@ -31,8 +32,8 @@ class UpdateLog {
   readonly #tables: Tables
   updates = 0
   /**
-   * The last row, which new changes can be merged into. The first update is excluded, because it may be a snapshot, whose memory use is
-   * estimated differently.
+   * The last row, which new changes can be merged into. Nothing is merged into the first update, because that update may be a snapshot,
+   * whose memory use is estimated differently.
    */
   #last: { readonly id: number; readonly update: Uint8Array } | undefined
 

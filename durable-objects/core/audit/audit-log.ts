@@ -14,8 +14,8 @@ import { migrations } from './migrations/index.ts'
 import { entries } from './schema.ts'
 
 /**
- * Number of recent entries that are searched for a duplicate when a read is recorded. It is small because a backup adds thousands of
- * entries, and Cloudflare bills each row read.
+ * Number of recent entries that are searched for a duplicate when a read is recorded. The number is small because a backup adds thousands
+ * of entries, and Cloudflare bills each row read.
  */
 const COMPARED_MAX = 20
 

@@ -34,7 +34,7 @@ export const blacklistOf = (c: EdgeContext, network: string) => blacklistClient(
 async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | undefined> {
   const network = c.get('network')
   const copy = copies.of(network)
-  // If the cached list bans the peer, always wait for a fresh list, because the ban may have been lifted.
+  // If the peer is banned in a cached list that is no longer fresh, we wait for a new list, because the ban may have been lifted.
   const mustWait =
     copy.banOf(peer, Date.now()) === undefined
       ? !isCheckedByObject(c) && copy.needsFetch(COPY_QUIET_MS, Date.now())
@@ -69,13 +69,16 @@ function offended(c: EdgeContext, peer: Uint8Array, reason: string): void {
   if (offence === undefined) return
   const copy = copies.of(c.get('network'))
   const report = blacklistOf(c, c.get('network')).offended({ peer, counts: { [offence]: 1 } }, copy.version)
-  // If the call fails, the peer's next offence is reported again.
+  // A failed report is not retried, but the peer's next offence causes a new report.
   c.executionCtx.waitUntil(
     report.then((list) => copy.update(list, Date.now())).catch(logFailure('reporting an offence')),
   )
 }
 
-/** If the list cannot be read, the old copy stays in force. Otherwise the failure of one object would close the whole network. */
+/**
+ * If the list cannot be read, the old copy stays in force. Refusing requests instead would let the failure of one object take down the
+ * whole network.
+ */
 async function refreshList(c: EdgeContext, network: string): Promise<void> {
   const copy = copies.of(network)
   try {
@@ -87,8 +90,8 @@ async function refreshList(c: EdgeContext, network: string): Promise<void> {
 }
 
 /**
- * Makes the peer's rooms fetch the blacklist immediately. Rooms that we do not know about, or that do not respond, fetch it when they
- * handle a later message.
+ * Makes the peer's rooms fetch the blacklist immediately. If we do not know about a room, or the room does not respond, it fetches the
+ * blacklist when it handles a later message.
  */
 async function notifyRooms(c: EdgeContext, network: string, peer: Uint8Array): Promise<void> {
   const known = await Promise.all(

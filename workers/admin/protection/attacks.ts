@@ -20,9 +20,9 @@ import { raiseAlert } from '../../monitoring/index.ts'
 import { wasOverCap } from './cap.ts'
 import { protectionSettings } from './settings.ts'
 
-/** Number of requests with the same pattern within one window that counts as an attack, for each sensitivity. */
+/** The attack threshold for each sensitivity, as a number of requests with the same pattern within one window. */
 const ATTACK_REQUESTS = { high: 100, medium: 500, low: 2_000, off: Number.POSITIVE_INFINITY } as const
-/** At this multiple of the threshold, refused requests raise an alert even if they have no common pattern. */
+/** When refused requests reach this multiple of the attack threshold, an alert is raised even if they have no common pattern. */
 const FLOOD_FACTOR = 4
 /** How often an isolate repeats the alert for an ongoing attack. */
 const ATTACK_ALERT_EVERY_MS = 30_000
@@ -82,7 +82,7 @@ export function refuseAttack(c: EdgeContext): undefined | Promise<Response | und
 
 async function refuseUnlessExempt(c: EdgeContext, retryAfterMs: number): Promise<Response | undefined> {
   const { raw, method, path } = c.req
-  // Preflights and tunnel requests carry no pass. The socket inside a tunnel is checked separately, as its own request.
+  // Preflights and tunnel requests carry no pass. The socket inside a tunnel is checked as a separate request.
   if (method === 'OPTIONS' || path.startsWith('/v1/tunnels')) return undefined
   if ((await passHolderOf(raw, c.env)) !== undefined) return undefined
   const token = bearerOf(raw)

@@ -15,8 +15,8 @@ const CAP_ALERT_SHARE = 0.8
 /** How long the alert stays active after the connection count was last above its threshold. */
 const CAP_ALERT_MS = 900_000
 /**
- * While the metrics service is unreachable, an isolate relies on a cached count up to this age. With an older count, it stops issuing new
- * passes.
+ * While the metrics service is unreachable, an isolate relies on a cached count up to this age. Once the count is older, the isolate stops
+ * issuing new passes.
  */
 const SUM_MAX_AGE_MS = 60_000
 const SUM_TIMEOUT_MS = 2_000

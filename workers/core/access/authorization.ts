@@ -57,7 +57,10 @@ export async function leaseFor(
   return leaseOf(peer, need.room === undefined ? { rights: access.rights } : access, lifetimeMs, need.room)
 }
 
-/** Authorizes a request on a closed edge. Resolves to the user's access if it covers `need`, and otherwise to the reason for refusing. */
+/**
+ * Authorizes a request on a closed edge. Resolves to the user's access if that access covers `need`, or to the reason for the refusal if it
+ * does not.
+ */
 export async function allowedAccess(
   c: EdgeContext,
   peer: string,
@@ -72,7 +75,8 @@ export async function allowedAccess(
   if (!decision) return 'the application refused this user'
   const problem = accessProblem(decision)
   if (problem !== undefined) return `authorize(): ${problem}`
-  // A field that the hook leaves undefined keeps the token's value, because a missing list allows everything.
+  // A field that the hook leaves undefined keeps the token's value. Overwriting it would widen the user's access, because a missing list
+  // allows everything.
   const defined = Object.entries(decision).filter(([, value]) => value !== undefined)
   const access: Access = { ...signed, ...Object.fromEntries(defined) }
   if (c.get('settings').TOKENS_REVOKED.has(access.userId)) return 'the user was revoked'

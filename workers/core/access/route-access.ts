@@ -2,8 +2,8 @@
 // runs, for HTTP requests and sockets alike.
 //
 // A peer is checked in three steps. Its pass proves who it is (admission.ts). On a closed edge, the application then decides what the peer
-// may do (authorization.ts). Only after that do its rate limit and the blacklist apply, so that a caller whom the application refused
-// cannot cause any write. For a socket, the lease carries the peer's rights to the Durable Object.
+// may do (authorization.ts). The peer's rate limit and the blacklist are applied last, so that a caller whom the application refused cannot
+// cause any write. For a socket, the lease carries the peer's rights to the Durable Object.
 
 import { EXPIRED } from '../../../protocol/core/access/access.ts'
 import { isViewOpen, refuseUnlessAdmin } from '../admin-token.ts'
@@ -15,7 +15,10 @@ import { type HttpRefusal, refuse } from '../refusal.ts'
 import { accessMode, leaseFor } from './authorization.ts'
 import { admitCompatClient } from './compat-clients.ts'
 
-/** Returns a refusal if access is denied. Otherwise sets `pass` and `lease`, or `compat`, on the context and returns undefined. */
+/**
+ * Returns a refusal if access is denied. If access is granted, returns undefined and records the caller on the context: `pass` and `lease`
+ * for a peer, or `compat` for a third-party client.
+ */
 export async function checkAccess(c: EdgeContext, route: Route): Promise<Response | undefined> {
   const { access } = route
   if (access === 'public' || (access === 'viewerIfClosed' && accessMode(c) === 'open')) return undefined

@@ -37,7 +37,7 @@ export const ACCESS_SETTINGS = {
   ),
 }
 
-/** Keys fetched over plain HTTP could be replaced in transit, so that is allowed only for localhost. */
+/** Keys fetched over plain HTTP could be replaced in transit, so plain HTTP is allowed only for localhost. */
 function isTrustworthy(address: string): boolean {
   const { protocol, hostname } = URL.parse(address) ?? {}
   return (

@@ -31,7 +31,7 @@ class PublicKeys {
     this.url = url
   }
 
-  /** Finds the key for a token. Rejects with `Unavailable` if the key is unknown but a later download might contain it. */
+  /** Finds the key for a token. Rejects with `Unavailable` if the key is unknown but might appear in a later download of the key set. */
   async find(...token: Parameters<JWTVerifyGetKey>) {
     const isFresh = Date.now() - this.#loadedAtMs > REFRESH_MS && (await this.#download())
     try {
@@ -97,7 +97,7 @@ export async function verifyToken(token: string | undefined, settings: Settings)
       requiredClaims: ['exp'],
     })
     const { sub: userId, jti, aud, claims, networks, rooms, readOnly, rights } = payload
-    // The same key may sign tokens for other purposes.
+    // We check the audience, because the same key may also sign tokens for other purposes.
     const isOwn = protectedHeader.alg === 'HS256' && (aud ?? OWN_AUDIENCE) === OWN_AUDIENCE
     if (!isOwn && ![aud].flat().includes(TOKEN_AUDIENCE))
       return "the token's `aud` must be the TOKEN_AUDIENCE of this edge"

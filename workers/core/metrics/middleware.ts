@@ -29,7 +29,8 @@ export async function measure(
   isolate() // The first request sets the isolate's start time.
   const meter = meterFor(c.req.raw, settings ?? NO_TRACES, Date.now())
   start(meter)
-  // The runtime cancels a request when its client disconnects. `waitUntil` ensures that it is still counted and releases its resources.
+  // The runtime cancels a request when its client disconnects. `waitUntil` ensures that such a request is still counted and releases its
+  // resources.
   const done = next().then(() => noteEnd(c, pattern, meter, settings ?? NO_TRACES))
   c.executionCtx.waitUntil(done)
   await done
@@ -64,7 +65,8 @@ function noteEnd(c: EdgeContext, pattern: string, meter: RequestMeter, settings:
 }
 
 /**
- * Status 501 only means that a feature is not configured. A refused socket has status 101 like an accepted one, so it needs its own check.
+ * Status 501 only means that a feature is not configured. A refused socket has status 101 just like an accepted socket, so refusals need a
+ * separate check.
  */
 function hasFailed(c: EdgeContext, { failure, wasShed }: RequestMeter): boolean {
   const { status } = c.res

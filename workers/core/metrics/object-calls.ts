@@ -91,8 +91,8 @@ async function call(target: CallTarget, stub: object, args: readonly unknown[]):
   try {
     if (tracing === undefined || isFetch) {
       const invoke = () => (stub as Callable)[method]?.(...args)
-      // `fetch` is only used to open sockets. It has no timeout here, because clients have their own and a timer would add 10% to the cost
-      // of a join.
+      // `fetch` is only used to open sockets. We set no timeout for it, because clients have their own timeout, and a timer would add 10%
+      // to the cost of a join.
       const answer = isFetch ? await invoke() : await withCallTimeout(invoke)
       recordCall(target, verdict, tracing, beganAtMs, 'succeeded')
       return answer
@@ -112,7 +112,7 @@ async function call(target: CallTarget, stub: object, args: readonly unknown[]):
 
 function endOf(error: unknown): CallEnd {
   if (error instanceof Unavailable) return 'timeout'
-  // A quota error must not open the breaker, which would hide the cause and block reads that still work.
+  // A quota error must not open the breaker, because an open breaker would hide the cause and block reads that still work.
   if (quotaProblemOf(error) !== undefined) return 'refused'
   // These errors mean that the object is healthy but rejected the arguments or the settings.
   return error instanceof RangeError || error instanceof TypeError ? 'refused' : 'failed'

@@ -1,5 +1,5 @@
-// Counters and histograms in the text format of Prometheus, version 0.0.4. The usual library needs
-// Node's process and event loop, which an isolate does not have.
+// Counters and histograms in the text format of Prometheus, version 0.0.4. Prometheus's usual JavaScript client needs Node's process and
+// event loop, which an isolate does not have.
 
 import { LATENCY_BUCKETS } from '../../../protocol/core/edge/trace/limits.ts'
 

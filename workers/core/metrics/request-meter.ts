@@ -27,8 +27,8 @@ const RATE = { perSecond: TRACED_PER_SECOND, burst: TRACED_PER_SECOND }
 let paidUntilMs = FULL
 
 /**
- * Creates the meter for a request. A random sample of requests is traced, as are those that the client is tracing, up to a rate limit. A
- * sample rate of 0 disables both.
+ * Creates the meter for a request. We trace a random sample of requests, plus the requests that the client is tracing. A rate limit applies
+ * to both kinds, and a sample rate of 0 disables all tracing.
  */
 export function meterFor(
   request: Request,

@@ -23,7 +23,10 @@ export async function addressTag(request: Request, env: Env): Promise<string | u
   return mac && toBase64url(mac.subarray(0, TAG_BYTES))
 }
 
-/** Returns a keyed hash of the client's address that differs for each purpose, or undefined for local requests, which are not limited. */
+/**
+ * Returns a keyed hash of the client's address, or undefined for local requests, which are not rate limited. Each purpose yields a
+ * different hash.
+ */
 export async function hashAddress(
   request: Request,
   env: Env,

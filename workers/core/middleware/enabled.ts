@@ -1,5 +1,6 @@
 // Refuses requests for optional features and networks that the deployment has not enabled. Each error names the line of configuration to
-// add. Networks must be listed because each has its own objects and limits, which an attacker could multiply by inventing names.
+// add. Networks must be listed because each has its own objects and limits. An attacker could multiply those limits by inventing network
+// names.
 
 import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature } from '../feature.ts'
@@ -20,7 +21,7 @@ export function refuseDisabled(c: EdgeContext): Response | undefined {
   const isListed = c.get('settings').FEATURES.includes(name)
   if (isListed && c.get('features').some((feature) => feature.name === name)) return undefined
   if (optional?.socketRefusal !== undefined) setSocketRefusal(c.req.raw, optional.socketRefusal)
-  // Every configuration that we generate sets FEATURES, so if it is missing, we must be running in an application's own Worker.
+  // Every configuration that we generate sets FEATURES, so if that setting is missing, we must be running in an application's own Worker.
   const isOwnWorker = isListed || c.env.FEATURES === undefined
   const advice = isOwnWorker
     ? `add this line to your Worker: ${exportLine(name)}`

@@ -50,7 +50,7 @@ async function hasPass(request: Request, env: Env): Promise<boolean> {
   return peer !== undefined && shedder.peerWaitMs(peer, Date.now()) === 0
 }
 
-/** Returns the network and id of the peer if the request carries a valid pass. */
+/** Returns the peer's network and id if the request carries a valid pass. */
 export async function passHolderOf(request: Request, env: Env): Promise<string | undefined> {
   const text = offeredPass(request.headers.get('Sec-WebSocket-Protocol')) ?? bearerOf(request)
   if (text === undefined) return undefined

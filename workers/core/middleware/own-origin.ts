@@ -16,7 +16,10 @@ const PRIVATE_HOSTS = [
   /^(192\.0\.2|198\.51\.100|203\.0\.113)\.\d+$/,
 ]
 
-/** `listed` is EDGE_ORIGINS. Loopback origins are always accepted, so that a deployment's settings also work locally. */
+/**
+ * `listed` holds the origins from the EDGE_ORIGINS setting. Loopback origins are always accepted, so that a deployment's settings also work
+ * locally.
+ */
 export function isOwnOrigin(request: Request, listed: ReadonlySet<string>): boolean {
   const { origin, hostname, protocol } = new URL(request.url)
   if (LOOPBACK.test(hostname)) return true
@@ -30,7 +33,7 @@ export function isOwnOrigin(request: Request, listed: ReadonlySet<string>): bool
 const isLocalHost = (hostname: string) =>
   [LOOPBACK, ...PRIVATE_HOSTS].some((pattern) => pattern.test(hostname))
 
-/** True if a page from the internet, or one that hides its origin, calls an edge on the developer's machine or network. */
+/** True if the edge runs on the developer's machine or network, and the calling page is on the public internet or hides its origin. */
 export function isPublicPageAtLocalEdge({ url, headers }: Request): boolean {
   const origin = headers.get('Origin')
   if (origin === null || !isLocalHost(new URL(url).hostname)) return false

@@ -1,4 +1,4 @@
-// Rate limits per address, network and peer. Each isolate counts on its own, so these limits are approximate, and the exact ones are
+// Rate limits per address, network and peer. These limits are approximate, because each isolate counts separately. Exact limits are
 // enforced in Durable Objects. If Cloudflare's rate limiting binding is configured, it adds a limit across the whole data centre.
 
 import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
@@ -41,7 +41,10 @@ type WaitMs = number
 /** Each flooding peer is reported to the blacklist at most once a minute. */
 const FLOOD_REPORT_RATE = { perSecond: 1 / 60, burst: 1 }
 const REFUSAL_RATE = { perSecond: REQUEST_REFUSALS_PER_SECOND, burst: REQUEST_REFUSALS_BURST }
-/** The period of the binding in wrangler.toml. We use it as the retry delay, because the binding does not return one. */
+/**
+ * The period of the rate limiting binding in wrangler.toml. We use this period as the retry delay, because the binding does not return a
+ * delay.
+ */
 const BINDING_PERIOD_MS = 10_000
 
 /** Applies the rate limit of an authenticated peer, and reports the peer for flooding if it ignores hundreds of refusals. */
@@ -59,7 +62,7 @@ export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
   return wait
 }
 
-/** Limits how fast an address opens sockets. Durable Objects limit how many it keeps open. */
+/** Limits how fast an address opens sockets. Durable Objects limit how many sockets the address keeps open. */
 export function connectionWaitMs(env: Env, address: string, nowMs: number): WaitMs {
   const max = settings(env).SOCKETS_PER_ADDRESS_MAX
   if (max === 0) return 0

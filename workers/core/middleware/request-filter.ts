@@ -56,8 +56,8 @@ function checkOrigin(c: EdgeContext): Response | undefined {
 const textOf = (value: unknown) => (value === undefined || value === null ? undefined : `${value}`)
 
 /**
- * Returns the origin for `Access-Control-Allow-Origin`, or null if this page may not read the response. While a setting is invalid, all
- * pages may read that error.
+ * Returns the origin for `Access-Control-Allow-Origin`, or null if this page may not read the response. While a setting is invalid, any
+ * page may read the resulting error response.
  */
 export function allowedOrigin(origin: string, env: Env): string | null {
   const origins = settingsIfValid(env)?.ORIGINS

@@ -1,8 +1,8 @@
 // Adds security, cache and CORS headers to every response, and answers preflight requests. Responses cannot be framed, sniffed or executed,
-// and are not cached unless the route sets its own Cache-Control. Any page may read them unless ORIGINS restricts that, which is safe
-// because the edge uses no cookies. The dashboard's files have their own headers.
+// and are not cached unless the route sets its own Cache-Control. Any page may read the responses unless ORIGINS restricts the origins.
+// This default is safe because the edge uses no cookies. The dashboard's files have their own headers.
 //
-// We do not use hono's CORS middleware, because it modifies the finished response, which costs 0.1 ms per request.
+// We do not use hono's CORS middleware, because it modifies the finished response, and doing so costs 0.1 ms per request.
 
 import type { MiddlewareHandler, Next } from 'hono'
 import type { EdgeContext, Env } from '../feature.ts'

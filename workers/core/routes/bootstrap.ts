@@ -22,7 +22,7 @@ import { hasTurn, stunOnly } from '../turn/provider.ts'
 
 const region = s.oneOf(REGIONS)
 /**
- * The site id lets peers notice that they share an address. It is too short to reveal the address, and a collision only wastes one
+ * The site id lets peers notice that they share an address. The id is too short to reveal the address, and a collision wastes only one
  * connection attempt.
  */
 const SITE_BYTES = 2

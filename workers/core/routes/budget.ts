@@ -1,4 +1,4 @@
-// Lets the admin correct the ledger's total of stored bytes, which is an estimate that tends to be too high.
+// Lets the admin correct the ledger's total of stored bytes, because that total is an estimate and tends to be too high.
 
 import { bookkeeper } from '../../../protocol/core/edge/bookkeeper.ts'
 import type { BudgetService } from '../../../protocol/core/edge/budget/budget.ts'

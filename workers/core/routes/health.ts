@@ -1,5 +1,5 @@
-// The health route. For anonymous callers it makes one cached call to the `budget` service, which shows that Durable Objects respond and
-// that no quota has run out. With the admin token it also probes one object of each class and reports budget usage.
+// The health route. For anonymous callers it makes one cached call to the `budget` service. That call shows that Durable Objects respond
+// and that no quota has run out. With the admin token it also probes one object of each class and reports budget usage.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
@@ -75,7 +75,7 @@ async function health(c: EdgeContext, classes: Classes): Promise<Response> {
   const answer = ({ status, reason }: Check<unknown>, details = {}) =>
     c.json({ status, reason, version: VERSION, uptimeMs, ...details }, status === 'ok' ? 200 : 503)
   if (c.req.header('Authorization') === undefined) {
-    // Requests can share this promise, because `measure` keeps the request that made it alive until it settles.
+    // Requests can share this promise, because `measure` keeps the originating request alive until the promise settles.
     if (cached === undefined || Date.now() - cached.atMs >= CHECK_CACHE_MS)
       cached = { atMs: Date.now(), check: checkBudget(c) }
     return answer(await cached.check)

@@ -84,7 +84,7 @@ export function socketRoute(pattern: `/${string}`, { objectOf, errors, ...route 
   }
 }
 
-/** Returns the upgrade request for the object. It has none of the client's own headers, because they contain the pass and the token. */
+/** Returns the upgrade request for the object. The client's own headers are left out, because they contain the pass and the token. */
 export async function socketRequest(c: EdgeContext, own: Readonly<Record<string, string>>): Promise<Request> {
   const url = new URL(c.req.url)
   setSocketCaller(url, {

@@ -49,7 +49,7 @@ import {
 
 /**
  * Credentials last one hour, like a pass, so a banned peer loses both at the same time. A relayed connection restarts ICE once per
- * lifetime.
+ * credential lifetime.
  */
 const TURN_LIFETIME_MS = 3_600_000
 /** Credentials with a shorter lifetime could expire before a connection is established. */
@@ -247,7 +247,7 @@ let last: { readonly raw: RawCoreSettings; readonly settings: Settings } | undef
 
 /**
  * Returns the parsed settings, and throws a RangeError that names any invalid one. A request calls this many times with the same
- * environment, so we compare its identity first. Comparing every setting instead would take 3 µs per call.
+ * environment, so we first check whether `raw` is the same object as last time. Comparing every setting instead would take 3 µs per call.
  */
 export function settings(raw: RawCoreSettings): Settings {
   if (last?.raw !== raw) last = { raw, settings: settingsOf(raw) }
@@ -270,8 +270,8 @@ export const TWO_TURN_SERVICES =
   'TURN_KEY_ID and TURN_URLS are both set, but only one TURN provider can be used'
 
 /**
- * Returns an error message if the TURN settings contradict each other. A secret on its own is fine, because operators set it before the
- * deploy that needs it and delete it after the deploy that stops using it.
+ * Returns an error message if the TURN settings contradict each other. An unused secret is not an error, because operators set a secret
+ * before they enable its provider, and delete it only after they have disabled that provider.
  */
 export function turnProblem(settings: TurnSettings): string | undefined {
   const { TURN_KEY_ID: keyId, TURN_KEY_API_TOKEN: token, TURN_URLS: urls, TURN_SECRET: secret } = settings

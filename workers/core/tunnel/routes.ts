@@ -1,6 +1,6 @@
-// Tunnels carry any socket of the edge over HTTP, for clients behind a proxy that blocks WebSockets. The Worker opens the socket by its
-// usual route. The same checks and limits therefore apply, and Durable Objects are unaware of tunnels. See
-// docs/decisions/0027-http-tunnels.md.
+// Tunnels carry any socket of the edge over HTTP, for clients behind a proxy that blocks WebSockets. The Worker opens the socket through
+// the same route that a WebSocket client would use. The same checks and limits therefore apply, and Durable Objects are unaware of tunnels.
+// See docs/decisions/0027-http-tunnels.md.
 
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -13,7 +13,8 @@ import * as s from '../schema.ts'
 import { Tunnel } from './tunnel.ts'
 
 /**
- * Maximum size of a request to open a tunnel. It matches Cloudflare's 128 KB limit on headers, where a real WebSocket sends the same data.
+ * Maximum size of a request to open a tunnel. It matches Cloudflare's 128 KB limit on headers, because a real WebSocket sends the same data
+ * in its headers.
  */
 const OPEN_BYTES_MAX = 128_000
 const EVENT_STREAM = 'text/event-stream'

@@ -21,7 +21,7 @@ const HEARTBEAT = ':\n\n'
 /** Clients reconnect after this close code, just as they do when a socket breaks. */
 const BROKEN = { code: 1006, reason: '' }
 
-/** How many characters each of this isolate's tunnels has buffered, ordered by when it started buffering. */
+/** The number of buffered characters for each tunnel in this isolate. Tunnels are ordered by the time at which they started buffering. */
 const bufferedByTunnel = new Map<Tunnel, number>()
 let bufferedTotal = 0
 
@@ -114,7 +114,9 @@ export class Tunnel {
     controller.enqueue(utf8(text))
   }
 
-  /** Closes the tunnel. Unless the client has announced that it is leaving, the close code tells a room to wait for it to reconnect. */
+  /**
+   * Closes the tunnel. Unless the client has announced that it is leaving, the close code tells a room to wait for the client to reconnect.
+   */
   #close(event: { readonly code: number; readonly reason: string }, isLeaving = false): void {
     if (this.#state === 'open') this.#write(event)
     this.#state = 'closed'
@@ -140,8 +142,8 @@ export class Tunnel {
   }
 
   /**
-   * Frees the buffers but leaves the sockets open, because the runtime does not let one request use another request's sockets. The tunnel's
-   * next event closes them.
+   * Frees the buffers but leaves the sockets open, because the runtime does not let one request use another request's sockets. The sockets
+   * are closed at the tunnel's next event.
    */
   #evict(): void {
     this.#state = 'evicted'

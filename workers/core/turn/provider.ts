@@ -74,7 +74,7 @@ export async function cloudflareServers(settings: Settings): Promise<readonly Ic
   return usable.some(({ username, credential }) => username && credential) ? usable : 'turn-refused'
 }
 
-/** Removes URLs on port 53. Browsers block that port, but still wait for it to time out. */
+/** Removes URLs on port 53. Browsers block that port, but still wait for the connection attempt to time out. */
 function withoutBlocked(server: IceServer): IceServer {
   return { ...server, urls: [server.urls].flat().filter((url) => !/:53(\?|$)/.test(url)) }
 }

@@ -102,8 +102,8 @@ function filtered(peer: PeerEntry, { addresses, protocols }: Filters): PeerEntry
 }
 
 /**
- * Returns true if an address passes the filter: it must have none of the protocols prefixed with `!`, and at least one of the others if
- * there are any.
+ * Returns true if an address passes the filter. The address must not use any protocol that is prefixed with `!`. If the filter also lists
+ * protocols without that prefix, the address must use at least one of them.
  */
 function isWanted(address: string, filters: readonly string[]): boolean {
   const parts = new Set(address.split('/'))
