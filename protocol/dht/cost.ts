@@ -9,8 +9,8 @@ import type { ShardRequest } from './types.ts'
 /** A record is written once and deleted once. */
 const ROWS_PER_RECORD = 2
 /**
- * Extra rows written in each shard that a request touches. Both the write and the later deletion update the owner's usage, set an
- * alarm and report metrics. The number was measured with isolated writes, which is the worst case.
+ * Extra rows written in each shard that a request touches. The shard updates the owner's usage, sets an alarm and reports metrics,
+ * both when it stores a record and when it deletes it. The number was measured with isolated writes, which is the worst case.
  */
 const ROWS_PER_SHARD = 8
 /** Space taken by a row's keys and timestamps. */

@@ -21,7 +21,7 @@ export const KEY_BITS = KEY_BYTES * 8
 
 export interface ShardAddress {
   readonly network: string
-  /** The shard's region. It is empty in a deployment's first or only region. */
+  /** The shard's region, or an empty string for a deployment's first or only region. */
   readonly region: Region | ''
   readonly prefix: string
 }
@@ -32,8 +32,7 @@ export function shardObjectName(network: string, prefix: string, region: Region 
 }
 
 /**
- * Parses the name of a shard object. Returns undefined for other names, such as that of the object that the health check
- * probes.
+ * Parses the name of a shard object. Returns undefined for any other name, such as the name of the health check's object.
  */
 export function shardAddressOf(name: string | null | undefined): ShardAddress | undefined {
   const [network = '', dht = '', ...more] = (name ?? '').split('/')

@@ -24,7 +24,7 @@ export class ProviderSelection {
   }
 
   /**
-   * Chooses a provider to evict: an expired one if possible, and otherwise the first in a random but fixed order. If the choice
+   * Chooses an expired provider to evict. If none has expired, it chooses the first provider in a random but fixed order. If the choice
    * were drawn afresh each time, an attacker could keep writing until every honest provider had been evicted.
    */
   toEvict(byPeer: ReadonlyMap<string, { readonly expiresAtMs: number }>, nowMs: number): string {

@@ -1,5 +1,5 @@
-// An in-memory LRU cache of records, which spares shards the repeated reads of popular keys. Values are immutable and stay
-// until they expire. Signed records can be replaced, so they are cached for only a few seconds.
+// An in-memory LRU cache of records, so that popular keys do not have to be read from their shards repeatedly. Values are immutable
+// and stay until they expire. Signed records can be replaced, so they are cached for only a few seconds.
 
 import { keyText } from './key-space.ts'
 import { VALUE_TAG } from './records/record.ts'
@@ -72,7 +72,7 @@ export class RecordCache {
     }
   }
 
-  /** Removes all records of a key, because a newer one may have been stored. */
+  /** Removes all cached records for a key. Call this when a newer record may have been stored. */
   forget(network: string, key: Key): void {
     for (const name of cacheKeysOf(network, key)) this.#drop(name)
   }

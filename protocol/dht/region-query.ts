@@ -1,6 +1,6 @@
-// Routes requests to a DHT that is replicated across several regions. The nearest region is asked first, and the next one only
-// if that fails or finds nothing. A write is acknowledged by one region and then copied to the others in the background.
-// Replicas cannot conflict, because every region resolves two versions of a record in the same way.
+// Routes requests to a DHT that is replicated across several regions. Each request goes to the nearest region first. It goes to the
+// next region only if the previous one fails or finds nothing. A write is acknowledged by one region and then copied to the others
+// in the background. Replicas cannot conflict, because every region uses the same rule to choose between two versions of a record.
 
 import { isRegion, milesBetween, REGIONS, type Region } from '../core/edge/regions.ts'
 import { type RawValuesOf, text } from '../core/edge/settings/setting-types.ts'
@@ -29,7 +29,7 @@ export function sitesOf({ DHT_REGIONS: raw }: SiteSettings): readonly ShardSite[
   return SITE_SETTINGS.DHT_REGIONS.read('DHT_REGIONS', raw)
 }
 
-/** Sorts sites by their distance from a region, if it is known. */
+/** Sorts sites by their distance from a region. If the region is unknown, the order is unchanged. */
 export function nearestFirst(sites: readonly ShardSite[], from: Region | ''): readonly ShardSite[] {
   if (from === '' || sites.length === 1) return sites
   return sites.toSorted((a, b) => milesBetween(from, a.hint) - milesBetween(from, b.hint))

@@ -7,8 +7,8 @@ import type { ClosestEntry, ShardAnswer, ShardRequest } from './types.ts'
 import { refusal } from './types.ts'
 
 /**
- * Maximum number of attempts per request. Four attempts allow for two redirects caused by unknown splits and one failed
- * call.
+ * Maximum number of attempts per request. Four attempts allow for one failed call, and for two redirects caused by splits that the
+ * caller did not know about.
  */
 const DHT_SHARD_ATTEMPTS_MAX = 4
 
@@ -143,7 +143,7 @@ function recordsOf(answer: ShardAnswer): readonly ClosestEntry[] {
 
 /**
  * Combines the answers from several shards. If any shard refused its part, the whole request is refused, and the caller can
- * safely retry it. The exception is `closest`, which is refused only if no shard found anything.
+ * safely retry it. The exception is a `closest` request, for which a refusal is ignored if any shard found a record.
  */
 function merged(request: ShardRequest, answers: readonly ShardAnswer[]): ShardAnswer {
   const refused = answers.find(({ kind }) => kind === 'refused')

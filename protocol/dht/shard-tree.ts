@@ -8,16 +8,16 @@ import { bitOf, bitsOf, ROOTS, rootOf } from './key-space.ts'
 import type { Key, Moved } from './types.ts'
 
 /**
- * Maximum number of splits that are cached per network. That many shards hold about two billion records. Beyond this, the cache
- * is cleared and filled again.
+ * Maximum number of splits that are cached per network. That many shards hold about two billion records. When the limit is reached,
+ * the cache is cleared and then refilled from redirects.
  */
 const DHT_SPLITS_KNOWN_MAX = 4_096
 
 /** A region that holds a copy of the DHT. */
 export interface ShardSite {
   /**
-   * The region's name as it appears in the names of its shards. It is empty for the first region, so that adding regions does not rename
-   * existing shards.
+   * The region's name as it appears in the names of its shards. It is an empty string for the first region, so that adding regions
+   * does not rename existing shards.
    */
   readonly region: Region | ''
   /** Location hint for the site's Durable Objects. Without one, each object is created near its first caller. */

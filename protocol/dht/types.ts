@@ -101,8 +101,8 @@ export type ShardRequest =
   /** A key can hold both a value and a signed record, and `of` selects one of them. By default, the signed record is preferred. */
   | { readonly kind: 'get'; readonly key: Key; readonly of?: 'signed' | 'value' }
   /**
-   * `owner` is the peer that the pass was issued to, or undefined for IPNS. The record counts against the quota of `source` if
-   * there is one (see client-source.ts), and otherwise against the owner's.
+   * `owner` is the peer that the pass was issued to, or undefined for IPNS. The record counts against the quota of `source` (see
+   * client-source.ts), or against the owner's quota if `source` is undefined.
    */
   | {
       readonly kind: 'put'
@@ -131,8 +131,8 @@ export type ShardAnswer = DhtAnswer | Moved
 
 /**
  * Acknowledges a write. `isNew` is false if nothing was written because the stored record still has more than a quarter of the
- * requested lifetime left. For `provide`, `accepted` is the number of keys that were accepted. The other keys already have an
- * entry from a newer list by the same peer.
+ * requested lifetime left. For `provide`, `accepted` is the number of keys that were accepted. A key is not accepted if the same
+ * peer has already provided it in a newer list.
  */
 export interface Stored {
   readonly kind: 'stored'

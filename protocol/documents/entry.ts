@@ -23,7 +23,10 @@ const CONTENT = t.prefixed(
     version: t.u16,
     /** The number of the signer's slot in the roster. */
     signer: t.u16,
-    /** The hash of the previous roster entry or, in an edit, of the signer's previous edit. */
+    /**
+     * In a roster entry, this is the hash of the previous roster entry. In an edit, it is the hash of the last edit that the same
+     * tab signed.
+     */
     previous: t.bytes(SIZES.hash),
     body: t.rest,
   }),
@@ -50,7 +53,7 @@ export function encodeLogEntry(entry: Pick<LogEntry, 'signature' | 'content'>): 
 }
 
 /**
- * Throws a WireError if the entry is malformed. The problem is `unknown-type` if the entry comes from a newer
+ * Throws a WireError if the entry is malformed. The error's problem code is `unknown-type` if the entry comes from a newer
  * version of Waypost.
  */
 export function parseLogEntry(bytes: Uint8Array): Omit<LogEntry, 'hash'> {
@@ -74,7 +77,7 @@ const VOTE = t.record({ blob: BLOB_NAME, position: POSITION })
 /** Identifies a blob, which holds data that is too large for an entry. */
 export type BlobName = t.Infer<typeof BLOB_NAME>
 
-/** Encodes the body of a large edit or, if a position is given, of a vote. */
+/** Encodes the body of a vote if a position is given, and the body of a large edit if it is not. */
 export function blobBody(blob: BlobName, position?: LogPosition): Uint8Array {
   return position === undefined ? t.encode(BLOB_NAME, blob) : t.encode(VOTE, { blob, position })
 }

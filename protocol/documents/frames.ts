@@ -10,8 +10,8 @@ import { SIZES } from '../core/crypto/suite.ts'
  */
 export const READ_SUBPROTOCOL_PREFIX = 'waypost.read.'
 /**
- * Headers in which the Worker passes the first frame and the validated id to the object. The object cannot
- * use the URL, which can encode the same id in several ways.
+ * Headers in which the Worker passes the first frame and the validated id to the object. The object cannot take the id from the
+ * URL, because a URL can encode the same id in several ways.
  */
 export const DOCUMENT_HEADERS = { read: 'x-waypost-read', id: 'x-waypost-document' } as const
 /**
@@ -84,7 +84,7 @@ const PAGE = t.extensible(
     after: t.u32,
     /** Roster entries that the client lacks. */
     roster: entries,
-    /** The two votes of the checkpoint, if the client lacks it. */
+    /** The two votes that confirm the checkpoint. They are sent only if the client does not have that checkpoint. */
     votes: entries,
     entries,
   }),
@@ -93,7 +93,7 @@ const PAGE = t.extensible(
 export interface LogPage extends Omit<t.Infer<typeof PAGE>, 'flags'> {
   /** If false, the client must send another `read`. */
   readonly isLast: boolean
-  /** True if the client's log is not a prefix of the edge's, so the client must replace it. */
+  /** True if the client's log is not a prefix of the edge's, so the client must replace its log. */
   readonly isRestart: boolean
 }
 

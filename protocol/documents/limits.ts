@@ -18,8 +18,8 @@ export const DOCUMENT_IDLE_MS = /* @__PURE__ */ integer(
 )
 
 /**
- * Maximum number of members plus unused invitations. Each adds 1.2 kB to the roster entry that rotates the keys. `invite` rejects once
- * the limit is reached.
+ * Maximum number of members plus unused invitations. Each of them adds 1.2 kB to the roster entry that rotates the keys. `invite`
+ * rejects once the limit is reached.
  */
 export const DOCUMENT_MEMBERS_MAX = 256
 export const INVITATION_LIFETIME_MS = 7 * DAY_MS
@@ -39,23 +39,27 @@ export const LIVE_BYTES_MAX = 64 * KIB
 /** Maximum number of documents in one `POST /v1/documents/sync`, since each wakes a Durable Object. */
 export const SYNC_DOCUMENTS_MAX = 50
 /**
- * Rate limit on the documents that an isolate checks for one address or user. Documents over the limit are reported as changed
- * without being checked, so the caller has to make a separate request for each.
+ * Rate limit for `POST /v1/documents/sync`, counted in documents. Each isolate applies it per address or user. Documents over the
+ * limit are reported as changed without being checked, so the caller has to make a separate request for each.
  */
 export const SYNC_RATE: Rate = { perSecond: 200 / 3_600, burst: 200 }
 
 /** The edge waits this long for a member's checkpoint before it asks another member. */
 export const VOTE_TIMEOUT_MS = 60_000
 
-/** If another client's live edit does not appear in the log, a writer appends it itself. It first waits for one to two times this delay. */
+/**
+ * If another client's live edit does not appear in the log, a writer appends the edit on that client's behalf. The writer first
+ * waits for between one and two times this delay.
+ */
 export const ADOPT_DELAY_MS = 8_000
 /**
  * Daily limits on the edits that an open document appends on behalf of other clients. Above the byte limit, the client ignores live
- * edits and waits for them to appear in the log. Above the entry limit, it appends them only once per `ADOPT_BATCH_MS`.
+ * edits and waits for them to appear in the log. Above the entry limit, the client appends such edits in batches, once per
+ * `ADOPT_BATCH_MS`.
  */
 export const ADOPTED_PER_DAY = { bytes: 4 * MIB, entries: 120 } as const
 export const ADOPT_BATCH_MS = 300_000
 /** Delay before a client retries after the edge has refused it. */
 export const DOCUMENT_RETRY_MS = 30_000
-/** Minimum intervals between live frames, which keep a client below `DOCUMENT_RATE`. */
+/** Minimum intervals between live frames. They keep a client within the `DOCUMENT_RATE` limit. */
 export const LIVE_PERIOD_MS = { edit: 10, awareness: 100 } as const

@@ -26,7 +26,7 @@ import { DOCUMENT_MEMBERS_MAX } from './limits.ts'
  */
 const INVITATIONS_MAX = 10_000
 
-/** The read key and the write key of an epoch, encrypted for one member. */
+/** Size of a key envelope, which holds an epoch's read key and write key encrypted for one member. */
 export const KEY_ENVELOPE_BYTES = SIZES.kemCiphertext + 2 * SIZES.aeadKey + SIZES.tag
 const PREVIOUS_KEY_BYTES = SIZES.nonce + SIZES.aeadKey + SIZES.tag
 
@@ -90,7 +90,7 @@ export class DocumentRoster {
     return this.active.filter(({ invitation }) => invitation === undefined)
   }
 
-  /** True if a member who knows the current keys has left. */
+  /** True if a member has left since the keys were last rotated, and so still knows the current keys. */
   get needsNewKeys(): boolean {
     return this.entries.slice(this.epochs.at(-1)?.since).some(({ kind }) => kind === 'leave')
   }
@@ -122,7 +122,7 @@ export class DocumentRoster {
   }
 
   /**
-   * Returns true if the signer has been removed and the removal did not retain this entry. This stops a
+   * Returns true if the signer has been removed, and the removal did not list this entry as still valid. This check stops a
    * removed member from backdating entries, even with help from the edge.
    */
   isVoid({ signer, hash }: Pick<LogEntry, 'signer' | 'hash'>): boolean {
@@ -131,8 +131,8 @@ export class DocumentRoster {
   }
 
   /**
-   * Returns true if two votes confirm a checkpoint. One member may cast both if it is an admin or the only
-   * member.
+   * Returns true if two votes confirm a checkpoint. If two members cast them, at least one must be a writer or an admin. A single
+   * member may cast both if it is an admin, or if the roster has only ever had one slot.
    */
   confirms(first: EntryFields, second: EntryFields): boolean {
     const votes = [first, second]
@@ -144,8 +144,8 @@ export class DocumentRoster {
   }
 
   /**
-   * Returns the change that the entry makes, or undefined if it is not a valid next entry for the roster. Throws a WireError if it is
-   * malformed.
+   * Returns the change that the entry would make, or undefined if the entry cannot validly be appended to the roster. Throws a
+   * WireError if the entry is malformed.
    */
   check(entry: EntryFields): RosterChange | undefined {
     if (entry.version !== this.version || !equalBytes(entry.previous, this.hashAt(this.version))) return
@@ -154,8 +154,7 @@ export class DocumentRoster {
     if (change === undefined) return undefined
     from.end()
     const { added } = change
-    // The edge identifies members by their access hash, so a duplicate could take over another member's
-    // sockets.
+    // The edge identifies members by their access hash, so a member who copied another member's hash could take over that member's sockets.
     const isCopy = ({ id, accessHash }: RosterSlot) =>
       added !== undefined && equalBytes(accessHash, added.accessHash) && !equalBytes(id, added.id)
     return this.slots.some(isCopy) ? undefined : change

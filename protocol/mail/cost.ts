@@ -6,7 +6,7 @@ import type { Cost } from '../core/edge/budget/machine.ts'
 import { MAIL_TTL_MAX_MS } from './limits.ts'
 import { MAILBOX_ABANDONED_MS } from './mailbox/limits.ts'
 
-/** The cost of data that the owner stores, which stays until the mailbox is abandoned. */
+/** The cost of data that the owner stores. Such data is retained until the mailbox is abandoned. */
 export const ownerCost = (rows: number, bytes = 0): Cost => ({
   rows,
   bytes,
@@ -18,9 +18,12 @@ export const ownerCost = (rows: number, bytes = 0): Cost => ({
  * backup catalog.
  */
 export const NEW_MAILBOX_COST = ownerCost(16, 32 * KIB)
-/** The cost of adding a device, which covers updating the device list, and deleting an evicted device's prekeys and push subscription. */
+/**
+ * The cost of adding a device. It covers updating the device list, and deleting the prekeys and push subscription of any device
+ * that is evicted.
+ */
 export const NEW_DEVICE_COST = ownerCost(4)
-/** The cost of handing out a one-time prekey, which updates the remaining prekeys and the record of who has taken one. */
+/** The cost of handing out a one-time prekey. It covers updating the remaining prekeys and recording who took the prekey. */
 export const PREKEY_DRAW_COST = ownerCost(2)
 
 /**
@@ -30,7 +33,7 @@ export const PREKEY_DRAW_COST = ownerCost(2)
 export const publicationCost = (bytes: number, paidBytes: number) =>
   ownerCost(6, Math.max(0, Math.min(bytes, 2 * bytes - paidBytes)))
 
-/** Minimum amount of freed space that is credited back to the budget, because each credit costs a request and a row write. */
+/** Freed space is credited back to the budget only if it is at least this large, because each credit costs a request and a row write. */
 export const RELEASED_BYTES_MIN = 64 * KIB
 
 /**

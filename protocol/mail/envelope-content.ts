@@ -13,7 +13,7 @@ export interface MailMessage {
   readonly id: Uint8Array
   /** When the message was sent, by the sender's clock. */
   readonly sentAtMs: number
-  /** The message as encoded by its channel. It is opaque to mail. */
+  /** The message as encoded by its channel. The mail layer does not interpret it. */
   readonly data: Uint8Array
 }
 
@@ -34,7 +34,10 @@ export interface Content {
   readonly receipts?: readonly MailReceipt[] | undefined
   /** The sender's access key, with which the recipient can reply without a proof of work. */
   readonly accessKey?: Uint8Array | undefined
-  /** The device whose mailbox accepts the key. It is only sent over links, because an envelope names its device. */
+  /**
+   * The device whose mailbox accepts `accessKey`. This field is only sent over links, because an envelope already identifies the
+   * sending device.
+   */
   readonly device?: PeerId | undefined
 }
 

@@ -8,7 +8,10 @@ import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../core/wire/frame-registr
 import { MAILBOX_ACK_IDS_MAX } from './mailbox/limits.ts'
 
 export const ENVELOPE_ID_BYTES = 16
-/** The size of a cursor, which encodes how far the owner has read. Cursors are opaque to everyone but the mailbox (mailbox/cursor.ts). */
+/**
+ * The size of a cursor. A cursor records how far the owner has read. Cursors are opaque to everyone but the mailbox
+ * (mailbox/cursor.ts).
+ */
 export const CURSOR_BYTES = 34
 
 /**

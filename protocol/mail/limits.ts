@@ -3,16 +3,16 @@
 import { KIB, MIB } from '../core/base/units.ts'
 
 /**
- * If a link has delivered nothing for this long, its waiting messages are also sent by mail. The peer may
- * have crashed, and detecting that takes longer than the default timeout of `send()`.
+ * If a link has delivered nothing for this long, the messages that are waiting on it are also sent by mail. The peer may have
+ * crashed, and detecting a crash takes longer than the default timeout of `send()`.
  */
 export const MAIL_LINK_STALL_MS = 5_000
 /** Delay before a failed request is retried. It doubles up to the maximum, with jitter. */
 export const MAIL_RETRY_BASE_MS = 1_000
 export const MAIL_RETRY_MAX_MS = 300_000
 /**
- * Maximum size of a mailed message, which fits in four of the largest envelopes. Larger data fails with
- * `too-large`, and should use a stream.
+ * Maximum size of a mailed message. A message of this size fits in four of the largest envelopes. Sending a larger one fails with
+ * `too-large`, so use a stream for such data.
  */
 export const MAIL_MESSAGE_BYTES_MAX = 900 * KIB
 /**
@@ -25,8 +25,8 @@ export const MAIL_PARTIALS_OF_PEER_MAX = 4
 /** Maximum total size of received messages that the application has not handled yet. Further envelopes wait in the mailbox. */
 export const MAIL_INBOX_BYTES_MAX = 32 * MIB
 /**
- * Maximum number of peers with stored sessions, at a few KiB each. Beyond it, the client evicts the least
- * recently used peer that it has never written to. If there is none, it drops messages from new peers as
+ * Maximum number of peers with stored sessions. Each peer takes a few KiB. At the limit, the client evicts the least
+ * recently used peer that it has never written to. If it has written to all of them, it drops messages from new peers as
  * `too-much-held`.
  */
 export const MAIL_PEERS_MAX = 4_096
@@ -52,30 +52,29 @@ export const MAIL_TTL_MIN_MS = 60_000
 export const MAIL_TTL_MAX_MS = 2_592_000_000
 
 /**
- * The number of one-time prekeys in a publication. They take 89 KiB and 0.2 s to generate in JavaScript, and are enough for two months
- * if one new peer writes each day.
+ * The number of one-time prekeys in a publication. Together they take 89 KiB, and generating them in JavaScript takes 0.2 s. They
+ * last for two months if one new peer writes each day.
  */
 export const MAIL_ONE_TIME_MAX = 64
 /** How long a signed prekey is valid. A peer that stays offline for longer cannot receive mail from new senders. */
 export const MAIL_PREKEY_MS = 30 * 24 * 3_600_000
 /**
- * How often an online owner publishes a new signed prekey. This limits how long new sessions would use a
- * stolen one.
+ * How often an online owner publishes a new signed prekey. If a prekey is stolen, rotation limits how long new sessions keep using it.
  */
 export const MAIL_PREKEY_ROTATION_MS = 7 * 24 * 3_600_000
 /**
- * How late a message may arrive, which matches the maximum TTL. Keys for skipped messages are deleted after
+ * How late a message may arrive. This equals an envelope's maximum TTL. Keys for skipped messages are deleted after
  * this time.
  */
 export const MAIL_LATE_MS = 30 * 24 * 3_600_000
 /**
- * How long a sender keeps including its introduction while the peer has not replied. After that it needs a
- * new prekey bundle.
+ * How long a sender keeps including its introduction while the peer has not replied. After that, the sender has to fetch a new
+ * prekey bundle.
  */
 export const MAIL_REPEAT_MS = 7 * 24 * 3_600_000
 /**
- * The tolerated clock skew, which is large because a wrong time zone is a common mistake. Prekeys dated
- * further ahead are rejected as `too-early`.
+ * The tolerated clock skew, which is large because a wrong time zone is a common mistake. Prekeys with a timestamp further in the
+ * future are rejected as `too-early`.
  */
 export const MAIL_CLOCK_SKEW_MS = 24 * 3_600_000
 /**
@@ -83,16 +82,18 @@ export const MAIL_CLOCK_SKEW_MS = 24 * 3_600_000
  * be resent and can arrive late. A forged envelope costs one decapsulation per retained key.
  */
 export const MAIL_SIGNED_RETAINED_MAX = 8
-/** Maximum number of one-time prekeys that an owner retains, at 44 bytes each: one publication's worth for each retained signed prekey. */
+/**
+ * Maximum number of one-time prekeys that an owner retains, at 44 bytes each. This allows one full publication for each retained
+ * signed prekey.
+ */
 export const MAIL_ONE_TIME_RETAINED_MAX = MAIL_SIGNED_RETAINED_MAX * MAIL_ONE_TIME_MAX
 /**
  * Maximum number of remembered sessions that began without a one-time prekey, at 20 bytes each. They are needed to detect
- * replays until their signed prekey is erased. Further ones are refused as `too-much-held`.
+ * replays until their signed prekey is erased. At the limit, new sessions without a one-time prekey are refused as `too-much-held`.
  */
 export const MAIL_REMEMBERED_MAX = 8_192
 /**
- * Maximum number of those remembered sessions that can come from one sender. A sender with four devices that each start a session every
- * week needs 40.
+ * Maximum number of remembered sessions per sender. A sender whose four devices each start a session every week accumulates 40 of them.
  */
 export const MAIL_REMEMBERED_OF_PEER_MAX = 64
 /**
@@ -113,8 +114,8 @@ export const MAIL_CHAINS_MAX = 6
  */
 export const MAIL_DEVICES_MAX = 4
 /**
- * A device stops receiving mail when it was last seen more than this long before the identity's most recently seen device,
- * because its envelopes would expire unread.
+ * A device that has been idle for longer than this stops receiving mail, because its envelopes would expire unread. Idle time is
+ * measured up to the last time that any of the identity's devices was seen.
  */
 export const MAIL_DEVICE_IDLE_MS = 30 * 24 * 3_600_000
 

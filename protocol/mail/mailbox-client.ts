@@ -1,8 +1,8 @@
 // The owner's side of the mailbox socket protocol. The host provides a socket that reconnects by itself.
 //
-// The client never sends a cursor, so on every new connection the mailbox resends all stored envelopes. That also
-// repairs lost acknowledgements, which get no reply: an envelope that was already acknowledged is acknowledged
-// again instead of being delivered twice.
+// The client never sends a cursor, so on every new connection the mailbox resends all stored envelopes. This also recovers from
+// lost acknowledgements, which the client cannot detect because they get no reply. If an acknowledged envelope arrives again, the
+// client acknowledges it again and does not deliver it twice.
 //
 // Invariants
 // 1. An envelope is not delivered again while it is held or remembered as acknowledged.
@@ -37,7 +37,7 @@ export interface MailboxSocket {
 }
 
 export interface MailboxListener {
-  /** Called when the mailbox accepts a connection, with its numbers of stored envelopes and remaining one-time prekeys. */
+  /** Called when the mailbox accepts a connection, with the number of stored envelopes and the number of remaining one-time prekeys. */
   ready(stored: number, prekeysLeft: number): void
   /** Called with the new envelopes from one WebSocket message. You can acknowledge them at any time and in any order. */
   received(envelopes: readonly ReceivedEnvelope[]): void
@@ -59,7 +59,7 @@ export const MAILBOX_HELD_WINDOWS = 2
 export const MAILBOX_ACKED_IDS_MAX = 4_096
 
 export class MailboxClient {
-  /** The sizes of the envelopes that were passed to the host but not acknowledged, keyed by their ids in base64url. */
+  /** The envelopes that were passed to the host but not yet acknowledged. It maps each envelope's base64url id to its size. */
   readonly held = new Map<string, number>()
   #heldBytes = 0
   /** The ids of recently acknowledged envelopes, in case an acknowledgement is lost. */
@@ -146,7 +146,7 @@ export class MailboxClient {
     fresh.push({ id, priority, hour, envelope })
   }
 
-  /** Like the mailbox, this allows an oversized envelope if it is the only one. */
+  /** An envelope that is larger than the window is accepted if no other envelope is held. The mailbox uses the same rule. */
   #canHold(bytes: number): boolean {
     if (this.held.size === 0) return true
     if (this.held.size >= this.#window.envelopes * MAILBOX_HELD_WINDOWS) return false

@@ -13,7 +13,7 @@ export interface Address {
 }
 
 export interface TcpDescription {
-  /** 32 random bytes in hexadecimal, which tie a socket to this connection attempt. */
+  /** 32 random bytes in hexadecimal. The token shows that a socket belongs to this connection attempt. */
   readonly token: string
   /** The public address from which the peer dials during a TCP simultaneous open (hole punching). */
   readonly punch: Address | undefined

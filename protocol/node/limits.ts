@@ -10,8 +10,8 @@ export const UNSENT_BYTES_MAX = 16 * MIB
 /** A datagram is dropped if this many bytes are already queued ahead of it. */
 export const DATAGRAM_QUEUE_BYTES_MAX = 256 * KIB
 /**
- * Maximum number of sockets that may be waiting to send their first frame. Beyond the limit, the oldest socket from the busiest
- * address is closed.
+ * Maximum number of sockets that may be open without having sent their first frame. Beyond the limit, we close the oldest such
+ * socket from the address that has the most.
  */
 export const SILENT_SOCKETS_MAX = 128
 

@@ -14,7 +14,10 @@ import { MIB } from '../../core/base/units.ts'
 import { KEY_BYTES } from '../key-space.ts'
 import { BLAKE3, type HashCode, SHA2_256 } from '../types.ts'
 
-/** Maximum size of a block, which matches the largest chunk size in common use. A peer that sends a larger block is not asked again. */
+/**
+ * Maximum size of a block, which matches the largest chunk size in common use. No more blocks are requested from a peer that sends
+ * a larger one.
+ */
 export const BLOCK_BYTES_MAX = MIB
 
 const KIND = { want: 1, block: 2, missing: 3 } as const
@@ -55,7 +58,7 @@ export type FrameProblem = 'malformed' | 'too-large'
 
 /**
  * Returns a function that takes the next chunk of a stream and returns the frames that the chunk completes. Once that function has
- * returned a problem, it must not be called again.
+ * returned a `FrameProblem`, it must not be called again.
  */
 function frameReader<Frame>(
   lengthOf: (header: Uint8Array) => number | undefined,

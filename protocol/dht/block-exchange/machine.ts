@@ -27,7 +27,7 @@ export type ExchangeInput =
   /** The block arrived and was verified. */
   | { readonly kind: 'received'; readonly peer: string; readonly block: string }
   | { readonly kind: 'missing'; readonly peer: string; readonly block: string }
-  /** The peer sent a corrupt block or a malformed frame. It is not asked again. */
+  /** The peer sent a corrupt block or a malformed frame. No more blocks are requested from it. */
   | { readonly kind: 'misbehaved'; readonly peer: string; readonly reason: DhtDrop }
   /** The stream to the peer ended, or could not be opened. */
   | { readonly kind: 'lost'; readonly peer: string }
@@ -50,8 +50,8 @@ export type ExchangeEffect =
   | { readonly kind: 'drop'; readonly reason: DhtDrop }
 
 /**
- * Maximum number of outstanding block requests per peer. These blocks add up to twice the data that a link keeps in flight, so
- * the link never runs idle.
+ * Maximum number of outstanding block requests per peer. Together, the requested blocks are twice as much data as a link keeps in
+ * flight, so the link never goes idle.
  */
 export const EXCHANGE_WINDOW = 8
 /** A block that has not arrived within this time is also requested from an idle peer. The delay equals about thirty slow round trips. */
@@ -78,7 +78,7 @@ interface Provider {
 }
 
 export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
-  /** Blocks that are still missing, in the order they were requested, which is also the order in which the content is read. */
+  /** Blocks that are still missing, in the order of their `want` inputs. The content is read in the same order. */
   readonly #wanted = new Set<string>()
   readonly #providers = new Map<string, Provider>()
   #searched = false

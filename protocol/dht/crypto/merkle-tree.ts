@@ -4,8 +4,8 @@
 // nodes, the last one moves up unchanged. The verifier must know the number of leaves, because that number and a leaf's index determine
 // the length of the path and the side of each sibling.
 //
-// The hashes use the SHA-256 of the proof-of-work solver. For this many short inputs, noble is more than twice as slow, and WebCrypto's
-// promises cost more than the hashing.
+// We reuse the proof-of-work solver's SHA-256 implementation, because a tree needs many hashes of short inputs. For these, noble is
+// more than twice as slow, and WebCrypto spends more time on promises than on hashing.
 
 import { type Sha256Block, sha256Block } from '../../core/admission/proof-of-work-solver.ts'
 import { concat, equalBytes } from '../../core/base/bytes.ts'

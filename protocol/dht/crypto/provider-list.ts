@@ -34,8 +34,8 @@ export interface ProviderListOptions {
 }
 
 /**
- * Returns the encoded list, consisting of the signed head and the sorted keys. Throws a RangeError if there are no keys, too
- * many, or duplicates.
+ * Returns the encoded list, consisting of the signed head and the sorted keys. Throws a RangeError if there are no keys or too
+ * many, if a key is repeated or has the wrong length, or if the TTL is out of range.
  */
 export async function signProvided(
   { key }: Identity,
@@ -64,8 +64,8 @@ export interface VerifiedList {
 }
 
 /**
- * Verifies a list that a peer sent to the edge. The signature is checked before the Merkle tree is built, because with WebCrypto
- * the signature check is ten times cheaper than the tree.
+ * Verifies a list that a peer sent to the edge. The signature is checked before the Merkle tree is built, because checking it with
+ * WebCrypto is ten times cheaper than building the tree.
  */
 export async function verifyProvided(
   suite: VerifyingSuite,

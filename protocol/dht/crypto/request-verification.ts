@@ -7,8 +7,8 @@ import { verifyProvided } from './provider-list.ts'
 import { type VerifyingSuite, verifyRecord } from './record-signature.ts'
 
 /**
- * Verifies a write from `sender`, the peer that the pass was issued to. A peer may store other peers' names, which then count
- * against its own quota, but it can only announce or provide keys for itself.
+ * Verifies a write from `sender`, the peer that the pass was issued to. A peer may store name records that other peers signed, and
+ * these count against its own quota. Announcements and provider lists must be signed by the sender itself.
  */
 export async function verifyWrite(
   suite: VerifyingSuite,

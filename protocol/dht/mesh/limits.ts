@@ -2,8 +2,8 @@
 // accepts from neighbours.
 
 /**
- * Maximum number of hops that a request may travel. A mesh of 10,000 nodes needs five, and one of 100,000 needs six or seven
- * (test/sim/README.md).
+ * Maximum number of hops that a request may travel. Requests need five hops in a mesh of 10,000 nodes, and six or seven in a mesh
+ * of 100,000 (test/sim/README.md).
  */
 export const MESH_HOPS_MAX = 10
 /**
@@ -12,7 +12,7 @@ export const MESH_HOPS_MAX = 10
  * additional detour doubles the cost of a lookup that finds nothing.
  */
 export const MESH_DETOURS = 1
-/** Timeout for one lookup path, which allows for eight intercontinental round trips. */
+/** Timeout for one lookup path. It is long enough for eight intercontinental round trips. */
 export const MESH_PATH_MS = 3_000
 /** When a node forwards a record, it also stores a copy if fewer than this many of its neighbours are nearer to the key than it is. */
 export const MESH_NEAR = 8

@@ -10,7 +10,7 @@ import type { MeshEffect, Neighbour, NodeId } from './types.ts'
 
 /** Ping timeout. A neighbour that does not answer in time is used only as a last resort until it sends another message. */
 export const MESH_PONG_MS = 3_000
-/** How often empty buckets are reported to the host, which may have to join a room temporarily to fill each of them. */
+/** How often empty buckets are reported to the host. To fill a bucket, the host may have to join a room temporarily. */
 export const MESH_REFRESH_MS = 30_000
 
 /** A newly linked peer, which is not in the routing table yet. */
@@ -21,8 +21,8 @@ interface Candidate {
 }
 
 /**
- * An outstanding ping. A node pings a neighbour that left a request unanswered, and the least recently seen neighbour of a full
- * bucket when a newly linked peer could replace it.
+ * An outstanding ping. A node pings a neighbour that left a request unanswered. When a newly linked peer belongs in a full bucket,
+ * the node also pings that bucket's least recently seen neighbour, to see whether it should be replaced.
  */
 interface Ping {
   readonly entry: RoutingEntry
@@ -37,7 +37,7 @@ export class MeshLinks {
   readonly #emit: (effect: MeshEffect) => void
   /** Outstanding pings by token, oldest first. */
   readonly #pings = new Map<number, Ping>()
-  /** When to report the wanted links. It is NEVER while the mesh needs none. */
+  /** When to emit the next `wanted` effect, or NEVER while the mesh needs no more links. */
   #refreshAtMs = NEVER
   #refreshedAtMs = 0
 

@@ -20,8 +20,8 @@ const MESH_PATHS_AFTER_NOTHING = 2
 /** A lookup that stores a record starts no further paths once this many copies exist (Kademlia's k). */
 const MESH_COPIES = 20
 /**
- * After storing a record, a lookup reads it back. If the record is not found, this many reported copies are discounted, so that
- * about two more paths store it again.
+ * After storing a record, a lookup reads it back. If the record is not found, this number is subtracted from the count of reported
+ * copies, so that the lookup stores the record along about two more paths.
  */
 const MESH_COPIES_DISCOUNTED = 10
 /**
@@ -33,7 +33,10 @@ const MESH_QUORUM = 3
 export const MESH_LOOKUP_MS = 10_000
 
 export interface LookupPlan {
-  /** The host's id for the lookup. It is undefined for automatic republishing, which is not reported to the host. */
+  /**
+   * The host's id for the lookup. It is undefined if the lookup republishes a record, because such lookups are not reported to the
+   * host.
+   */
   readonly host: number | undefined
   readonly number: bigint
   readonly kind: RequestKind
@@ -104,7 +107,7 @@ export class Lookup {
 
   /**
    * Records the outcome of the read-back. The record also counts as found if no unused neighbour was left to ask for it. If the
-   * record was not found, some of the reported copies are discounted so that more paths start.
+   * record was not found, the count of reported copies is reduced so that more paths start.
    */
   endReadBack(wasFound: boolean): void {
     this.#readBack = wasFound ? 'done' : 'pending'
@@ -125,7 +128,7 @@ export class Lookup {
     this.#hops = Math.max(this.#hops, hops)
   }
 
-  /** Called when a path finds nothing, which allows more paths to run in parallel. */
+  /** Called when a path finds nothing. It raises the number of paths that may run in parallel. */
   onPathEmpty(): void {
     this.#allowed += MESH_PATHS_AFTER_NOTHING
   }

@@ -22,18 +22,19 @@ import { isPut, itemKindOf, nextHop, type RequestRouter } from './router.ts'
 import type { RoutingEntry } from './routing-table.ts'
 import { type MeshConfig, NODE_BYTES, type PublicationKind, type VerifiedItem } from './types.ts'
 
-/** Number of detours allowed when storing a record. Every node that the request passes through keeps a copy if it is near the key. */
+/** Number of detours allowed when storing a record. Every node on the path that is near the key keeps a copy. */
 const MESH_STORE_DETOURS = 4
 /**
  * Number of detours allowed in a thorough lookup. As long as a request has more than MESH_DETOURS detours left, a node that gets
  * an empty answer tries another neighbour too.
  */
 const MESH_DETOURS_THOROUGH = 3
-/** Number of parallel paths that a lookup starts with, which is one more than Kademlia's alpha. */
+/** Number of parallel paths that a lookup starts with. This is one more than Kademlia's alpha. */
 const MESH_PATHS = 4
 /**
- * Maximum number of paths per lookup, which equals a client's number of links. A lookup may need that many, because two out of
- * three five-hop paths fail if a fifth of the nodes are malicious, and because a node refuses a second path of the same lookup.
+ * Maximum number of paths per lookup, which is one for each of a client's links. A lookup may need all of them: if 20% of the nodes
+ * are malicious, two thirds of all five-hop paths fail. Paths also fail when they reach a node that has already forwarded the same
+ * lookup.
  */
 const MESH_PATHS_MAX = 20
 /** Number of parallel paths that a write starts with. Each begins at a different neighbour and leaves its own chain of copies. */
@@ -62,8 +63,8 @@ const MESH_PUBLISHING_MAX = 4
 
 // ---- republishing
 //
-// Only a record's owner republishes it. Other nodes do not replicate records among themselves, because the receiver could not
-// tell whether the copy was justified. As a result, a record disappears soon after its owner goes offline.
+// Only a record's owner republishes it. Other nodes do not replicate records among themselves, because a receiver could not tell
+// whether the owner had asked for the copy. As a result, a record disappears soon after its owner goes offline.
 
 interface MeshPublication {
   readonly itemKind: PublicationKind
@@ -185,7 +186,7 @@ export class Lookups {
     this.#published.postpone(nowMs)
   }
 
-  /** Starts the paths that lookups need, and completes finished lookups. The machine calls this after every input. */
+  /** Starts any new paths that are due, and reports the lookups that have finished. The machine calls this after every input. */
   settle(): void {
     const { nowMs } = this.#state
     for (const lookup of this.#lookups) {

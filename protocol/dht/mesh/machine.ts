@@ -7,11 +7,11 @@
 //
 // Invariants
 // 1. Requests go only to neighbours, whose node ids have been verified. A node forwards each lookup at most once.
-// 2. An unanswered request is removed at its deadline. Every lookup by the host ends with one `done`, unless the host cancels
+// 2. An unanswered request is removed at its deadline. Every lookup that the host starts ends with one `done`, unless the host cancels
 //    it.
 // 3. Only verified records are stored or reported as found.
-// 4. Neighbours can use only a bounded amount of memory, because their number, their pending requests, the running
-//    verifications and the record store are all limited.
+// 4. Neighbours can make this node use only a bounded amount of memory. There are limits on the number of neighbours, pending
+//    requests, running verifications and stored records.
 
 import type { DateOf } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'

@@ -9,7 +9,7 @@ import { NODE_BYTES } from './types.ts'
 
 /** Maximum number of detours that a request may specify. */
 const MESH_DETOURS_MAX = 8
-/** Maximum size of a record, which allows for a 64 KiB value with its header, or for a signed name. */
+/** Maximum size of a record. It is enough for a 64 KiB value with its header, or for a signed name record. */
 const MESH_RECORD_BYTES_MAX = 64 * KIB + 8 * KIB
 
 // ---- message types (other features may reuse these numbers, because each message also names its feature)
@@ -55,7 +55,7 @@ export interface MeshRequest {
   readonly kind: RequestKind
   /** Identifies the request on one link. The answer repeats it. */
   readonly token: number
-  /** The lookup's id, which is the same on all its paths and hops. */
+  /** The lookup's id. It is the same on every path and at every hop. */
   readonly lookup: bigint
   /** How many more hops and detours the request may take. */
   readonly hops: number

@@ -18,7 +18,7 @@ import type { NodeId, PublicationKind, VerifiedItem } from './types.ts'
 export const MESH_HELD_RECORDS_MAX = 1_024
 export const MESH_HELD_BYTES_MAX = 8 * MIB
 
-/** The items under one key. Providers are named by their PeerId, and the key's record has the name RECORD. */
+/** The items under one key. In `items`, each provider is stored under its PeerId, and the record is stored under RECORD. */
 interface Slot {
   readonly key: Key
   readonly items: Map<string, VerifiedItem>
@@ -40,8 +40,8 @@ export class RecordStore {
   }
 
   /**
-   * Stores a copy of the item. Returns false if it has expired, if a newer version is stored, or if the store is full of
-   * closer keys.
+   * Stores a copy of the item. Returns false if the item has expired or is too large, if a newer version is stored, or if the store
+   * is full of keys that are closer to this node.
    */
   put(itemKind: PublicationKind, key: Key, item: VerifiedItem, nowMs: number): boolean {
     if (item.expiresAtMs <= nowMs || item.bytes.length > MESH_HELD_BYTES_MAX) return false

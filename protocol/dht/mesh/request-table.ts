@@ -46,7 +46,7 @@ export interface ForwardedRequest {
 interface Sent {
   readonly request: ForwardedRequest
   readonly to: RoutingEntry
-  /** When to try another neighbour as well. Undefined if another neighbour has already been tried, or if none may be tried. */
+  /** When to send the request to a second neighbour too. Undefined if that has already happened, or is not allowed for this request. */
   hedgeAtMs: number | undefined
 }
 

@@ -91,8 +91,8 @@ export class RequestRouter {
       this.#state.drop('rate-limited', entry.neighbour)
       return refuse('busy')
     }
-    // Answer from the local store even if this lookup was seen before. Otherwise an attacker who knows the lookup's id could hide
-    // a record by sending a request with that id here first.
+    // Answer from the local store even if this lookup was seen before. If we refused instead, an attacker who knows the lookup's id
+    // could hide a record by sending us a request with that id first.
     if (this.#answerLocally(entry, message)) return
     if (!this.#pending.canForward(entry)) return refuse('busy')
     if (this.#seen.has(message.lookup)) return refuse('served')
@@ -148,8 +148,8 @@ export class RequestRouter {
       !isOwn && next !== undefined && compareDistance(next.node, this.#state.self, message.key) >= 0
     const detours = message.detours - Math.max(request.reroutes, isFarther ? 1 : 0)
     if (next === undefined || detours < 0) return this.#end(request)
-    // Close to the key, a refusal means that another path of this lookup has already been there, so more distant neighbours
-    // would add nothing.
+    // Near the key, a neighbour refuses because another path of this lookup has already reached it. Trying a neighbour that is
+    // farther from the key would therefore find nothing new.
     if (isFarther && tried.length > 0 && !isPut(message.kind)) return this.#end(request)
     const token = this.#token()
     tried.push(next.neighbour)
@@ -195,7 +195,7 @@ export class RequestRouter {
 
   /**
    * Verifies a record before relaying it, so that a forgery travels only one hop and counts against its sender. Nodes near the
-   * key also cache immutable records. They do not cache versioned ones, because the publisher would not send them updates.
+   * key also cache immutable records. They do not cache versioned records, because the publisher would not update the cached copies.
    */
   #verifyAnswer(
     request: ForwardedRequest,

@@ -80,8 +80,8 @@ export class RoutingTable {
   }
 
   /**
-   * Adds a neighbour. If the result is `full`, the neighbour was not added, but may replace `oldest` if that fails to answer a
-   * ping.
+   * Adds a neighbour. The result `full` means that the neighbour was not added. It may still replace `oldest` later, if `oldest`
+   * fails to answer a ping.
    */
   add(neighbour: Neighbour, node: NodeId, roundTripMs: number | undefined, nowMs: number): Added {
     const bucket = sharedBits(this.#self, node)
@@ -110,7 +110,7 @@ export class RoutingTable {
     return this.#entries.delete(neighbour)
   }
 
-  /** Charges a message to the neighbour's rate limits. Returns false if it exceeds them. */
+  /** Charges a message to the neighbour's rate limits. Returns false if the message exceeds a limit. */
   admitMessage(entry: RoutingEntry, bytes: number, nowMs: number): boolean {
     const messages = take(entry.messagesUntilMs, MESSAGES, 1, nowMs)
     if (!messages.ok) return false
@@ -123,7 +123,7 @@ export class RoutingTable {
     return true
   }
 
-  /** Charges a request to the neighbour's rate limit. Returns false if it exceeds the limit. */
+  /** Charges a request to the neighbour's rate limit. Returns false if the request exceeds the limit. */
   admitRequest(entry: RoutingEntry, nowMs: number): boolean {
     const requests = take(entry.requestsUntilMs, REQUESTS, 1, nowMs)
     if (requests.ok) entry.requestsUntilMs = requests.paidUntilMs

@@ -30,7 +30,7 @@ export interface MeshConfig {
    * lookup.
    */
   readonly random: Random
-  /** Converts the machine's time to a date, which is used to expire records. */
+  /** Converts the machine's time to wall-clock time, which is used to expire records. */
   readonly dateOf?: DateOf
   /** Initial and maximum number of paths per lookup. The defaults are MESH_PATHS and MESH_PATHS_MAX. */
   readonly paths?: number
@@ -43,7 +43,7 @@ export interface VerifiedItem {
   readonly expiresAtMs: number
   /** True for values, which are immutable because their key is their hash. */
   readonly final: boolean
-  /** The higher sequence number wins, and the greater digest breaks ties. Neither matters for immutable records. */
+  /** The higher sequence number wins, and the greater digest breaks ties. Both fields are irrelevant for immutable records. */
   readonly sequence: bigint
   readonly digest: Uint8Array
   /** The PeerId of the provider, for a provided key. */

@@ -56,8 +56,8 @@ export function encodeValue({ code, ttlSeconds, value }: Omit<ReadValue, 'kind'>
 
 // ---- IPNS records
 //
-// The record itself is in libp2p's format and is not parsed here. The IPNS name is stored with the record, because the public key
-// is often contained only in the name.
+// The record itself is in libp2p's format and is not parsed here. The IPNS name is stored with the record, because the name is
+// often the only place that contains the public key.
 //
 //   1 tag (3) ‖ 1 length ‖ the name's multihash ‖ record
 

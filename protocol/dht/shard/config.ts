@@ -26,7 +26,7 @@ export const SHARD_SETTINGS = {
     'Rate limit of a DHT shard, with a two-second burst. Excess requests get `busy`',
     { default: 1_000, min: 1, max: 1_000_000 },
   ),
-  // The default quotas allow a peer sixteen full provider lists, or 256 values of 64 KiB, per shard.
+  // With the default quotas, a peer can store sixteen full provider lists or 256 values of 64 KiB in each shard.
   DHT_PEER_RECORDS: integer(
     'Maximum number of records that a peer may store in one shard. Further writes get `over-quota`',
     { default: 16_384, min: 1, max: 10_000_000 },

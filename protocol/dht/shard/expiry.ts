@@ -1,5 +1,5 @@
 // Deletes a shard's expired rows by sweeping its tables one page at a time. An index on the expiry time would double the
-// number of rows written, whereas an occasional scan of all rows costs about a hundredth of those extra writes.
+// number of rows written, whereas an occasional scan of all rows costs only about 1% as much as those extra writes.
 
 import { NEVER } from '../../core/base/units.ts'
 import type { ShardConfig } from './config.ts'
@@ -79,7 +79,7 @@ export class ExpirySweeper {
     return { gone: swept.gone.length, counted: swept.next === undefined ? this.#counted : undefined }
   }
 
-  /** Starts a new sweep after a pause. */
+  /** Abandons any sweep in progress, and schedules a new one to start after `SHARD_SWEEP_REST_MS`. */
   restart(nowMs: number): void {
     this.#cursor = START
     this.#restUntilMs = nowMs + SHARD_SWEEP_REST_MS

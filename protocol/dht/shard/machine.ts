@@ -7,7 +7,7 @@
 // Invariants
 // 1. A record that was acknowledged with `stored` can be found until it expires, either in this shard or in its parent.
 // 2. An expired record is never served, even before it is deleted, and no older record reappears in its place.
-// 3. A shard accepts writes only if its parent has stored a split and the shard itself has not.
+// 3. A shard accepts writes only if it has not split itself, and is a root or has a parent that has split.
 // 4. A shard that has split stores no new records, and answers requests that were still waiting for its parent with `moved`.
 //    Rows that a child has read from it therefore stay valid.
 // 5. The in-memory state mirrors the store. A failed write changes neither.
@@ -52,8 +52,8 @@ class Load {
   }
 
   /**
-   * Charges the requests to the rate limit. Returns undefined if they are accepted, or else the delay in milliseconds before a
-   * retry.
+   * Charges the requests to the rate limit. Returns undefined if they are accepted. If they are refused, it returns the number of
+   * milliseconds to wait before retrying.
    */
   refuse(requests: readonly ShardRequest[], nowMs: number): number | undefined {
     let cost = 0
@@ -174,7 +174,7 @@ export class ShardMachine<Origin, Child>
   #isDrained: boolean
   #drainedAtMs = NEVER
   #records: number
-  /** True if the shard was written since its size was last checked. */
+  /** True if the shard has been written to since its size was last checked. */
   #hasGrown = true
   #recordsWritten: number
   readonly #writtenEvery: number
@@ -218,8 +218,8 @@ export class ShardMachine<Origin, Child>
 
   /** Returns the shard's gauges for monitoring. This reads from storage, and propagates the store's errors. */
   gauges(): ShardGauges {
-    // The stored row count may be off by up to `#writtenEvery`, which is too imprecise for a small shard, so count its rows
-    // once.
+    // The stored row count may be off by up to `#writtenEvery`. That error is too large for a small shard, so a small shard counts
+    // its rows once.
     if (!this.#isCounted && this.#records < 8 * this.#writtenEvery) this.#records = this.#store.counted()
     this.#isCounted = true
     return { records: this.#records, bytes: this.#store.bytes, isSplit: this.isSplit }
@@ -291,8 +291,8 @@ export class ShardMachine<Origin, Child>
   }
 
   /**
-   * Answers the requests if no data is needed from the parent. Otherwise queries the parent and holds the requests until it
-   * replies.
+   * Answers the requests if no data is needed from the parent. If data is needed, it queries the parent and holds the requests
+   * until the reply arrives.
    */
   #answerOrHold(held: Held<Origin, Child>, nowMs: number): void {
     const { of } = held
@@ -369,8 +369,8 @@ export class ShardMachine<Origin, Child>
   }
 
   /**
-   * Redirects the caller. Without a redirect, it answers `busy`, which means that the parent is unreachable or that too many requests
-   * are already waiting for it.
+   * Redirects the caller if `moved` is given, and answers `busy` if it is not. `busy` means that the parent is unreachable, or that
+   * too many requests are already waiting for the parent.
    */
   #reject({ of }: Held<Origin, Child>, moved?: Moved): void {
     if (of.kind === 'outside')
@@ -389,7 +389,7 @@ export class ShardMachine<Origin, Child>
     if (answer?.kind !== 'split') return this.#reject(held, answer)
     if (this.#parent === 'unknown') this.#parent = 'split'
     held.findings.add(held.lookups, answer.findings)
-    // This is safe for other requests that are still waiting, because a drained parent has no rows for them either.
+    // Marking the parent as drained is safe even while other requests are waiting for it, because it has no rows for them either.
     if (answer.isDrained && this.#parent === 'split') this.#parentIsDrained()
     this.#answerOrHold(held, nowMs)
     this.#splitIfDue(nowMs)

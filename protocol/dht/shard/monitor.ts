@@ -1,6 +1,6 @@
 // Collects a shard's metrics, which are plain counts and never include keys or owners. A shard reports whenever its number of
-// records changes. Reads alone trigger a report only if the shard stays awake long enough, so the counts are lost when a shard
-// serves one read and then hibernates.
+// records changes. A shard that serves only reads reports only if it stays awake long enough. If it serves one read and then
+// hibernates, that read is never counted.
 
 import { addMetric, type Metrics, type SourceState } from '../../core/edge/metrics.ts'
 import type { ShardAnswer, ShardRequest } from '../types.ts'
@@ -54,8 +54,7 @@ export class ShardMonitor {
   }
 
   /**
-   * Returns the report and resets the counts. Every region holds all records, so replicas report none to avoid double
-   * counting.
+   * Returns the report and resets the counts. Every region holds all records, so replicas report zero records to avoid double counting.
    */
   report({ records, bytes, isSplit }: ShardGauges, isReplica: boolean): SourceState {
     const counts = this.#counts

@@ -1,5 +1,5 @@
-// Accumulates the changes that one call makes to quota usage and to the reference counts of signed heads. Each row is read
-// once and written once at the end of the call, so a call with a thousand keys updates a single usage row.
+// Accumulates one call's changes to the owners' quota usage and to the reference count of each provider list's signed head. Each
+// row is read once and written once at the end of the call, so a call with a thousand keys updates a single usage row.
 
 import { isSource } from '../client-source.ts'
 import { keyText } from '../key-space.ts'

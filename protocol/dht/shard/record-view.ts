@@ -1,5 +1,5 @@
-// A shard's view of the data, which overlays its own rows on those of its parent until the parent is drained. A local row
-// hides the parent's row even after it has expired, because it was written as a replacement for that row.
+// A shard's view of the data. Until the parent is drained, the shard's own rows are overlaid on the parent's rows. Even an expired
+// local row hides the parent's row, because it was written to replace that row.
 
 import { NO_BYTES } from '../../core/base/units.ts'
 import { compareDistance, firstBelow, KEY_BITS, keyBelow, keyText, sharedBits } from '../key-space.ts'
@@ -276,8 +276,8 @@ export function nearest(prefix: string, target: Key, limit: number, scan: Scan):
     const nearer = around.filter((key) => sharedBits(key, aim) > shared)
     found.push(...nearer)
     wanted -= nearer.length
-    // The remaining keys differ from `aim` in the next bit. Flipping that bit keeps their order and lets the scan continue
-    // among them.
+    // The remaining keys differ from `aim` in the next bit. Flipping that bit in `aim` does not change their order by distance, and
+    // moves the next scan into their range.
     aim = aim.slice()
     aim[shared >>> 3] = (aim[shared >>> 3] ?? 0) ^ (0x80 >>> (shared & 7))
     depth = shared + 1

@@ -60,7 +60,7 @@ function endOf(record: StoredRecord, nowMs: number): number {
 /** `leave` means that the stored record has the same content and enough lifetime left, so nothing needs to be written. */
 type WriteVerdict = 'write' | 'leave' | 'stale'
 
-/** Compares a new row with the stored one, which must not have expired. */
+/** Compares a new row with the stored one. The stored row must not have expired. */
 function compare(next: RecordRow, existing: RecordRow, nowMs: number): WriteVerdict {
   if (next.sequence !== existing.sequence) return next.sequence > existing.sequence ? 'write' : 'stale'
   const order = compareBytes(next.digest, existing.digest)
@@ -90,7 +90,7 @@ function hasSameContent(a: Uint8Array, b: Uint8Array): boolean {
 /** The retry delay for writes to a full shard that cannot split. */
 export const SHARD_FULL_RETRY_MS = 60_000
 /**
- * Maximum number of providers stored per key, which is more than any client tries. When the list is full, adding a provider
+ * Maximum number of providers stored per key. No client tries to contact that many. When the list is full, adding a provider
  * evicts an existing one.
  */
 export const SHARD_PROVIDERS_MAX = 64
@@ -254,7 +254,7 @@ function planFor(
   return { row: { key, peer, head: id, index, path, region, createdMs, expiresAtMs, endsAtMs }, before, out }
 }
 
-/** Writes all planned rows, or none of them and returns a refusal if that would exceed a limit. */
+/** Writes all planned rows. If they would exceed a limit, it writes nothing and returns a refusal. */
 function write(
   { view, quota, isFull }: ShardContext,
   head: ProvidedHead,

@@ -3,8 +3,8 @@
 import type { Key, Moved, ShardAnswer, ShardRequest } from '../types.ts'
 
 /**
- * A key can hold one record per slot. Slots are needed because a name's key is a hash, and anyone could store its preimage as
- * a value under the same key.
+ * A key can hold one record per slot. A name's key is a hash, so anyone could store the hash's preimage as a value under the same
+ * key. Separate slots keep that value from displacing the name.
  */
 export const SLOTS = ['announcement', 'name', 'ipns', 'value'] as const
 export type Slot = (typeof SLOTS)[number]
@@ -63,7 +63,7 @@ export interface ShardUsage {
 
 /** The stored state of a shard, except its splits. */
 export interface ShardState {
-  /** Approximate number of records and providers. Each sweep corrects it. */
+  /** Approximate number of records and providers. Each sweep resets it to the exact count. */
   readonly records: number
   /** The parent has no rows left. */
   readonly isParentDrained: boolean

@@ -1,4 +1,4 @@
-// The keys of a member and of an epoch, and the encryption of edits, checkpoints and live frames.
+// Derives the keys of members and epochs, and encrypts edits, checkpoints and live frames.
 
 import { concat, utf8 } from '../../core/base/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
@@ -24,7 +24,7 @@ export function passwordSeed(subtle: Subtle, network: string, name: string, pass
   return passphraseKey(subtle, password, salt)
 }
 
-/** The secret keys of a member, of an invitation, or of everyone who knows a password. */
+/** The secret keys of a member or an invitation. In a password-protected document, everyone who knows the password shares these keys. */
 export interface MemberKeys {
   readonly id: Uint8Array
   readonly key: SigningKey
@@ -113,8 +113,8 @@ export class EpochKeys {
   }
 
   /**
-   * Encrypts the keys for a member. If the member's public key is invalid, the result is all zeros rather than an error, so that such a
-   * member cannot block a removal.
+   * Encrypts the keys for a member. If the member's public key is invalid, the result is all zeros rather than an error, so that a
+   * member with an invalid key cannot prevent the key rotation that removes someone else.
    */
   async envelopeFor({ sealingKey, role }: Pick<RosterSlot, 'sealingKey' | 'role'>): Promise<Uint8Array> {
     const shared = await this.#suite.kem.encapsulate(sealingKey)

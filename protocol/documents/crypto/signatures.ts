@@ -63,8 +63,8 @@ export class EntrySignatures {
   }
 
   /**
-   * Checks the roles and signatures of edits or votes. An entry needs no signature if a later entry by the
-   * same signer names it as `previous`.
+   * Checks the roles and signatures of edits or votes. An entry needs no signature if its hash is the `previous` field of a later
+   * entry by the same signer.
    */
   async verify(entries: readonly LogEntry[]): Promise<boolean> {
     const covered = new Set<string>()

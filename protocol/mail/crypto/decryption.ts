@@ -60,7 +60,7 @@ export interface Opened {
    * The updated state for this sender. Commit it together with the prekeys before acknowledging the envelope.
    */
   readonly sessionRecord: SessionRecord
-  /** The updated prekeys. This is the object that was passed in, unless the message began a session. */
+  /** The updated prekeys. They change only if the message began a session. For any other message, this is the object that was passed in. */
   readonly prekeys: Prekeys
   /** True if this message began a session. */
   readonly introduced: boolean
@@ -93,8 +93,8 @@ interface Candidate {
 }
 
 /**
- * How many HMACs are computed in parallel: enough to keep all threads busy, but few enough to stop soon after
- * a match.
+ * Number of HMACs that are computed in parallel. A batch is large enough to keep all threads busy, but small enough that little
+ * work is wasted after a match.
  */
 const TAG_BATCH_SIZE = 64
 
@@ -248,7 +248,7 @@ async function openFirst(
   const { from, mailbox, session } = accepted
   const { oneTimeId } = found.address
   if (isZero(oneTimeId) && !canRememberSender(prekeys, from)) return dropped('too-much-held')
-  // Each of the sender's devices names its own mailbox, and so has its own session record.
+  // Each of the sender's devices has a different mailbox id, so we keep a separate session record for each.
   const known = me.sessionRecords.find(
     (one) => equalBytes(one.peer, from) && equalBytes(one.mailbox ?? mailbox, mailbox),
   )
@@ -275,8 +275,8 @@ interface PrekeyMatch {
 }
 
 /**
- * Finds the signed prekey by trial decryption, newest first. The envelope does not name the prekey, because that would show observers
- * that it is a first message.
+ * Finds the signed prekey by trial decryption, newest first. The envelope does not name the prekey, because observers could then
+ * recognise the envelope as a first message.
  */
 async function findPrekey(
   suite: Suite,

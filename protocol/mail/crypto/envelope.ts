@@ -39,7 +39,10 @@ export function bodyAt(kind: MessageKind, size: number): number {
   return kind === 'first' ? FIRST_BODY_AT : headerAt(size) + HEADER_BYTES + SIZES.tag
 }
 
-/** Returns how many bytes of content fit, or undefined if this size is too small for this kind of message. */
+/**
+ * Returns how many bytes of content fit in an envelope of this size, or undefined if the envelope is too small for this kind of
+ * message.
+ */
 export function contentMax(kind: MessageKind, size: EnvelopeSize): number | undefined {
   const room = size - bodyAt(kind, size) - SIZES.tag - LENGTH_BYTES
   return room < 0 ? undefined : room
@@ -53,7 +56,7 @@ export function sizeFor(kind: MessageKind, contentBytes: number): EnvelopeSize {
   throw new RangeError(`a ${kind} message holds at most ${max} bytes, not ${contentBytes}`)
 }
 
-/** The header that is encrypted into every message of a session, except for the first messages that carry an introduction. */
+/** The encrypted header of a `later` message. Messages of kind `first` carry an introduction instead. */
 export const HEADER = t.record({
   ciphertext: t.bytes(SIZES.kemCiphertext),
   ratchetKey: t.bytes(SIZES.kemPublicKey),

@@ -51,7 +51,7 @@ function transcriptOf(
 }
 
 /**
- * Derives the key that encrypts the address, which is the part of a first message that names its session and one-time prekey. The
+ * Derives the key that encrypts a first message's address. The address identifies the message's session and one-time prekey. The
  * address is small, so the recipient can cheaply try to decrypt it with each of its signed prekeys.
  */
 export function addressBox(suite: Suite, shared: Uint8Array, recipient: Uint8Array): Promise<SealingKey> {

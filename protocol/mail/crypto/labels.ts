@@ -1,4 +1,4 @@
-// Domain separation labels for mail's hashes, keys and signatures. Each label has a single use, and is
+// Domain separation labels for mail's hashes, keys and signatures. Each label is used for only one purpose, and is
 // followed only by fixed-length data.
 
 import { utf8 } from '../../core/base/bytes.ts'
@@ -13,7 +13,7 @@ export const SIGN_FIRST = utf8('waypost/1 first message')
 /** Label for MACs made with an access key. Contacts know that key, so the label keeps these MACs from being valid for any other purpose. */
 export const ACCESS = utf8('waypost/1 mailbox access')
 /**
- * Label for the resource of a proof of work. It is hashed together with the edge's origin, so a proof for one edge is not valid at
+ * Label for the resource of a proof of work. The label is hashed together with the edge's origin, so a proof for one edge is not valid at
  * another.
  */
 export const PROOF_OF_WORK = utf8('waypost/1 mailbox proof of work')
@@ -24,7 +24,7 @@ export const PROOF_OF_WORK = utf8('waypost/1 mailbox proof of work')
  */
 export const BOX_ADDRESS = utf8('waypost/1 mail address')
 export const BOX_INTRODUCTION = utf8('waypost/1 mail introduction')
-/** Label for the transcript that the sender signs. The transcript's hash is also the source of the session id. */
+/** Label for the transcript that the sender signs. The first 16 bytes of the transcript's hash are the session id. */
 export const TRANSCRIPT = utf8('waypost/1 mail transcript')
 
 /** Labels for deriving the root key and chain key of a session's first turn from the introduction's secret. */
@@ -33,7 +33,7 @@ export const FIRST_CHAIN = utf8('waypost/1 mail first chain')
 /** Labels for deriving a turn's root key and chain key from the previous root key and the turn's shared secret. */
 export const TURN_ROOT = utf8('waypost/1 mail turn root')
 export const TURN_CHAIN = utf8('waypost/1 mail turn chain')
-/** Labels for deriving, from a root key, the keys that identify the next turn's messages and encrypt their headers. */
+/** Labels for deriving two keys from a root key. One identifies the next turn's messages, and the other encrypts their headers. */
 export const NEXT_TAGS = utf8('waypost/1 mail tags')
 export const NEXT_HEADERS = utf8('waypost/1 mail headers')
 /**
@@ -42,6 +42,6 @@ export const NEXT_HEADERS = utf8('waypost/1 mail headers')
  */
 export const CHAIN_MESSAGE = utf8('waypost/1 mail message')
 export const CHAIN_STEP = utf8('waypost/1 mail step')
-/** Labels for deriving the key and nonce of the header and of the body from a secret and the envelope's salt. */
+/** Key derivation labels for the header and the body. Each key and nonce is derived from a secret and the envelope's salt. */
 export const SEAL_HEADER = utf8('waypost/1 mail header')
 export const SEAL_BODY = utf8('waypost/1 mail body')

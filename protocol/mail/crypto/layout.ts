@@ -28,7 +28,7 @@ export const listOf = <Item>(item: t.Codec<Item>) => t.list(item, { count: t.u16
 
 export const isZero = (bytes: Uint8Array) => bytes.every((byte) => byte === 0)
 
-/** HKDF-Expand with a label, followed by the context. */
+/** Runs HKDF-Expand with the label and context concatenated as `info`. */
 export function expand(
   hash: Hash,
   secret: Uint8Array,

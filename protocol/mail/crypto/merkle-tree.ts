@@ -1,6 +1,6 @@
 // A Merkle tree that lets one signature cover many prekeys. It always has 64 leaves, so all paths have the
 // same length. Leaves and inner nodes are hashed with different prefixes, so that a node cannot be passed off
-// as a leaf. Unused leaves are all zeros, which has no known preimage.
+// as a leaf. Unused leaves are filled with zeros, because nobody knows an input that hashes to zero.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
 import { type Hash, SIZES } from '../../core/crypto/suite.ts'

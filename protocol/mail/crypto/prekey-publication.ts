@@ -1,8 +1,8 @@
 // Defines the format of published prekeys, and verifies them.
 //
-// An owner uploads a publication: a signed head, followed by a batch of one-time prekeys. The edge verifies and
-// splits it, and gives each new sender a bundle of the head and one of those prekeys. The sender verifies the
-// bundle again before using any key in it.
+// An owner uploads a publication: a signed head, followed by a batch of one-time prekeys. The edge verifies the publication, and
+// gives each new sender a bundle that consists of the head and one of those prekeys. The sender verifies the bundle again before
+// using any key in it.
 
 import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -21,7 +21,7 @@ export const HEAD_BYTES = COVERED_BYTES + SIZES.signaturePublicKey + SIZES.signa
 export const ONE_TIME_BYTES = 1 + ID_BYTES + SIZES.kemPublicKey + PATH_BYTES // 1417
 export const PUBLICATION_BYTES_MAX = HEAD_BYTES + MAIL_ONE_TIME_MAX * ONE_TIME_BYTES // 97,210
 
-/** The fields that the owner signs, which follow the magic bytes. */
+/** The fields that the owner signs. They come directly after the magic bytes. */
 const TERMS = {
   /** The number of one-time prekeys that the signature covers. */
   count: t.atMost(t.u8, MAIL_ONE_TIME_MAX),

@@ -35,7 +35,10 @@ export const PREKEYS = t.prefixed(
     /** The newest prekey comes first, here and in `oneTime`. */
     signed: listOf(t.record({ seed, madeHour: t.u32, endHour: t.u32, eraseHour: t.u32 })),
     oneTime: listOf(t.record({ id: copied(ID_BYTES), seed, eraseHour: t.u32 })),
-    /** Sessions that began without a one-time prekey. Each is identified by 10 bytes of its id, followed by 6 bytes of its sender's id. */
+    /**
+     * Sessions that began without a one-time prekey. Each entry holds the first 10 bytes of the session id and the first 6 bytes of
+     * the sender's id.
+     */
     remembered: listOf(t.record({ session: copied(SESSION_ID_BYTES), eraseHour: t.u32 })),
   }),
 )
@@ -167,8 +170,8 @@ export function canRememberSender({ remembered }: Prekeys, sender: Uint8Array): 
 }
 
 /**
- * Erases the one-time prekey that began a session. If there was none, remembers the session instead, so that
- * it cannot be replayed.
+ * Erases the one-time prekey that began a session. If there was none, the session is remembered instead, so that its first message
+ * cannot be replayed.
  */
 export function consumePrekey(
   prekeys: Prekeys,

@@ -74,7 +74,8 @@ export function mailResource(hash: Hash, audience: Uint8Array, mailbox: Uint8Arr
 export const PREKEY_PROOF_CONTENT = new Uint8Array()
 
 /**
- * Reduces the keyed hash of a network address to a number from 1 to 65,535. The same address gets different numbers in different mailboxes.
+ * Converts the keyed hash of a network address to a number from 1 to 65,535. The same address gets different numbers in different
+ * mailboxes.
  */
 export async function senderSource(
   hash: Hash,
@@ -101,8 +102,8 @@ export interface Proven {
 }
 
 /**
- * Verifies a put's proof, running the cheapest checks first: the envelope's size, whether the mailbox accepts
- * this kind of sender, and the MAC's day or the challenge. Only then is the envelope hashed.
+ * Verifies a put's proof. The cheapest checks run first: the envelope's size, whether the mailbox accepts this kind of sender, and
+ * whether the MAC's date or the challenge is valid. The envelope is hashed only if these checks pass.
  */
 export async function verifyProof(
   context: ProofContext,

@@ -24,7 +24,10 @@ export async function firstTurn(hash: Hash, secret: Uint8Array, transcript: Uint
   }
 }
 
-/** Derives a turn's secrets from the previous root and the secret in the turn's ciphertext. Both sides get the same result. */
+/**
+ * Derives a turn's secrets from the previous root key and the secret that the turn's ciphertext encapsulates. Both sides get the
+ * same result.
+ */
 export async function turnSecrets(
   hash: Hash,
   { id, root }: Pick<Session, 'id' | 'root'>,

@@ -1,4 +1,4 @@
-// The session record of one peer, and the encryption of messages to that peer. Commit the updated record
+// Maintains the session record for one peer, and encrypts messages to that peer. Commit the updated record
 // before sending an envelope.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
@@ -45,8 +45,9 @@ export function newSessionRecord(peer: Uint8Array, nowMs: number): SessionRecord
  * Chooses the session to send on, or returns undefined if a new one is needed.
  *
  * Sessions in which the peer has sent a message are preferred. Of these, we only consider the ones that belong to the peer's newest
- * session record, because a peer that lost its state no longer has the older ones. Among these, both sides pick the smallest id. If the
- * peer has not sent anything yet, we use our own session for as long as its introduction is valid.
+ * session record, because a peer that lost its state no longer has the sessions of its older records. If several remain, both sides
+ * pick the one with the smallest id. If the peer has not sent anything yet, we use the session that we started, for as long as its
+ * introduction is valid.
  */
 export function sessionToSendOn({ sessions }: SessionRecord, nowMs: number): Session | undefined {
   const createdAtMs = Math.max(...sessions.map(({ peerCreatedAtMs }) => peerCreatedAtMs))

@@ -28,7 +28,7 @@ export type HeaderKeys = t.Infer<typeof HEADER_KEYS>
 /** The receiving keys of one turn. A turn is a run of messages that one side sends before it receives a reply. */
 const RECEIVING_CHAIN = t.record({
   turn: t.u32,
-  /** Undefined for turn 0, whose messages are recognised through our prekeys. */
+  /** Undefined for turn 0, because we recognise that turn's messages by decrypting them with our prekeys. */
   headerKeys: maybe(HEADER_KEYS),
   /** The chain key for message number `next`. It is undefined once the turn has ended. */
   key: maybe(key),

@@ -5,8 +5,8 @@
 //   cursor     incarnation 6 ‖ position 28
 //   position   4 × (seq 6 ‖ lead 1), most urgent priority first
 //
-// The scheduler state (`lead`) is included to prevent starvation. Without it, a client that reads one
-// envelope at a time would always get the critical ones first.
+// The scheduler state (`lead`) is included to prevent starvation. Without it, a client that reads one envelope at a time would
+// always get critical envelopes first, and might never get the others.
 
 import * as t from '../../core/base/codec.ts'
 import { COST, PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
@@ -20,8 +20,8 @@ interface QueuePosition {
   /** The last sequence number that was read, or 0. */
   seq: number
   /**
-   * How much more service this priority has had than the least served one, from 0 to its `COST`. The priority with the lowest value is
-   * served next.
+   * How far this priority is ahead of the least served priority in the scheduler, from 0 to its `COST`. The priority with the
+   * lowest value is served next.
    */
   lead: number
 }
@@ -62,7 +62,7 @@ export class ReadPosition {
     this.queues[priority].seq = seq
   }
 
-  /** Moves the position of a priority back to `toSeq`, if it is higher. */
+  /** Moves a priority's position back to `toSeq`. Does nothing if the position is not past `toSeq`. */
   stepBack(priority: Priority, toSeq: number): void {
     const queue = this.queues[priority]
     queue.seq = Math.min(queue.seq, toSeq)

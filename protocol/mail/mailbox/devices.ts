@@ -19,7 +19,7 @@ export function mailboxObjectName(network: string, id: Uint8Array | PeerId, slot
   return `${network}/${typeof id === 'string' ? id : peerIdText(id)}${slot === 0 ? '' : `#${slot}`}`
 }
 
-/** Returns undefined for other names, such as that of the object used for health checks. */
+/** Returns undefined if the name is not a mailbox's name, as is the case for the health check's object. */
 export function parseMailboxName(name: string | null | undefined): MailboxAddress | undefined {
   const [network = '', id = '', ...more] = (name ?? '').replace(/#\d+$/, '').split('/')
   if (!isNetworkName(network) || !isPeerId(id) || more.length > 0) return undefined
@@ -32,7 +32,7 @@ export interface ListedDevice {
 }
 
 /**
- * Returns a device's slot. A new device gets a free slot, or else the slot of the least recently seen device.
+ * Returns a device's slot. A new device gets a free slot. If none is free, it takes over the slot of the least recently seen device.
  */
 export function slotFor(devices: readonly ListedDevice[], id: string): number {
   const known = devices.findIndex((device) => device.id === id)

@@ -1,5 +1,5 @@
-// An in-memory index of a mailbox's envelopes, by id and by priority in `seq` order. It holds only metadata,
-// which takes 2 MB for 10,000 envelopes.
+// An in-memory index of a mailbox's envelopes, by id and by priority in `seq` order. It holds only metadata, and takes 2 MB for
+// 10,000 envelopes.
 
 import type { Priority } from '../../core/base/priority-queue.ts'
 import { ENVELOPE_ID_BYTES } from '../frames.ts'

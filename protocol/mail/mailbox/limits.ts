@@ -3,7 +3,7 @@
 import { KIB, MIB } from '../../core/base/units.ts'
 import { MAIL_ENVELOPE_BYTES_MAX } from '../limits.ts'
 
-/** Maximum size of a put or of a message on a mailbox socket: the largest envelope plus its other fields. */
+/** Maximum size of a put request or a message on a mailbox socket. It allows for the largest envelope plus the accompanying fields. */
 export const MAILBOX_FRAME_BYTES_MAX = MAIL_ENVELOPE_BYTES_MAX + KIB
 
 /** How long a sender is told to wait after `over-quota`. The owner may free space at any time. */
@@ -31,7 +31,7 @@ export const MAILBOX_FREE_DRAWS = 16
 export const MAILBOX_PREKEYS_LOW = 16
 
 /**
- * An empty mailbox is deleted once its owner has been offline this long. By then, its prekeys will have expired at least two months
- * earlier.
+ * An empty mailbox is deleted once its owner has been offline this long. By then, the owner's prekeys have been expired for at
+ * least two months.
  */
 export const MAILBOX_ABANDONED_MS = 90 * 24 * 3_600_000

@@ -10,7 +10,7 @@
 // 6. For each priority, accepted = acknowledged + expired + stored, even across restarts.
 //
 // Invariant 3 needs care, because sequence numbers of deleted envelopes can be reused after a restart.
-// Cursors are safe, since they are only valid until the next restart. But the owner's socket survives
+// Cursors are not affected, since they are only valid until the next restart. But the owner's socket survives
 // hibernation and brings its read position with it. That position is therefore capped at the highest sequence
 // number stored at the restart, and new envelopes always get higher numbers.
 
@@ -49,8 +49,8 @@ import type {
 const MAILBOX_STORE_RETRY_MS = 5_000
 const MAILBOX_PAGE_BYTES_MAX = MIB
 /**
- * How many ids of deleted envelopes a mailbox remembers in order to recognise repeated puts. If it stores an envelope twice anyway, the
- * owner's client drops the duplicate.
+ * How many ids of deleted envelopes a mailbox remembers in order to recognise repeated puts. If a put is repeated after its id has
+ * been forgotten, the envelope is stored again, and the owner's client drops the duplicate.
  */
 export const MAILBOX_DELETED_IDS_MAX = 4_096
 
@@ -137,7 +137,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   changes = 0
   /**
    * Event counts since the mailbox was opened, for operators. To avoid extra row writes, they are only saved when envelopes are deleted,
-   * so a restart loses the deliveries, repeated puts and refusals since the last deletion.
+   * so a restart loses the counts of any deliveries, repeated puts and refusals since the last deletion.
    */
   #counts: Metrics
   readonly #store: EnvelopeStore
@@ -363,7 +363,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   /**
-   * Loads an envelope, or returns undefined if it cannot. A storage error pauses delivery, and a missing envelope is removed from the
+   * Loads an envelope, or returns undefined if loading fails. A storage error pauses delivery, and a missing envelope is removed from the
    * index.
    */
   #read(head: EnvelopeHead, nowMs: number): StoredEnvelope | undefined {
@@ -402,7 +402,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       this.#effects.push({ kind: 'deleted', envelopes: deleted.size })
       return this.#push(nowMs)
     }
-    // The deletion failed, but the owner believes it succeeded. Push the envelopes again after the pause, so that the owner
+    // The deletion failed, but the owner has no way of knowing that. Push the envelopes again after the retry delay, so that the owner
     // acknowledges them again.
     this.#owner?.rewind(deleted, this.#heads)
     this.#moved = true

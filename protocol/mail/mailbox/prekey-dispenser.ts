@@ -1,8 +1,9 @@
 // Hands out an owner's prekeys, using each one-time prekey only once. Claiming one is called a draw.
 //
-// Three limits keep one sender from using them all up: an allowance per network address, a proof of work once the free draws are gone,
-// and an overall rate that gives the owner time to publish more. A sender over a limit still gets the signed prekey. The draws since
-// the last publication are stored, so an attacker cannot reset its allowance by waiting for the object to hibernate.
+// Three limits keep one sender from using up the one-time prekeys. Each network address has an allowance. Once the free draws are
+// gone, every draw needs a proof of work. An overall rate limit gives the owner time to publish more prekeys. A sender over a limit
+// still gets the signed prekey. The draws since the last publication are stored, so an attacker cannot reset its allowance by
+// waiting for the object to hibernate.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
@@ -26,7 +27,7 @@ export class PrekeyDispenser {
     return newest !== undefined && equalBytes(newest, head)
   }
 
-  /** Stores a publication that has already been verified, unless it is the newest one already. Throws if the store fails. */
+  /** Stores a publication that has already been verified, unless it is already stored as the newest one. Throws if the store fails. */
   publish(publication: Split): void {
     if (this.isNewest(publication)) return
     const { head, oneTime } = publication

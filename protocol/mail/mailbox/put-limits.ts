@@ -16,13 +16,13 @@ import type { MailboxConfig } from './config.ts'
 import type { Amount, EnvelopeHead, Put, PutOutcome, SenderKind } from './types.ts'
 
 /**
- * The share of a mailbox that a priority and all lower ones can fill together. The rest is reserved for more
+ * The share of a mailbox that messages of this priority or lower can fill. The rest is reserved for more
  * urgent messages, because stored envelopes are never evicted.
  */
 export const MAILBOX_SHARES = { critical: 1, high: 0.9, normal: 0.75, low: 0.5 } as const
 /** The share of a mailbox that all strangers together can fill, at any priority. */
 const MAILBOX_STRANGERS_SHARE = 0.25
-/** The share of the strangers' space that one network address can fill. */
+/** The share of the strangers' space that messages from one network address can fill. */
 const MAILBOX_SOURCE_SHARE = 0.25
 /** The share of the strangers' rate limits that one network address can use. */
 const MAILBOX_SOURCE_RATE_SHARE = 0.5
@@ -56,7 +56,7 @@ export function expiryOf(ttlMs: number, nowMs: number): number {
   return inBounds < DAY_MS ? endMs : Math.ceil(endMs / HOUR_MS) * HOUR_MS
 }
 
-/** Returns the TTL to use for a put, which is capped for a stranger's large envelope. */
+/** Returns the TTL to use for a put. The requested TTL is capped if the envelope is large and comes from a stranger. */
 export function allowedTtlMs({ sender, envelope, ttlMs }: Put): number {
   const isLimited = sender === 'stranger' && envelope.length > MAILBOX_SMALL_BYTES_MAX
   return isLimited ? Math.min(ttlMs, MAILBOX_LARGE_TTL_MS) : ttlMs
@@ -110,13 +110,16 @@ type Measured = Pick<EnvelopeHead, 'priority' | 'sender' | 'source' | 'bytes'>
 
 const NOTHING: Amount = { envelopes: 0, bytes: 0 }
 
-/** Envelopes that share a quota: those of a priority or below, those of strangers, large ones of strangers, or those of one address. */
+/**
+ * A group of envelopes that share a quota. There are groups for each priority (including all lower ones), for all envelopes from
+ * strangers, for large envelopes from strangers, and for each network address.
+ */
 type Group = Priority | 'strangers' | 'large' | number
 
 /**
- * Returns the groups that an envelope belongs to, each with the share of the mailbox that it can fill. An envelope counts towards its
- * own priority and every more urgent one. A stranger's envelope always counts as `low`, so that a flood cannot fill the space reserved
- * for urgent messages.
+ * Returns the groups that an envelope belongs to, together with the share of the mailbox that each group can fill. An envelope
+ * counts towards its own priority and every more urgent one. A stranger's envelope always counts as `low`, so that a flood cannot
+ * fill the space reserved for urgent messages.
  */
 function quotasOf({ priority, sender, source, bytes }: Measured): [Group, share: number][] {
   const priorities =

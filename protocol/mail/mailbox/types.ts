@@ -59,7 +59,7 @@ export interface OwnerStore {
   /** Returns the signed part of the newest publication, or undefined if nothing has been published. */
   prekeyHead(): Uint8Array | undefined
   /**
-   * Stores a publication and forgets the draws. It deletes all earlier publications, except that it retains the previous one if
+   * Stores a publication and clears the recorded draws. Earlier publications are deleted, but the most recent of them is retained if
    * `keepsPrevious` is set.
    */
   publish(head: Uint8Array, oneTime: readonly Uint8Array[], keepsPrevious: boolean): void
@@ -79,7 +79,7 @@ export interface AccessRules {
   readonly strangers: boolean
 }
 
-/** An envelope to store, whose proof has been verified. */
+/** A request to store an envelope. The sender's proof has already been verified. */
 export interface Put {
   readonly id: Uint8Array
   readonly sender: SenderKind

@@ -5,9 +5,9 @@
 //   nonce     = 4 bytes, such that SHA-256(challenge ‖ 0 ‖ PeerId ‖ nonce) starts with the required number of zero bits
 //   node id   = SHA-256("waypost node" ‖ PeerId ‖ era 4 ‖ nonce)
 //
-// Admission to the edge uses the same kind of proof of work, but split into sixteen small puzzles. That would be unsafe here,
+// Admission to the edge uses the same kind of proof of work, but splits it into sixteen small puzzles. Splitting would be unsafe here,
 // because finding two nonces per puzzle would yield 65,536 node ids for only twice the work. With a single puzzle, every id
-// costs the full work, although the time that it takes varies more.
+// costs the full work, although the time needed to find a nonce varies more.
 
 import { leadingZeros } from '../../../core/admission/proof-of-work.ts'
 import type { Hash } from '../../../core/crypto/suite.ts'
@@ -18,8 +18,8 @@ import { NODE_PROOF_OF_WORK_BYTES, type NodeClaim } from '../../records/announce
 /** Node ids change every week, so an attacker who wants to stay close to a key has to keep repeating the proof of work. */
 export const DHT_NODE_ERA_MS = 7 * 24 * 3_600_000
 /**
- * Difficulty of a node id's proof of work, in leading zero bits. The expected 2^20 hashes take a browser about a second, once
- * a week.
+ * Difficulty of a node id's proof of work, in leading zero bits. Finding a proof takes 2^20 hashes on average, which costs a
+ * browser about a second once a week.
  */
 export const DHT_NODE_PROOF_OF_WORK_BITS = 20
 
@@ -38,7 +38,7 @@ export function isEra(era: number, nowMs: number): boolean {
   return Number.isInteger(era) && era >= eraOf(nowMs) - 1 && era <= eraOf(nowMs + DHT_AHEAD_MS)
 }
 
-/** The input of the proof-of-work solver. `place` is the PeerId. */
+/** The input of the proof-of-work solver. `binding` is the PeerId. */
 export interface NodePuzzle {
   readonly challenge: Uint8Array
   readonly binding: Uint8Array

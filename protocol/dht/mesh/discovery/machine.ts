@@ -1,8 +1,9 @@
 // Finds other mesh nodes through rooms at the edge, by deciding which rooms to join and which members to connect to.
 //
-// Each room is named after a prefix of node ids, and is the "neighbourhood" of the nodes with that prefix, its "residents". A
-// crowded room splits in two, and a few nodes stay behind as "markers", whose presence tells nodes that join later that the room
-// has split. To fill a distant bucket of its routing table, a node briefly joins another room. README.md has the details.
+// Each room is named after a prefix of node ids. The nodes with that prefix are the room's "residents", and the room is their
+// "neighbourhood". When a room becomes crowded, it splits in two. A few nodes stay behind as "markers", so that nodes that join
+// later can see that the room has split. To fill a distant bucket of its routing table, a node briefly joins another room.
+// README.md has the details.
 //
 // Invariants
 // 1. A node is in at most three rooms: its neighbourhood, a split room in which it is a marker, and a room that it has joined temporarily.
@@ -14,8 +15,8 @@ import { NEVER } from '../../../core/base/units.ts'
 import { bitOf, bitsOf, compareBytes, compareDistance, hasPrefix, sharedBits } from '../../key-space.ts'
 
 /**
- * A prefix of node ids, written as zeros and ones, which names the room of the nodes that share it. The empty prefix is the
- * root room.
+ * A prefix of node ids, written as zeros and ones. It identifies the room in which the nodes with that prefix find each other. The
+ * empty prefix is the root room.
  */
 export type Bits = string
 
@@ -24,7 +25,7 @@ interface DiscoveryConfig {
   readonly random: Random
   /** Returns false while the pool of links is full. */
   readonly hasCapacity: () => boolean
-  /** Returns true if a recent link to the peer failed or was not needed by the mesh. */
+  /** Returns true if a link to the peer recently failed, or was recently released because the mesh did not need it. */
   readonly isBackingOff: (peer: string) => boolean
 }
 
@@ -70,12 +71,12 @@ export function neighbourhoodRoom(bits: Bits): string {
   return bits === '' ? PREFIX : `${PREFIX}/${bits}`
 }
 
-/** Returns the next smaller neighbourhood that contains the node id. */
+/** Returns the child neighbourhood that contains the node id. */
 function childOf(bits: Bits, node: Uint8Array): Bits {
   return bits + bitOf(node, bits.length)
 }
 
-/** Returns a random neighbourhood within the bucket. Its prefix has `depth` bits, or more if the bucket is deeper than that. */
+/** Returns a random neighbourhood within the bucket. Its prefix has `depth` bits, or `bucket + 1` bits if that is more. */
 export function bucketRoom(self: Uint8Array, bucket: number, depth: number, random: () => number): Bits {
   let bits = `${bitsOf(self, bucket)}${1 - bitOf(self, bucket)}`
   while (bits.length < depth) bits += random() < 0.5 ? '0' : '1'
@@ -89,7 +90,7 @@ export function bucketRoom(self: Uint8Array, bucket: number, depth: number, rand
  * simultaneous offers rare.
  */
 export const DISCOVERY_CONNECT_DELAY_MS = 3_000
-/** Maximum number of members of a room that a node tracks, including those that joined only temporarily. Further members are ignored. */
+/** Maximum number of members that a node tracks per room, including members that joined only temporarily. Further members are ignored. */
 export const DISCOVERY_MEMBERS_MAX = 256
 
 class RoomView {
@@ -175,9 +176,9 @@ export interface Linked<P> {
 }
 
 /**
- * Chooses a link to close, namely the oldest in the fullest bucket, sparing the links to the `nearest` closest nodes. Inbound
- * links are closed first, because otherwise peers that connect often would soon displace everyone else. Returns undefined if
- * no link can be closed.
+ * Chooses a link to close. Inbound links are closed first, so that peers that connect to us often cannot displace everyone else.
+ * Among the candidates, the oldest link in the fullest bucket is chosen. Links to the `nearest` closest nodes are never closed.
+ * Returns undefined if no link can be closed.
  */
 export function leastUsefulPeer<P>(
   self: Uint8Array,
@@ -216,13 +217,13 @@ export const DISCOVERY_MARKERS = 8
 export const DISCOVERY_OTHERS_MIN = 4
 export const DISCOVERY_LONELY_MS = 120_000
 /**
- * A node that has moved back to the parent neighbourhood stays there for this long even though that room has split, so that other
- * isolated nodes can find it there.
+ * A node that has moved back to the parent neighbourhood stays there for this long, even though that room has split. This gives
+ * other isolated nodes time to find it.
  */
 export const DISCOVERY_RETURNED_MS = 600_000
 /**
- * Maximum length of a neighbourhood prefix, beyond which rooms no longer split. At 64 nodes per room, this is enough for four
- * million nodes.
+ * Maximum length of a neighbourhood prefix, beyond which rooms no longer split. With 64 nodes per room, prefixes of this length are
+ * enough for four million nodes.
  */
 export const DISCOVERY_BITS_MAX = 16
 /** When a room splits, its members move at random times within this period, so that they do not all join the new rooms at once. */
@@ -231,7 +232,7 @@ export const DISCOVERY_SPREAD_MS = 10_000
 export const DISCOVERY_NEAREST = 4
 /** A node that cannot join its neighbourhood, or was removed from it, tries again after this time. */
 export const DISCOVERY_RETRY_MS = 30_000
-/** How often the machine wakes up while it is busy and while it is idle. */
+/** Wake-up intervals. The shorter one applies during a bucket search or a split, and just after a member has joined. */
 export const DISCOVERY_BUSY_MS = 1_000
 export const DISCOVERY_IDLE_MS = 15_000
 
@@ -251,7 +252,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   #wanted: readonly number[] = []
   /** When to join a neighbourhood, if the node is in none. */
   #joinAtMs = NEVER
-  /** When to move to the smaller neighbourhood after a split. */
+  /** When to move to the child neighbourhood after a split. */
   #deeperAtMs: number | undefined
   #lonelySinceMs: number | undefined
   #returnedUntilMs = 0
@@ -431,8 +432,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   /**
-   * Advances the search in a temporarily joined room: connects to a member, tries a room with a shorter prefix in the same
-   * bucket, or leaves.
+   * Continues the search for a neighbour in a temporarily joined room. The node connects to a suitable member if there is one. If
+   * there is none, it leaves, and may try a room with a shorter prefix in the same bucket.
    */
   #continueSearch(): void {
     const search = this.#search
